@@ -66,6 +66,26 @@ async fn new_certificates_count_for_new_connections() {
 }
 
 #[tokio::test]
+async fn a_node_is_measured_over_tls_by_who_trusts_it() {
+    let (tree, other) = (Tree::new(), Tree::new());
+    let certs = certify(&tree, false).await;
+    let node = start(&certs).await;
+    let url = node.url();
+    let measure = async |certs: &Path, call: &str| {
+        let ca = format!("--ca={}", certs.join("ca.crt").display());
+        let args = ["bench", "load", "--time=200ms", "--warm-up=0", "--url", &url, call, &ca];
+        run(&args, &[]).await
+    };
+
+    let measured = measure(&certs, "--call=release").await;
+    assert!(measured.status.success(), "{measured:?}");
+
+    // This call creates no resource first, so that the first handshake is that of the measurement.
+    let refused = measure(&certify(&other, false).await, "--call=null").await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("certificate"), "{refused:?}");
+}
+
+#[tokio::test]
 async fn handshakes_that_stop_take_nothing_from_others() {
     let tree = Tree::new();
     let certs = certify(&tree, false).await;

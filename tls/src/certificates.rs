@@ -233,7 +233,7 @@ impl fmt::Debug for Contents {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     let read = || {
         if std::fs::metadata(path)?.len() > FILE_BYTES_MAX {
             return Err(io::Error::other("it is too large for a certificate"));
@@ -318,7 +318,7 @@ fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>,
     if found.is_empty() { Err(file("it has no certificate".to_owned())) } else { Ok(found) }
 }
 
-fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore, CertificateError> {
+pub(crate) fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore, CertificateError> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(pem, path)? {
         roots.add(authority).map_err(|error| CertificateError::File {

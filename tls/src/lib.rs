@@ -11,6 +11,7 @@
 //!   certificates.rs   reads them, and follows their files
 //!   config.rs         how streams are secured with them: versions, clients, whom to believe
 //!   stream.rs         secures a stream
+//!   connector.rs      the same for a caller of the API
 //!   reason.rs         why that failed, in words
 //! ```
 //!
@@ -26,6 +27,7 @@ pub mod issue;
 
 mod certificates;
 mod config;
+mod connector;
 mod reason;
 mod stream;
 mod subject;
@@ -35,6 +37,7 @@ mod tests;
 
 pub use certificates::{CertificateError, Certificates, Clients, Files, PortTls};
 pub use config::cryptography;
+pub use connector::Connector;
 pub use reason::reason;
 pub use stream::{TlsStream, accept, connect, ends_of, protocol_of, speaks_tls, subject_of};
 pub use subject::{InvalidSubject, Role, Subject};

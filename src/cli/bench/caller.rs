@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use ratequeue_api::batch::Batch;
 use ratequeue_api::{AcquireRequest, Load, ReleaseRequest};
+use ratequeue_tls::Connector;
 use serde::Deserialize;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::either::Either;
 
 use super::{Call, etcd, http, redis};
 use crate::cli::output::json_line;
@@ -30,6 +32,18 @@ pub struct Target {
     pub resource: String,
     /// The header with the API key and its end of line; nothing without a key.
     pub authorization: String,
+    /// How connections are secured; `None` for plain text.
+    pub tls: Option<Connector>,
+}
+
+impl Target {
+    /// Shakes hands over a new connection, if the target takes TLS.
+    async fn secure(&self, tcp: TcpStream) -> io::Result<http::Stream> {
+        let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
+        let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
+        let secured = tls.connect(host.trim_matches(['[', ']']), tcp).await?;
+        Ok(Either::Right(Box::new(secured)))
+    }
 }
 
 /// A caller.
@@ -87,7 +101,7 @@ impl Caller {
             (format!("/v1/resources/{}/acquire", target.resource), json_line(&body))
         };
         let acquire = http::request(&path, &target.address, &target.authorization, &body);
-        let connection = http::Connection::new(stream);
+        let connection = http::Connection::new(target.secure(stream).await?);
         let target = target.clone();
         Ok(Self::RateQueue(Box::new(RateQueue { connection, target, acquire, call, held: None })))
     }

@@ -3,18 +3,23 @@
 
 use std::io;
 
+use ratequeue_tls::TlsStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_util::either::Either;
 
 /// Headers of an answer.
 const HEADERS_MAX: usize = 32;
 /// Bytes of an answer.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
+/// A stream in plain text, or over TLS.
+pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
 /// A connection that is kept open.
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     answer: Vec<u8>,
 }
 
@@ -29,13 +34,14 @@ pub fn request(path: &str, host: &str, authorization: &str, body: &str) -> Vec<u
 }
 
 impl Connection {
-    pub fn new(stream: TcpStream) -> Self {
+    pub fn new(stream: Stream) -> Self {
         Self { stream, answer: Vec::new() }
     }
 
     /// Makes a call; gives the status and the body of its answer.
     pub async fn call(&mut self, request: &[u8]) -> io::Result<(u16, &[u8])> {
         self.stream.write_all(request).await?;
+        self.stream.flush().await?;
         self.answer.clear();
         loop {
             if self.stream.read_buf(&mut self.answer).await? == 0 {

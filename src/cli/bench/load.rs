@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use hdrhistogram::Histogram;
 use ratequeue_api::resource::{Kind, Limit, Resource};
+use ratequeue_tls::Connector;
 use serde::Serialize;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
@@ -131,12 +132,7 @@ impl LoadArgs {
     fn target(&self) -> Result<Target, Failed> {
         let first = self.server.url.split(',').next().unwrap_or_default().trim();
         let (scheme, rest) = first.split_once("://").unwrap_or(("http", first));
-        if scheme == "https" {
-            return Err(Failed::new(
-                Exit::Usage,
-                "bench speaks no TLS: give a port that takes plain text".to_owned(),
-            ));
-        }
+        let tls = (scheme == "https").then(|| self.connector()).transpose()?;
         if rest.contains('@') {
             let text = "bench does not log in: give a URL without a name and a password";
             return Err(Failed::new(Exit::Usage, text.to_owned()));
@@ -144,7 +140,17 @@ impl LoadArgs {
         let address = rest.split('/').next().unwrap_or_default().to_owned();
         // One of its own: others may measure the same cluster.
         let resource = format!("ratequeue-bench-{:08x}", rand::random::<u32>());
-        Ok(Target { address, resource, authorization: self.server.access.authorization() })
+        Ok(Target { address, resource, authorization: self.server.access.authorization(), tls })
+    }
+
+    fn connector(&self) -> Result<Connector, Failed> {
+        let usage = |text: &str| Failed::new(Exit::Usage, text);
+        if matches!(self.call, Call::Redis | Call::Etcd) {
+            return Err(usage("bench speaks no TLS with Redis and etcd: give a plain port"));
+        }
+        let ca = self.server.access.ca.as_deref();
+        let ca = ca.ok_or_else(|| usage("bench needs the CA that signs the node: give --ca"))?;
+        Connector::trusting(ca).map_err(|error| usage(&error.to_string()))
     }
 
     /// The resource of these calls.
