@@ -129,10 +129,9 @@ fix: ## Formats, and regenerates what is generated
 golden: ## Runs the golden scripts and rewrites what they expect
 	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test golden
 
-bench: ## Measures what is released beside Redis, etcd and a server that does nothing, into docs/benchmarks.md; half an hour
-	@scripts/setup.sh bench
-	$(CARGO) bench --locked -p ratequeue-limiter --bench decision -- --ratios > target/decisions
-	program=$$(scripts/dist/program.sh) && scripts/bench/peers.py --binary "$$program" --decisions target/decisions --write docs/benchmarks.md
+bench: ## Measures every target of speed and memory with a release build; five minutes, once that is built
+	$(CARGO) build --release --locked
+	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2
 
-bench-full: bench ## The same, and all that is measured of the core alone
-	$(CARGO) bench -p ratequeue-limiter
+bench-full: ## The same with what is released, every kind of call, and Redis, into docs/benchmarks.md; half an hour and more
+	program=$$(scripts/dist/program.sh) && scripts/bench/run.sh --binary "$$program" --write docs/benchmarks.md

@@ -99,15 +99,15 @@ def gap_s(place: str, event: Callable[[], None]) -> float:
 class Nodes:
     """Three nodes of one region, and who of them leads it."""
 
-    def __init__(self, binary: Path, folder: Path, pid: int, places: list[str]) -> None:
-        self._binary, self._folder, self.places = binary, folder, places
-        self._pids = servers.children(pid)
+    def __init__(self, binary: Path, cluster: servers.Cluster) -> None:
+        self._binary, self._file, self.places = binary, cluster.file, cluster.places
+        self._pids = servers.children(cluster.pid)
 
     def leader(self) -> int:
         return int(Caller(self.places[0], _CALL_S).said("GET", "/v1/cluster")["groups"]["here"]["leader"])
 
     def hand_over(self) -> None:
-        command = [self._binary, "cluster", "transfer-leader", "--group", "here", "--cluster", self._folder / "cluster.toml"]
+        command = [self._binary, "cluster", "transfer-leader", "--group", "here", "--cluster", self._file]
         subprocess.run(command, check=True, capture_output=True)
 
     def kill(self, number: int) -> None:
@@ -118,14 +118,12 @@ class Nodes:
         return self.places[next(number for number in (1, 2, 3) if number != self.leader()) - 1]
 
 
-def gaps(binary: Path, folder: Path) -> Iterator[Target]:
+def gaps(binary: Path) -> Iterator[Target]:
     deaths, handovers = [], []
     for number in range(_CLUSTERS):
-        own = folder / f"cluster-{number}"
-        own.mkdir()
-        with servers.three_nodes(binary, own) as (pid, places):
-            nodes = Nodes(binary, own, pid, places)
-            Caller(places[0], _CALL_S).call("PUT", "/v1/resources/gap", {"limits": _SLOTS})
+        with servers.cluster(binary) as cluster:
+            nodes = Nodes(binary, cluster)
+            Caller(nodes.places[0], _CALL_S).call("PUT", "/v1/resources/gap", {"limits": _SLOTS})
             if number == 0:
                 yield limit_changes(nodes)
             handovers += [gap_s(nodes.follower(), nodes.hand_over) for _ in range(_HANDOVERS)]
@@ -175,7 +173,7 @@ def decisions(printed: str) -> Iterator[Target]:
 
 
 def measure(binary: Path, folder: Path, printed: str) -> list[Target]:
-    return [*decisions(printed), *gaps(binary, folder), *idle(binary, folder)]
+    return [*decisions(printed), *gaps(binary), *idle(binary, folder)]
 
 
 def main() -> None:
