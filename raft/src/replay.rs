@@ -78,6 +78,11 @@ impl Replay {
         &self.state
     }
 
+    /// The digest of the state: the same on every node at the same entry.
+    pub fn digest(&mut self) -> u64 {
+        self.state.digest()
+    }
+
     /// The index of the next entry.
     #[must_use]
     pub fn next_index(&self) -> u64 {

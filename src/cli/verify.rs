@@ -126,7 +126,7 @@ fn verify(stopped: &Stopped, group: &str) -> Result<Vec<Part>, Failed> {
         while replay.step()?.is_some() {}
         Ok((first, replay))
     });
-    let (first, replay) = match replayed {
+    let (first, mut replay) = match replayed {
         Ok(replayed) => replayed,
         Err(error) => {
             parts.push(of("log", false, error.to_string()));
@@ -136,7 +136,8 @@ fn verify(stopped: &Stopped, group: &str) -> Result<Vec<Part>, Failed> {
     let entries = replay.next_index().saturating_sub(first);
     parts.push(of("log", true, format!("{entries} entries after the checkpoint")));
     let (whole, detail) = summary(replay.state());
-    parts.push(of("state", whole, detail));
+    let (last, digest) = (replay.next_index().saturating_sub(1), replay.digest());
+    parts.push(of("state", whole, format!("{detail}; digest {digest:016x} at entry {last}")));
     Ok(parts)
 }
 
