@@ -22,6 +22,7 @@ use crate::checkpoint::load;
 use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
 use crate::consensus::log::Log;
+use crate::consensus::reversion::OwnEntries;
 use crate::consensus::state_machine::Applier;
 use crate::format::types::{RaftEntry, RaftLogId, RaftVote, Types};
 use crate::group::Group;
@@ -183,7 +184,12 @@ impl StoreBuilder<Types, AnyStart, Applier, (Checkpointer, TempDir)> for Builder
         );
 
         let log = AnyStart {
-            log: Log::new(log, Arc::clone(&replica.clock), Arc::default()),
+            log: Log::new(
+                log,
+                Arc::clone(&replica.clock),
+                Arc::default(),
+                OwnEntries::new(replica.group.clone(), replica.node),
+            ),
             first: Arc::default(),
         };
         Ok(((checkpointer, dir), log, applier))

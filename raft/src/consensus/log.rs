@@ -13,6 +13,7 @@ use ratequeue_storage::{LogStore, ReadLimit, Vote};
 use tokio::sync::oneshot;
 
 use crate::caps;
+use crate::consensus::reversion::OwnEntries;
 use crate::format::entry::{to_raft, to_stored};
 use crate::format::types::{LeaderId, RaftEntry, RaftLogId, RaftVote, Types, raft_id, stored_id};
 use crate::replica::clock::LogClock;
@@ -24,11 +25,17 @@ pub(crate) struct Log {
     store: LogStore,
     clock: Arc<LogClock>,
     measures: Arc<Measures>,
+    own: OwnEntries,
 }
 
 impl Log {
-    pub fn new(store: LogStore, clock: Arc<LogClock>, measures: Arc<Measures>) -> Self {
-        Self { store, clock, measures }
+    pub fn new(
+        store: LogStore,
+        clock: Arc<LogClock>,
+        measures: Arc<Measures>,
+        own: OwnEntries,
+    ) -> Self {
+        Self { store, clock, measures, own }
     }
 
     fn read(
@@ -140,6 +147,7 @@ impl RaftLogStorage<Types> for Log {
             if let EntryPayload::Normal(data) = &entry.payload
                 && !data.own
             {
+                self.own.received(&entry.log_id);
                 foreign = Some(data.bytes.clone());
             }
             stored.push(to_stored(&entry)?);

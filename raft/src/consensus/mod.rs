@@ -7,5 +7,6 @@ pub(crate) mod fetch;
 pub(crate) mod log;
 pub(crate) mod network;
 pub(crate) mod receive;
+pub(crate) mod reversion;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;

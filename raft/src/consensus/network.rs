@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::Fuse;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::base::{BoxFuture, BoxStream as RaftStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::caps;
 use crate::consensus::abstention::Abstention;
+use crate::consensus::reversion::Acknowledged;
 use crate::consensus::snapshot::{self, SnapshotData};
 use crate::format::types::{RaftVote, Snapshot, Types};
 use crate::format::wire::{Request, Response};
@@ -47,6 +48,7 @@ pub(crate) struct Peer {
     abstention: Abstention,
     /// For heartbeats: each is sent by itself, past the entries.
     heartbeats: bool,
+    acknowledged: Acknowledged,
 }
 
 impl Network {
@@ -58,6 +60,7 @@ impl Network {
             patience: self.patience,
             abstention: self.abstention,
             heartbeats,
+            acknowledged: Acknowledged::default(),
         }
     }
 }
@@ -118,6 +121,14 @@ impl Peer {
         }
     }
 
+    async fn call_heartbeat(&self, heartbeat: Append, limit: Duration) -> AppendItem {
+        // A heartbeat names the last entry that the follower has acknowledged.
+        let mut acknowledged = Acknowledged(heartbeat.prev_log_id);
+        let answer = self.call_append(heartbeat, limit).await?;
+        acknowledged.record(&self.target, &answer);
+        Ok(answer)
+    }
+
     async fn call_vote(
         &self,
         request: Request,
@@ -159,7 +170,7 @@ impl RaftNetworkV2<Types> for Peer {
         if self.heartbeats {
             let limit = option.hard_ttl();
             let peer = &*self;
-            let answers = input.then(move |append| peer.call_append(append, limit));
+            let answers = input.then(move |append| peer.call_heartbeat(append, limit));
             let answers: RaftStream<'s, AppendItem> = Box::pin(answers);
             return Box::pin(std::future::ready(Ok(answers)));
         }
@@ -184,8 +195,9 @@ impl RaftNetworkV2<Types> for Peer {
                 moved: Instant::now(),
                 patience: self.patience,
             };
-            let answers: RaftStream<'s, AppendItem> =
-                Box::pin(futures::stream::unfold(exchange, Exchange::next));
+            let answers = futures::stream::unfold(exchange, Exchange::next)
+                .inspect_ok(move |answer| self.acknowledged.record(&self.target, answer));
+            let answers: RaftStream<'s, AppendItem> = Box::pin(answers);
             Ok(answers)
         })
     }

@@ -22,6 +22,7 @@ use crate::consensus::config::config;
 use crate::consensus::fetch::Sources;
 use crate::consensus::log::Log;
 use crate::consensus::network::Network;
+use crate::consensus::reversion::OwnEntries;
 use crate::consensus::state_machine::{Applier, Raft};
 use crate::error::{FormError, OpenError};
 use crate::format::membership::check_size;
@@ -102,8 +103,9 @@ async fn consensus(
 ) -> Result<Raft, OpenError> {
     let group = options.name.clone();
     let applier = Applier::new(Arc::clone(replica), Arc::clone(slots), log.clone(), health.clone());
+    let own = OwnEntries::new(replica.group.clone(), replica.node);
     let log_adapter =
-        Log::new(log.clone(), Arc::clone(&replica.clock), Arc::clone(&replica.measures));
+        Log::new(log.clone(), Arc::clone(&replica.clock), Arc::clone(&replica.measures), own);
     let network = Network {
         group: group.clone(),
         transport: Arc::clone(&options.transport),
