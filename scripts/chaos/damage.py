@@ -1,8 +1,10 @@
 """Damages of the files of a node."""
 from __future__ import annotations
 
+import json
 import random
 import shutil
+import subprocess
 from pathlib import Path
 
 # Which files of a data folder are of a kind.
@@ -12,8 +14,8 @@ _FILES = {
     "checkpoints": "state/db",
     "identity": "identity.json",
 }
-KINDS = tuple(_FILES)
-WAYS = ("flipped", "cut", "zeroed", "old")
+# A kind, and a way. An identity never changes: its old copy is no damage, and a second flip takes its place.
+DAMAGES = [(kind, way) for kind in _FILES for way in ("flipped", "cut", "zeroed", "flipped" if kind == "identity" else "old")]
 _BLOCK = 4096
 
 
@@ -37,6 +39,12 @@ def damage(dice: random.Random, data: Path, old: Path, kind: str, way: str) -> s
             file.seek(at)
             file.write(bytes([block[0] ^ (1 << dice.randrange(8))]) if way == "flipped" else bytes(len(block)))
     return f"{shown} at {at} of {size}"
+
+
+def adds_up_to(binary: Path, data: Path) -> dict[str, str]:
+    """The state that checkpoint and log of each group in a folder give: its last entry, and its digest."""
+    said = subprocess.run([binary, "verify", "--data", data, "--json"], capture_output=True, text=True).stdout
+    return {part["group"]: part["detail"] for part in json.loads(said) if part["part"] == "state"}
 
 
 def _put_back(path: Path, copy: Path, shown: str) -> str:

@@ -51,6 +51,8 @@ class Result:
     violations: list[str] = field(default_factory=list)
     # The run did too little to prove anything.
     weak: list[str] = field(default_factory=list)
+    # Each fault that was installed, with its case where it has several.
+    cases: list[tuple[str, str]] = field(default_factory=list)
     again: str = ""
 
     def is_ok(self) -> bool:
@@ -64,6 +66,7 @@ def perform(scenario: Scenario, binary: Path, folder: Path, seed: int, seconds: 
         play(scenario, stage, result, seed, seconds)
     dump_logs(binary, folder)
     judge(result, scenario, check(folder))
+    result.cases = [(fault["fault"], fault["detail"].get("case", "")) for fault in struck(folder) if fault["confirmed"]]
     return result
 
 
@@ -74,14 +77,14 @@ def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: f
     stage.begin_clients(workload_of(scenario, stage, clients), clients, seed)
     lay_ballast(stage, scenario.ballast)
     begun = time.monotonic_ns()
-    terms = _terms(stage)
+    terms = stage.terms()
     time.sleep(_WARM_S)
     result.faults = strike_all(scenario, stage, seconds)
     ended = time.monotonic_ns()
     heal(stage)
     stage.end_clients()
     write(folder / "final.json", final(stage))
-    if scenario.changes_leaders and _terms(stage) == terms:
+    if scenario.changes_leaders and stage.terms() == terms:
         result.weak.append("no leader changed")
     result.violations += stage.breaches
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
@@ -95,13 +98,18 @@ def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: f
     result.violations += unexplained(folder)
 
 
+def struck(folder: Path) -> list[dict[str, Any]]:
+    """The faults of a run, in order."""
+    return [json.loads(line) for line in (folder / "faults.jsonl").read_text().splitlines()]
+
+
 def unexplained(folder: Path) -> list[str]:
-    """Errors in the logs of nodes that no fault explains."""
-    struck = {json.loads(line)["fault"] for line in (folder / "faults.jsonl").read_text().splitlines()}
-    if struck & _MAKE_ERRORS:
+    """Errors in the logs of nodes, and losses of what was acknowledged, that no fault explains."""
+    if any(fault["fault"] in _MAKE_ERRORS for fault in struck(folder)):
         return []
     return [f"node {path.stem.removeprefix('node-')} logs an error: {line}" for path in sorted(folder.glob("node-*.log"))
-            for line in path.read_text(errors="replace").splitlines() if " ERROR ratequeue" in line or "panicked at" in line]
+            for line in path.read_text(errors="replace").splitlines() if " ERROR ratequeue" in line or "panicked at" in line
+            or "a follower has lost entries" in line]
 
 
 def judge(result: Result, scenario: Scenario, report: Report) -> None:
@@ -231,15 +239,6 @@ def _works(stage: Stage, number: int) -> bool:
                 return True
         time.sleep(0.2)
     return False
-
-
-def _terms(stage: Stage) -> dict[str, int]:
-    terms: dict[str, int] = {}
-    for number in stage.ids:
-        with contextlib.suppress(OSError, ValueError):
-            for group, state in stage.nodes.get(stage.node(number), "/v1/cluster")[1]["groups"].items():
-                terms[group] = max(terms.get(group, 0), state["term"])
-    return terms
 
 
 def dump_logs(binary: Path, folder: Path) -> None:

@@ -47,6 +47,7 @@ SCENARIOS = {each.name: each for each in (
     Scenario("damage", ("damage",), 6_000, checkpoint_interval="2s"),
     Scenario("clocks", ("clocks", "pause", "pause_others"), 8_000),
     Scenario("clients", ("dead_clients", "limits_change", "kill_leader"), 6_000),
+    Scenario("rough", ("crowd", "readers"), 6_000),
     Scenario("snapshots", ("snapshot",), 10_000, checkpoint_interval="1s",
              ballast=800),
     Scenario("five", ("kill_two", "rolling_kill"), 8_000, nodes=5, changes_leaders=True),

@@ -4,6 +4,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import os
 import random
 import shutil
 import signal
@@ -48,11 +49,17 @@ class Nodes(Cluster):
 
     def __init__(self, binary: Path, plan: lan.Lan | Layout, folder: Path, members: list[int] | None) -> None:
         self.members = members
+        # How many files a node may open, where it is not as many as this process may.
+        self.files_max: dict[int, int | None] = {}
         super().__init__(binary, plan, folder)
 
     def nodes_of(self, region: int) -> list[Node]:
         nodes = super().nodes_of(region)
         return nodes if self.members is None else [node for node in nodes if node.index in self.members]
+
+    def inside(self, node: Node) -> list[str]:
+        most = self.files_max.get(self.id_of(node))
+        return super().inside(node) + (["prlimit", f"--nofile={most}"] if most else [])
 
     def start_node(self, node: Node, **environment: str) -> None:
         interval = "1h" if node == self.nodes()[-1] else self.checkpoint_interval
@@ -132,6 +139,15 @@ class Stage:
                     leads.append((view["groups"][group]["term"], number))
         return max(leads)[1] if leads else None
 
+    def terms(self) -> dict[str, int]:
+        """The highest term of each group that a node knows."""
+        terms: dict[str, int] = {}
+        for node in self.by_id.values():
+            with contextlib.suppress(OSError, ValueError):
+                for group, state in self.nodes.get(node, "/v1/cluster")[1]["groups"].items():
+                    terms[group] = max(terms.get(group, 0), state["term"])
+        return terms
+
     def until(self, what: str, found: Callable[[], Any], within_s: float) -> Any:
         end = time.monotonic() + within_s
         while not (value := found()):
@@ -199,6 +215,20 @@ class Stage:
         with contextlib.suppress(OSError):
             return self.nodes.get(self.by_id[number], "/readyz")[0] == 200
         return False
+
+    def limit_files(self, number: int, most: int | None) -> None:
+        """Starts a node anew that may open so many files; `None` for as many as usual."""
+        self.kill(number)
+        self.nodes.files_max[number] = most
+        self.start(number)
+        self.wait_ready()
+
+    def open_files(self, number: int) -> int:
+        return len(os.listdir(f"/proc/{self.nodes.processes[number].pid}/fd"))
+
+    def said(self, number: int) -> str:
+        """What a node has logged, in all its lives."""
+        return self.nodes.log_of(number).read_text(errors="replace")
 
     def command(self, *words: str) -> bool:
         """`ratequeue cluster ...`; whether it has done what it was asked for."""

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+import nemesis
+
 Pair = tuple[str, str]
 
 # Situations of callers, in the order of a lease's life.
@@ -23,7 +25,7 @@ _KINDS = {"log": r"/wal/", "mark": r"/mark", "checkpoints": r"/state/", "identit
 
 def tried(folder: Path) -> set[Pair]:
     """The pairs of fault and situation in the folder of a run."""
-    faults = [json.loads(line) for line in (folder / "faults.jsonl").read_text().splitlines()]
+    faults = nemesis.struck(folder)
     pairs = set()
     for begun, ended, situation in _situations(folder.glob("history-*.jsonl")):
         pairs |= {(fault["fault"], situation) for fault in faults if begun <= fault["until"] and ended >= fault["at"]}
@@ -32,8 +34,8 @@ def tried(folder: Path) -> set[Pair]:
 
 def killed_after(folder: Path) -> Iterator[Pair]:
     """After which change of which file nodes were killed."""
-    for line in (folder / "faults.jsonl").read_text().splitlines():
-        detail = json.loads(line)["detail"]
+    for fault in nemesis.struck(folder):
+        detail = fault["detail"]
         if "after" in detail:
             change, path = detail["after"]
             yield change, next((kind for kind, pattern in _KINDS.items() if re.search(pattern, path)), "other")

@@ -13,4 +13,4 @@ def strike(stage: Stage) -> dict[str, object]:
         stage.nodes.disks[node].lose_power()
     stage.start(*nodes)
     stage.wait_ready()
-    return {"nodes": nodes}
+    return {"nodes": nodes, "case": f"{len(nodes)} of {len(stage.ids)}"}

@@ -6,7 +6,7 @@ _BREAKS = 5
 
 
 def installed(stage: Stage, node: int) -> int:
-    return stage.nodes.log_of(node).read_text(errors="replace").count("snapshot installed")
+    return stage.said(node).count("snapshot installed")
 
 
 def leads(stage: Stage, node: int) -> bool:
