@@ -21,6 +21,11 @@ def notices(stage: Stage, node: int) -> int:
 
 
 def strike(stage: Stage) -> dict[str, object]:
+    kind, way = stage.deal("damages", DAMAGES)
+    if kind == "checkpoints":
+        # The keeper may be asked for its state. It makes a checkpoint then, and its dump begins there.
+        stage.harvest(stage.ids[-1])
+
     node = stage.pick_but_keeper()
     data = stage.nodes.data_of(node)
     old, whole, damaged = (stage.folder / name for name in ("old", "whole", "damaged"))
@@ -31,7 +36,6 @@ def strike(stage: Stage) -> dict[str, object]:
 
     stage.kill(node)
     shutil.copytree(data, whole)
-    kind, way = stage.deal("damages", DAMAGES)
     what = damage(stage.random, data, old, kind, way)
     shutil.copytree(data, damaged)
 
