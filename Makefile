@@ -101,7 +101,7 @@ sim: setup-test ## Plays SEEDS=200 runs of whole clusters on a simulated machine
 
 sim-night: setup-test ## The same with new seeds for MINUTES=480
 	$(CARGO) build --release --locked
-	scripts/sim/run --minutes $(or $(MINUTES),480) --seed $(or $(SEED),1)
+	scripts/sim/run --steer --minutes $(or $(MINUTES),480) --seed $(or $(SEED),1)
 
 sdk: setup-sdk ## Checks the Python package against real nodes
 	$(CARGO) build --locked

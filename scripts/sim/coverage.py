@@ -77,15 +77,26 @@ def _of_answer(call: dict[str, Any], answer: dict[str, Any]) -> str:
     return done if outcome == "ok" else f"{done} too late"
 
 
+def missing(pairs: Counter[Pair], fault: str) -> list[str]:
+    """The situations that a fault has not met."""
+    return [each for each in SITUATIONS if not pairs[fault, each]]
+
+
+def neediest(pairs: Counter[Pair], struck: Counter[str], possible: Iterable[str]) -> str | None:
+    """The fault that misses most for how often it came, so that a pair which cannot be does not take all runs; none when all were met."""
+    need = {fault: len(missing(pairs, fault)) / (1 + struck[fault]) for fault in possible}
+    return max(sorted(filter(need.get, need)), key=need.__getitem__, default=None)
+
+
 def summary(pairs: Counter[Pair], kills: Counter[Pair], struck: Counter[str], possible: Iterable[str]) -> Iterator[str]:
     """How much was tried, and what was not."""
     faults = sorted(set(possible))
     yield f"faults: {', '.join(f'{fault} {struck[fault]}' for fault in faults)}"
-    missing = {fault: [each for each in SITUATIONS if not pairs[fault, each]] for fault in faults}
+    unmet = {fault: missing(pairs, fault) for fault in faults}
     all_pairs = len(faults) * len(SITUATIONS)
-    count = all_pairs - sum(map(len, missing.values()))
+    count = all_pairs - sum(map(len, unmet.values()))
     yield f"coverage: {count} of {all_pairs} pairs of a fault and a situation of callers"
-    for fault, situations in missing.items():
+    for fault, situations in unmet.items():
         if situations and struck[fault] >= _OFTEN:
             yield f"    {fault}: never {', '.join(situations)}"
     if kills:
