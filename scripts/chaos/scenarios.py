@@ -73,7 +73,7 @@ SIMULATED = {each.name: each for each in (
     Scenario("cuts", ("one_way", "minority", "bridge", "rejoin", "long_cut", "loss", "pause_others"), 10_000, rate=_RATE),
     Scenario("power", ("power_cut", "crash_point", "slow_disk", "failed_fsync", "forgotten_vote"), 12_000, has_disks=True, rate=_RATE,
              checkpoint_interval="3s"),
-    Scenario("snapshots", ("snapshot",), 10_000, checkpoint_interval="1s", ballast=40, rate=_RATE),
+    Scenario("snapshots", ("snapshot", "broken_snapshot"), 10_000, checkpoint_interval="1s", ballast=40, rate=_RATE),
     Scenario("clients", ("dead_clients", "limits_change", "kill_leader", "clocks", "late_return"), 6_000, 2_000, rate=_RATE),
     Scenario("quiet", ("middle_restart", "voter_restart", "one_way"), 30_000, rate=_RATE_QUIET, is_quiet=True),
     Scenario("members", ("replace", "grow", "kill_leader"), 8_000, 2_000, strangers=12, rate=_RATE),

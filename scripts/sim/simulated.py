@@ -73,6 +73,11 @@ class Simulated(Stage):
         self.down.add(number)
         return self.nodes.disks[number].last_change()
 
+    def cut_within(self, source: int, target: int, bytes_min: int) -> None:
+        """Cuts a way in the middle of its next message of so many bytes, and waits for that."""
+        _machine.machine_cut_within(source, target, bytes_min)
+        self.until(f"node {source} has sent {bytes_min} bytes at once", lambda: _machine.machine_is_cut(source, target), _STEP_WITHIN_S)
+
     @contextlib.contextmanager
     def disk_fault(self, number: int, name: str, text: str = "") -> Iterator[None]:
         pid = self.nodes.processes[number].pid

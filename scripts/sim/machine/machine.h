@@ -69,6 +69,7 @@ typedef struct {
   int runs, arrived, leaving, broken, threads, processes, ports;
   uint32_t lost_permille;
   uint32_t delay_us[NODES][NODES];
+  uint32_t cut_within[NODES][NODES]; /* the next message of so many bytes or more; 0 for none */
   uint8_t cut[NODES][NODES];
   Connection connection[CONNECTIONS];
   Process process[PROCESSES];

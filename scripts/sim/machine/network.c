@@ -180,10 +180,20 @@ static Way *way_of(int file) {
 
 static int is_cut(const Way *way) { return machine->cut[machine->process[me].node][machine->process[way->to].node]; }
 
+/* How much of a message arrives now: all of it, or a part that is drawn, after which the way is cut. */
+static size_t arriving(const Way *way, const Message *message) {
+  int from = machine->process[me].node, to = machine->process[way->to].node;
+  uint32_t *least = &machine->cut_within[from][to];
+  if (!*least || message->size < *least || way->is_closed) return message->size;
+  *least = 0, machine->cut[from][to] = 1;
+  return below(message->size);
+}
+
 static void arrive(Way *way) {
   Message *message = way->first;
-  while (message->sent < message->size) {
-    long sent = SYS(SYS_sendto, way->file, message->bytes + message->sent, message->size - message->sent, MSG_NOSIGNAL | MSG_DONTWAIT, 0, 0);
+  size_t end = arriving(way, message);
+  while (message->sent < end) {
+    long sent = SYS(SYS_sendto, way->file, message->bytes + message->sent, end - message->sent, MSG_NOSIGNAL | MSG_DONTWAIT, 0, 0);
     if (sent == -EAGAIN) {
       way->due = message->due = machine->now + MS;
       return;
@@ -191,10 +201,11 @@ static void arrive(Way *way) {
     if (sent < 0) break;
     message->sent += (size_t)sent;
   }
+  touch(way->to, way->connection->set[way->other_end]);
+  if (end < message->size) return;
   way->first = message->next;
   if (!way->first) way->last = NULL;
   free(message);
-  touch(way->to, way->connection->set[way->other_end]);
 }
 
 /* Takes what has arrived off the list, and returns the way on which something arrives next. */
@@ -322,6 +333,7 @@ PUBLIC void machine_cut(int from, int to, int is_cut) {
   wake(ANY, WIRE, THREADS);
 }
 
+PUBLIC void machine_cut_within(int from, int to, uint32_t bytes) { machine->cut_within[from][to] = bytes; }
 PUBLIC int machine_is_cut(int from, int to) { return machine->cut[from][to]; }
 PUBLIC void machine_delay(int from, int to, uint32_t us) { machine->delay_us[from][to] = us; }
 PUBLIC void machine_lose(uint32_t permille) { machine->lost_permille = permille; }
