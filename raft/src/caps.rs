@@ -80,7 +80,7 @@ pub const FORGET_INTERVAL: Duration = Duration::from_millis(100);
 /// Keepalives that are under way at once.
 pub const KEEPALIVES_AT_ONCE: usize = 8;
 
-/// A snapshot of which nothing was taken for so long is given up.
+/// A snapshot of which no frame moves for so long is given up, by its sender and by its receiver.
 pub const SNAPSHOT_STUCK: Duration = Duration::from_secs(10);
 
 /// Events that the journal of a group keeps; the oldest entries go first. About 10 MiB, and

@@ -250,7 +250,10 @@ pub(crate) async fn receive(
 ) -> Result<Arrived, SnapshotError> {
     let (pieces, taken) = mpsc::channel(caps::SNAPSHOT_CHUNKS_WAITING_MAX);
     let writing = tokio::task::spawn_blocking(move || write_pieces(&slots, taken));
-    while let Some(frame) = frames.next().await {
+
+    // A sender that dies does not end its stream. Until the slot is given back, this node makes no
+    // checkpoint and takes no snapshot of the next leader.
+    while let Ok(Some(frame)) = tokio::time::timeout(caps::SNAPSHOT_STUCK, frames.next()).await {
         // Once the writer has gone it has its reasons.
         if pieces.send(frame).await.is_err() {
             break;

@@ -1,5 +1,9 @@
 //! Followers that were away catch up, from the log or from a snapshot.
 
+use futures::{StreamExt, stream};
+use ratequeue_raft::{Lane, NodeId};
+
+use crate::common::hub::Cluster;
 use crate::common::*;
 use crate::{acquire_anywhere, three};
 
@@ -53,8 +57,8 @@ async fn a_follower_catches_up_from_a_snapshot() {
     assert_eq!(cluster.digests_are_equal().await, digest);
 }
 
-#[tokio::test]
-async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
+/// Three nodes, and the one of them that is down and needs a snapshot.
+async fn one_left_behind() -> (Cluster, NodeId) {
     let mut cluster = three().await;
     cluster.submit(put("api", 5)).await.outcome.unwrap();
     let leader = cluster.leader().await;
@@ -69,6 +73,27 @@ async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
     }
 
     eventually("purged", || cluster.group(leader).status().purged).await;
+    (cluster, away)
+}
+
+#[tokio::test]
+async fn a_snapshot_whose_sender_falls_silent_gives_its_slot_back() {
+    let (mut cluster, away) = one_left_behind().await;
+    cluster.open(away).await;
+    cluster.digests_are_equal().await;
+
+    let begun = stream::iter(cluster.hub.snapshot_frames()).take(2).chain(stream::pending());
+    let mut answers = cluster.group(away).receive_stream(Lane::Bulk, begun.boxed());
+    soon("it is given up", answers.next()).await;
+
+    acquire_anywhere(&cluster, "after").await;
+    cluster.digests_are_equal().await;
+    cluster.group(away).checkpoint().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
+    let (mut cluster, away) = one_left_behind().await;
     // Every other frame breaks its connection.
     cluster.hub.set_broken_permille(500);
     cluster.open(away).await;

@@ -5,6 +5,12 @@ from simulated import Simulated
 
 # More than entries of a moment take, and less than the ballast in a snapshot.
 _SNAPSHOT_BYTES_MIN = 16_000
+# The slot is taken until the node has given up waiting for the rest.
+_GIVEN_UP_WITHIN_S = 20.0
+
+
+def checkpoints(stage: Simulated, node: int) -> int:
+    return stage.said(node).count(f'checkpoint group="{next(iter(stage.regions))}"')
 
 
 def strike(stage: Simulated) -> dict[str, object]:
@@ -25,7 +31,9 @@ def strike(stage: Simulated) -> dict[str, object]:
     stage.wait_ready(node, keeper)
     is_from_log = installed(stage, node) == before
 
-    stage.hold(1, 3)
+    made = checkpoints(stage, node)
+    stage.until(f"node {node} makes checkpoints again", lambda: checkpoints(stage, node) > made, _GIVEN_UP_WITHIN_S)
+    stage.hold(0, 1.5)
     stage.kill(node)
     stage.harvest(node)
     stage.start(node, sender)
