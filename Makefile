@@ -129,7 +129,7 @@ fix: ## Formats, and regenerates what is generated
 golden: ## Runs the golden scripts and rewrites what they expect
 	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test golden
 
-bench: ## Measures every target of speed and memory with a release build; five minutes, once that is built
+bench: ## Measures every target of speed and memory with a release build; five to seven minutes, once that is built
 	$(CARGO) build --release --locked
 	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2
 
