@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -60,7 +60,7 @@ pub enum IssueError {
 /// # Errors
 /// When the name of the cluster cannot be in a certificate.
 pub fn authority(cluster: &str, days: u32) -> Result<Issued, IssueError> {
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     let subject = Subject { cluster: cluster.to_owned(), role: Role::Authority };
     let mut params = params(&subject, days)?;
     // So that two authorities of a cluster are told apart, as when one takes over from the other.
@@ -119,7 +119,7 @@ impl Authority {
     pub(crate) fn sign(&self, mut params: CertificateParams) -> Result<Issued, IssueError> {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         Ok(Issued {
             certificate: params.signed_by(&key, &self.issuer)?.pem(),
             key: key.serialize_pem(),
@@ -146,4 +146,9 @@ fn params(subject: &Subject, days: u32) -> Result<CertificateParams, IssueError>
     params.not_after = begins + Duration::days(days.into());
     params.subject_alt_names = vec![SanType::URI(subject.checked()?.to_string().try_into()?)];
     Ok(params)
+}
+
+/// The library's own choice is P-384, whose signatures cost each handshake milliseconds.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
