@@ -125,7 +125,7 @@ fn plain(tcp: TcpStream, identity: Identity) -> Stream {
 }
 
 fn secured(stream: TlsStream<TcpStream>, tls: &PortTls) -> Stream {
-    let identity = Identity::of(ratequeue_tls::subject_of(&stream), &tls.cluster);
+    let identity = Identity::of(stream.subject(), &tls.cluster);
     let (source, sink) = split(stream);
     Stream { source: Either::Right(source), sink: Either::Right(sink), identity }
 }

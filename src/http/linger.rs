@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::secure::{SecuredStream, poll_readable};
+use super::secure::SecuredStream;
 
 /// Bytes that are read away at most.
 const LINGER_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -101,9 +101,7 @@ impl AsyncRead for LingeringStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let stream = &mut self.get_mut().stream;
-        ready!(poll_readable(stream, cx))?;
-        Pin::new(stream).poll_read(cx, buffer)
+        Pin::new(&mut self.get_mut().stream).poll_read(cx, buffer)
     }
 }
 

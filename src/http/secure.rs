@@ -5,7 +5,6 @@
 //! ```
 
 use std::io;
-use std::task::{Context, Poll};
 use std::time::SystemTime;
 
 use axum::http::Request;
@@ -21,15 +20,7 @@ use super::stall::StallingStream;
 const PREFACE: [u8; 4] = *b"PRI ";
 
 /// A connection, over TLS or not.
-pub type SecuredStream = Either<StallingStream, Box<TlsStream<StallingStream>>>;
-
-/// Whether there may be something to read. HTTP asks for more at each step of a call, and TLS takes
-/// long to find that nothing has come.
-pub fn poll_readable(stream: &SecuredStream, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-    let Either::Right(secured) = stream else { return Poll::Ready(Ok(())) };
-    let (tcp, tls) = secured.get_ref();
-    if tls.wants_read() { tcp.get_ref().poll_read_ready(cx) } else { Poll::Ready(Ok(())) }
-}
+pub type SecuredStream = Either<StallingStream, TlsStream<StallingStream>>;
 
 /// Whom the certificate of a client names, as the authority of the cluster has signed it. Requests
 /// of such a client carry it in their extensions.
@@ -75,16 +66,14 @@ impl Secured {
         }
 
         let stream = ratequeue_tls::accept(&tls.certificates, StallingStream::new(tcp)).await?;
-        let subject = ratequeue_tls::subject_of(&stream);
-        let subject = subject.filter(|subject| subject.cluster == tls.cluster);
-        let client = subject.zip(ratequeue_tls::ends_of(&stream)).map(|(subject, ends)| {
-            ShownCertificate { client: ClientCertificate(subject.role), ends }
+        let subject = stream.subject().filter(|subject| subject.cluster == tls.cluster);
+        let client = subject.zip(stream.ends()).map(|(subject, ends)| ShownCertificate {
+            client: ClientCertificate(subject.role),
+            ends,
         });
-        Ok(Self { stream: Either::Right(Box::new(stream)), client, is_refused: false })
+        Ok(Self { stream: Either::Right(stream), client, is_refused: false })
     }
-}
 
-impl Secured {
     /// Whether the client speaks HTTP/2: as was agreed on in the handshake, or as it begins in
     /// plain text (RFC 9113, 3.3). Waits until it does, and the caller bounds the time.
     ///
@@ -93,7 +82,7 @@ impl Secured {
     pub async fn speaks_http2(&self) -> io::Result<bool> {
         match &self.stream {
             Either::Left(stream) => stream.begins_with(PREFACE).await,
-            Either::Right(stream) => Ok(ratequeue_tls::protocol_of(stream) == Some(b"h2")),
+            Either::Right(stream) => Ok(stream.protocol() == Some(b"h2")),
         }
     }
 }

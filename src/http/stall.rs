@@ -45,10 +45,6 @@ impl StallingStream {
         Self { stream, stall: None }
     }
 
-    pub fn get_ref(&self) -> &TcpStream {
-        &self.stream
-    }
-
     /// Whether the other side begins with these bytes, which are still to be read.
     ///
     /// # Errors
@@ -82,6 +78,12 @@ impl StallingStream {
         }
         let stall = self.stall.get_or_insert_with(Stall::new);
         stall.pause.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+impl AsRef<TcpStream> for StallingStream {
+    fn as_ref(&self) -> &TcpStream {
+        &self.stream
     }
 }
 

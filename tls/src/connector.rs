@@ -7,10 +7,11 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsConnector, TlsStream};
+use tokio_rustls::TlsConnector;
 
 use crate::certificates::{CertificateError, read, roots};
 use crate::config::cryptography;
+use crate::stream::{TlsStream, Transport};
 
 /// The client side of TLS, for callers that speak HTTP/1.1 themselves.
 #[derive(Debug, Clone)]
@@ -36,6 +37,7 @@ impl Connector {
     /// When the other side breaks off, or its certificate is not trusted or not for this host.
     pub async fn connect(&self, host: &str, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        TlsConnector::from(Arc::clone(&self.0)).connect(name, tcp).await.map(TlsStream::from)
+        let connector = TlsConnector::from(Arc::clone(&self.0));
+        connector.connect(name, Transport(tcp)).await.map(TlsStream::new)
     }
 }

@@ -1,92 +1,145 @@
-//! Streams that are secured.
+//! A stream that is secured, at little cost for short messages.
 
-use std::io;
-use std::time::{Duration, SystemTime};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::SystemTime;
 
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use rustls::CommonState;
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-pub use tokio_rustls::TlsStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::Subject;
 use crate::certificates::ends;
-use crate::{Certificates, Subject};
 
-/// The first byte of every stream that begins with a handshake of TLS (RFC 8446, section 5.1).
-const HANDSHAKE: u8 = 0x16;
-/// What a client that was refused may have sent meanwhile is read away up to so many bytes ...
-const REFUSED_BYTES_MAX: u64 = 16 * 1024;
-/// ... and for so long.
-const REFUSED_TIME_MAX: Duration = Duration::from_millis(500);
+/// TLS over `S`: a TCP stream, or something around one that keeps back nothing of what it reads.
+#[derive(Debug)]
+pub struct TlsStream<S>(Box<tokio_rustls::TlsStream<Transport<S>>>);
 
-/// Whether the other side begins with TLS. Waits for its first byte, which stays there to be read.
-///
-/// # Errors
-/// When the connection breaks.
-pub async fn speaks_tls(stream: &TcpStream) -> io::Result<bool> {
-    let mut first = [0];
-    let read = stream.peek(&mut first).await?;
-    Ok(read > 0 && first == [HANDSHAKE])
+impl<S> TlsStream<S> {
+    pub(crate) fn new(stream: impl Into<tokio_rustls::TlsStream<Transport<S>>>) -> Self {
+        Self(Box::new(stream.into()))
+    }
+
+    /// Whom the certificate of the other side names; nothing when it has shown none, or one without
+    /// a name of ours. It was signed by the authority that was asked for.
+    pub fn subject(&self) -> Option<Subject> {
+        Subject::of(self.session().peer_certificates()?.first()?)
+    }
+
+    /// When the certificate of the other side ends. A stream may outlast it, and so may a session
+    /// that is resumed: there the certificate is not looked at again.
+    pub fn ends(&self) -> Option<SystemTime> {
+        ends(self.session().peer_certificates()?).map(SystemTime::from)
+    }
+
+    /// The protocol that both sides have agreed on in the handshake, if they have.
+    pub fn protocol(&self) -> Option<&[u8]> {
+        self.session().alpn_protocol()
+    }
+
+    pub(crate) fn session(&self) -> &CommonState {
+        self.0.get_ref().1
+    }
 }
 
-/// Secures an accepted stream. The caller bounds its time.
-///
-/// # Errors
-/// When the other side breaks off, or one refuses the other; [`crate::reason()`] has words for it.
-pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
-    certificates: &Certificates,
-    stream: S,
-) -> io::Result<TlsStream<S>> {
-    let accepting = TlsAcceptor::from(certificates.server()).accept(stream).into_fallible();
-    match accepting.await {
-        Ok(stream) => Ok(stream.into()),
-        Err((error, stream)) => {
-            let _ = tokio::time::timeout(REFUSED_TIME_MAX, part(stream)).await;
-            Err(error)
+impl<S: AsyncRead + AsyncWrite + AsRef<TcpStream> + Unpin> AsyncRead for TlsStream<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        // Readers ask whenever their task wakes, and TLS takes long to find that nothing has come.
+        let (Transport(transport), session) = self.0.get_ref();
+        if session.wants_read() {
+            ready!(transport.as_ref().poll_read_ready(cx))?;
+        }
+
+        // One record. The library's own read looks for a second, and keeps an error that it meets
+        // there for the next read, for which the socket may never become ready.
+        let record = ready!(Pin::new(&mut self.0).poll_fill_buf(cx))?;
+        let taken = record.get(..buffer.remaining()).unwrap_or(record);
+        let count = taken.len();
+        buffer.put_slice(taken);
+        Pin::new(&mut self.0).consume(count);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+/// What carries the records. TLS always writes a list of them, mostly of one: that one goes by
+/// `send`, which costs the kernel less than `writev`.
+#[derive(Debug)]
+pub(crate) struct Transport<S>(pub(crate) S);
+
+impl<S: AsyncRead + Unpin> AsyncRead for Transport<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Transport<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        records: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match records {
+            [record] => self.poll_write(cx, record),
+            _ => Pin::new(&mut self.0).poll_write_vectored(cx, records),
         }
     }
-}
 
-/// Closes a stream so that the other side reads why it was refused: the system would answer what it
-/// has sent meanwhile with a reset, and that would be all it sees.
-async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
-    if stream.shutdown().await.is_ok() {
-        let _ = tokio::io::copy(&mut stream.take(REFUSED_BYTES_MAX), &mut tokio::io::sink()).await;
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
     }
-}
 
-/// Secures a stream that was opened to another node. The caller bounds its time.
-///
-/// # Errors
-/// As for [`accept`].
-pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
-    certificates: &Certificates,
-    stream: S,
-) -> io::Result<TlsStream<S>> {
-    let config = certificates.client();
-    let config =
-        config.ok_or_else(|| io::Error::other("these certificates are for callers only"))?;
-    // It is not sent, and names nobody: the certificate is looked at once the stream is there.
-    let name = ServerName::try_from("node").map_err(io::Error::other)?;
-    TlsConnector::from(config).connect(name, stream).await.map(TlsStream::from)
-}
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
 
-/// Whom the certificate of the other side names; nothing when it has shown none, or one without a
-/// name of ours. It was signed by the authority that was asked for.
-pub fn subject_of<S>(stream: &TlsStream<S>) -> Option<Subject> {
-    let (_, session) = stream.get_ref();
-    Subject::of(session.peer_certificates()?.first()?)
-}
-
-/// The protocol that both sides have agreed on in the handshake, if they have.
-pub fn protocol_of<S>(stream: &TlsStream<S>) -> Option<&[u8]> {
-    let (_, session) = stream.get_ref();
-    session.alpn_protocol()
-}
-
-/// When the certificate of the other side ends. A stream may outlast it, and so may a session that
-/// is resumed: there the certificate is not looked at again.
-pub fn ends_of<S>(stream: &TlsStream<S>) -> Option<SystemTime> {
-    let (_, session) = stream.get_ref();
-    ends(session.peer_certificates()?).map(SystemTime::from)
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
 }

@@ -1,16 +1,15 @@
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::issue::{Authority, Issued, Place, authority};
-use crate::{
-    Certificates, Clients, Files, Role, Subject, accept, connect, ends_of, reason, subject_of,
-};
+use crate::{Certificates, Clients, Files, Role, Subject, accept, connect, reason};
 
 const DAYS: u32 = 10;
 
@@ -51,24 +50,31 @@ impl Folder {
     }
 }
 
+/// Both ends of a connection.
+async fn sockets() -> (TcpStream, TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let opened = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    (listener.accept().await.unwrap().0, opened)
+}
+
 /// What both sides of a stream have come to: whom the server has met, and whom the client has.
 async fn meet(
     server: &Certificates,
     client: &Certificates,
 ) -> (io::Result<Option<Subject>>, io::Result<Option<Subject>>) {
-    let (left, right) = tokio::io::duplex(64 * 1024);
+    let (left, right) = sockets().await;
     let accepting = async {
         let mut stream = accept(server, left).await?;
         stream.write_all(b"x").await?;
         stream.flush().await?;
-        assert!(ends_of(&stream).is_some_and(|ends| ends > SystemTime::now()));
-        Ok(subject_of(&stream))
+        assert!(stream.ends().is_some_and(|ends| ends > SystemTime::now()));
+        Ok(stream.subject())
     };
     let connecting = async {
         let mut stream = connect(client, right).await?;
         // Only now has the server looked at the certificate.
         stream.read_u8().await?;
-        Ok(subject_of(&stream))
+        Ok(stream.subject())
     };
     tokio::time::timeout(Duration::from_secs(10), async { tokio::join!(accepting, connecting) })
         .await
@@ -88,10 +94,10 @@ async fn nodes_meet_and_know_each_other() {
 async fn keys_are_exchanged_in_the_cheapest_way_that_both_know() {
     let folder = Folder::new("demo");
     let node = folder.peer(1, DAYS);
-    let (left, right) = tokio::io::duplex(64 * 1024);
+    let (left, right) = sockets().await;
     let (server, _client) = tokio::join!(accept(&node, left), connect(&node, right));
     let server = server.unwrap();
-    let group = server.get_ref().1.negotiated_key_exchange_group().map(|group| group.name());
+    let group = server.session().negotiated_key_exchange_group().map(|group| group.name());
     assert_eq!(group, Some(rustls::NamedGroup::X25519));
 }
 
@@ -196,4 +202,64 @@ async fn a_certificate_that_counts_is_replaced_only_by_one_that_counts() {
     certificates.look(&mut seen).await;
     certificates.look(&mut seen).await;
     assert!(!Arc::ptr_eq(&first, &certificates.server()));
+}
+
+#[test]
+fn all_keys_are_of_p256() {
+    let folder = Folder::new("demo");
+    let client = folder.authority.client("ci", DAYS).unwrap();
+    for issued in [authority("demo", DAYS).unwrap(), folder.node(1, DAYS), client] {
+        assert_eq!(KeyPair::from_pem(&issued.key).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
+    }
+}
+
+#[tokio::test]
+async fn records_that_came_together_are_all_read_while_nothing_more_comes() {
+    let node = Folder::new("demo").peer(1, DAYS);
+    let (left, right) = sockets().await;
+    let (mut server, mut client) =
+        tokio::try_join!(accept(&node, left), connect(&node, right)).unwrap();
+    let sent: Vec<u8> = (0..=250).cycle().take(40_000).collect();
+
+    for (write_len, read_len) in [(100, 7), (100, 40_000), (40_000, 7), (40_000, 40_000)] {
+        let writing = async {
+            for part in sent.chunks(write_len) {
+                client.write_all(part).await.unwrap();
+            }
+            client.flush().await.unwrap();
+        };
+        let mut came = vec![0; sent.len()];
+        let reading = async {
+            for part in came.chunks_mut(read_len) {
+                server.read_exact(part).await.unwrap();
+            }
+        };
+        let both = async { tokio::join!(writing, reading) };
+        tokio::time::timeout(Duration::from_secs(10), both).await.unwrap();
+        assert!(came == sent, "written by {write_len}, read by {read_len}");
+    }
+
+    client.shutdown().await.unwrap();
+    assert_eq!(server.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn a_forged_record_behind_a_good_one_is_an_error_at_once() {
+    let node = Folder::new("demo").peer(1, DAYS);
+    let (left, right) = sockets().await;
+    right.set_nodelay(true).unwrap();
+    let mut forger = right.into_std().unwrap();
+    let right = TcpStream::from_std(forger.try_clone().unwrap()).unwrap();
+    let (mut server, mut client) =
+        tokio::try_join!(accept(&node, left), connect(&node, right)).unwrap();
+
+    client.write_all(b"good").await.unwrap();
+    client.flush().await.unwrap();
+    // Application data of 5,120 bytes: more than the library reads together with the good record.
+    forger.write_all(&[&[23, 3, 3, 20, 0][..], &[0; 5_120]].concat()).unwrap();
+
+    let mut came = Vec::new();
+    let read = tokio::time::timeout(Duration::from_secs(10), server.read_to_end(&mut came)).await;
+    assert_eq!(read.unwrap().unwrap_err().kind(), io::ErrorKind::InvalidData);
+    assert_eq!(came, b"good");
 }

@@ -42,7 +42,7 @@ impl Target {
         let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
         let secured = tls.connect(host.trim_matches(['[', ']']), tcp).await?;
-        Ok(Either::Right(Box::new(secured)))
+        Ok(Either::Right(secured))
     }
 }
 

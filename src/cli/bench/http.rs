@@ -14,7 +14,7 @@ const HEADERS_MAX: usize = 32;
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// A stream in plain text, or over TLS.
-pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// A connection that is kept open.
 #[derive(Debug)]
