@@ -31,6 +31,7 @@ async fn only_leases_with_a_call_are_kept_alive() {
     let begun = Instant::now();
     let kept = acquired(&group, acquire("api", "kept")).await;
     let left = acquired(&group, acquire("api", "left")).await;
+    let queued = begun.elapsed();
     let mut events = group.events(None);
     let attachment = group.attach(kept.id, 0);
 
@@ -50,7 +51,7 @@ async fn only_leases_with_a_call_are_kept_alive() {
     assert!(took >= kept_all + Duration::from_secs(15), "{took:?}");
     assert_eq!(soon("cancelled", ended()).await, (left.id, LeaseState::Cancelled));
     let took = begun.elapsed();
-    assert!(took >= Duration::from_secs(15) && took < Duration::from_secs(16), "{took:?}");
+    assert!(took >= Duration::from_secs(15) && took < queued + Duration::from_secs(16), "{took:?}");
     assert!(group.read(|state| state.is_waiting(kept.id)));
     drop(attachment);
 }

@@ -123,7 +123,7 @@ async fn the_time_left_is_not_more_than_what_is_left() {
         let leader = cluster.leader().await;
         for node in cluster.nodes() {
             // The leader's own commit takes a while, and the way from another node as long again.
-            let group = cluster.group(node);
+            let (group, asked) = (cluster.group(node), Instant::now());
             let held = view(
                 group
                     .submit(acquire_for("api", &format!("{n}-{node}"), 0, 2_000))
@@ -136,7 +136,9 @@ async fn the_time_left_is_not_more_than_what_is_left() {
             // What is left is looked at a moment later.
             let left_then = left_then + u64::try_from(answered.elapsed().as_millis()).unwrap() + 1;
             assert!(told <= left_then, "node {node}: told {told} ms, and {left_then} ms were left");
-            assert!(told > 1_800, "node {node}: told {told} ms only");
+            // A follower cannot know when the leader answered, and takes off its whole call too.
+            let took = u64::try_from((answered - asked).as_millis()).unwrap() + 2;
+            assert!(told + 2 * took >= 2_000, "node {node}: told {told} ms after {took} ms");
         }
     }
 }

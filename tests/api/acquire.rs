@@ -14,6 +14,7 @@ async fn granted_has_its_fields_and_headers() {
         "slots": {"kind": "concurrency", "quota": 20}
     });
     let node = node_with(limits).await;
+    let asked = Instant::now();
     let granted = node.client.granted("r", json!({"load": 48750, "ttl_ms": 30000})).await;
     granted.has_fields(&GRANTED);
     assert_eq!(granted.str("state"), "held");
@@ -34,7 +35,8 @@ async fn granted_has_its_fields_and_headers() {
     assert_eq!(left[0], "\"slots\";r=19");
     // A bucket fills while the answer is on its way.
     let (units, seconds) = left[1].strip_prefix("\"tpm\";r=").unwrap().split_once(";t=").unwrap();
-    assert!((41250..42000).contains(&units.parse::<u64>().unwrap()), "{units}");
+    let filled = (asked.elapsed().as_millis() + 1) * 90_000 / 60_000;
+    assert!((41_250..=41_250 + filled).contains(&units.parse::<u128>().unwrap()), "{units}");
     assert!((1..=60).contains(&seconds.parse::<u64>().unwrap()), "{seconds}");
 }
 

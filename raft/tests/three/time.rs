@@ -14,6 +14,9 @@ async fn log_time_runs_on_across_failovers_and_never_ahead_of_real_time() {
     let mut cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let mut last = LogTime(0);
+    let behind = |now: LogTime| begun.elapsed().checked_sub(Duration::from_micros(now.0)).unwrap();
+    // Log time began with the group, whose disks took their time before.
+    let at_first = behind(cluster.group(cluster.leader().await).read_now(|_, now| now));
 
     for round in 0..3 {
         let leader = cluster.leader().await;
@@ -31,9 +34,8 @@ async fn log_time_runs_on_across_failovers_and_never_ahead_of_real_time() {
     }
 
     // Each failover may cost a delay of replication, never the time without a leader.
-    let now = cluster.group(cluster.leader().await).read_now(|_, now| now);
-    let real = u64::try_from(begun.elapsed().as_micros()).unwrap();
-    assert!(now.0 <= real && now.0 > real - 500_000, "{now} of {real}us");
+    let at_last = behind(cluster.group(cluster.leader().await).read_now(|_, now| now));
+    assert!(at_last < at_first + Duration::from_millis(500), "{at_last:?}, at first {at_first:?}");
 }
 
 /// Of any two entries, the later one's log time is ahead by no more than the real time between
