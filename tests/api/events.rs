@@ -8,7 +8,7 @@ use reqwest::{Response, StatusCode};
 use serde_json::json;
 
 use crate::calls::node_with;
-use crate::harness::{Node, concurrency};
+use crate::harness::{Node, bare_client, concurrency};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -162,7 +162,7 @@ struct Resumed {
 impl Resumed {
     async fn open(&self) -> Wire {
         let url = format!("{}/v1/events?region=local", self.url);
-        let request = reqwest::Client::new().get(url).header("last-event-id", &self.id);
+        let request = bare_client().get(url).header("last-event-id", &self.id);
         let answer = request.send().await.unwrap();
         assert_eq!(answer.headers()["content-type"], "text/event-stream");
         Wire { answer, text: String::new() }
@@ -234,7 +234,7 @@ async fn what_cannot_be_told_is_refused() {
     node.client.get("/v1/events?since=1").await.problem(400, "bad-request").says(&["since"]);
 
     for id in ["7", "local:1", "local:x:1"] {
-        let request = reqwest::Client::new().get(format!("{}/v1/events", node.url()));
+        let request = bare_client().get(format!("{}/v1/events", node.url()));
         let answer = request.header("last-event-id", id).send().await.unwrap();
         assert_eq!(answer.status(), StatusCode::BAD_REQUEST, "{id}");
     }
@@ -243,7 +243,7 @@ async fn what_cannot_be_told_is_refused() {
 #[tokio::test]
 async fn there_are_so_many_streams_and_each_gives_its_place_back() {
     let node = node_with(concurrency(1)).await;
-    let http = reqwest::Client::new();
+    let http = bare_client();
     let url = format!("{}/v1/events", node.url());
     let mut open = Vec::new();
     for _ in 0..256 {

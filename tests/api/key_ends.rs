@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::harness::{Client, NodeInside, concurrency, eventually};
+use crate::harness::{Client, NodeInside, bare_client, concurrency, eventually};
 
 /// A key with this scope on every resource: its id, and a client with it.
 async fn key(admin: &Client, action: &str) -> (String, String) {
@@ -50,7 +50,7 @@ async fn a_stream_of_events_ends_with_its_key() {
     let node = NodeInside::with_keys().await;
     let (id, key) = key(&node.client, "read").await;
     let url = format!("{}/v1/events", node.url());
-    let stream = reqwest::Client::new().get(url).bearer_auth(key).send().await.unwrap();
+    let stream = bare_client().get(url).bearer_auth(key).send().await.unwrap();
     assert_eq!(stream.status(), 200);
     revoke(&node.client, &id).await;
     let ended = tokio::time::timeout(Duration::from_secs(10), stream.text()).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Client, NodeInside, eventually};
+use crate::harness::{Answer, Client, NodeInside, bare_client, eventually};
 
 /// The table that a unit test holds equal to the routes.
 const API: &str = include_str!("../../docs/api.md");
@@ -135,8 +135,8 @@ async fn every_route_asks_every_caller_for_what_it_needs() {
 /// The status of a call whose body nothing accepts, so that it changes nothing.
 async fn status(url: &str, caller: &Caller, method: &Method, path: &str, name: &str) -> u16 {
     let path = path.replace("{name}", name).replace("{id}", "x").replace("{file}", "x");
-    let http = reqwest::Client::builder().no_proxy().timeout(READ_AHEAD).build().unwrap();
-    let mut request = http.request(method.clone(), format!("{url}{path}"));
+    let mut request =
+        bare_client().request(method.clone(), format!("{url}{path}")).timeout(READ_AHEAD);
     if *method != Method::GET {
         request = request.body("{");
     }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::calls::node_with;
-use crate::harness::{concurrency, eventually};
+use crate::harness::{bare_client, concurrency, eventually};
 
 fn sum(row: &Value) -> u64 {
     row.as_array().unwrap().iter().filter_map(Value::as_u64).sum()
@@ -85,7 +85,7 @@ async fn ranges_are_bounded_and_what_is_new_can_be_asked_for() {
 #[tokio::test]
 async fn the_page_is_served_with_its_policy() {
     let node = node_with(concurrency(1)).await;
-    let http = reqwest::Client::new();
+    let http = bare_client();
     let page = http.get(node.url()).send().await.unwrap();
     let policy = page.headers()["content-security-policy"].to_str().unwrap().to_owned();
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");

@@ -37,6 +37,17 @@ pub struct Answer {
     pub body: Value,
 }
 
+/// A client for calls that a test makes by hand, in plain text.
+pub fn bare_client() -> reqwest::Client {
+    builder([]).build().unwrap()
+}
+
+/// Without the authorities of the system, which take longer to read than most tests take to run.
+fn builder(ca: impl IntoIterator<Item = reqwest::Certificate>) -> reqwest::ClientBuilder {
+    let _ = ratequeue_tls::cryptography().install_default();
+    reqwest::Client::builder().no_proxy().tls_certs_only(ca)
+}
+
 impl Client {
     pub fn new(url: String) -> Self {
         Self::believing(url, [])
@@ -49,9 +60,7 @@ impl Client {
     }
 
     fn believing(url: String, ca: impl IntoIterator<Item = reqwest::Certificate>) -> Self {
-        // Clients that a test makes by hand need it too.
-        let _ = ratequeue_tls::cryptography().install_default();
-        let http = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_certs_only(ca);
+        let http = builder(ca).timeout(TIMEOUT);
         Self { http: http.build().unwrap(), url: Arc::new(Mutex::new(url)) }
     }
 
@@ -59,7 +68,7 @@ impl Client {
     pub fn with_key(&self, key: &str) -> Self {
         let value = HeaderValue::from_str(&format!("Bearer {key}")).unwrap();
         let headers = HeaderMap::from_iter([(AUTHORIZATION, value)]);
-        let http = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().default_headers(headers);
+        let http = builder([]).timeout(TIMEOUT).default_headers(headers);
         Self { http: http.build().unwrap(), url: Arc::clone(&self.url) }
     }
 

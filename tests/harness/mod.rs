@@ -23,7 +23,7 @@ mod secrets;
 mod terminal;
 mod wait;
 
-pub use http::{Answer, Client, LEVEL, concurrency, rate};
+pub use http::{Answer, Client, LEVEL, bare_client, concurrency, rate};
 pub use inside::NodeInside;
 pub use node::{Node, Start, Tree, program, program_at_terminal, program_in_session, run, url_in};
 pub use proxy::{Cut, Proxy};

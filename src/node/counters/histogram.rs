@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn memory_does_not_grow_with_what_is_recorded() {
         let mut histogram = Histogram::default();
-        (0..1_000_000).for_each(|n| histogram.record(n * n));
+        (0..10_000).for_each(|n| histogram.record(n * n * n));
         assert!(histogram.buckets.len() <= 240, "{}", histogram.buckets.len());
         assert_eq!(size_of::<(u8, u32)>(), 8);
     }
