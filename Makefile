@@ -1,11 +1,13 @@
 # The verbs of this repository. They do the same here and in CI.
 
+MAKEFLAGS += --no-print-directory
+
 CARGO ?= cargo
 HTTP ?= 127.0.0.1:7600
 DATA ?= ratequeue-data
 CONFIG ?= cluster-configs/one-region.toml
 
-.PHONY: help setup setup-test setup-sdk run cluster check test fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
+.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
 
 help: ## Shows the verbs
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -39,19 +41,34 @@ lint: setup-test ## The part of check that takes seconds: format, layering, room
 # What is compiled for the tests is linted, and documented, on the way.
 check: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/check/rustc.sh
 check: export RUSTDOC = $(CURDIR)/scripts/check/rustdoc.sh
+# What would make a second build fast costs the first one minutes and gigabytes.
+check: export CARGO_INCREMENTAL = 0
 check: lint ## Writes nothing: lints, generated files, docs, the page, tests
+	scripts/meanwhile.sh inspections $(MAKE) program
+	$(MAKE) test
+
+inspections:
 	scripts/check/deny.sh
 	scripts/check/prometheus.py
 	dashboard/check.sh
-	$(MAKE) --no-print-directory test
 
-test: setup-test ## Runs every test, those of the Python package too
+test: program ## Runs every test, those of the Python package too
+	scripts/meanwhile.sh test-programs $(MAKE) from-outside
 	scripts/test.sh fuzzers examples patient
-	$(MAKE) --no-print-directory --jobs 3 --output-sync faults readme full-disk kills
-	sdk/python/check.sh
-	dashboard/e2e.sh
 	scripts/dist/build.sh --quick
 	scripts/dist/check.sh
+
+program: setup-test
+	$(CARGO) build --workspace --locked
+
+# What needs nothing but the program.
+from-outside:
+	$(MAKE) --jobs 3 --output-sync faults readme full-disk kills
+	sdk/python/check.sh
+	dashboard/e2e.sh
+
+test-programs:
+	$(CARGO) build --workspace --all-targets --locked
 
 fuzzers:
 	scripts/fuzz.sh 0
