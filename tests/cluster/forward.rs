@@ -41,6 +41,8 @@ fn acquire_and_wait(
 
 /// A call that is seen to wait, as the last one in the queue.
 async fn wait_at(node: &Client, key: &'static str) -> Waiting {
+    // Its list may lack the last one that came, until a linearizable read has it catch up.
+    node.get("/v1/resources/queue").await.is(200);
     let before = node.leases("queue", "waiting").await.len();
     let call = acquire_and_wait(node, key);
     let id = eventually("the call is in the queue", || async {
@@ -145,6 +147,7 @@ async fn the_same_key_is_the_same_lease_at_every_node() {
             .problem(422, "idempotency-conflict");
     }
 
+    cluster.agree(&[1, 2, 3]).await;
     assert_eq!(cluster.at(3).leases("queue", "held").await.len(), 1);
 }
 

@@ -16,6 +16,12 @@ async fn create(admin: &Client) -> Answer {
     made
 }
 
+/// Waits until a node has applied all changes of keys that were answered: it lists none before.
+pub async fn catch_up(admin: &Client) {
+    let is_listed = || async { (admin.get("/v1/keys").await.status == 200).then_some(()) };
+    eventually("the keys are listed", is_listed).await;
+}
+
 #[tokio::test]
 async fn a_revoked_key_counts_only_where_nobody_can_hear_of_it() {
     let _turn = Turn::alone();
@@ -49,8 +55,10 @@ async fn a_revoked_key_counts_only_where_nobody_can_hear_of_it() {
         [204, 404].contains(&revoked.status).then_some(())
     })
     .await;
-    reader(1).get("/v1/keys/self").await.problem(401, "unauthenticated");
-    reader(2).get("/v1/keys/self").await.problem(401, "unauthenticated");
+    for id in [1, 2] {
+        catch_up(&admin(id)).await;
+        reader(id).get("/v1/keys/self").await.problem(401, "unauthenticated");
+    }
     reader(3).get("/v1/keys/self").await.is(200);
 
     network.heal(3);

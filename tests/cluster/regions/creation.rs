@@ -57,6 +57,9 @@ async fn one_of_many_racing_creations_wins() {
 
 /// A name is in the state of one group only.
 async fn lives_once(cluster: &Cluster, name: &str, placement: &str) {
+    // A list is of what some node of the group has applied.
+    let holders = if placement == GLOBAL { (1..=9).collect() } else { cluster.ids_in(placement) };
+    cluster.agree_on(placement, &holders).await;
     for door in DOORS {
         let page = cluster.at(door).get("/v1/resources?limit=1000").await;
         let items = page.is(200).body["items"].as_array().unwrap();

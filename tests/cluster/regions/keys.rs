@@ -5,6 +5,7 @@ use serde_json::json;
 use super::wan::Wan;
 use super::{AP, REGIONS};
 use crate::harness::{concurrency, eventually};
+use crate::keys::catch_up;
 use crate::turn::Turn;
 
 #[tokio::test]
@@ -33,6 +34,7 @@ async fn a_revoked_key_is_granted_only_what_a_region_that_is_cut_off_has_itself(
     })
     .await;
     for id in 1..=6 {
+        catch_up(&admin(id)).await;
         acquire(id, cluster.region_of(id)).await.problem(401, "unauthenticated");
     }
     for id in cluster.ids_in(AP) {

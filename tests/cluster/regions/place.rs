@@ -73,7 +73,8 @@ async fn a_lease_of_another_region_can_be_used_like_any() {
         );
         assert_eq!(far.lease(&id).await.is(200).str("state"), "held");
         assert_eq!(far.extend(&id, json!({"ttl_ms": 70_000})).await.is(200).str("state"), "held");
-        assert_eq!(far.leases(&name, "held").await.len(), 1);
+        let is_listed = || async { (far.leases(&name, "held").await.len() == 1).then_some(()) };
+        eventually("the list has it", is_listed).await;
         let stats = eventually("the stats know it", || async {
             let stats = far.stats(&name).await;
             (stats["held"] == 1).then_some(stats)
