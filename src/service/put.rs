@@ -109,7 +109,7 @@ impl PutResourceFlow<'_> {
     /// # Errors
     /// Why not; what was claimed for it is given back.
     async fn run(self) -> Result<Answered<Put>, ServiceError> {
-        let mut home = self.member.locate(self.name());
+        let mut home = self.member.locate(self.name()).filter(|home| self.may_go_to(home));
         if let Some(answer) = self.recall_from_elsewhere(home.as_ref()).await? {
             return Ok(answer);
         }
@@ -133,13 +133,19 @@ impl PutResourceFlow<'_> {
         matches!(self.put.condition, Condition::Present | Condition::Version(_))
     }
 
+    /// A put that was relayed is for this region alone: its sender may only be looking for an
+    /// answer that is remembered here, and have other places to ask.
+    fn may_go_to(&self, home: &Home) -> bool {
+        !self.call.is_relayed || home.placement == self.member.region.name()
+    }
+
     async fn round(&self, known: Option<Home>) -> Result<Round, ServiceError> {
-        let (home, fresh) = match known {
+        let (home, fresh) = match known.filter(|home| self.may_go_to(home)) {
             Some(home) => (home, false),
+            None if self.call.is_relayed => return self.recall_or_wrong_region().await,
             None if self.must_exist() => {
                 return Err(Refusal::VersionConflict { version: None }.into());
             }
-            None if self.call.is_relayed => return self.recall_or_wrong_region().await,
             None => match self.claim_anew().await? {
                 Claimed::Now(home, fresh) => (home, fresh),
                 Claimed::Never(round) => return Ok(round),
@@ -154,7 +160,6 @@ impl PutResourceFlow<'_> {
 
         match self.member.group_of(&home.placement) {
             Some(group) => self.put_here(group, &home, fresh).await,
-            None if self.call.is_relayed => self.recall_or_wrong_region().await,
             None => match self.router.relay(&home.placement).await {
                 Ok(reply) => {
                     if fresh && matches!(reply.verdict, Verdict::NotFound | Verdict::Refused) {
@@ -237,17 +242,19 @@ impl PutResourceFlow<'_> {
         Ok(None)
     }
 
-    /// The same of a resource that has its name from another one: what the put made, or changed,
-    /// may have been that.
+    /// The same of the places where the name was before: what the put made, or changed, may have
+    /// been another resource of this name.
     async fn recall_from_elsewhere(
         &self,
         home: Option<&Home>,
     ) -> Result<Option<Answered<Put>>, ServiceError> {
-        let Some(home) = home.filter(|_| self.call.can_return && !self.call.is_relayed) else {
+        // Who claims a name is told by the catalog where it was.
+        let claims = home.is_none() && !self.must_exist();
+        if claims || !self.call.can_return || self.call.is_relayed {
             return Ok(None);
-        };
+        }
         let mut places = self.member.past_places(self.name());
-        places.retain(|place| place.as_str() != home.placement);
+        places.retain(|place| home.is_none_or(|home| place.as_str() != home.placement));
         self.recall(&places).await
     }
 

@@ -81,11 +81,7 @@ impl Service {
             let Reply::Patched(view) = reply else { return Err(ServiceError::contradiction()) };
             Ok((view, index))
         };
-
-        match router.recall(resource, &change).await? {
-            Some(answer) => Ok(answer),
-            None => router.by_resource(resource, change).await,
-        }
+        router.change_resource(resource, change).await
     }
 
     /// Deletes a resource, and gives its name back. It goes on to its end when the caller leaves.
@@ -106,7 +102,7 @@ impl Service {
             let Reply::Deleted = reply else { return Err(ServiceError::contradiction()) };
             Ok(((), index))
         };
-        router.by_resource(resource, handle).await
+        router.change_resource(resource, handle).await
     }
 
     /// The resources of all regions. `show` makes the answer of the page, where the page is read.

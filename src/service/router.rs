@@ -8,8 +8,6 @@
 //! What this node knows of the catalog may lag. So when a resource is not found where it was
 //! believed to be, the catalog is asked and the call made again; nothing has happened until then.
 
-use std::collections::BTreeSet;
-
 use ratequeue_limiter::{LeaseId, Refusal, Reply, ResourceName};
 use ratequeue_raft::{Applied, Group};
 
@@ -107,53 +105,46 @@ impl<'a> Router<'a> {
             return self.nowhere(name, &handle).await.map_err(about)?;
         };
         let attempt = self.at(&home.placement, &handle).await.map_err(about)?;
-        if !attempt.as_ref().is_err_and(ServiceError::is_wrong_region) {
-            return attempt;
-        }
-        if !self.call.is_relayed {
+        if attempt.as_ref().is_err_and(ServiceError::is_wrong_region) && !self.call.is_relayed {
             return Err(about(Cause::Moving.into()));
-        }
-
-        // It may have been made when the resource was here.
-        if self.kind == CallKind::Patch {
-            let remembered = self.at(self.own(), &handle).await.map_err(about)?;
-            if !is_lost(&remembered) {
-                return remembered;
-            }
         }
         attempt
     }
 
-    /// The answer that a change got where the resource was until a moment ago: a change that is
-    /// repeated is not made again on another resource of the name. It is looked for as far as
-    /// this node knows the catalog.
+    /// As [`Router::by_resource`], for a patch or a delete. One that is repeated is not made again
+    /// on another resource of the name: where the name was until a moment ago, as far as this node
+    /// knows the catalog, it is looked for first.
     ///
     /// # Errors
-    /// When one of those places cannot be asked; and those of the group that remembers it.
-    pub async fn recall<T, H, F>(
+    /// Also when one of those places cannot be asked.
+    pub async fn change_resource<T, H, F>(
         &self,
         name: &ResourceName,
-        handle: &H,
-    ) -> Result<Option<Answered<T>>, ServiceError>
+        handle: H,
+    ) -> Result<Answered<T>, ServiceError>
     where
         H: Fn(Group) -> F,
         F: Future<Output = Handled<T>>,
     {
-        if self.call.is_relayed || !self.call.can_return {
-            return Ok(None);
+        // Its sender asks the places in their order, the global group too.
+        if self.call.is_relayed {
+            return self.at(self.own(), &handle).await?;
         }
 
-        let here = self.member.locate(name).map(|home| home.placement);
-        for placement in self.member.past_places(name) {
-            if here.as_deref() == Some(placement.as_str()) {
-                continue;
-            }
-            let attempt = self.at(placement.as_str(), handle).await?;
-            if !is_lost(&attempt) {
-                return attempt.map(Some);
+        let home = self.member.locate(name).map(|home| home.placement);
+        // What is gone is gone, also while a place cannot be asked: see `nowhere`.
+        let is_gone = self.kind == CallKind::Delete && home.is_none();
+        if self.call.can_return && !is_gone {
+            let mut places = self.member.past_places(name);
+            places.retain(|place| home.as_deref() != Some(place.as_str()));
+            for place in places {
+                let attempt = self.at(place.as_str(), &handle).await?;
+                if !is_lost(&attempt) {
+                    return attempt;
+                }
             }
         }
-        Ok(None)
+        self.by_resource(name, handle).await
     }
 
     /// Has a call of a lease decided in the group that its id names.
@@ -281,9 +272,7 @@ impl<'a> Router<'a> {
             return Ok(attempt);
         }
 
-        let others =
-            if self.call.is_relayed { BTreeSet::new() } else { self.member.regions.others() };
-        for placement in [GLOBAL.to_owned()].into_iter().chain(others) {
+        for placement in [GLOBAL.to_owned()].into_iter().chain(self.member.regions.others()) {
             // One that cannot be asked may remember it. The resource is gone in either case, and
             // that is what "not found" says too.
             match self.at(&placement, handle).await {

@@ -244,35 +244,47 @@ async fn a_repeated_put_does_not_create_again_what_was_deleted() {
     }
 }
 
-/// A change is repeated after its resource was deleted and another of its name created in another
-/// region.
+/// A name goes through all placements. After each change all changes so far are repeated, through
+/// each region.
 #[tokio::test]
-async fn a_repeated_patch_does_not_change_another_resource_of_the_name() {
+async fn a_repeated_change_leaves_another_resource_of_the_name_alone() {
     let _turn = Turn::shared();
     let cluster = near(&[(EU, 1), (US, 1)]).await;
     let path = "/v1/resources/moved";
-
-    let patch = |at: u64| {
-        let change = json!({"limits": {"slots": {"quota": 7}}});
-        cluster.at(at).call(Method::PATCH, path, &[("Idempotency-Key", "patch")], Some(change))
+    let said = |answer: Answer| {
+        (answer.status, answer.body["placement"].clone(), answer.body["limits"].clone())
     };
 
-    eventually("it is created", || async {
-        let answer =
-            cluster.at(1).put(path, json!({"placement": EU, "limits": concurrency(1)})).await;
-        (answer.status == 201).then_some(())
-    })
-    .await;
+    let mut made = Vec::new();
+    for placement in [EU, US, GLOBAL, EU] {
+        let created = json!({"placement": placement, "limits": concurrency(1)});
+        for (method, condition, body, status) in [
+            (Method::PUT, None, Some(created), 201),
+            (Method::PUT, Some(("If-Match", "*")), Some(json!({"limits": concurrency(2)})), 200),
+            (Method::PATCH, None, Some(json!({"limits": {"slots": {"quota": 3}}})), 200),
+            (Method::DELETE, None, None, 204),
+        ] {
+            let (cluster, key) = (&cluster, format!("key-{}", made.len()));
+            let change = async move |door| {
+                let mut headers = vec![("Idempotency-Key", key.as_str())];
+                headers.extend(condition);
+                cluster.at(door).decided(method.clone(), path, &headers, body.clone()).await
+            };
+            let first = change(1).await;
+            first.is(status);
+            made.push((change, said(first)));
 
-    assert_eq!(patch(1).await.is(200).str("placement"), EU);
-    cluster.at(1).delete(path).await.is(204);
-    cluster.at(2).put(path, json!({"placement": US, "limits": concurrency(1)})).await.is(201);
-
-    for door in [1, 2] {
-        // A node may see the catalog a moment late.
-        cluster.agree_on(GLOBAL, &[1, 2]).await;
-        assert_eq!(patch(door).await.is(200).str("placement"), EU, "its first answer");
-        assert_eq!(cluster.at(door).get(path).await.is(200).body["limits"]["slots"]["quota"], 1);
+            // A node may see the catalog a moment late.
+            cluster.agree_on(GLOBAL, &[1, 2]).await;
+            let before = said(cluster.at(1).get(path).await);
+            for (nth, (change, first)) in made.iter().enumerate() {
+                for door in [1, 2] {
+                    let what = format!("change {nth} of {}, at node {door}", made.len());
+                    assert_eq!(said(change(door).await), *first, "{what}");
+                    assert_eq!(said(cluster.at(door).get(path).await), before, "{what}");
+                }
+            }
+        }
     }
 }
 
