@@ -34,6 +34,8 @@ class Scenario:
     is_quiet: bool = False
     # Leaders must have changed: the run does nothing else.
     changes_leaders: bool = False
+    # Something goes wrong while the cluster is formed: scripts/sim/foundings.py.
+    has_rough_founding: bool = False
 
 
 SCENARIOS = {each.name: each for each in (
@@ -79,4 +81,7 @@ SIMULATED = {each.name: each for each in (
     Scenario("members", ("replace", "grow", "kill_leader"), 8_000, 2_000, strangers=12, rate=_RATE),
     Scenario("regions", ("cut_region", "cut_regions", "kill_region", "distance", "global_leader"), 8_000,
              regions=THREE_REGIONS, rate=_RATE),
+    Scenario("founding", ("moving_name", "global_leader"), 8_000, regions=THREE_REGIONS, rate=_RATE, has_rough_founding=True),
+    Scenario("names", ("moving_name", "broken_creation"), 30_000, regions=THREE_REGIONS, nodes=1, rate=_RATE_QUIET, is_quiet=True,
+             checkpoint_interval="1h"),
 )}

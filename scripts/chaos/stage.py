@@ -232,8 +232,15 @@ class Stage:
 
     def command(self, *words: str) -> bool:
         """`ratequeue cluster ...`; whether it has done what it was asked for."""
-        line = [str(self.nodes.binary), "cluster", *words, "--cluster", str(self.nodes.file)]
-        return subprocess.run(line, capture_output=True, timeout=60).returncode == 0
+        return self.refusal(*words) is None
+
+    def refusal(self, *words: str) -> str | None:
+        """The same; why it has not."""
+        done = subprocess.run(self.command_line(*words), capture_output=True, text=True, timeout=60)
+        return done.stderr if done.returncode else None
+
+    def command_line(self, *words: str) -> list[str]:
+        return [str(self.nodes.binary), "cluster", *words, "--cluster", str(self.nodes.file)]
 
     # Members
 
@@ -363,6 +370,17 @@ class Stage:
         return usual
 
     # Clients
+
+    def ask(self, method: str, path: str, body: Any = None, key: str | None = None) -> tuple[int, Any]:
+        """A call that is in no history, through any node, repeated until its answer is known."""
+        def known() -> tuple[int, Any] | None:
+            node = self.by_id[self.random.choice(sorted(set(self.ids) - self.down))]
+            with contextlib.suppress(OSError, ValueError), contextlib.closing(Caller(node.http, 5.0)) as caller:
+                status, said = caller.call(method, path, body, key)
+                return (status, said) if status < 500 else None
+            return None
+
+        return self.until(f"{method} {path} is answered", known, 30.0)
 
     def change(self, do: str, path: str, resource: str, key: str, body: dict[str, Any]) -> bool:
         """A change of a resource, through any node, repeated until it is known; whether it was made."""

@@ -9,6 +9,7 @@ from pathlib import Path
 _HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(_HERE.parent / "chaos"), str(_HERE.parents[1] / "tests" / "testnet")]
 
+import foundings  # noqa: E402
 import nemesis  # noqa: E402
 import simulated  # noqa: E402
 from scenarios import ONE_REGION, Scenario  # noqa: E402
@@ -19,16 +20,19 @@ _CLIENTS = 2
 _MARGIN_MS = 5
 
 
-def staged(scenario: Scenario, binary: Path, folder: Path, dice: random.Random) -> simulated.Simulated:
+def staged(scenario: Scenario, binary: Path, folder: Path, seed: int) -> simulated.Simulated:
     nodes = scenario.nodes + scenario.strangers
     plan = simulated.one_region(nodes) if scenario.regions == ONE_REGION else simulated.regions(scenario.regions, nodes)
     members = list(range(1, scenario.nodes + 1)) if scenario.strangers else None
     machines = simulated.Machines(binary, plan, folder, members, scenario.has_disks)
     machines.checkpoint_interval = scenario.checkpoint_interval
-    machines.start()
-    stage = simulated.Simulated(machines, folder, dice)
+    stage = simulated.Simulated(machines, folder, random.Random(f"{scenario.name} {seed}"))
     if scenario.regions != ONE_REGION:
         stage.set_rtt(_RTT_MS)
+    if scenario.has_rough_founding:
+        foundings.found(stage, seed)
+    else:
+        machines.start()
     return stage
 
 
@@ -37,7 +41,7 @@ def main() -> None:
     wish = json.loads((folder / "wish.json").read_text())
     scenario = Scenario(**wish["scenario"])
     result = nemesis.Result(scenario.name, wish["seed"], folder)
-    stage = staged(scenario, Path(wish["binary"]), folder, random.Random(f"{scenario.name} {wish['seed']}"))
+    stage = staged(scenario, Path(wish["binary"]), folder, wish["seed"])
     nemesis.play(scenario, stage, result, wish["seed"], wish["seconds"], _CLIENTS, _MARGIN_MS)
     nemesis.write(folder / "result.json", {"faults": result.faults, "violations": result.violations, "weak": result.weak})
 

@@ -59,16 +59,16 @@ class Cluster:
     def nodes_of(self, region: int) -> list[Node]:
         return self.plan.nodes_of(region)
 
-    def describe(self) -> None:
-        """Writes the cluster file."""
-        self.file.write_text(self._description())
+    def describe(self, regions: dict[str, list[Node]] | None = None) -> None:
+        """Writes the cluster file: of these regions, else of all as they are."""
+        regions = regions or {self.region_name(region): self.nodes_of(region) for region in self.plan.region_numbers()}
+        self.file.write_text(self._description(regions))
 
-    def _description(self) -> str:
+    def _description(self, regions: dict[str, list[Node]]) -> str:
         lines = [f'name = "{self.plan.tag}"', ""]
-        for region in self.plan.region_numbers():
-            lines += [f"[regions.{self.region_name(region)}]", "nodes = ["]
-            lines += [f'  {{ id = {self.id_of(node)}, http = "{node.http}", peer = "{node.peer}" }},'
-                      for node in self.nodes_of(region)]
+        for name, nodes in regions.items():
+            lines += [f"[regions.{name}]", "nodes = ["]
+            lines += [f'  {{ id = {self.id_of(node)}, http = "{node.http}", peer = "{node.peer}" }},' for node in nodes]
             lines += ["]", ""]
         if self._global_voters is not None:
             lines += ["[global]", f"voters_per_region = {self._global_voters}", ""]

@@ -1,0 +1,53 @@
+"""A node is killed while it creates resources in another region, each of which has come to another step. Nobody tries again. Two minutes later each
+name has its resource, or is free. Only the simulation has the time for that."""
+import contextlib
+import json
+import time
+from http.client import HTTPConnection
+
+from call import Caller
+from stage import Stage
+
+_LIMITS = {"slots": {"kind": "concurrency", "quota": 1}}
+_NAMES = 16
+# A claim is abandoned after a minute, and claims are looked at once a minute.
+_SWEPT_S = 125
+
+
+def strike(stage: Stage) -> dict[str, object]:
+    here, there = stage.random.sample(sorted(stage.regions), 2)
+    node = stage.random.choice(stage.regions[here])
+    paths = [f"/v1/resources/broken-{time.monotonic_ns()}-{nth}" for nth in range(_NAMES)]
+    with contextlib.ExitStack() as calls:
+        for path in paths:
+            call = calls.enter_context(contextlib.closing(HTTPConnection(stage.node(node).http)))
+            call.request("PUT", path, json.dumps({"placement": there, "limits": _LIMITS}))
+            stage.hold(0.01, 0.015)
+        stage.kill(node)
+    # What it has sent is carried out meanwhile.
+    stage.hold(3, 5)
+    stage.start(node)
+    stage.wait_ready()
+
+    missing = [path for path in paths if stage.ask("GET", path)[0] == 404]
+    left = _claimed(stage, node, there, missing)
+    stage.confirm(bool(left), "a name is claimed that has no resource")
+    time.sleep(_SWEPT_S)
+    still = _claimed(stage, node, there, left)
+    stage.require(not still, f"after {_SWEPT_S} s {still} are still claimed for {there}, where they are not")
+    return {"node": node, "region": there, "created": _NAMES - len(missing), "left": len(left)}
+
+
+def _claimed(stage: Stage, node: int, region: str, paths: list[str]) -> list[str]:
+    """No call shows a claim. But while its region is cut off, only of a name that is free can a node say that there is no such resource."""
+    def is_free(path: str) -> bool:
+        with contextlib.suppress(OSError), contextlib.closing(Caller(stage.node(node).http, 1.0)) as caller:
+            return caller.call("GET", path)[0] == 404
+        return False
+
+    stage.cut_regions([stage.node(stage.regions[region][0]).region])
+    stage.until("the global group goes on", lambda: is_free("/v1/resources/never-made"), 20.0)
+    claimed = [path for path in paths if not is_free(path)]
+    stage.heal()
+    stage.wait_ready()
+    return claimed
