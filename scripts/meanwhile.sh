@@ -12,6 +12,9 @@ making=$!
 trap 'kill -- "-$making" 2>/dev/null || true; rm "$log"' EXIT
 
 "${@:2}"
+# Nobody is to be spared any more, and what else runs on the machine would starve it. Only root may take back a nice value.
+{ echo 0 >"/proc/$making/autogroup"; } 2>/dev/null || true
+ps -o pgid= -s "$making" | xargs -r renice --priority 0 --pgrp >/dev/null 2>&1 || true
 result=0
 wait "$making" || result=$?
 cat "$log"

@@ -14,6 +14,8 @@ _SOURCES = _HERE / "machine"
 # As in machine/machine.h: now, random, trace, steps, dropped; runs, arrived, leaving, broken.
 _HEAD = struct.Struct("<5Q4i")
 _BEGINS_NS = 10**15
+# A run that is still not over goes round in circles.
+_SIMULATED_MAX_NS = 3600 * 10**9
 _SIZE = 4 << 20
 # ADDR_NO_RANDOMIZE of personality(2).
 _SAME_ADDRESSES = 0x0040000
@@ -66,8 +68,8 @@ def _settle(core: int) -> None:
     ctypes.CDLL(None).personality(_SAME_ADDRESSES)
 
 
-def run(machine: Path, seed: int, command: list[str], core: int, output: Path, within_s: float) -> Ran:
-    """Runs a command under a seed on one core; after so much real time it is ended."""
+def run(machine: Path, seed: int, command: list[str], core: int, output: Path, still_s: float) -> Ran:
+    """Runs a command under a seed on one core; it is ended when its clock stands still for so much real time."""
     handle, name = tempfile.mkstemp(prefix="ratequeue-machine-", dir=_SHARED)
     with os.fdopen(handle, "wb") as file:
         file.write(_HEAD.pack(_BEGINS_NS, seed, 0, 0, 0, 0, 0, 0, 0))
@@ -77,17 +79,28 @@ def run(machine: Path, seed: int, command: list[str], core: int, output: Path, w
         with output.open("wb") as log:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
                                        process_group=0, preexec_fn=lambda: _settle(core))
-        try:
-            code = process.wait(within_s)
-            is_whole = True
-        except subprocess.TimeoutExpired:
-            process.kill()
-            code, is_whole = process.wait(), False
+        is_whole = _comes_to_its_end(process, Path(name), still_s)
+        process.kill()
+        code = process.wait()
         now, _, trace, _, _, _, _, _, broken = _HEAD.unpack_from(Path(name).read_bytes())
         return Ran(code, (now - _BEGINS_NS) / 1e9, f"{trace:016x}", is_whole and not broken)
     finally:
         _end_all(name)
         os.unlink(name)
+
+
+def _comes_to_its_end(process: subprocess.Popen[bytes], state: Path, still_s: float) -> bool:
+    """Waits for as long as simulated time passes: a run whose core others keep busy is slow, and does not hang."""
+    before = _BEGINS_NS
+    while True:
+        try:
+            process.wait(still_s)
+            return True
+        except subprocess.TimeoutExpired:
+            now = _HEAD.unpack_from(state.read_bytes())[0]
+            if now == before or now > _BEGINS_NS + _SIMULATED_MAX_NS:
+                return False
+            before = now
 
 
 def _end_all(name: str) -> None:
