@@ -3,9 +3,9 @@
 use clap::Args;
 use ratequeue_api::cluster::TransferLeaderRequest;
 
-use super::Place;
+use super::{NodeReport, Nodes, Place};
 use crate::cli::exit::{Exit, Failed};
-use crate::cli::{failed, print};
+use crate::cli::print;
 use crate::config::GLOBAL;
 
 /// Hands leadership of a group to another node
@@ -40,12 +40,8 @@ impl TransferLeader {
             print(&format!("node {} leads group {group} already\n", leader.node.id));
             return Ok(Exit::Done);
         }
-        let answer = leader
-            .client
-            .transfer_leader(&TransferLeaderRequest { group, to: self.to })
-            .await
-            .map_err(failed)?;
-        print(&format!("node {} leads group {} now\n", answer.leader, answer.group));
+        let next = hand_over(&nodes, &group, leader.node.id, self.to).await?;
+        print(&format!("node {next} leads group {group} now\n"));
         Ok(Exit::Done)
     }
 }
@@ -59,9 +55,8 @@ impl Drain {
         for group in [region, GLOBAL] {
             let leader = nodes.leader(group).await?;
             if leader.node.id == self.id {
-                let request = TransferLeaderRequest { group: group.to_owned(), to: None };
-                let answer = leader.client.transfer_leader(&request).await.map_err(failed)?;
-                to.push(format!("node {} leads group {group}", answer.leader));
+                let next = hand_over(&nodes, group, self.id, None).await?;
+                to.push(format!("node {next} leads group {group}"));
             }
         }
 
@@ -73,4 +68,18 @@ impl Drain {
 
         Ok(Exit::Done)
     }
+}
+
+/// Has a group led by `to`, or else by any node but `from`; gives who leads it. A node that was not
+/// meant may win the election: then that one is asked.
+async fn hand_over(nodes: &Nodes, group: &str, from: u64, to: Option<u64>) -> Result<u64, Failed> {
+    let request = TransferLeaderRequest { group: group.to_owned(), to };
+    let ask = async |leader: &NodeReport| {
+        let id = leader.node.id;
+        if to.map_or(id != from, |to| id == to) {
+            return Ok(id);
+        }
+        leader.client.transfer_leader(&request).await.map(|answer| answer.leader)
+    };
+    nodes.at_leader(group, ask).await
 }

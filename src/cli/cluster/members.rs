@@ -108,8 +108,9 @@ impl Rebalance {
 async fn change(nodes: &Nodes, request: &ChangeRequest) -> Result<Exit, Failed> {
     let (mut shown, mut moved) = (String::new(), Instant::now());
     loop {
-        let answer =
-            nodes.at_leader(GLOBAL, async |leader| leader.change_members(request).await).await?;
+        let answer = nodes
+            .at_leader(GLOBAL, async |leader| leader.client.change_members(request).await)
+            .await?;
         if answer.done {
             print(&format!("{}\n", answer.progress));
             return Ok(Exit::Done);

@@ -177,12 +177,12 @@ impl Nodes {
     pub async fn at_leader<T>(
         &self,
         group: &str,
-        act: impl AsyncFn(&Client) -> Result<T, ClientError>,
+        act: impl AsyncFn(&NodeReport) -> Result<T, ClientError>,
     ) -> Result<T, Failed> {
         let give_up = Instant::now() + LEADER_WITHIN * 2;
         loop {
             let leader = self.leader(group).await?;
-            match act(&leader.client).await {
+            match act(&leader).await {
                 Err(error) if is_passing(&error) && Instant::now() < give_up => {}
                 done => return done.map_err(failed),
             }
