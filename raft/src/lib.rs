@@ -50,6 +50,7 @@ mod replay;
 mod replica;
 #[cfg(test)]
 mod suite;
+mod sync;
 mod time_left;
 mod timing;
 mod transport;

@@ -13,30 +13,30 @@
 //! is on the disk, so whatever ends in between (an error, a panic, a snapshot that is not
 //! installed) leaves an unknown slot behind, without anybody having to say so.
 
+pub(crate) mod incoming;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
 use ratequeue_limiter::{Extent, Record, RecordKey, State};
 use ratequeue_storage::caps::STATE_BYTES_FACTOR;
 use ratequeue_storage::{
-    GroupName, Header, RecordSink, Slot, SlotError, SlotWriter, StateError, StateStore,
-    checkpoint_bytes,
+    GroupName, Header, Slot, SlotWriter, StateError, StateStore, checkpoint_bytes,
 };
 
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::table::{Checkpoint, Content, SlotTable, WholeSlot, index, stored_bytes};
-use crate::error::Outdated;
 use crate::format::membership;
-use crate::format::record::{self, StateSink};
+use crate::format::record;
 use crate::replica::{Machine, Replica};
+use crate::sync::{self, Mutex, MutexGuard};
 
 /// The slots of one group.
 pub(crate) struct Slots {
     store: StateStore,
     group: GroupName,
     table: Mutex<SlotTable>,
-    writing: AtomicBool,
+    writing: sync::AtomicBool,
     /// The highest feature level that this node follows.
     level_max: u32,
     /// Other nodes have the state of every group of this one, so that the store, which they share,
@@ -58,12 +58,15 @@ impl Drop for SlotWriteGuard {
     }
 }
 
-/// Keeps a slot from being overwritten while it is read.
-pub(crate) struct Pin(Arc<Slots>, Slot);
+/// A checkpoint that is not overwritten for as long as this exists.
+pub(crate) struct Pin {
+    pub slots: Arc<Slots>,
+    pub checkpoint: Checkpoint,
+}
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        if let Some(pins) = self.0.table().pins.get_mut(index(self.1)) {
+        if let Some(pins) = self.slots.table().pins.get_mut(index(self.checkpoint.slot)) {
             debug_assert!(*pins > 0, "a pin is given back twice");
             *pins = pins.saturating_sub(1);
         }
@@ -89,7 +92,7 @@ impl Slots {
         level_max: u32,
         is_replaceable: bool,
     ) -> Arc<Self> {
-        let (table, writing) = (Mutex::new(table), AtomicBool::new(false));
+        let (table, writing) = (Mutex::new(table), sync::AtomicBool::new(false));
         Arc::new(Self { store, group, table, writing, level_max, is_replaceable })
     }
 
@@ -116,13 +119,6 @@ impl Slots {
     /// The newest checkpoint, with what is known of it.
     pub fn newest_whole(&self) -> Option<WholeSlot> {
         self.table().newest().map(|(_, whole)| whole.clone())
-    }
-
-    /// The checkpoint of this sequence, if it is still there.
-    pub fn of_sequence(&self, sequence: u64) -> Option<Checkpoint> {
-        let table = self.table();
-        let found = table.wholes().find(|(_, whole)| whole.header.sequence == sequence);
-        found.map(|(slot, whole)| whole.at(slot))
     }
 
     /// The log may be purged up to the last entry in there: a restart that finds the newest slot
@@ -161,12 +157,25 @@ impl Slots {
         bytes.saturating_mul(STATE_BYTES_FACTOR)
     }
 
-    /// Keeps `slot` as it is for as long as the result exists.
-    pub fn pin(self: &Arc<Self>, slot: Slot) -> Pin {
-        if let Some(pins) = self.table().pins.get_mut(index(slot)) {
-            *pins = pins.saturating_add(1);
-        }
-        Pin(Arc::clone(self), slot)
+    pub fn pin_newest(self: &Arc<Self>) -> Option<Pin> {
+        self.pin(SlotTable::newest)
+    }
+
+    /// The checkpoint of this sequence, if it is still there.
+    pub fn pin_sequence(self: &Arc<Self>, sequence: u64) -> Option<Pin> {
+        self.pin(|table| table.wholes().find(|(_, whole)| whole.header.sequence == sequence))
+    }
+
+    /// Finds and pins under one lock: between two, a writer could open the slot.
+    fn pin(
+        self: &Arc<Self>,
+        find: impl FnOnce(&SlotTable) -> Option<(Slot, &WholeSlot)>,
+    ) -> Option<Pin> {
+        let mut table = self.table();
+        let checkpoint = find(&table).map(|(slot, whole)| whole.at(slot))?;
+        let pins = table.pins.get_mut(index(checkpoint.slot))?;
+        *pins = pins.saturating_add(1);
+        Some(Pin { slots: Arc::clone(self), checkpoint })
     }
 
     pub fn store(&self) -> &StateStore {
@@ -316,12 +325,6 @@ impl Slots {
         open.finish(WholeSlot { header: header.clone(), time, bytes, period })?;
         Ok(header)
     }
-
-    /// Opens the spare slot for a snapshot from elsewhere.
-    pub fn receive(self: &Arc<Self>) -> Result<Incoming, CheckpointError> {
-        let (open, _) = self.open(Some(Extent::Full), 0)?;
-        Ok(Incoming { open, sink: StateSink::default(), records: 0 })
-    }
 }
 
 impl OpenSlot {
@@ -341,75 +344,6 @@ impl OpenSlot {
         table.set(self.slot, Content::Whole(whole));
         drop(table);
         Ok(self.guard)
-    }
-}
-
-/// A snapshot that is being written into the spare slot. Nothing counts before
-/// [`Received::commit`]. Its methods block.
-pub(crate) struct Incoming {
-    open: OpenSlot,
-    sink: StateSink,
-    records: u64,
-}
-
-impl Incoming {
-    pub fn record(&mut self, kind: u8, id: u64, value: &[u8]) -> Result<(), CheckpointError> {
-        self.sink.record(kind, id, value)?;
-        self.open.writer.put(kind, id, value)?;
-        self.records = self.records.saturating_add(1);
-        Ok(())
-    }
-
-    /// The digest of what came so far.
-    pub fn digest(&mut self) -> u64 {
-        self.sink.digest()
-    }
-
-    /// Compares what came with what was promised, and puts the state together.
-    pub fn finish(mut self, promised: &Header) -> Result<Received, CheckpointError> {
-        let digest = self.sink.digest();
-        if (self.records, digest) != (promised.records, promised.digest) {
-            return Err(CheckpointError::Slot(SlotError::Mismatch {
-                records: self.records,
-                records_expected: promised.records,
-                digest,
-                digest_expected: promised.digest,
-            }));
-        }
-
-        let header = Header { sequence: self.open.sequence, received: true, ..promised.clone() };
-        let state = self.sink.finish()?;
-        Outdated::check(state.feature_level(), self.open.guard.0.level_max)?;
-
-        Ok(Received { open: self.open, header, state })
-    }
-}
-
-/// A snapshot that has come whole.
-pub(crate) struct Received {
-    open: OpenSlot,
-    header: Header,
-    state: State,
-}
-
-impl Received {
-    /// Makes it the newest checkpoint, durably, and hands out its state. Blocks for a few fsyncs.
-    /// The right to write is to be kept until the state is in use: a checkpoint of the old one
-    /// would take the place of the new.
-    pub fn commit(self) -> Result<(Header, State, SlotWriteGuard), CheckpointError> {
-        let slot = self.open.slot;
-        let guard = self.open.finish(WholeSlot::of(self.header.clone(), &self.state))?;
-        // What the other slot holds is no checkpoint of this state.
-        if let Some(Content::Whole(other)) = guard.0.table().contents.get_mut(index(slot.other())) {
-            other.period = None;
-        }
-        Ok((self.header, self.state, guard))
-    }
-}
-
-impl std::fmt::Debug for Received {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Received").field("header", &self.header).finish_non_exhaustive()
     }
 }
 

@@ -18,7 +18,8 @@ use ratequeue_storage::{LogId, Record};
 
 use crate::caps;
 use crate::checkpoint::error::CheckpointError;
-use crate::checkpoint::slots::{Incoming, Slots};
+use crate::checkpoint::slots::Slots;
+use crate::checkpoint::slots::incoming::Incoming;
 use crate::checkpoint::table::Checkpoint;
 use crate::consensus::error::SnapshotError;
 use crate::consensus::snapshot;
@@ -52,11 +53,11 @@ pub(crate) async fn answer(
 }
 
 fn read_page(slots: &Arc<Slots>, asked: PageRequest) -> Result<Page, SnapshotError> {
-    let found =
-        if asked.sequence == 0 { slots.newest() } else { slots.of_sequence(asked.sequence) };
-    let found = found.ok_or(SnapshotError::Gone(asked.sequence))?;
+    let pin =
+        if asked.sequence == 0 { slots.pin_newest() } else { slots.pin_sequence(asked.sequence) };
+    let pin = pin.ok_or(SnapshotError::Gone(asked.sequence))?;
+    let found = &pin.checkpoint;
     let sequence = found.header.sequence;
-    let _pin = slots.pin(found.slot);
 
     let page = slots.store().page(
         slots.group(),

@@ -26,8 +26,8 @@ use tokio::sync::mpsc;
 
 use crate::caps;
 use crate::checkpoint::error::CheckpointError;
-use crate::checkpoint::slots::{Incoming, Pin, Received, SlotWriteGuard, Slots};
-use crate::checkpoint::table::Checkpoint;
+use crate::checkpoint::slots::incoming::{Incoming, Received};
+use crate::checkpoint::slots::{Pin, SlotWriteGuard, Slots};
 use crate::consensus::error::SnapshotError;
 use crate::format::types::RaftVote;
 use crate::format::wire::{Piece, Response};
@@ -36,7 +36,7 @@ use crate::transport::{self, Lane, Target, Transport};
 /// A snapshot that can be read, or installed.
 pub(crate) enum SnapshotData {
     /// A whole slot of this process, to be read. It is not overwritten as long as this exists.
-    Stored { slots: Arc<Slots>, checkpoint: Checkpoint, _pin: Pin },
+    Stored(Pin),
     /// What has come from the leader, in the spare slot, to be switched to.
     Received(Box<Received>),
 }
@@ -52,11 +52,6 @@ struct SnapshotHeader {
 }
 
 impl SnapshotData {
-    pub fn stored(slots: Arc<Slots>, checkpoint: Checkpoint) -> Self {
-        let pin = slots.pin(checkpoint.slot);
-        Self::Stored { slots, checkpoint, _pin: pin }
-    }
-
     /// Makes it the newest checkpoint of `into`. Blocks. No checkpoint is made until the last part
     /// of the result is dropped.
     pub fn install(
@@ -65,7 +60,7 @@ impl SnapshotData {
     ) -> Result<(Header, State, SlotWriteGuard), CheckpointError> {
         match self {
             Self::Received(received) => received.commit(),
-            Self::Stored { slots, checkpoint, _pin } => {
+            Self::Stored(Pin { ref slots, ref checkpoint }) => {
                 let mut copy = Copy { incoming: into.receive()?, failed: None };
                 let read = slots.store().read_slot(slots.group(), checkpoint.slot, &mut copy);
                 match copy.failed {
@@ -121,7 +116,7 @@ pub(crate) async fn send(
     target: &Target,
     transport: &dyn Transport,
 ) -> Result<Response, SnapshotError> {
-    let SnapshotData::Stored { slots, checkpoint, _pin } = data else {
+    let SnapshotData::Stored(pin) = data else {
         return Err(SnapshotError::NotStored);
     };
 
@@ -129,8 +124,7 @@ pub(crate) async fn send(
     let sent = Arc::new(Taken::default());
 
     // Ends when all is sent, or when the transport drops its end.
-    let reading =
-        tokio::task::spawn_blocking(move || read_pieces(vote, &slots, &checkpoint, &frames));
+    let reading = tokio::task::spawn_blocking(move || read_pieces(vote, &pin, &frames));
     let opening = transport.stream(target, Lane::Bulk, sent.counted(transport::frames(taken)));
     let mut responses = opening.await?;
 
@@ -190,8 +184,7 @@ impl Taken {
 /// Reads a checkpoint, piece by piece, until nobody takes them any more. Blocks.
 pub(crate) fn read_pieces(
     vote: RaftVote,
-    slots: &Slots,
-    checkpoint: &Checkpoint,
+    Pin { slots, checkpoint }: &Pin,
     frames: &mpsc::Sender<Bytes>,
 ) -> Result<(), SnapshotError> {
     let send =

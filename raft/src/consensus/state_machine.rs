@@ -171,9 +171,9 @@ impl RaftStateMachine<Types> for Applier {
 }
 
 fn current_snapshot(slots: &Arc<Slots>) -> io::Result<Option<Snapshot<SnapshotData>>> {
-    let Some(newest) = slots.newest() else { return Ok(None) };
-    let meta = snapshot_meta(&newest.header)?;
-    Ok(Some(Snapshot { meta, snapshot: SnapshotData::stored(Arc::clone(slots), newest) }))
+    let Some(newest) = slots.pin_newest() else { return Ok(None) };
+    let meta = snapshot_meta(&newest.checkpoint.header)?;
+    Ok(Some(Snapshot { meta, snapshot: SnapshotData::Stored(newest) }))
 }
 
 pub(crate) fn snapshot_meta(header: &Header) -> io::Result<SnapshotMeta> {

@@ -1,7 +1,5 @@
 //! A copy of the group's state, for a backup.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -37,14 +35,12 @@ impl Group {
     pub async fn copy(&self) -> Result<BoxStream<'static, Bytes>, NotCopied> {
         self.read_barrier().await?;
         self.inner.replica.checkpoints.request_patiently().await?;
-        let slots = Arc::clone(&self.inner.slots);
-        let newest = slots.newest().ok_or_else(CheckpointSkipped::gone)?;
-        let pin = slots.pin(newest.slot);
+        let pin = self.inner.slots.pin_newest().ok_or_else(CheckpointSkipped::gone)?;
 
         let (frames, taken) = mpsc::channel(caps::SNAPSHOT_CHUNKS_WAITING_MAX);
         let group = self.name().to_owned();
         tokio::task::spawn_blocking(move || {
-            let read = snapshot::read_pieces(RaftVote::new(0, 0), &slots, &newest, &frames);
+            let read = snapshot::read_pieces(RaftVote::new(0, 0), &pin, &frames);
             drop(pin);
             if let Err(error) = read {
                 tracing::warn!(group, %error, "a copy of the state broke off");

@@ -2,13 +2,13 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
 use ratequeue_limiter::{Event, EventKind, LeaseId};
 use tokio::sync::Notify;
 
 use crate::caps;
+use crate::sync::{AtomicBool, AtomicUsize, Mutex};
 
 /// The calls that are attached on this node.
 #[derive(Debug, Default)]

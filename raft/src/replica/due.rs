@@ -1,10 +1,12 @@
 //! When time alone changes something next, told from apply to the ticker without waking it for
 //! every entry.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use ratequeue_limiter::LogTime;
 use tokio::sync::Notify;
+
+use crate::sync::AtomicU64;
 
 const NEVER: u64 = u64::MAX;
 

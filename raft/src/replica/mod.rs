@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
 use ratequeue_limiter::{LeaseId, LogTime, Outcome, State};
 use ratequeue_storage::LogId;
 
@@ -28,6 +27,7 @@ use crate::replica::growth::CheckpointTrigger;
 use crate::replica::journal::{Happening, Journal};
 use crate::replica::measures::Measures;
 use crate::replica::role::{LeaderContact, RoleWatch};
+use crate::sync::RwLock;
 
 /// The state, and how far it is.
 #[derive(Debug)]
@@ -196,6 +196,9 @@ impl fmt::Debug for Replica {
             .finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod races;
 
 #[cfg(test)]
 mod tests {

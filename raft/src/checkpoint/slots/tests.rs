@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 mod node;
+mod races;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -14,6 +15,7 @@ use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{Command, LogTime, State};
 
 use super::*;
+use crate::error::Outdated;
 
 /// Sequences of a run, and steps of a sequence.
 const SEQUENCES: u64 = 2_000;

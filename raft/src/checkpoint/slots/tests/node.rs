@@ -20,7 +20,8 @@ use ratequeue_storage::{
 };
 use tempfile::TempDir;
 
-use super::super::{CheckpointError, Incoming, Slots};
+use super::super::incoming::Incoming;
+use super::super::{CheckpointError, Slots};
 use crate::checkpoint::load;
 use crate::format::batch::{self, EntryBatch};
 use crate::format::membership;
@@ -63,8 +64,8 @@ pub(super) struct Node<'a> {
     disk: &'a Disk,
     group: GroupName,
     pub(super) log: LogStore,
-    replica: Arc<Replica>,
-    slots: Arc<Slots>,
+    pub(super) replica: Arc<Replica>,
+    pub(super) slots: Arc<Slots>,
     /// The state that the entries add up to, and those that the leader has beyond this node.
     truth: State,
     index: u64,

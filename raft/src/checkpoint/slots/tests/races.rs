@@ -1,0 +1,56 @@
+//! Checkpoints, snapshots and readers in every order, over a real store.
+
+use std::sync::atomic::AtomicU64;
+
+use super::*;
+use crate::format::record::StateSink;
+use crate::sync::modelled::{in_every_order, spawn};
+
+const PREEMPTIONS_MAX: usize = 2;
+
+/// `beside` runs while a third checkpoint is made, over the first. A restart follows.
+fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
+    let (disk, groups) = (Disk::new(), AtomicU64::new(0));
+    in_every_order(PREEMPTIONS_MAX, move || {
+        let mut node = Node::new(&disk, groups.fetch_add(1, Ordering::Relaxed));
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..2 {
+            node.checkpoint();
+            node.apply(&mut random);
+        }
+
+        let slots = Arc::clone(&node.slots);
+        let other = spawn(move || beside(&slots));
+        let made = node.slots.checkpoint(&node.replica, usize::MAX, &AtomicBool::new(false));
+        assert!(matches!(made, Ok(_) | Err(CheckpointError::Busy)), "{made:?}");
+        other.join().unwrap();
+
+        node.checkpoint();
+        node.check("a race");
+        node.restart();
+        node.log.close().unwrap();
+    });
+}
+
+#[test]
+fn a_pinned_slot_holds_the_checkpoint_that_was_asked_for() {
+    beside_a_checkpoint(|slots| {
+        let Some(pin) = slots.pin_sequence(1) else { return };
+        // The other thread may go on here, between the pin and the read.
+        drop(slots.table());
+        let Checkpoint { slot, header } = &pin.checkpoint;
+        let read = slots.store.read_slot(&slots.group, *slot, &mut StateSink::default());
+        assert_eq!(read.ok().as_ref(), Some(header));
+    });
+}
+
+#[test]
+fn a_snapshot_that_breaks_off_and_a_checkpoint_write_one_at_a_time() {
+    beside_a_checkpoint(|slots| {
+        let incoming = slots.receive();
+        // The other thread may go on here, while the slot is open.
+        drop(slots.table());
+        let opened = incoming.map(drop);
+        assert!(matches!(opened, Ok(()) | Err(CheckpointError::Busy)), "{opened:?}");
+    });
+}
