@@ -9,7 +9,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
@@ -95,8 +95,8 @@ impl ListenAddress {
     async fn bind_now(&self) -> io::Result<Listeners> {
         let (first, rest) = match self {
             Self::Everywhere(port) => (bind_everywhere(*port)?, Vec::new()),
-            Self::At(address) => (TcpListener::bind(address).await?, Vec::new()),
-            Self::Named(name, port) => bind_each(resolve::addresses_of(name, *port).await?).await?,
+            Self::At(address) => (bind(*address)?, Vec::new()),
+            Self::Named(name, port) => bind_each(resolve::addresses_of(name, *port).await?)?,
         };
         let address = first.local_addr()?;
         let sockets = std::iter::once(first).chain(rest).collect();
@@ -104,27 +104,24 @@ impl ListenAddress {
     }
 }
 
+/// Not `TcpListener::bind`, whose backlog is 128.
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket =
+        Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&SockAddr::from(address))?;
+    socket.listen(caps::LISTEN_BACKLOG)?;
+    TcpListener::from_std(socket.into())
+}
+
 /// Every interface, of both families; of IPv4 alone where there is no IPv6.
 fn bind_everywhere(port: u16) -> io::Result<TcpListener> {
-    let bind = |ip: IpAddr| {
-        let address = SocketAddr::new(ip, port);
-        let socket = Socket::new(
-            Domain::for_address(address),
-            Type::STREAM.nonblocking(),
-            Some(Protocol::TCP),
-        )?;
-        if ip.is_ipv6() {
-            socket.set_only_v6(false)?;
-        }
-        socket.set_reuse_address(true)?;
-        socket.bind(&SockAddr::from(address))?;
-        socket.listen(caps::LISTEN_BACKLOG)?;
-        TcpListener::from_std(socket.into())
-    };
-
-    match bind(Ipv6Addr::UNSPECIFIED.into()) {
+    match bind((Ipv6Addr::UNSPECIFIED, port).into()) {
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-            bind(Ipv4Addr::UNSPECIFIED.into())
+            bind((Ipv4Addr::UNSPECIFIED, port).into())
         }
         bound => bound,
     }
@@ -132,12 +129,12 @@ fn bind_everywhere(port: u16) -> io::Result<TcpListener> {
 
 /// Each of these addresses that is of this machine. Where another process listens, nobody could
 /// tell who answers: that is an error, whatever else could be bound.
-async fn bind_each(addresses: Vec<SocketAddr>) -> io::Result<(TcpListener, Vec<TcpListener>)> {
+fn bind_each(addresses: Vec<SocketAddr>) -> io::Result<(TcpListener, Vec<TcpListener>)> {
     let (mut bound, mut failed) = (Vec::<TcpListener>::new(), None);
     let mut port = None;
     for mut address in addresses {
         address.set_port(port.unwrap_or(address.port()));
-        match TcpListener::bind(address).await {
+        match bind(address) {
             Ok(listener) => {
                 port = Some(listener.local_addr()?.port());
                 bound.push(listener);
@@ -216,6 +213,7 @@ impl fmt::Display for ListenAddress {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
     use std::time::Duration;
 
     use super::*;
@@ -232,6 +230,21 @@ mod tests {
             accepted.unwrap().1.port(),
             "at {address}"
         );
+    }
+
+    /// As when all callers of a node that has died come to the next. Whoever finds no room tries
+    /// again a second later.
+    #[tokio::test]
+    async fn hundreds_connect_before_the_first_is_accepted() {
+        for text in [":0", "127.0.0.1:0", "localhost:0"] {
+            let listeners = listen(text).bind_now().await.unwrap();
+            let address = (Ipv4Addr::LOCALHOST, listeners.address().port());
+            for nth in 0..500 {
+                let connected =
+                    tokio::time::timeout(Duration::from_secs(5), TcpStream::connect(address)).await;
+                assert!(matches!(connected, Ok(Ok(_))), "{text}, caller {nth}: {connected:?}");
+            }
+        }
     }
 
     #[test]
@@ -302,9 +315,9 @@ mod tests {
     async fn one_address_that_is_not_here_is_no_failure_when_another_is() {
         let [here, there] = [Ipv4Addr::LOCALHOST, Ipv4Addr::new(192, 0, 2, 1)]
             .map(|ip| SocketAddr::new(ip.into(), 0));
-        let (first, rest) = bind_each(vec![there, here]).await.unwrap();
+        let (first, rest) = bind_each(vec![there, here]).unwrap();
         assert!(first.local_addr().unwrap().ip().is_loopback() && rest.is_empty());
-        let error = bind_each(vec![there]).await.unwrap_err();
+        let error = bind_each(vec![there]).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrNotAvailable);
         assert!(error.to_string().contains("192.0.2.1"), "{error}");
     }
