@@ -331,12 +331,10 @@ async fn a_lease_is_trusted_from_when_its_call_was_sent() {
     let mut held = client.hold("r", &request, &key, |_| {}).await.unwrap();
     assert!(!held.is_lost() && sent.elapsed() > Duration::from_millis(900));
     proxy.mute(true);
-    held.lost().await;
-    assert!(
-        sent.elapsed() < ttl,
-        "it was trusted until {:?} after its call was sent",
-        sent.elapsed()
-    );
+    // No task runs meanwhile, as in a process that gets no processor.
+    std::thread::sleep(ttl.saturating_sub(sent.elapsed()));
+    assert!(held.is_lost(), "it is trusted {:?} after its call was sent", sent.elapsed());
+    tokio::time::timeout(Duration::from_millis(500), held.lost()).await.unwrap();
 }
 
 #[tokio::test]

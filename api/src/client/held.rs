@@ -120,7 +120,10 @@ async fn extend_for_ever(
 
         let left = trusted_until.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, client.extend_within(left, &lease.id, &request)).await {
-            Ok(Ok((lease, sent))) if lease.state == LeaseState::Held => {
+            // What was lost stays so, whatever answer is read afterwards.
+            Ok(Ok((lease, sent)))
+                if lease.state == LeaseState::Held && Instant::now() < trusted_until =>
+            {
                 trusted_until = sent + trusted(&lease);
                 trust.send_replace(Some(trusted_until));
             }
@@ -172,7 +175,8 @@ impl Held {
     /// True once the lease may no longer be trusted.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.trusted_until.borrow().is_none()
+        // By the clock: the task that extends may not have had its turn.
+        self.trusted_until.borrow().is_none_or(|until| until <= Instant::now())
     }
 
     /// Resolves once the lease may no longer be trusted.
