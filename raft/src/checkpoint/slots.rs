@@ -16,7 +16,7 @@
 pub(crate) mod incoming;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use ratequeue_limiter::{Extent, Record, RecordKey, State};
 use ratequeue_storage::caps::STATE_BYTES_FACTOR;
@@ -29,14 +29,14 @@ use crate::checkpoint::table::{Checkpoint, Content, SlotTable, WholeSlot, index,
 use crate::format::membership;
 use crate::format::record;
 use crate::replica::{Machine, Replica};
-use crate::sync::{self, Mutex, MutexGuard};
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
 /// The slots of one group.
 pub(crate) struct Slots {
     store: StateStore,
     group: GroupName,
     table: Mutex<SlotTable>,
-    writing: sync::AtomicBool,
+    writing: AtomicBool,
     /// The highest feature level that this node follows.
     level_max: u32,
     /// Other nodes have the state of every group of this one, so that the store, which they share,
@@ -92,7 +92,7 @@ impl Slots {
         level_max: u32,
         is_replaceable: bool,
     ) -> Arc<Self> {
-        let (table, writing) = (Mutex::new(table), sync::AtomicBool::new(false));
+        let (table, writing) = (Mutex::new(table), AtomicBool::new(false));
         Arc::new(Self { store, group, table, writing, level_max, is_replaceable })
     }
 
@@ -304,7 +304,7 @@ impl Slots {
                     None => open.writer.delete(kind, id)?,
                 }
             }
-            if stop.load(Ordering::Relaxed) {
+            if stop.load(Ordering::SeqCst) {
                 return Err(CheckpointError::Stopped);
             }
             if !more {

@@ -7,7 +7,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -21,6 +21,7 @@ use crate::checkpoint::slots::Slots;
 use crate::health::{Health, fail};
 use crate::replica::Replica;
 use crate::replica::growth::{CheckpointRequest, CheckpointRequests, CheckpointSkipped};
+use crate::sync::AtomicBool;
 
 /// The checkpoint thread. Dropping it stops the thread, in the middle of a checkpoint if need be.
 pub(crate) struct Checkpointer {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use crate::format::record::{self, StateSink};
 use crate::replica::clock::{LogClock, SystemClock};
 use crate::replica::growth::{CheckpointPolicy, CheckpointTrigger};
 use crate::replica::{Machine, Replica};
+use crate::sync::AtomicBool;
 
 /// A folder in memory where there is one: what is tested is not the disk.
 fn folder() -> TempDir {
