@@ -78,7 +78,8 @@ class Disk:
         self.path = folder / f"disk-{number}"
         self.path.mkdir()
         self._journal = Path(f"{self.path}.journal")
-        self._dice = random.Random(number)
+        # The machine seeds it.
+        self._dice = random.Random()
 
     def as_without_power(self) -> None:
         """The journal knows."""

@@ -19,6 +19,8 @@ _SIMULATED_MAX_NS = 3600 * 10**9
 _SIZE = 4 << 20
 # ADDR_NO_RANDOMIZE of personality(2).
 _SAME_ADDRESSES = 0x0040000
+# PR_SET_THP_DISABLE of prctl(2).
+_NO_HUGE_PAGES = 41
 # In memory if there is such a place: nothing there outlives a run.
 _SHARED = Path("/dev/shm") if os.access("/dev/shm", os.W_OK) else Path(tempfile.gettempdir())
 
@@ -68,13 +70,19 @@ def _settle(core: int) -> None:
     ctypes.CDLL(None).personality(_SAME_ADDRESSES)
 
 
+def without_huge_pages() -> None:
+    """For this process and all that it starts: they live for a moment, and clearing huge pages took a tenth of a run."""
+    ctypes.CDLL(None).prctl(_NO_HUGE_PAGES, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+
+
 def run(machine: Path, seed: int, command: list[str], core: int, output: Path, still_s: float) -> Ran:
     """Runs a command under a seed on one core; it is ended when its clock stands still for so much real time."""
     handle, name = tempfile.mkstemp(prefix="ratequeue-machine-", dir=_SHARED)
     with os.fdopen(handle, "wb") as file:
         file.write(_HEAD.pack(_BEGINS_NS, seed, 0, 0, 0, 0, 0, 0, 0))
         file.truncate(_SIZE)
-    environment = {"PATH": os.environ["PATH"], "LD_PRELOAD": str(machine), "MACHINE": name, "PYTHONHASHSEED": "0", "TMPDIR": str(output.parent)}
+    environment = {"PATH": os.environ["PATH"], "LD_PRELOAD": str(machine), "MACHINE": name, "TMPDIR": str(output.parent),
+                   "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "1"}
     try:
         with output.open("wb") as log:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,

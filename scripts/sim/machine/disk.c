@@ -36,8 +36,9 @@ static int is_on_disk(const char *path) {
   return disk() && strncmp(path, disk(), strlen(disk())) == 0 && path[strlen(disk())] == '/';
 }
 
-/* One more call that changes files. The process may be meant to end before it. */
-static void step(void) {
+/* One more call that changes files. The process may be meant to stop or to end before it. */
+static void step(const char *path, const struct iovec *parts, int count) {
+  perhaps_stop(path + strlen(disk()), parts, count);
   Process *process = &machine->process[me];
   if (++process->disk_steps == process->dies_at) end_here();
 }
@@ -76,12 +77,21 @@ static void note_change(int kind, int file, uint64_t at, size_t size, const stru
 }
 
 ssize_t put_to_disk(int file, const struct iovec *parts, int count, off_t at) {
+  struct iovec fitting;
   if (file < FILES && file_of[file].path) {
-    step();
+    step(file_of[file].path, parts, count);
     size_t size = 0;
     for (int p = 0; p < count; p++) size += parts[p].iov_len;
     off_t place = at;
     if (at < 0) place = SYS(SYS_fcntl, file, F_GETFL, 0, 0, 0, 0) & O_APPEND ? (off_t)size_of(file) : SYS(SYS_lseek, file, 0, SEEK_CUR, 0, 0, 0);
+
+    uint64_t *room = &machine->process[me].room, was = size_of(file), within = was > (uint64_t)place ? was - (uint64_t)place : 0;
+    if (size > within && size - within > *room) {
+      if (!within && !*room) return told(-ENOSPC);
+      size = parts->iov_len < within + *room ? parts->iov_len : within + *room;
+      fitting = (struct iovec){parts->iov_base, size}, parts = &fitting, count = 1;
+    }
+    if (size > within) *room -= size - within;
     note_change(WRITTEN, file, (uint64_t)place, size, parts, count);
   }
   if (at < 0) return told(SYS(SYS_writev, file, parts, count, 0, 0, 0));
@@ -97,7 +107,7 @@ PUBLIC ssize_t pwrite(int file, const void *bytes, size_t size, off_t at) __attr
 
 PUBLIC int ftruncate64(int file, off_t size) {
   if (takes_part() && file < FILES && file_of[file].path) {
-    step();
+    step(file_of[file].path, NULL, 0);
     uint64_t was = size_of(file);
     note_change(RESIZED, file, (uint64_t)size, was > (uint64_t)size ? was - (uint64_t)size : 0, NULL, 0);
   }
@@ -108,7 +118,7 @@ PUBLIC int ftruncate(int file, off_t size) __attribute__((alias("ftruncate64")))
 static int sync_file(int file) {
   Process *process = &machine->process[me];
   const char *path = file < FILES ? file_of[file].path : NULL;
-  if (path) step();
+  if (path) step(path, NULL, 0);
   sleep_until(machine->now + (process->sync_us + SYNC_US + below(SYNC_MORE_US)) * US);
   if (process->syncs_fail) return (int)told(-EIO);
   if (path) record((Record){.kind = SYNCED}, path, NULL, NULL, 0);
@@ -117,6 +127,11 @@ static int sync_file(int file) {
 
 PUBLIC int fsync(int file) { return takes_part() ? sync_file(file) : (int)told(SYS(SYS_fsync, file, 0, 0, 0, 0, 0)); }
 PUBLIC int fdatasync(int file) { return takes_part() ? sync_file(file) : (int)told(SYS(SYS_fdatasync, file, 0, 0, 0, 0, 0)); }
+
+/* It makes nothing durable, and would wait for the real disk. */
+PUBLIC int sync_file_range(int file, off_t at, off_t size, unsigned flags) {
+  return takes_part() ? 0 : (int)told(SYS(SYS_sync_file_range, file, at, size, flags, 0, 0));
+}
 
 PUBLIC int openat64(int folder, const char *path, int flags, ...) {
   va_list given;
@@ -127,7 +142,7 @@ PUBLIC int openat64(int folder, const char *path, int flags, ...) {
   if (is_ours && flags & O_CREAT) {
     struct stat stat;
     is_new = SYS(SYS_stat, path, &stat, 0, 0, 0, 0) == -ENOENT;
-    if (is_new) step();
+    if (is_new) step(path, NULL, 0);
   }
   long file = SYS(SYS_openat, folder, path, flags | O_LARGEFILE, mode, 0, 0);
   if (is_ours && file >= 0 && file < FILES) {
@@ -159,7 +174,7 @@ static void keep(int kind, const char *path, const char *other) {
 
 PUBLIC int rename(const char *path, const char *other) {
   if (takes_part() && is_on_disk(path)) {
-    step();
+    step(path, NULL, 0);
     keep(RENAMED, path, other);
   }
   return (int)told(SYS(SYS_rename, path, other, 0, 0, 0, 0));
@@ -167,7 +182,7 @@ PUBLIC int rename(const char *path, const char *other) {
 
 PUBLIC int unlink(const char *path) {
   if (takes_part() && is_on_disk(path)) {
-    step();
+    step(path, NULL, 0);
     keep(REMOVED, path, NULL);
   }
   return (int)told(SYS(SYS_unlink, path, 0, 0, 0, 0, 0));
@@ -177,6 +192,12 @@ PUBLIC int unlink(const char *path) {
 PUBLIC void machine_disk(pid_t pid, uint64_t sync_us, int syncs_fail) {
   int process = process_of(pid);
   if (process >= 0) machine->process[process].sync_us = sync_us, machine->process[process].syncs_fail = syncs_fail;
+}
+
+/* From now on the files of a process may grow by so many bytes. */
+PUBLIC void machine_room(pid_t pid, uint64_t bytes) {
+  int process = process_of(pid);
+  if (process >= 0) machine->process[process].room = bytes;
 }
 
 /* A process ends before the call that is so many calls from now on, of those that change its disk. */

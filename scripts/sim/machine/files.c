@@ -12,7 +12,7 @@
 #include <sys/syscall.h>
 #include <sys/uio.h>
 
-static uint64_t after_ms(int ms) { return ms < 0 ? NEVER : machine->now + (uint64_t)ms * MS; }
+static uint64_t after_ms(int ms) { return ms < 0 ? NEVER : after((uint64_t)ms * MS); }
 
 PUBLIC int epoll_pwait(int set, struct epoll_event *events, int most, int ms, const sigset_t *signals) {
   if (!takes_part()) return (int)told(SYS(SYS_epoll_pwait, set, events, most, ms, signals, 8));
@@ -40,7 +40,7 @@ PUBLIC int poll(struct pollfd *polled, nfds_t count, int ms) {
 
 PUBLIC int ppoll(struct pollfd *polled, nfds_t count, const struct timespec *time, const sigset_t *signals) {
   if (!takes_part()) return (int)told(SYS(SYS_ppoll, polled, count, time, signals, 8, 0));
-  return poll_until(polled, count, time ? machine->now + from(time) : NEVER);
+  return poll_until(polled, count, time ? after(from(time)) : NEVER);
 }
 
 PUBLIC int select(int count, fd_set *restrict reads, fd_set *restrict writes, fd_set *restrict errors, struct timeval *restrict time) {
@@ -48,7 +48,7 @@ PUBLIC int select(int count, fd_set *restrict reads, fd_set *restrict writes, fd
   fd_set asked[3] = {0}, *sets[3] = {reads, writes, errors};
   for (int s = 0; s < 3; s++)
     if (sets[s]) asked[s] = *sets[s];
-  for (uint64_t until = time ? machine->now + (uint64_t)time->tv_sec * SECOND + (uint64_t)time->tv_usec * US : NEVER;;) {
+  for (uint64_t until = time ? after((uint64_t)time->tv_sec * SECOND + (uint64_t)time->tv_usec * US) : NEVER;;) {
     struct timeval none = {0};
     long found = SYS(SYS_select, count, reads, writes, errors, &none, 0);
     if (found || machine->now >= until) return (int)told(found);

@@ -3,12 +3,13 @@
 
      threads.c     one thread at a time runs, of all processes; which one is next is drawn. They are switched where they
                    wait, wake somebody, send something or sync a file
-     system.c      time stands still while anybody runs: when all wait, it goes to where the first of them is woken. What a
-                   process draws from the system, the seed gives
+     system.c      time stands still while anybody runs: when all wait, it goes to where the first of them is woken. Each node's
+                   clock has its own rate. What a process draws from the system, the seed gives
      files.c       waits for descriptors
      network.c     what a node sends to another takes a time that is drawn, and arrives in order; ways can be cut
-     disk.c        a sync takes a time that is drawn, and may fail; what was not synced is gone after a power cut; a process
-                   can be ended at any step that changes a file
+     disk.c        a sync takes a time that is drawn, and may fail; a disk may be full; what was not synced is gone after a
+                   power cut; a process can be ended at any step that changes a file
+     breakpoint.c  a node can be stopped at a step of its work
      processes.c   how they begin, end, and are signalled
 
    The state of the machine is in a file that all processes share, $MACHINE. Only the thread that runs touches it, so it
@@ -28,13 +29,15 @@
 #define CONNECTIONS 65536
 /* Callers get the ports from here on, one after the other. */
 #define FIRST_PORT 20000
-/* The wall clock when the machine is switched on: 2026-01-01. */
+/* The wall clock when the clock of the machine is 0: 2026-01-01. */
 #define WALL_S 1767225600ULL
 
 #define NEVER UINT64_MAX
 #define US 1000ULL
 #define MS (1000 * US)
 #define SECOND (1000 * MS)
+/* The clock when the machine is switched on, as in world.py. */
+#define BEGINS (1000000 * SECOND)
 
 /* Any process, or any set of descriptors. */
 #define ANY -1
@@ -52,7 +55,8 @@ typedef struct {
 
 typedef struct {
   int pid, alive, node, first, stands_still, syncs_fail;
-  long wall_s;
+  long wall_s, ppm; /* how its clocks differ from the machine's */
+  uint64_t room;    /* by how many bytes its files may grow */
   uint64_t signals, sync_us;
   uint64_t disk_steps, dies_at; /* calls that change files; before which of them it ends */
 } Process;
@@ -65,8 +69,14 @@ typedef struct {
 } Connection;
 
 typedef struct {
+  int node, hits_left;
+  char place[64], text[64];
+} Breakpoint;
+
+typedef struct {
   uint64_t now, random, trace, steps, dropped;
   int runs, arrived, leaving, broken, threads, processes, ports;
+  Breakpoint breakpoint;
   uint32_t lost_permille;
   uint32_t delay_us[NODES][NODES];
   uint32_t cut_within[NODES][NODES]; /* the next message of so many bytes or more; 0 for none */
@@ -102,6 +112,7 @@ uint64_t draw(void);
 uint64_t below(uint64_t bound);
 void note(uint64_t what);
 uint64_t clock_of(clockid_t clock);
+uint64_t after(uint64_t span);
 uint64_t from(const struct timespec *time);
 __attribute__((noreturn)) void give_up(const char *why);
 void switch_off(void);
@@ -133,6 +144,9 @@ int close_connection(int file);
 
 /* disk.c */
 ssize_t put_to_disk(int file, const struct iovec *parts, int count, off_t at);
+
+/* breakpoint.c */
+void perhaps_stop(const char *place, const struct iovec *parts, int count);
 
 /* processes.c */
 int process_of(pid_t pid);

@@ -138,8 +138,9 @@ PUBLIC int connect(int file, const struct sockaddr *address, socklen_t size) {
 
   struct sockaddr_un name;
   socklen_t length = name_of(&connection->address[SERVER], &name);
-  long result;
-  while ((result = SYS(SYS_connect, file, &name, length, 0, 0, 0)) == -EAGAIN) sleep_until(machine->now + MS);
+  long result = SYS(SYS_connect, file, &name, length, 0, 0, 0);
+  /* The backlog of a node that stands still is full. To wait here would stop all else that this thread has to do. */
+  if (result == -EAGAIN) result = -ETIMEDOUT;
   if (result == 0) {
     opened(file, connection, CALLER);
     touch(ANY, ANY);
@@ -263,6 +264,7 @@ static void send_later(Way *way, const struct iovec *parts, int count, size_t si
 }
 
 ssize_t put(int file, const struct iovec *parts, int count, int flags) {
+  perhaps_stop("connection", parts, count);
   size_t size = 0;
   for (int p = 0; p < count; p++) size += parts[p].iov_len;
   Way *way = way_of(file);

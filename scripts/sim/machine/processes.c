@@ -45,9 +45,10 @@ __attribute__((constructor)) static void enter(void) {
   if (is_new && machine->processes == PROCESSES) give_up("there were too many processes");
   if (is_new) {
     me = machine->processes++;
-    machine->process[me] = (Process){.pid = pid, .alive = 1};
+    machine->process[me] = (Process){.pid = pid, .alive = 1, .room = UINT64_MAX};
   } else go_on(process);
   machine->process[me].node = (int)setting("MACHINE_NODE"), machine->process[me].wall_s = setting("MACHINE_WALL_S");
+  machine->process[me].ppm = setting("MACHINE_PPM");
   if (!is_new) return;
 
   int thread = machine->process[me].first = new_thread(me, READY);

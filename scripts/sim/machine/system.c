@@ -79,11 +79,20 @@ PUBLIC long syscall(long number, ...) {
 uint64_t from(const struct timespec *time) { return (uint64_t)time->tv_sec * SECOND + (uint64_t)time->tv_nsec; }
 static struct timespec to(uint64_t time) { return (struct timespec){(time_t)(time / SECOND), (long)(time % SECOND)}; }
 
+/* What the clocks of this process gain in a time. */
+static uint64_t gain(uint64_t span) { return (uint64_t)((__int128)span * machine->process[me].ppm / 1000000); }
+
+/* When so much has passed by the clocks of this process. */
+uint64_t after(uint64_t span) {
+  long rate = 1000000 + machine->process[me].ppm;
+  return machine->now + (uint64_t)(((__int128)span * 1000000 + rate - 1) / rate);
+}
+
 /* Every look at a clock takes a moment, so that nobody waits for it in vain. */
 uint64_t clock_of(clockid_t clock) {
   machine->now += 50;
   int is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
-  return machine->now + (is_wall ? WALL_S * SECOND + (uint64_t)machine->process[me].wall_s * SECOND : 0);
+  return machine->now + gain(machine->now - BEGINS) + (is_wall ? WALL_S * SECOND + (uint64_t)machine->process[me].wall_s * SECOND : 0);
 }
 
 PUBLIC int clock_gettime(clockid_t clock, struct timespec *time) {
@@ -109,13 +118,13 @@ PUBLIC time_t time(time_t *result) {
 PUBLIC int clock_nanosleep(clockid_t clock, int flags, const struct timespec *time, struct timespec *left) {
   if (!takes_part()) return (int)-SYS(SYS_clock_nanosleep, clock, flags, time, left, 0, 0);
   uint64_t now = clock_of(clock), until = from(time) + (flags & TIMER_ABSTIME ? 0 : now);
-  sleep_until(machine->now + (until > now ? until - now : 0));
+  sleep_until(after(until > now ? until - now : 0));
   return 0;
 }
 
 PUBLIC int nanosleep(const struct timespec *time, struct timespec *left) {
   if (!takes_part()) return (int)told(SYS(SYS_nanosleep, time, left, 0, 0, 0, 0));
-  sleep_until(machine->now + from(time));
+  sleep_until(after(from(time)));
   return 0;
 }
 

@@ -206,10 +206,10 @@ long futex(int *word, int operation, int value, const struct timespec *time, int
   if (command == FUTEX_WAIT || command == FUTEX_WAIT_BITSET) {
     if (__atomic_load_n(word, __ATOMIC_SEQ_CST) != value) return -EAGAIN;
     uint64_t until = NEVER;
-    if (time && command == FUTEX_WAIT) until = machine->now + from(time);
+    if (time && command == FUTEX_WAIT) until = after(from(time));
     else if (time) {
-      uint64_t now = operation & FUTEX_CLOCK_REALTIME ? clock_of(CLOCK_REALTIME) : machine->now;
-      until = machine->now + (from(time) > now ? from(time) - now : 0);
+      uint64_t now = clock_of(operation & FUTEX_CLOCK_REALTIME ? CLOCK_REALTIME : CLOCK_MONOTONIC);
+      until = after(from(time) > now ? from(time) - now : 0);
     }
     int by = block((uint64_t)word, 0, until);
     return by == EVENT ? 0 : by == TIME ? -ETIMEDOUT : -EINTR;
