@@ -9,7 +9,7 @@ import random
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -28,14 +28,13 @@ _RTT_MS = 40.0
 _WARM_S = 1.5
 # What is said of the time of an answer may be wrong by this, and by what the clients were late.
 _MARGIN_MS = 300
-# However long each takes.
-_FAULTS_MIN = 2
 _BETWEEN_S = (0.3, 1.5)
 # After the faults, a fresh acquire and release has to come through every node within this.
 _HEALED_MAX_S = 10.0
 _BALLAST_TTL_MS = 3_600_000
+_SIGNS = (" ERROR ratequeue", "panicked at", "a follower has lost entries")
 # After these a node may well log an error.
-_MAKE_ERRORS = {"damage", "failed_fsync", "full_disk", "older_version"}
+_MAKE_ERRORS = {"damage", "failed_fsync", "full_disk", "no_room", "older_version"}
 
 
 @dataclass
@@ -71,7 +70,7 @@ def perform(scenario: Scenario, binary: Path, folder: Path, seed: int, seconds: 
 
 
 def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: float, clients: int = _CLIENTS,
-         margin_ms: int = _MARGIN_MS) -> None:
+         margin_ms: int = _MARGIN_MS, after_fault: Callable[[Any], None] | None = None) -> None:
     """Everything up to the judgement. At its end all nodes are dead, and what they have is kept."""
     folder = result.folder
     stage.begin_clients(workload_of(scenario, stage, clients), clients, seed)
@@ -79,7 +78,7 @@ def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: f
     begun = time.monotonic_ns()
     terms = stage.terms()
     time.sleep(_WARM_S)
-    result.faults = strike_all(scenario, stage, seconds)
+    result.faults = strike_all(scenario, stage, seconds, after_fault)
     ended = time.monotonic_ns()
     heal(stage)
     stage.end_clients()
@@ -95,7 +94,7 @@ def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: f
     stage.kill(*stage.ids)
     for number in stage.ids:
         stage.harvest(number)
-    result.violations += unexplained(folder)
+    result.violations += unexplained(folder, stage.explained)
 
 
 def struck(folder: Path) -> list[dict[str, Any]]:
@@ -103,13 +102,12 @@ def struck(folder: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in (folder / "faults.jsonl").read_text().splitlines()]
 
 
-def unexplained(folder: Path) -> list[str]:
+def unexplained(folder: Path, explained: set[str]) -> list[str]:
     """Errors in the logs of nodes, and losses of what was acknowledged, that no fault explains."""
     if any(fault["fault"] in _MAKE_ERRORS for fault in struck(folder)):
         return []
     return [f"node {path.stem.removeprefix('node-')} logs an error: {line}" for path in sorted(folder.glob("node-*.log"))
-            for line in path.read_text(errors="replace").splitlines() if " ERROR ratequeue" in line or "panicked at" in line
-            or "a follower has lost entries" in line]
+            for line in path.read_text(errors="replace").splitlines() if line not in explained and any(sign in line for sign in _SIGNS)]
 
 
 def judge(result: Result, scenario: Scenario, report: Report) -> None:
@@ -171,7 +169,7 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
         for region in stage.regions:
             resources += usual(region, f"{region}.", scenario.rate)[:2]
         resources.append(Resource("world", "global", {"slots": {"kind": "concurrency", "quota": 4}}))
-    fresh = Resource(FRESH.name, next(iter(stage.regions)), FRESH.limits)
+    fresh = Resource(FRESH.name, stage.group, FRESH.limits)
     return Workload(scenario.rate / clients, {}, {}, [*resources, fresh])
 
 
@@ -183,11 +181,11 @@ def lay_ballast(stage: Stage, count: int) -> None:
     caller.close()
 
 
-def strike_all(scenario: Scenario, stage: Stage, seconds: float) -> int:
+def strike_all(scenario: Scenario, stage: Stage, seconds: float, after_fault: Callable[[Any], None] | None) -> int:
     """Faults from a shuffled deck, until the time is over; how many there were."""
     until = time.monotonic() + seconds
     count = 0
-    while time.monotonic() < until or count < _FAULTS_MIN:
+    while time.monotonic() < until or count < scenario.faults_min:
         name = stage.deal("faults", list(scenario.faults))
         fault = importlib.import_module(f"faults.{name}")
         at, confirmed, detail = time.monotonic_ns(), True, {}
@@ -197,6 +195,8 @@ def strike_all(scenario: Scenario, stage: Stage, seconds: float) -> int:
             confirmed, detail = False, {"missing": str(missing)}
         stage.note_fault(fault=name, at=at, until=time.monotonic_ns(), confirmed=confirmed, detail=detail)
         count += 1
+        if after_fault:
+            after_fault(stage)
         stage.hold(*_BETWEEN_S)
     return count
 

@@ -30,6 +30,8 @@ class Scenario:
     ballast: int = 0
     # Callers a second, of all clients.
     rate: float = 120.0
+    # However long each takes.
+    faults_min: int = 2
     # Too few callers for a limit to be reached.
     is_quiet: bool = False
     # Leaders must have changed: the run does nothing else.
@@ -66,6 +68,8 @@ SHORT = ("leaders", "cuts", "power", "clients", "snapshots", "regions")
 _RATE = 30.0
 # So few that a node which is cut off for a second may lack nothing, so that others may elect it.
 _RATE_QUIET = 0.5
+# For runs of minutes.
+_RATE_LONG = 8.0
 
 # What scripts/sim plays. Nobody is late there, so the bounds are those of the cluster alone.
 SIMULATED = {each.name: each for each in (
@@ -73,7 +77,7 @@ SIMULATED = {each.name: each for each in (
     Scenario("crashes", ("crash_point", "crash_point", "kill_all", "rolling_kill", "rolling_restart"), 10_000, rate=_RATE,
              has_disks=True, checkpoint_interval="2s"),
     Scenario("cuts", ("one_way", "minority", "bridge", "rejoin", "long_cut", "loss", "pause_others"), 10_000, rate=_RATE),
-    Scenario("power", ("power_cut", "crash_point", "slow_disk", "failed_fsync", "forgotten_vote"), 12_000, has_disks=True, rate=_RATE,
+    Scenario("power", ("power_cut", "crash_point", "slow_disk", "failed_fsync", "no_room", "forgotten_vote"), 12_000, has_disks=True, rate=_RATE,
              checkpoint_interval="3s"),
     Scenario("snapshots", ("snapshot", "broken_snapshot"), 10_000, checkpoint_interval="1s", ballast=40, rate=_RATE),
     Scenario("clients", ("dead_clients", "limits_change", "kill_leader", "clocks", "late_return"), 6_000, 2_000, rate=_RATE),
@@ -84,4 +88,6 @@ SIMULATED = {each.name: each for each in (
     Scenario("founding", ("moving_name", "global_leader"), 8_000, regions=THREE_REGIONS, rate=_RATE, has_rough_founding=True),
     Scenario("names", ("moving_name", "broken_creation"), 30_000, regions=THREE_REGIONS, nodes=1, rate=_RATE_QUIET, is_quiet=True,
              checkpoint_interval="1h"),
+    Scenario("steps", ("at_a_step",), 12_000, rate=_RATE, strangers=2, has_disks=True, checkpoint_interval="1h", faults_min=5, has_rough_founding=True),
+    Scenario("outages", ("outage",), 12_000, rate=_RATE_LONG, is_quiet=True, faults_min=3),
 )}

@@ -83,6 +83,8 @@ class Stage:
         self.random = dice
         self.down: set[int] = set()
         self.breaches: list[str] = []
+        # Lines in the logs of nodes that are errors, and rightly so.
+        self.explained: set[str] = set()
         self._decks: dict[str, list[Any]] = {}
         self._shimmed: set[int] = set()
         self._history = History(folder / "history-0.jsonl")
@@ -104,6 +106,11 @@ class Stage:
         return {self.nodes.region_name(region): [self.nodes.id_of(node) for node in self.nodes.nodes_of(region)]
                 for region in self.nodes.plan.region_numbers()}
 
+    @property
+    def group(self) -> str:
+        """That of the first region."""
+        return next(iter(self.regions))
+
     # Time and choice
 
     def hold(self, low: float, high: float) -> float:
@@ -114,6 +121,12 @@ class Stage:
 
     def pick(self, count: int = 1) -> list[int]:
         return self.random.sample(self.ids, count)
+
+    def others(self, number: int) -> list[int]:
+        return [each for each in self.ids if each != number]
+
+    def leader_or_any(self) -> int:
+        return self.leader() if self.random.random() < 0.5 else self.pick()[0]
 
     def pick_but_keeper(self) -> int:
         """Any node but the one whose log says all."""
@@ -127,7 +140,7 @@ class Stage:
 
     def leader(self, group: str | None = None) -> int:
         """Who leads a group: a region, `global`, or that of the first region."""
-        group = group or next(iter(self.regions))
+        group = group or self.group
         return self.until(f"{group} has a leader", lambda: self._leader_now(group), 20.0)
 
     def _leader_now(self, group: str) -> int | None:
@@ -138,6 +151,15 @@ class Stage:
                 if status == 200 and view["groups"][group]["role"] == "leader":
                     leads.append((view["groups"][group]["term"], number))
         return max(leads)[1] if leads else None
+
+    def hand_over(self, number: int) -> None:
+        """Has a node lead the first region."""
+        def leads() -> bool:
+            if self.leader() != number:
+                self.command("transfer-leader", "--group", self.group, "--to", str(number))
+            return self.leader() == number
+
+        self.until(f"node {number} leads", leads, 20.0)
 
     def terms(self) -> dict[str, int]:
         """The highest term of each group that a node knows."""
@@ -169,6 +191,15 @@ class Stage:
             self.nodes.processes[number].kill()
         for number in numbers:
             self.confirm(self.nodes.processes[number].wait() == -signal.SIGKILL, f"node {number} was killed")
+
+    def cut_power(self, *numbers: int) -> None:
+        """They are dead, and what was not synced is gone."""
+        self.pause(*numbers)
+        for number in numbers:
+            self.nodes.disks[number].as_without_power()
+        self.kill(*numbers)
+        for number in numbers:
+            self.nodes.disks[number].lose_power()
 
     def start(self, *numbers: int, **environment: str) -> None:
         for number in numbers:
@@ -230,9 +261,17 @@ class Stage:
         """What a node has logged, in all its lives."""
         return self.nodes.log_of(number).read_text(errors="replace")
 
+    def snapshots(self, number: int) -> int:
+        """How many a node has installed, in all its lives."""
+        return self.said(number).count("snapshot installed")
+
     def command(self, *words: str) -> bool:
         """`ratequeue cluster ...`; whether it has done what it was asked for."""
         return self.refusal(*words) is None
+
+    def insist(self, *words: str) -> None:
+        """The same, repeated until it has."""
+        self.until(f"`{' '.join(words)}` is done", lambda: self.command(*words), _MEMBERS_MAX_S)
 
     def refusal(self, *words: str) -> str | None:
         """The same; why it has not."""
@@ -250,12 +289,15 @@ class Stage:
 
     def join(self, number: int, *words: str) -> None:
         """A new node comes, by a command that is repeated until it is done: `add-node`, `replace-node`."""
+        self.describe_and_start(number)
+        self.insist(*words)
+
+    def describe_and_start(self, number: int) -> None:
         assert self.nodes.members is not None
         self.confirm(number <= self.nodes.plan.nodes, "there is another node in the network")
         self.nodes.members.append(number)
         self.nodes.describe()
         self.start(number)
-        self.until(f"`{' '.join(words)}` is done", lambda: self.command(*words), _MEMBERS_MAX_S)
 
     def leave(self, number: int) -> None:
         """A node goes, after whatever command there was: it is killed, and described no more."""
@@ -427,7 +469,7 @@ class Stage:
 
     def _begin_client(self) -> None:
         self._clients_begun += 1
-        command = [sys.executable, str(_HERE / "clients.py"), str(self.folder), str(self._clients_begun), str(self._seed)]
+        command = [sys.executable, "-S", str(_HERE / "clients.py"), str(self.folder), str(self._clients_begun), str(self._seed)]
         with (self.folder / "clients.log").open("ab") as log:
             self._clients[self._clients_begun] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 

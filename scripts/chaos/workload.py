@@ -73,7 +73,7 @@ def usual(placement: str, prefix: str = "", rate: float = 120.0) -> list[Resourc
 
     concurrency = {"kind": "concurrency", "quota": share(8)}
     window = {"kind": "rate", "algorithm": "sliding_window", "quota": share(30), "window_ms": 2_000}
-    bucket = {"kind": "rate", "algorithm": "token_bucket", "quota": share(20), "window_ms": 1_000, "burst": share(24), "cost": "load"}
+    bucket = {"kind": "rate", "algorithm": "token_bucket", "quota": share(20), "window_ms": 1_000, "burst": max(5, share(24)), "cost": "load"}
     return [
         Resource(f"{prefix}slots", placement, {"slots": concurrency}),
         Resource(f"{prefix}weights", placement, {"slots": concurrency | {"quota": max(6, share(20)), "cost": "load"}}, load=(1, 6)),

@@ -1,17 +1,43 @@
-"""What runs have tried: which fault struck while callers were in which situation, and after which change of a file a node was
-killed."""
+"""What runs have tried: the pairs that every long run must have, which fault struck while callers were in which situation, and after which change
+of a file a node was killed."""
 from __future__ import annotations
 
+import itertools
 import json
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import nemesis
+from cycle import OBSERVERS, STATES
+from endings import ENDINGS
+from steps import STEPS
 
 Pair = tuple[str, str]
+
+
+def words(function: Callable[..., object]) -> str:
+    return function.__name__.replace("_", " ")
+
+
+def _pairs(rows: Sequence[Any], columns: Sequence[Any]) -> list[tuple[Any, Any]]:
+    """All pairs, diagonal by diagonal: neighbours differ in both."""
+    return [(row, columns[(shift + nth) % len(columns)]) for shift in range(len(columns)) for nth, row in enumerate(rows)]
+
+
+DEADLINES_S = {"heartbeat": 0.05, "earliest election": 0.15, "read lease": 0.27, "latest election": 0.3, "proposal": 0.8, "forwarded call": 1.5,
+               "longest ttl": 4.0, "claim of a grant": 10.0, "place in line": 15.0, "checkpoint and keys": 60.0}
+DEADLINES_AND_FACTORS = _pairs(list(DEADLINES_S), (0.5, 0.95, 1.05, 3))
+STEPS_AND_ENDINGS = _pairs(STEPS, ENDINGS)
+# So many seeds of all scenarios are red unless each of the required pairs has come about.
+REQUIRED_FROM_SEEDS = 200
+REQUIRED: dict[str, list[Pair]] = {
+    "a step and an ending": list(itertools.product([*map(words, STEPS), "founding"], map(words, ENDINGS))),
+    "a deadline and the length of an outage": [(deadline, f"x {factor}") for deadline, factor in DEADLINES_AND_FACTORS],
+    "the state of a node and an observer": list(itertools.product(STATES, OBSERVERS)),
+}
 
 # Situations of callers, in the order of a lease's life.
 SITUATIONS = ("granted at once", "refused", "given a place", "granted after a wait", "asked again", "answer lost", "seen waiting", "seen held",
@@ -77,6 +103,11 @@ def _of_answer(call: dict[str, Any], answer: dict[str, Any]) -> str:
     return done if outcome == "ok" else f"{done} too late"
 
 
+def lacking(pairs: Counter[Pair]) -> list[Pair]:
+    """The required pairs that never came about."""
+    return [pair for required in REQUIRED.values() for pair in required if not pairs[pair]]
+
+
 def missing(pairs: Counter[Pair], fault: str) -> list[str]:
     """The situations that a fault has not met."""
     return [each for each in SITUATIONS if not pairs[fault, each]]
@@ -92,6 +123,9 @@ def summary(pairs: Counter[Pair], kills: Counter[Pair], struck: Counter[str], po
     """How much was tried, and what was not."""
     faults = sorted(set(possible))
     yield f"faults: {', '.join(f'{fault} {struck[fault]}' for fault in faults)}"
+    for what, required in REQUIRED.items():
+        counts = [pairs[pair] for pair in required]
+        yield f"coverage: {sum(map(bool, counts))} of {len(counts)} pairs of {what}, each in {min(counts)} runs or more"
     unmet = {fault: missing(pairs, fault) for fault in faults}
     all_pairs = len(faults) * len(SITUATIONS)
     count = all_pairs - sum(map(len, unmet.values()))

@@ -1,4 +1,4 @@
-"""How a cluster of several regions comes to be when something goes wrong on the way. The operator does what the commands advise, and in the end
+"""How a cluster comes to be when something goes wrong on the way. The operator does what the commands advise, and in the end
 there has to be one cluster, as the file says."""
 from __future__ import annotations
 
@@ -9,12 +9,17 @@ from collections.abc import Iterator
 from typing import Any
 
 from call import Caller
+from coverage import words
+from endings import ENDINGS
 from layout import Failed
+from simulated import Simulated
 from stage import Stage
 
 Regions = dict[str, list[int]]
 
 _WITHIN_S = 60.0
+# So many calls change the files of every node in a founding.
+_FOUNDING_STEPS = 20
 # What `cluster init` advises when a node may have voted before it lost its data.
 _BEGIN_ANEW = "stop all nodes, empty their data folders"
 
@@ -81,19 +86,37 @@ def region_by_region(stage: Stage) -> None:
     for number in stage.random.sample(sorted(stage.down), len(stage.down)):
         before = _voters(stage, "global")
         _start(stage, number)
-        stage.until(f"node {number} is added", lambda number=number: stage.command("add-node", "--id", str(number)), _WITHIN_S)
+        stage.insist("add-node", "--id", str(number))
         after = _voters(stage, "global")
         stage.require((len(after) - 1) // 2 >= (len(before) - 1) // 2,
                       f"with node {number} the global group tolerates fewer losses: its voters were {before}, and are {after}")
 
 
+def at_a_step(stage: Simulated, seed: int) -> None:
+    """A node is stopped while it writes down that it is adopted, with whom it founds, or its first entries. Seeds in a row take the endings in turn."""
+    _start(stage, *stage.ids)
+    [node], ending = stage.pick(), ENDINGS[seed % len(ENDINGS)]
+    with stage.stopping(node, "/data/", nth=stage.random.randint(1, _FOUNDING_STEPS)):
+        init = subprocess.Popen(stage.command_line("init"), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    ending(stage, node, stage.random.uniform(0.05, 2))
+    if init.wait():
+        stage.insist("init")
+    stage.wait_ready()
+    # sled makes its first files in several steps. What is left of them has no checkpoint yet, and is moved aside.
+    stage.explained |= {line for each in stage.ids for line in stage.said(each).splitlines() if "the checkpoint is damaged" in line}
+    stage.cover("founding", words(ending))
+
+
 _WAYS = (region_by_region, other_file, broken_init)
 
 
-def found(stage: Stage, seed: int) -> None:
+def found(stage: Simulated, seed: int) -> None:
     """Starts all nodes and forms their cluster. Seeds in a row take the ways in turn."""
     stage.down = set(stage.ids)
-    _WAYS[seed % len(_WAYS)](stage)
+    if len(stage.regions) == 1:
+        at_a_step(stage, seed)
+    else:
+        _WAYS[seed % len(_WAYS)](stage)
     stage.wait_ready()
 
     ids = {view["cluster_id"] for view in _views(stage)}

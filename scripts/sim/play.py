@@ -12,12 +12,15 @@ sys.path[:0] = [str(_HERE.parent / "chaos"), str(_HERE.parents[1] / "tests" / "t
 import foundings  # noqa: E402
 import nemesis  # noqa: E402
 import simulated  # noqa: E402
+from cycle import cycle  # noqa: E402
 from scenarios import ONE_REGION, Scenario  # noqa: E402
 
 _RTT_MS = 40.0
 _CLIENTS = 2
 # Nobody is late here, and all have one clock. But each node on the way of an answer rounds down.
 _MARGIN_MS = 5
+# Not in all runs: a cycle restarts every node, and so hides what one fault leaves in memory for the next.
+_CYCLES_ONE_IN = 5
 
 
 def staged(scenario: Scenario, binary: Path, folder: Path, seed: int) -> simulated.Simulated:
@@ -26,7 +29,7 @@ def staged(scenario: Scenario, binary: Path, folder: Path, seed: int) -> simulat
     members = list(range(1, scenario.nodes + 1)) if scenario.strangers else None
     machines = simulated.Machines(binary, plan, folder, members, scenario.has_disks)
     machines.checkpoint_interval = scenario.checkpoint_interval
-    stage = simulated.Simulated(machines, folder, random.Random(f"{scenario.name} {seed}"))
+    stage = simulated.Simulated(machines, folder, random.Random(f"{scenario.name} {seed}"), seed * scenario.faults_min)
     if scenario.regions != ONE_REGION:
         stage.set_rtt(_RTT_MS)
     if scenario.has_rough_founding:
@@ -42,8 +45,9 @@ def main() -> None:
     scenario = Scenario(**wish["scenario"])
     result = nemesis.Result(scenario.name, wish["seed"], folder)
     stage = staged(scenario, Path(wish["binary"]), folder, wish["seed"])
-    nemesis.play(scenario, stage, result, wish["seed"], wish["seconds"], _CLIENTS, _MARGIN_MS)
-    nemesis.write(folder / "result.json", {"faults": result.faults, "violations": result.violations, "weak": result.weak})
+    after_fault = None if wish["seed"] % _CYCLES_ONE_IN else cycle
+    nemesis.play(scenario, stage, result, wish["seed"], wish["seconds"], _CLIENTS, _MARGIN_MS, after_fault)
+    nemesis.write(folder / "result.json", {"faults": result.faults, "violations": result.violations, "weak": result.weak, "covered": stage.covered})
 
 
 if __name__ == "__main__":

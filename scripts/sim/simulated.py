@@ -3,36 +3,38 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-from collections.abc import Iterable, Iterator
+import json
+import random
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any
 
 from disk import Disk
 from lan import Lan
 from layout import Layout, Node
 from stage import Nodes, Stage
+from workload import FRESH
 
 # It is part of this process, as of all others.
 _machine = ctypes.CDLL(None)
 _machine.machine_dropped.restype = ctypes.c_uint64
 _machine.machine_disk.argtypes = [ctypes.c_int, ctypes.c_uint64, ctypes.c_int]
 _machine.machine_end_at.argtypes = [ctypes.c_int, ctypes.c_uint64]
+_machine.machine_room.argtypes = [ctypes.c_int, ctypes.c_uint64]
 _SUBNET = "198.19.0.0/27"
 # A node that is to end at a step comes to it by then.
 _STEP_WITHIN_S = 20.0
+# Two clocks may differ by twice as much.
+_PPM_MAX = 100
 
 
 class OneRegion(Lan):
     """Nodes that reach each other at once."""
 
-    def cut(self, ways: Iterable[tuple[int, int]]) -> None:
-        for source, target in ways:
-            _machine.machine_cut(source, target, 1)
-
     def lose(self, percent: float) -> None:
         _machine.machine_lose(round(percent * 10))
-
-    def heal(self) -> None:
-        _heal(self.nodes)
 
     def dropped(self) -> int:
         """What is cut is cut, whether or not anything was sent."""
@@ -40,13 +42,6 @@ class OneRegion(Lan):
 
     def _count_cut(self) -> int:
         return sum(_machine.machine_is_cut(a, b) for a in range(1, self.nodes + 1) for b in range(1, self.nodes + 1))
-
-
-def _heal(nodes: int) -> None:
-    _machine.machine_lose(0)
-    for source in range(1, nodes + 1):
-        for target in range(1, nodes + 1):
-            _machine.machine_cut(source, target, 0)
 
 
 def one_region(nodes: int) -> Lan:
@@ -60,7 +55,88 @@ def regions(count: int, nodes: int) -> Layout:
 class Simulated(Stage):
     """What a fault may do, where the machine does it."""
 
-    _rtt_ms = 0.0
+    def __init__(self, nodes: Nodes, folder: Path, dice: random.Random, turn: int) -> None:
+        super().__init__(nodes, folder, dice)
+        self.covered: list[tuple[str, str]] = []
+        self._turn = turn
+        self._rtt_ms = 0.0
+
+    def in_turn(self, cases: Sequence[Any]) -> Any:
+        """The next case. Each seed goes on where the one before it has ended, so that seeds in a row leave none out."""
+        self._turn += 1
+        return cases[self._turn % len(cases)]
+
+    def cover(self, one: str, other: str) -> None:
+        """A pair of coverage.py has come about."""
+        self.covered.append((one, other))
+
+    # Steps
+
+    @property
+    def log(self) -> str:
+        """Where the log of the first region is, in a data folder."""
+        return f"/{self.group}/wal/"
+
+    @contextlib.contextmanager
+    def stopping(self, number: int, place: str, text: str = "", nth: int = 1) -> Iterator[None]:
+        """After it the node stands still, before its nth call that puts the text at the place: machine/breakpoint.c."""
+        _machine.machine_stop_at(number, place.encode(), text.encode(), nth)
+        yield
+        self.until(f"node {number} has come to call {nth} with {text!r} at {place}", _machine.machine_has_stopped, _STEP_WITHIN_S)
+
+    def stop_at(self, number: int, place: str, text: str = "", nth: int = 1) -> int:
+        """The same, where the node comes there by itself."""
+        with self.stopping(number, place, text, nth):
+            return number
+
+    def begin_call(self, number: int, method: str, path: str, body: Any = None, key: str | None = None) -> HTTPConnection:
+        """Sends a call, and does not wait for its answer."""
+        call = HTTPConnection(self.node(number).http, timeout=_STEP_WITHIN_S)
+        call.request(method, path, body and json.dumps(body), {"Idempotency-Key": key} if key else {})
+        return call
+
+    # Checkpoints
+
+    def region_of(self, number: int) -> str:
+        return self.nodes.region_name(self.node(number).region)
+
+    def view(self, number: int, group: str) -> dict[str, Any]:
+        return self.nodes.get(self.node(number), "/v1/cluster")[1]["groups"][group]
+
+    def begin_checkpoint(self, number: int) -> HTTPConnection:
+        """A node makes one for a copy, if there are news."""
+        self.begin_call(number, "POST", f"/v1/resources/{FRESH.name}/acquire", {}).getresponse().read()
+        return self.begin_call(number, "GET", f"/v1/cluster/groups/{self.region_of(number)}/copy")
+
+    def checkpoint(self, number: int) -> None:
+        def is_made() -> bool:
+            with contextlib.closing(self.begin_checkpoint(number)) as call:
+                answer = call.getresponse()
+                return bool(answer.read()) and answer.status == 200
+
+        self.until(f"node {number} has made a checkpoint", is_made, _STEP_WITHIN_S)
+
+    def leave_behind(self, number: int, leader: int) -> None:
+        """After it a node runs, is cut off, and lacks entries that its leader has purged."""
+        self.hand_over(leader)
+        # What is sent over a cut arrives later. What is sent to a dead node does not.
+        self.kill(number)
+        for _ in range(2):
+            self.checkpoint(leader)
+        time.sleep(0.3)
+        self.cut_between([number], self.others(number))
+        self.start(number)
+        time.sleep(0.1)
+
+    # What a kernel does elsewhere
+
+    def cut(self, *ways: tuple[int, int]) -> None:
+        for source, target in ways:
+            _machine.machine_cut(source, target, 1)
+
+    def leave_room(self, number: int, bytes_max: int) -> None:
+        """The files of a node may grow by so much, until it is started again."""
+        _machine.machine_room(self.nodes.processes[number].pid, bytes_max)
 
     def is_paused(self, number: int) -> bool:
         return True
@@ -113,7 +189,10 @@ class Simulated(Stage):
         return before
 
     def heal(self) -> None:
-        _heal(max(self.ids))
+        _machine.machine_lose(0)
+        for source in self.nodes.processes:
+            for target in self.nodes.processes:
+                _machine.machine_cut(source, target, 0)
 
 
 class Machines(Nodes):
@@ -130,6 +209,7 @@ class Machines(Nodes):
     def start_node(self, node: Node, **environment: str) -> None:
         number = self.id_of(node)
         environment["MACHINE_NODE"] = str(number)
+        environment["MACHINE_PPM"] = str(random.randint(-_PPM_MAX, _PPM_MAX))
         if number in self.disks:
             environment["MACHINE_DISK"] = str(self.disks[number].path)
         super().start_node(node, **environment)

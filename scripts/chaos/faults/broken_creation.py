@@ -1,12 +1,10 @@
 """A node is killed while it creates resources in another region, each of which has come to another step. Nobody tries again. Two minutes later each
 name has its resource, or is free. Only the simulation has the time for that."""
 import contextlib
-import json
 import time
-from http.client import HTTPConnection
 
 from call import Caller
-from stage import Stage
+from simulated import Simulated
 
 _LIMITS = {"slots": {"kind": "concurrency", "quota": 1}}
 _NAMES = 16
@@ -14,14 +12,13 @@ _NAMES = 16
 _SWEPT_S = 125
 
 
-def strike(stage: Stage) -> dict[str, object]:
+def strike(stage: Simulated) -> dict[str, object]:
     here, there = stage.random.sample(sorted(stage.regions), 2)
     node = stage.random.choice(stage.regions[here])
     paths = [f"/v1/resources/broken-{time.monotonic_ns()}-{nth}" for nth in range(_NAMES)]
     with contextlib.ExitStack() as calls:
         for path in paths:
-            call = calls.enter_context(contextlib.closing(HTTPConnection(stage.node(node).http)))
-            call.request("PUT", path, json.dumps({"placement": there, "limits": _LIMITS}))
+            calls.callback(stage.begin_call(node, "PUT", path, {"placement": there, "limits": _LIMITS}).close)
             stage.hold(0.01, 0.015)
         stage.kill(node)
     # What it has sent is carried out meanwhile.
@@ -38,7 +35,7 @@ def strike(stage: Stage) -> dict[str, object]:
     return {"node": node, "region": there, "created": _NAMES - len(missing), "left": len(left)}
 
 
-def _claimed(stage: Stage, node: int, region: str, paths: list[str]) -> list[str]:
+def _claimed(stage: Simulated, node: int, region: str, paths: list[str]) -> list[str]:
     """No call shows a claim. But while its region is cut off, only of a name that is free can a node say that there is no such resource."""
     def is_free(path: str) -> bool:
         with contextlib.suppress(OSError), contextlib.closing(Caller(stage.node(node).http, 1.0)) as caller:

@@ -1,6 +1,5 @@
 """A snapshot breaks off at a byte that is drawn, and its sender dies. The node that took it in is not restarted: it catches
 up from the log of the next leader, makes checkpoints, and is killed. Only the simulation cuts a way so exactly."""
-from faults.snapshot import installed, leads
 from simulated import Simulated
 
 # More than entries of a moment take, and less than the ballast in a snapshot.
@@ -10,16 +9,16 @@ _GIVEN_UP_WITHIN_S = 20.0
 
 
 def checkpoints(stage: Simulated, node: int) -> int:
-    return stage.said(node).count(f'checkpoint group="{next(iter(stage.regions))}"')
+    return stage.said(node).count(f'checkpoint group="{stage.group}"')
 
 
 def strike(stage: Simulated) -> dict[str, object]:
     node = stage.pick_but_keeper()
     sender, keeper = (other for other in stage.ids if other != node)
-    stage.until(f"node {sender} leads", lambda: leads(stage, sender), 20.0)
+    stage.hand_over(sender)
     # Both slots of the node are whole; then the sender purges what the node lacks.
     stage.hold(2.5, 3)
-    before = installed(stage, node)
+    before = stage.snapshots(node)
     stage.cut_between([node], [sender, keeper])
     stage.hold(4, 5)
 
@@ -29,7 +28,7 @@ def strike(stage: Simulated) -> dict[str, object]:
     stage.kill(sender)
     stage.heal()
     stage.wait_ready(node, keeper)
-    is_from_log = installed(stage, node) == before
+    is_from_log = stage.snapshots(node) == before
 
     made = checkpoints(stage, node)
     stage.until(f"node {node} makes checkpoints again", lambda: checkpoints(stage, node) > made, _GIVEN_UP_WITHIN_S)

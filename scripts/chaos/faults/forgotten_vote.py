@@ -8,7 +8,7 @@ _STEPS_MAX = 4
 
 def strike(stage: Stage) -> dict[str, object]:
     leader = stage.leader()
-    voter, rival = stage.random.sample([node for node in stage.ids if node != leader], 2)
+    voter, rival = stage.random.sample(stage.others(leader), 2)
     stage.cut_between([leader], [voter, rival])
     # What was on its way is written by then, and nobody asks for votes yet.
     stage.hold(0.1, 0.2)

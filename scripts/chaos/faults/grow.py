@@ -16,8 +16,7 @@ def strike(stage: Stage) -> dict[str, object]:
     stage.wait_ready(victim)
     gone = stage.pick(2)
     for node in gone:
-        words = ("remove-node", "--id", str(node), "--shrink")
-        stage.until(f"node {node} is removed", lambda words=words: stage.command(*words), 60.0)
+        stage.insist("remove-node", "--id", str(node), "--shrink")
         stage.leave(node)
     stage.wait_ready()
     return {"new": new, "killed": victim, "gone": gone}

@@ -4,7 +4,7 @@ from stage import Stage
 
 def strike(stage: Stage) -> dict[str, object]:
     leader = stage.leader()
-    others = [node for node in stage.ids if node != leader]
+    others = stage.others(leader)
     victims = [leader, stage.random.choice(others)] if stage.random.random() < 0.7 else stage.random.sample(others, 2)
     stage.kill(*victims)
     away = stage.hold(0.5, 3)

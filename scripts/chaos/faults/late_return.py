@@ -12,7 +12,7 @@ _CALL_S = 5.0
 
 def strike(stage: Stage) -> dict[str, object]:
     leader = stage.leader()
-    line = dataclasses.replace(_LINE, placement=next(iter(stage.regions)))
+    line = dataclasses.replace(_LINE, placement=stage.group)
     stage.change("put", f"/v1/resources/{line.name}", line.name, f"put-{line.name}", line.spec())
     there = Caller(stage.node(leader).http, _CALL_S)
 

@@ -13,7 +13,7 @@ _DECIDED_MAX_S = 1.0
 
 def strike(stage: Stage) -> dict[str, object]:
     leader = stage.leader()
-    middle, apart = stage.random.sample([node for node in stage.ids if node != leader], 2)
+    middle, apart = stage.random.sample(stage.others(leader), 2)
     old, new = (Caller(stage.node(node).http, _DECIDED_MAX_S) for node in (leader, apart))
     asks = {"ttl_ms": 60_000}
     lease = stage.until("a lease is granted", lambda: old.said("POST", f"/v1/resources/{FRESH.name}/acquire", asks).get("id"), 10.0)

@@ -4,7 +4,7 @@ from stage import Stage
 
 def strike(stage: Stage) -> dict[str, object]:
     leader = stage.leader()
-    others = [node for node in stage.ids if node != leader]
+    others = stage.others(leader)
     stage.pause(*others)
     still = stage.hold(1, 4)
     stage.resume(*others)

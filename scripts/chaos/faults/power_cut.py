@@ -5,12 +5,7 @@ from stage import Stage
 def strike(stage: Stage) -> dict[str, object]:
     nodes = stage.pick(stage.random.choice((1, 2, 3, 3)))
     stage.acknowledgement()
-    stage.pause(*nodes)
-    for node in nodes:
-        stage.nodes.disks[node].as_without_power()
-    stage.kill(*nodes)
-    for node in nodes:
-        stage.nodes.disks[node].lose_power()
+    stage.cut_power(*nodes)
     stage.start(*nodes)
     stage.wait_ready()
     return {"nodes": nodes, "case": f"{len(nodes)} of {len(stage.ids)}"}

@@ -3,9 +3,9 @@ from stage import Stage
 
 
 def strike(stage: Stage) -> dict[str, object]:
-    node = stage.leader() if stage.random.random() < 0.5 else stage.pick()[0]
+    node = stage.leader_or_any()
     for _ in range(20):
-        stage.cut_between([node], [other for other in stage.ids if other != node])
+        stage.cut_between([node], stage.others(node))
         stage.hold(0.05, 0.5)
         stage.heal()
         stage.hold(0.02, 0.2)

@@ -3,7 +3,7 @@ from stage import Stage
 
 
 def strike(stage: Stage) -> dict[str, object]:
-    lost = stage.leader() if stage.random.random() < 0.5 else stage.pick()[0]
+    lost = stage.leader_or_any()
     new = stage.stranger()
     stage.kill(lost)
     stage.hold(0.2, 1)

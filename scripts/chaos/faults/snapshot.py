@@ -5,22 +5,12 @@ from stage import Stage
 _BREAKS = 5
 
 
-def installed(stage: Stage, node: int) -> int:
-    return stage.said(node).count("snapshot installed")
-
-
-def leads(stage: Stage, node: int) -> bool:
-    """Hands leadership to a node; whether it has it."""
-    stage.command("transfer-leader", "--group", next(iter(stage.regions)), "--to", str(node))
-    return stage.leader() == node
-
-
 def strike(stage: Stage) -> dict[str, object]:
     node = stage.pick_but_keeper()
-    others = [other for other in stage.ids if other != node]
+    others = stage.others(node)
     # The keeper does not purge its log: as the leader it would need no snapshot.
-    stage.until(f"node {others[0]} leads", lambda: leads(stage, others[0]), 20.0)
-    before = installed(stage, node)
+    stage.hand_over(others[0])
+    before = stage.snapshots(node)
     stage.kill(node)
     # Two checkpoints of the leader: its log is purged up to the older one.
     stage.hold(4, 5)
@@ -35,7 +25,7 @@ def strike(stage: Stage) -> dict[str, object]:
             stage.start(node)
         stage.heal()
     stage.wait_ready(node)
-    stage.confirm(installed(stage, node) > before, f"node {node} took a snapshot")
+    stage.confirm(stage.snapshots(node) > before, f"node {node} took a snapshot")
     stage.hold(0, 1.5)
     stage.kill(node)
     stage.start(node)
