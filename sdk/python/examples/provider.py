@@ -55,6 +55,11 @@ class Provider:
             self._at_once -= 1
 
 
+class _Server(ThreadingHTTPServer):
+    # With the usual 5, callers that come together may be reset.
+    request_queue_size = 128
+
+
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     provider: Provider
@@ -89,8 +94,7 @@ def running() -> Iterator[Provider]:
     """Runs a provider on a free port."""
     provider = Provider()
     handler = type("Handler", (_Handler,), {"provider": provider})
-    server = ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    server.daemon_threads = True
+    server = _Server(("127.0.0.1", 0), handler)
     provider.url = f"http://127.0.0.1:{server.server_address[1]}"
     thread = threading.Thread(target=server.serve_forever, daemon=True)
     thread.start()
