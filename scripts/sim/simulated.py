@@ -134,6 +134,13 @@ class Simulated(Stage):
         for source, target in ways:
             _machine.machine_cut(source, target, 1)
 
+    def end_clients(self) -> None:
+        """Then no node may keep a connection of a caller."""
+        super().end_clients()
+        for number in self.ids:
+            pid = self.nodes.processes[number].pid
+            self.until(f"node {number} has closed what callers have left", lambda pid=pid: not _machine.machine_callers(pid), _STEP_WITHIN_S)
+
     def leave_room(self, number: int, bytes_max: int) -> None:
         """The files of a node may grow by so much, until it is started again."""
         _machine.machine_room(self.nodes.processes[number].pid, bytes_max)

@@ -77,7 +77,7 @@ PUBLIC int fcntl64(int file, int what, ...) {
     File copy = file_of[file];
     copy.copied = copy.copied ? copy.copied : file;
     copy.path = copy.path ? strdup(copy.path) : NULL;
-    copy.way = NULL;
+    copy.way = NULL, copy.is_of_caller = 0;
     file_of[result] = copy;
   }
   return (int)told(result);

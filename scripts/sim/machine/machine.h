@@ -55,6 +55,7 @@ typedef struct {
 
 typedef struct {
   int pid, alive, node, first, stands_still, syncs_fail;
+  int callers;      /* connections that it has accepted from what is no node, and not closed */
   long wall_s, ppm; /* how its clocks differ from the machine's */
   uint64_t room;    /* by how many bytes its files may grow */
   uint64_t signals, sync_us;
@@ -88,7 +89,7 @@ typedef struct {
 
 /* What this process knows of a descriptor. */
 typedef struct {
-  int is_internet, end, set;
+  int is_internet, is_of_caller, end, set;
   int copied; /* from this descriptor, if from any */
   struct sockaddr_in address;
   Connection *connection;

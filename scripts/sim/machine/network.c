@@ -159,6 +159,8 @@ PUBLIC int accept4(int file, struct sockaddr *restrict address, socklen_t *restr
   const char *port = strrchr(name.sun_path + 1, ' ');
   Connection *connection = &machine->connection[port ? atoi(port) : 0];
   opened((int)result, connection, SERVER);
+  file_of[result].is_of_caller = !machine->process[connection->process[CALLER]].node;
+  machine->process[me].callers += file_of[result].is_of_caller;
   tell(address, size, connection->address[CALLER]);
   return (int)result;
 }
@@ -321,6 +323,7 @@ int close_connection(int file) {
   File known = file_of[file];
   file_of[file] = (File){0};
   free(known.path);
+  machine->process[me].callers -= known.is_of_caller;
   long result = SYS(SYS_close, file, 0, 0, 0, 0, 0);
   if (known.way) {
     known.way->is_closed = 1;
@@ -333,6 +336,11 @@ int close_connection(int file) {
 PUBLIC void machine_cut(int from, int to, int is_cut) {
   machine->cut[from][to] = (uint8_t)is_cut;
   wake(ANY, WIRE, THREADS);
+}
+
+PUBLIC int machine_callers(pid_t pid) {
+  int process = process_of(pid);
+  return process < 0 ? 0 : machine->process[process].callers;
 }
 
 PUBLIC void machine_cut_within(int from, int to, uint32_t bytes) { machine->cut_within[from][to] = bytes; }
