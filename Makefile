@@ -93,6 +93,7 @@ kills:
 patient:
 	scripts/chaos/checker/selftest.py
 	scripts/fuzz.sh 3
+	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 
 fuzz: setup-test ## Feeds every decoder of outside bytes with what a fuzzer makes up, each for SECONDS=600

@@ -8,6 +8,7 @@ from simulated import Simulated
 
 _LIMITS = {"slots": {"kind": "concurrency", "quota": 1}}
 _NAMES = 16
+_BROKEN_WITHIN_S = 60.0
 # A claim is abandoned after a minute, and claims are looked at once a minute.
 _SWEPT_S = 125
 
@@ -15,6 +16,16 @@ _SWEPT_S = 125
 def strike(stage: Simulated) -> dict[str, object]:
     here, there = stage.random.sample(sorted(stage.regions), 2)
     node = stage.random.choice(stage.regions[here])
+    # The kill may come before the first claim.
+    left = stage.until("a name is claimed that has no resource", lambda: _break_off(stage, node, there), _BROKEN_WITHIN_S)
+    time.sleep(_SWEPT_S)
+    still = _claimed(stage, node, there, left)
+    stage.require(not still, f"after {_SWEPT_S} s {still} are still claimed for {there}, where they are not")
+    return {"node": node, "region": there, "left": len(left)}
+
+
+def _break_off(stage: Simulated, node: int, there: str) -> list[str]:
+    """The names that are left claimed without a resource."""
     paths = [f"/v1/resources/broken-{time.monotonic_ns()}-{nth}" for nth in range(_NAMES)]
     with contextlib.ExitStack() as calls:
         for path in paths:
@@ -26,13 +37,7 @@ def strike(stage: Simulated) -> dict[str, object]:
     stage.start(node)
     stage.wait_ready()
 
-    missing = [path for path in paths if stage.ask("GET", path)[0] == 404]
-    left = _claimed(stage, node, there, missing)
-    stage.confirm(bool(left), "a name is claimed that has no resource")
-    time.sleep(_SWEPT_S)
-    still = _claimed(stage, node, there, left)
-    stage.require(not still, f"after {_SWEPT_S} s {still} are still claimed for {there}, where they are not")
-    return {"node": node, "region": there, "created": _NAMES - len(missing), "left": len(left)}
+    return _claimed(stage, node, there, [path for path in paths if stage.ask("GET", path)[0] == 404])
 
 
 def _claimed(stage: Simulated, node: int, region: str, paths: list[str]) -> list[str]:
