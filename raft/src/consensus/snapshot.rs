@@ -123,8 +123,11 @@ pub(crate) async fn send(
     let (frames, taken) = mpsc::channel(caps::SNAPSHOT_CHUNKS_WAITING_MAX);
     let sent = Arc::new(Taken::default());
 
+    // Pinned until the answer, and by the reader, which goes on when this future is dropped.
+    let pin = Arc::new(pin);
+    let read = Arc::clone(&pin);
     // Ends when all is sent, or when the transport drops its end.
-    let reading = tokio::task::spawn_blocking(move || read_pieces(vote, &pin, &frames));
+    let reading = tokio::task::spawn_blocking(move || read_pieces(vote, &read, &frames));
     let opening = transport.stream(target, Lane::Bulk, sent.counted(transport::frames(taken)));
     let mut responses = opening.await?;
 
