@@ -104,13 +104,16 @@ impl ListenAddress {
     }
 }
 
-/// Not `TcpListener::bind`, whose backlog is 128.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket =
-        Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
-    if address.is_ipv6() {
-        socket.set_only_v6(false)?;
-    }
+    listen_at(socket(Domain::for_address(address))?, address)
+}
+
+fn socket(domain: Domain) -> io::Result<Socket> {
+    Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))
+}
+
+/// Not `TcpListener::bind`, whose backlog is 128.
+fn listen_at(socket: Socket, address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuse_address(true)?;
     socket.bind(&SockAddr::from(address))?;
     socket.listen(caps::LISTEN_BACKLOG)?;
@@ -119,7 +122,11 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Every interface, of both families; of IPv4 alone where there is no IPv6.
 fn bind_everywhere(port: u16) -> io::Result<TcpListener> {
-    match bind((Ipv6Addr::UNSPECIFIED, port).into()) {
+    let both = socket(Domain::IPV6).and_then(|socket| {
+        socket.set_only_v6(false)?;
+        listen_at(socket, (Ipv6Addr::UNSPECIFIED, port).into())
+    });
+    match both {
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
             bind((Ipv4Addr::UNSPECIFIED, port).into())
         }
