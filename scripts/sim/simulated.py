@@ -6,7 +6,7 @@ import ctypes
 import json
 import random
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -220,4 +220,3 @@ class Machines(Nodes):
         if number in self.disks:
             environment["MACHINE_DISK"] = str(self.disks[number].path)
         super().start_node(node, **environment)
-
