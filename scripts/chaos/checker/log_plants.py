@@ -80,6 +80,27 @@ def _(run: Run) -> None:
     _in_all(run, lambda records: [record for record in records if record.get("lease") != gone])
 
 
+@plant("told", "a place that is in no log")
+def _(run: Run) -> None:
+    _tell_place(run, _last_index(run))
+
+
+def place_in_a_gap(run: Run) -> None:
+    """No violation: a node has repeated the call, and the entry of its first try is in no dump."""
+    index = _last_index(run) + 10
+    run.logs[1, 2] = [{"index": index, "term": 1, "committed": True, "time_us": 90_000_000_000, "resource": "wide",
+                       **_granted("b", 1)}]
+    _tell_place(run, index)
+
+
+def _last_index(run: Run) -> int:
+    return max(record["index"] for record in run.logs[1, 1] if _group(record) == "eu" and record["committed"])
+
+
+def _tell_place(run: Run, index: int) -> None:
+    Hand(run, SLOT).acquire(10, 20, "a", {"lease": "eu.log-a", "state": "waiting", "index": index})
+
+
 @plant("told", "a grant to another key")
 def _(run: Run) -> None:
     lease = _told(run, lambda record: record["decision"] == "granted")["lease"]

@@ -75,6 +75,15 @@ def check_plants(folder: Path, clean: Run) -> int:
     return len(PLANTS)
 
 
+def check_gap(folder: Path, clean: Run) -> None:
+    """What may lie between two dumps is not missed in them."""
+    run = clean.copy()
+    log_plants.place_in_a_gap(run)
+    run.write(folder)
+    report = check(folder)
+    expect(report.is_good, f"a gap between dumps is a violation:\n{report.as_text()}")
+
+
 def check_looked(folder: Path, clean: Run) -> None:
     """No check is clean for want of something to look at."""
     clean.write(folder)
@@ -180,6 +189,7 @@ def main() -> int:
             clean = Simulation(wish.seed, _OPERATIONS).run()
             clean.run["notes"]["must_bind"] = ["slots"]
             check_looked(folder, clean)
+            check_gap(folder.with_name("gap"), clean)
             check_files(folder, clean)
             check_repeated(folder, clean)
             print(f"{check_plants(folder, clean)} planted violations are found, each by its check", flush=True)

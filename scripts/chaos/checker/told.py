@@ -34,7 +34,7 @@ def _told(world: World, merged: Merged) -> Check:
             result.skipped += 1
             continue
         looked = [look for look in (_granted(result, group, lease), _released(result, group, lease),
-                                    _queued(result, group, lease)) if look]
+                                    _queued(result, world, group, lease)) if look]
         result.looked += bool(looked)
         result.skipped += not looked
     result.why_skipped = "leases of entries that no dump covers"
@@ -97,7 +97,7 @@ def _release_is_missing(result: Check, group: Group, lease: Lease, released: Cal
     return True
 
 
-def _queued(result: Check, group: Group, lease: Lease) -> bool:
+def _queued(result: Check, world: World, group: Group, lease: Lease) -> bool:
     """A key that was told a place has it in the log."""
     if lease.told_waiting == math.inf or lease.request is None:
         return False
@@ -109,12 +109,20 @@ def _queued(result: Check, group: Group, lease: Lease) -> bool:
                            teller, decision)
         return True
 
-    # Only the first acquire of a key has the index of its place; that of a repetition is its own.
+    # The index of a repetition is its own, and nodes repeat calls too: the place may be in any entry since the first call began.
     able = [call for call in lease.request.calls if call.may_have_happened]
     first = min(able, key=lambda call: call.at, default=None)
     if first is None or not first.is_ok or first.state != "waiting" or first.index is None:
         return False
     if len(lease.request.leases) > 1 or not group.covers(first.index, first.index):
         return False
+    if not group.covers(min(_index_before(world, group, first) + 1, first.index), first.index):
+        return False
     result.violate(f"{lease.id} was told to wait, and the log of {group.name} has no place of it", first)
     return True
+
+
+def _index_before(world: World, group: Group, call: Call) -> int:
+    """The highest index of a group that had been told when a call began. O(calls)."""
+    return max((each.index for lease in world.leases.values() if lease.group == group.name for each in lease.calls
+                if each.index is not None and each.until < call.at), default=0)
