@@ -77,13 +77,17 @@ def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: f
     lay_ballast(stage, scenario.ballast)
     begun = time.monotonic_ns()
     terms = stage.terms()
+
+    def lacks_election() -> bool:
+        return scenario.changes_leaders and stage.terms() == terms
+
     time.sleep(_WARM_S)
-    result.faults = strike_all(scenario, stage, seconds, after_fault)
+    result.faults = strike_all(scenario, stage, seconds, lacks_election, after_fault)
     ended = time.monotonic_ns()
     heal(stage)
     stage.end_clients()
     write(folder / "final.json", final(stage))
-    if scenario.changes_leaders and stage.terms() == terms:
+    if lacks_election():
         result.weak.append("no leader changed")
     result.violations += stage.breaches
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
@@ -181,11 +185,11 @@ def lay_ballast(stage: Stage, count: int) -> None:
     caller.close()
 
 
-def strike_all(scenario: Scenario, stage: Stage, seconds: float, after_fault: Callable[[Any], None] | None) -> int:
-    """Faults from a shuffled deck, until the time is over; how many there were."""
+def strike_all(scenario: Scenario, stage: Stage, seconds: float, needs_more: Callable[[], bool], after_fault: Callable[[Any], None] | None) -> int:
+    """Faults from a shuffled deck, until the time is over, and to the end of the deck while the run needs more; how many there were."""
     until = time.monotonic() + seconds
     count = 0
-    while time.monotonic() < until or count < scenario.faults_min:
+    while time.monotonic() < until or count < scenario.faults_min or (count < len(scenario.faults) and needs_more()):
         name = stage.deal("faults", list(scenario.faults))
         fault = importlib.import_module(f"faults.{name}")
         at, confirmed, detail = time.monotonic_ns(), True, {}
