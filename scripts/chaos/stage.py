@@ -275,10 +275,14 @@ class Stage:
 
     def refusal(self, *words: str) -> str | None:
         """The same; why it has not."""
-        done = subprocess.run(self.command_line(*words), capture_output=True, text=True, timeout=60)
+        done = subprocess.run(self._command_line(*words), capture_output=True, text=True, timeout=60)
         return done.stderr if done.returncode else None
 
-    def command_line(self, *words: str) -> list[str]:
+    def begin_command(self, *words: str) -> subprocess.Popen[bytes]:
+        """The same, without waiting for its end."""
+        return subprocess.Popen(self._command_line(*words), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+    def _command_line(self, *words: str) -> list[str]:
         return [str(self.nodes.binary), "cluster", *words, "--cluster", str(self.nodes.file)]
 
     # Members

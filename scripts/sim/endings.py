@@ -7,9 +7,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from simulated import Simulated
 
-# So many calls change files in every start.
-START_STEPS = 4
-
 
 def goes_on(stage: Simulated, node: int, away_s: float) -> None:
     time.sleep(away_s)
@@ -35,9 +32,7 @@ def power_cut_and_back_at_once(stage: Simulated, node: int, away_s: float) -> No
 
 
 def power_cut_in_the_recovery(stage: Simulated, node: int, away_s: float) -> None:
-    stage.kill(node)
-    with stage.stopping(node, "/data/", nth=stage.random.randint(1, START_STEPS)):
-        stage.start(node)
+    stage.stop_in_a_restart(node)
     stage.cut_power(node)
     time.sleep(away_s)
     stage.start(node)

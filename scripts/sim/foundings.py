@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-import subprocess
 from collections.abc import Iterator
 from typing import Any
 
@@ -44,7 +43,7 @@ def other_file(stage: Stage) -> None:
 def broken_init(stage: Stage) -> None:
     """The command is killed on its way, and a node with it. Unless the cluster is there by then, the node loses its data."""
     _start(stage, *stage.ids)
-    init = subprocess.Popen(stage.command_line("init"), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    init = stage.begin_command("init")
     if stage.random.random() < 0.5:
         stage.until("a region is formed", lambda: any(_voters(stage, group) for group in stage.regions), _WITHIN_S)
     else:
@@ -97,7 +96,7 @@ def at_a_step(stage: Simulated, seed: int) -> None:
     _start(stage, *stage.ids)
     [node], ending = stage.pick(), ENDINGS[seed % len(ENDINGS)]
     with stage.stopping(node, "/data/", nth=stage.random.randint(1, _FOUNDING_STEPS)):
-        init = subprocess.Popen(stage.command_line("init"), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        init = stage.begin_command("init")
     ending(stage, node, stage.random.uniform(0.05, 2))
     if init.wait():
         stage.insist("init")

@@ -26,6 +26,8 @@ _machine.machine_room.argtypes = [ctypes.c_int, ctypes.c_uint64]
 _SUBNET = "198.19.0.0/27"
 # A node that is to end at a step comes to it by then.
 _STEP_WITHIN_S = 20.0
+# So many calls change files in every start.
+_START_STEPS = 4
 # Two clocks may differ by twice as much.
 _PPM_MAX = 100
 
@@ -88,6 +90,11 @@ class Simulated(Stage):
         """The same, where the node comes there by itself."""
         with self.stopping(number, place, text, nth):
             return number
+
+    def stop_in_a_restart(self, number: int) -> None:
+        self.kill(number)
+        with self.stopping(number, "/data/", nth=self.random.randint(1, _START_STEPS)):
+            self.start(number)
 
     def begin_call(self, number: int, method: str, path: str, body: Any = None, key: str | None = None) -> HTTPConnection:
         """Sends a call, and does not wait for its answer."""

@@ -1,13 +1,10 @@
 """Steps of a node's work. Within each, a node stands still at that step; after it, what was begun has to come to its end."""
 from __future__ import annotations
 
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
-
-from endings import START_STEPS
 
 if TYPE_CHECKING:
     from simulated import Simulated
@@ -88,9 +85,7 @@ def snapshot_received(stage: Simulated) -> Iterator[int]:
 @contextmanager
 def start(stage: Simulated) -> Iterator[int]:
     [node] = stage.pick()
-    stage.kill(node)
-    with stage.stopping(node, "/data/", nth=stage.random.randint(1, START_STEPS)):
-        stage.start(node)
+    stage.stop_in_a_restart(node)
     yield node
 
 
@@ -115,7 +110,7 @@ def change_of_members(stage: Simulated) -> Iterator[int]:
     stage.kill(old)
     stage.describe_and_start(new)
     with stage.stopping(node, "/wal/", stage.node(new).peer, stage.random.randint(1, 6)):
-        command = subprocess.Popen(stage.command_line(*words), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        command = stage.begin_command(*words)
     yield node
     if command.wait():
         stage.insist(*words)
