@@ -10,6 +10,7 @@ _CONNECTIONS = 800
 # For the next file of a log, a checkpoint, and a link to another node.
 _SPARE_MIN = 16
 _PROMPT_S = 5.0
+_LOOKS = 100
 
 
 def strike(stage: Stage) -> dict[str, object]:
@@ -25,7 +26,10 @@ def strike(stage: Stage) -> dict[str, object]:
             for _ in range(_CONNECTIONS):
                 crowd.enter_context(socket.create_connection((host, int(port)), _PROMPT_S))
                 most = max(most, stage.open_files(node))
-        stage.hold(1, 2)
+        # All of them fit into the backlog: the node may only now come to accept them.
+        for _ in range(_LOOKS):
+            stage.hold(0.01, 0.02)
+            most = max(most, stage.open_files(node))
         newcomer = crowd.enter_context(contextlib.closing(Caller(place, _PROMPT_S)))
         stage.require(bool(newcomer.said("GET", "/healthz")), f"node {node} does not answer beside idle connections")
     stage.require(most <= _FILES - _SPARE_MIN, f"node {node} had {most} of {_FILES} files open")
