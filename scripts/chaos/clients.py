@@ -1,28 +1,30 @@
 #!/usr/bin/env python3
 """One client of a chaos run: a process whose callers live by the clock, not by the answers.
 
-    clients.py FOLDER NUMBER SEED
+    clients.py FOLDER NUMBER SEED [DEAD...]
 
 reads FOLDER/workload.json, writes FOLDER/history-NUMBER.jsonl, and lives until SIGTERM; then it begins nothing more,
 finds out what is still unknown, gives back what it holds, and ends. A caller is born every 1/rate s on average, however
-slow the cluster is, and has one of the lives below.
+slow the cluster is, and has one of the lives below. DEAD are the numbers of clients that were killed in its place, the
+earliest first: it repeats the acquires that they had no answer to.
 """
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import os
 import random
 import signal
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
 import workload
 from calls import Answer, Caller
-from history import History
+from history import History, Record, unanswered
 from workload import Resource
 
 # What is unknown or refused for the moment is repeated for so long, through one node after another.
@@ -53,9 +55,11 @@ class Client:
         self._born = 0
         self._alive: set[asyncio.Task[None]] = set()
 
-    async def live(self) -> None:
+    async def live(self, dead: list[int]) -> None:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self.is_ending.set)
         watch = asyncio.get_running_loop().create_task(self._watch())
+        for call in unanswered(self._folder / f"history-{number}.jsonl" for number in dead):
+            self._begin(self.take_over(call))
         due = time.monotonic()
         while not self.is_ending.is_set():
             due += self.random.expovariate(self.load.rate)
@@ -92,7 +96,10 @@ class Client:
         resource = self.random.choice(self.load.resources)
         lives = [self.hold, self.try_once, self.poll, self.hang_up, self.forget, self.change_limits]
         life = self.random.choices(lives, (5, 3, 3, 1, 1, 0.3))[0]
-        task = asyncio.get_running_loop().create_task(life(resource, f"c{self.number}-{self._born}"))
+        self._begin(life(resource, f"c{self.number}-{self._born}"))
+
+    def _begin(self, life: Coroutine[None, None, None]) -> None:
+        task = asyncio.get_running_loop().create_task(life)
         self._alive.add(task)
         task.add_done_callback(self._alive.discard)
 
@@ -126,6 +133,17 @@ class Client:
         """Acquires and is never heard of again, whatever it was told: a lease runs out, a place is given up, and what was refused is
         nowhere."""
         await self.acquire_once(resource, key, self.asks(resource, self.draw(resource.wait_ms), _HOLD_MAX_MS))
+
+    async def take_over(self, call: Record) -> None:
+        """Repeats the acquire of a caller that was killed: while its place is kept, or after that, but while its key is remembered."""
+        left_s = call["at"] / 1e9 + _REPEAT_S - time.monotonic()
+        if left_s <= 0:
+            return
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(self.is_ending.wait(), self.random.uniform(0, left_s))
+        resource = next(each for each in self.load.resources if each.name == call["resource"])
+        asks = {name: call[name] for name in ("load", "priority", "wait_ms", "hold_ms", "ttl_ms")}
+        await self.work(resource, await self.until_told(resource, call["key"], asks, call["wait_ms"]))
 
     async def change_limits(self, resource: Resource, key: str) -> None:
         """Has fewer admitted for a while, or as many as before."""
@@ -223,10 +241,11 @@ class Client:
 
 
 def main() -> int:
-    folder, number, seed = Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])
+    folder = Path(sys.argv[1])
+    number, seed, *dead = map(int, sys.argv[2:])
 
     async def run() -> None:
-        await Client(folder, number, seed).live()
+        await Client(folder, number, seed).live(dead)
 
     asyncio.run(run())
     return 0

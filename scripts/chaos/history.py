@@ -42,6 +42,7 @@ from __future__ import annotations
 import json
 import os
 import time
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -71,3 +72,18 @@ class History:
 
     def close(self) -> None:
         os.close(self._file)
+
+
+def unanswered(histories: Iterable[Path]) -> list[Record]:
+    """The last acquire of each key, where its outcome is unknown. The histories are of clients that lived one after the other."""
+    last: dict[str, Record] = {}
+    # A client may be killed before it has a history, and in the middle of a line.
+    for path in filter(Path.exists, histories):
+        keys: dict[int, str] = {}
+        for record in map(json.loads, path.read_bytes().split(b"\n")[:-1]):
+            if record.get("do") == "acquire":
+                keys[record["n"]] = record["key"]
+                last[record["key"]] = record
+            elif record["n"] in keys and record["outcome"] != "unknown":
+                last.pop(keys[record["n"]], None)
+    return list(last.values())

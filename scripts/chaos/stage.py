@@ -31,6 +31,8 @@ _POLL_EVERY_S = 0.05
 _MEMBERS_MAX_S = 60.0
 # A client that is told to end finds out what is unknown first.
 _CLIENTS_END_S = 75.0
+# What earlier ones left open is too old to be repeated.
+_PREDECESSORS_MAX = 10
 
 
 class NotInstalled(Exception):
@@ -90,6 +92,7 @@ class Stage:
         self._history = History(folder / "history-0.jsonl")
         self._clients: dict[int, subprocess.Popen[bytes]] = {}
         self._clients_begun = 0
+        self._predecessors: dict[int, tuple[int, ...]] = {}
         self._harvests = 0
 
     @property
@@ -471,19 +474,20 @@ class Stage:
         self.load = dataclasses.replace(self.load, places=places, regions=self.regions)
         write(self.load, self.folder / "workload.json")
 
-    def _begin_client(self) -> None:
+    def _begin_client(self, *dead: int) -> None:
         self._clients_begun += 1
-        command = [sys.executable, "-S", str(_HERE / "clients.py"), str(self.folder), str(self._clients_begun), str(self._seed)]
+        self._predecessors[self._clients_begun] = dead[-_PREDECESSORS_MAX:]
+        command = [sys.executable, "-S", str(_HERE / "clients.py"), str(self.folder), *map(str, (self._clients_begun, self._seed, *dead))]
         with (self.folder / "clients.log").open("ab") as log:
             self._clients[self._clients_begun] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill_clients(self) -> int:
-        """Kills half of the clients with all their callers; others begin in their place."""
+        """Kills half of the clients with all their callers; others begin in their place, and find out what became of their acquires."""
         victims = self.random.sample(sorted(self._clients), len(self._clients) // 2)
         for number in victims:
             self._clients[number].kill()
             self._clients.pop(number).wait()
-            self._begin_client()
+            self._begin_client(*self._predecessors.pop(number), number)
         return len(victims)
 
     def end_clients(self) -> None:
