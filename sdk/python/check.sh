@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the Python package: format, lints, types, tests against real nodes. Takes about two minutes, and up to one more the
+# Checks the Python package: format, lints, types, tests against real nodes. Takes three to four minutes, and up to one more the
 # first time. Needs CPython 3.11 or newer with venv, Node.js for pyright, and PyPI when .venv is not up to date.
 # The server's binary: RATEQUEUE_BIN, else target/debug/ratequeue of this repository, else target/release/ratequeue.
 set -euo pipefail
@@ -39,12 +39,11 @@ if [ "$wanted" != "$(cat .venv/installed 2>/dev/null)" ]; then
   printf '%s\n' "$wanted" >.venv/installed
 fi
 
-# They wait most of the time, for a minute of the clock and for answers that come late or never, so that four go on side by side. Never
-# more: a client that gets no processor loses its place in the queue, as it must.
+# Tests wait most of the time, so three lanes go on side by side. The suites that are about time are in the first, one after the other:
+# a client that gets no processor loses its place in the queue, as it must.
 beside=(
-  "tests/test_failover.py tests/test_ends.py"
-  "tests/test_conformance.py tests/test_cut.py"
-  "tests/test_package.py tests/test_extras.py tests/test_hung.py"
+  "tests/test_failover.py tests/test_conformance.py tests/test_cut.py tests/test_hung.py"
+  "tests/test_package.py tests/test_extras.py tests/test_ends.py"
 )
 for nth in "${!beside[@]}"; do
   .venv/bin/python -m pytest -s -p no:cacheprovider ${beside[nth]} >"$work/$nth.txt" 2>&1 &
