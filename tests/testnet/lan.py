@@ -1,5 +1,5 @@
 """A network of one region in which each node has a namespace of its own: packets between nodes can be dropped, one way
-or some of them, and callers outside still reach every node.
+or some of them, or delayed, and callers outside still reach every node.
 
     namespace TAGnN                   namespace TAGsw               root namespace
       peer 198.18.1.N  ---- pN ------ peers (bridge)
@@ -14,7 +14,7 @@ import ipaddress
 import os
 import re
 import signal
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -32,7 +32,14 @@ table ip faults {
     iifname "peer" ip saddr @deaf counter drop
     iifname "peer" jump loss
   }
+  chain out { type filter hook output priority filter; policy accept; }
 }
+"""
+# Class 1:1 is never full. A burst of one byte lets no packet of 1:2 pass before the last one is paid for.
+_QUEUES = """
+qdisc add dev peer root handle 1: htb default 1
+class add dev peer parent 1: classid 1:1 htb rate 10gbit burst 1m cburst 1m quantum 1514
+class add dev peer parent 1: classid 1:2 htb rate {kbit_per_s}kbit burst 1 cburst 1 quantum 1514
 """
 
 
@@ -64,6 +71,27 @@ class Lan:
         for node in self.nodes_of():
             system.nft(self.namespace_of(node), "flush chain ip faults loss\nadd rule ip faults loss "
                        f"numgen random mod 1000 < {round(percent * 10)} counter drop")
+
+    @contextlib.contextmanager
+    def delaying(self, percent: int, kbit_per_s: int) -> Iterator[None]:
+        """Within it so many of all packets between nodes, at random, go through a slow queue, and the others overtake them. Not every
+        kernel has netem."""
+        spaces = [self.namespace_of(node) for node in self.nodes_of()]
+        for space in spaces:
+            system.run("tc", "-n", space, "-batch", "-", given=_QUEUES.format(kbit_per_s=kbit_per_s))
+            system.nft(space, f'add rule ip faults out oifname "peer" numgen random mod 100 < {percent} meta priority set "1:2"')
+        yield
+        for space in spaces:
+            system.nft(space, "flush chain ip faults out")
+            system.run("tc", "-n", space, "qdisc", "del", "dev", "peer", "root")
+
+    def overtaken(self) -> int:
+        """Packets that have reached a node out of order so far, by the count of its kernel."""
+        def count(node: Node) -> int:
+            names, values, *_ = system.run("ip", "netns", "exec", self.namespace_of(node), "cat", "/proc/net/netstat").splitlines()
+            return int(values.split()[names.split().index("TCPOFOQueue")])
+
+        return sum(map(count, self.nodes_of()))
 
     def heal(self) -> None:
         for node in self.nodes_of():
