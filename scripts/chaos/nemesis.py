@@ -29,7 +29,7 @@ _WARM_S = 1.5
 # What is said of the time of an answer may be wrong by this, and by what the clients were late.
 _MARGIN_MS = 300
 _BETWEEN_S = (0.3, 1.5)
-# After the faults, a fresh acquire and release has to come through every node within this.
+# After the faults, all nodes have one state within this.
 _HEALED_MAX_S = 10.0
 _BALLAST_TTL_MS = 3_600_000
 _SIGNS = (" ERROR ratequeue", "panicked at", "a follower has lost entries")
@@ -131,6 +131,7 @@ def staged(scenario: Scenario, binary: Path, folder: Path, dice: random.Random) 
     with network(scenario) as plan:
         nodes = Nodes(binary, plan, folder, list(range(1, scenario.nodes + 1)) if scenario.strangers else None)
         nodes.checkpoint_interval = scenario.checkpoint_interval
+        nodes.older = {1} if scenario.has_older_node else set()
         nodes.disks = {number: Disk(folder, number) for number in range(1, plan.nodes + 1)} if scenario.has_disks else {}
         try:
             nodes.start()
@@ -213,7 +214,7 @@ def heal(stage: Stage) -> None:
 
 def final(stage: Stage) -> dict[str, Any]:
     """How the cluster is after it was healed: one leader a group, one state, work through every node."""
-    through = [number for number in stage.ids if _works(stage, number)]
+    through = [number for number in stage.ids if stage.works(number)]
     end = time.monotonic() + _HEALED_MAX_S
     while True:
         views = {number: stage.nodes.get(stage.node(number), "/v1/cluster")[1] for number in stage.ids}
@@ -230,19 +231,6 @@ def final(stage: Stage) -> dict[str, Any]:
             return {"digests": digests, "leaders": {group: of[0] if len(of) == 1 else of for group, of in leaders.items()},
                     "through": through}
         time.sleep(0.2)
-
-
-def _works(stage: Stage, number: int) -> bool:
-    """A fresh acquire and release through a node."""
-    caller = Caller(stage.node(number).http, _HEALED_MAX_S)
-    end = time.monotonic() + _HEALED_MAX_S
-    while time.monotonic() < end:
-        with contextlib.suppress(OSError, ValueError):
-            status, lease = caller.call("POST", f"/v1/resources/{FRESH.name}/acquire", {})
-            if status == 200 and caller.call("POST", f"/v1/leases/{lease['id']}/release", {})[0] == 200:
-                return True
-        time.sleep(0.2)
-    return False
 
 
 def dump_logs(binary: Path, folder: Path) -> None:

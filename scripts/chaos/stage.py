@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -23,16 +24,20 @@ from cluster import Cluster
 from disks import Disk
 from history import History
 from layout import Failed, Layout, Node
-from workload import Resource, Workload, write
+from workload import FRESH, Resource, Workload, write
 
 _HERE = Path(__file__).resolve().parent
 _READY_MAX_S = 40.0
 _POLL_EVERY_S = 0.05
 _MEMBERS_MAX_S = 60.0
+# A fresh acquire and release has to come through a node that has a majority within this.
+_WORKS_WITHIN_S = 10.0
 # A client that is told to end finds out what is unknown first.
 _CLIENTS_END_S = 75.0
 # What earlier ones left open is too old to be repeated.
 _PREDECESSORS_MAX = 10
+# The feature level of the version before.
+OLDER_LEVEL = 2
 
 
 class NotInstalled(Exception):
@@ -53,6 +58,8 @@ class Nodes(Cluster):
         self.members = members
         # How many files a node may open, where it is not as many as this process may.
         self.files_max: dict[int, int | None] = {}
+        # Those that start as the version before.
+        self.older: set[int] = set()
         super().__init__(binary, plan, folder)
 
     def nodes_of(self, region: int) -> list[Node]:
@@ -65,6 +72,8 @@ class Nodes(Cluster):
 
     def start_node(self, node: Node, **environment: str) -> None:
         interval = "1h" if node == self.nodes()[-1] else self.checkpoint_interval
+        if self.id_of(node) in self.older:
+            environment["RATEQUEUE_FEATURE_LEVEL_MAX"] = str(OLDER_LEVEL)
         super().start_node(node, RATEQUEUE_CHECKPOINT_INTERVAL=interval, **environment)
 
     def data_of(self, number: int) -> Path:
@@ -250,6 +259,22 @@ class Stage:
             return self.nodes.get(self.by_id[number], "/readyz")[0] == 200
         return False
 
+    def works(self, number: int) -> bool:
+        """Whether a fresh acquire and release comes through a node."""
+        end = time.monotonic() + _WORKS_WITHIN_S
+        with contextlib.closing(Caller(self.node(number).http, _WORKS_WITHIN_S)) as caller:
+            while time.monotonic() < end:
+                lease = caller.said("POST", f"/v1/resources/{FRESH.name}/acquire", {})
+                if lease and caller.said("POST", f"/v1/leases/{lease['id']}/release", {}):
+                    return True
+                time.sleep(0.2)
+        return False
+
+    def go_on_without(self, *numbers: int) -> None:
+        """All other nodes have to work while the fault lasts: one that is short may hide in the bound of a scenario."""
+        for other in sorted(set(self.ids) - set(numbers)):
+            self.require(self.works(other), f"node {other} does not work without the nodes {list(numbers)}")
+
     def limit_files(self, number: int, most: int | None) -> None:
         """Starts a node anew that may open so many files; `None` for as many as usual."""
         self.kill(number)
@@ -360,14 +385,31 @@ class Stage:
             system.run("cc", "-shared", "-fPIC", "-O1", "-o", str(library), str(_HERE / "shim.c"), "-ldl")
         return library
 
-    @staticmethod
-    def wall_clock(offset: str) -> dict[str, str]:
-        """The environment of a node whose wall clock is somewhere else, and whose monotonic clock is right."""
+    # Clocks
+
+    def free_wall_clock(self, number: int) -> None:
+        """Has the node run as a process whose wall clock can be set. Its monotonic clock stays right."""
         found = sorted(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
         if not found:
             raise Failed("libfaketime is missing: run scripts/setup.sh test")
-        return {"LD_PRELOAD": str(found[0]), "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-                "DONT_FAKE_MONOTONIC": "1", "FAKETIME_NO_CACHE": "1"}
+        self.set_wall_clock(number, 0, 1)
+        self.kill(number)
+        self.start(number, LD_PRELOAD=str(found[0]), FAKETIME_TIMESTAMP_FILE=str(self.folder / f"wall-{number}"),
+                   FAKETIME_DONT_FAKE_MONOTONIC="1", DONT_FAKE_MONOTONIC="1", FAKETIME_NO_CACHE="1")
+        self.wait_ready(number)
+
+    def set_wall_clock(self, number: int, ahead_s: int, rate: int) -> None:
+        # Whole at any time: the node reads it at every look at its clock.
+        new = self.folder / "wall.new"
+        new.write_text(f"{ahead_s:+} x{rate}\n")
+        new.replace(self.folder / f"wall-{number}")
+
+    def wall_clock_ahead_s(self, number: int) -> float:
+        """By the time that the node gives to its next event."""
+        with contextlib.closing(HTTPConnection(self.node(number).http, timeout=_WORKS_WITHIN_S)) as call:
+            call.request("GET", "/v1/events")
+            event = next(line for line in call.getresponse() if b'"at_ms"' in line)
+        return float(json.loads(event.removeprefix(b"data:"))["at_ms"]) / 1000 - time.time()
 
     # Network
 

@@ -180,9 +180,11 @@ class Simulated(Stage):
     def prepare_disk(self, number: int) -> None:
         pass
 
-    @staticmethod
-    def wall_clock(offset: str) -> dict[str, str]:
-        return {"MACHINE_WALL_S": offset.split()[0]}
+    def free_wall_clock(self, number: int) -> None:
+        pass
+
+    def set_wall_clock(self, number: int, ahead_s: int, rate: int) -> None:
+        _machine.machine_wall(self.nodes.processes[number].pid, ahead_s, rate)
 
     # Regions
 

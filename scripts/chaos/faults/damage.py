@@ -45,6 +45,7 @@ def strike(stage: Stage) -> dict[str, object]:
     if has_ended:
         code = stage.exit_code(node, 1)
         stage.require(code == _REFUSED, f"node {node} has ended with {code} with a damaged {kind}, not with {_REFUSED}")
+        stage.go_on_without(node)
         shutil.rmtree(data)
         shutil.copytree(whole, data)
         stage.start(node)

@@ -9,6 +9,7 @@ def strike(stage: Stage) -> dict[str, object]:
     with stage.disk_fault(node, "fail"):
         code = stage.exit_code(node, _ENDS_WITHIN_S)
     stage.require(code == 1, f"node {node} has ended with {code} after a sync failed, not with 1")
+    stage.go_on_without(node)
     stage.start(node)
     stage.wait_ready(node)
     return {"node": node}

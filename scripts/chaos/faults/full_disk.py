@@ -8,5 +8,6 @@ def strike(stage: Stage) -> dict[str, object]:
     disk.fill()
     stage.confirm(disk.free_bytes() < 40 << 20, "the disk is full")
     during = stage.hold(1, 4)
+    stage.go_on_without(node)
     disk.empty()
     return {"node": node, "during_s": during}

@@ -7,6 +7,7 @@ def strike(stage: Stage) -> dict[str, object]:
     others = stage.others(leader)
     victims = [leader, stage.random.choice(others)] if stage.random.random() < 0.7 else stage.random.sample(others, 2)
     stage.kill(*victims)
+    stage.go_on_without(*victims)
     away = stage.hold(0.5, 3)
     for node in victims:
         stage.start(node)

@@ -56,7 +56,9 @@ typedef struct {
 typedef struct {
   int pid, alive, node, first, stands_still, syncs_fail;
   int callers;      /* connections that it has accepted from what is no node, and not closed */
-  long wall_s, ppm; /* how its clocks differ from the machine's */
+  long ppm;         /* how its clocks differ from the machine's */
+  long wall_s;      /* how far its wall clock was set ahead; since then it gains so many seconds in each */
+  uint64_t wall_set, wall_gain;
   uint64_t room;    /* by how many bytes its files may grow */
   uint64_t signals, sync_us;
   uint64_t disk_steps, dies_at; /* calls that change files; before which of them it ends */

@@ -47,7 +47,7 @@ __attribute__((constructor)) static void enter(void) {
     me = machine->processes++;
     machine->process[me] = (Process){.pid = pid, .alive = 1, .room = UINT64_MAX};
   } else go_on(process);
-  machine->process[me].node = (int)setting("MACHINE_NODE"), machine->process[me].wall_s = setting("MACHINE_WALL_S");
+  machine->process[me].node = (int)setting("MACHINE_NODE");
   machine->process[me].ppm = setting("MACHINE_PPM");
   if (!is_new) return;
 

@@ -91,8 +91,18 @@ uint64_t after(uint64_t span) {
 /* Every look at a clock takes a moment, so that nobody waits for it in vain. */
 uint64_t clock_of(clockid_t clock) {
   machine->now += 50;
-  int is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
-  return machine->now + gain(machine->now - BEGINS) + (is_wall ? WALL_S * SECOND + (uint64_t)machine->process[me].wall_s * SECOND : 0);
+  uint64_t monotonic = machine->now + gain(machine->now - BEGINS);
+  if (clock != CLOCK_REALTIME && clock != CLOCK_REALTIME_COARSE) return monotonic;
+  const Process *process = &machine->process[me];
+  return monotonic + (WALL_S + (uint64_t)process->wall_s) * SECOND + (machine->now - process->wall_set) * process->wall_gain;
+}
+
+/* From now on the wall clock of a process is so far ahead, and runs so many times as fast. */
+PUBLIC void machine_wall(pid_t pid, int ahead_s, int rate) {
+  int number = process_of(pid);
+  if (number < 0) return;
+  Process *process = &machine->process[number];
+  process->wall_s = ahead_s, process->wall_set = machine->now, process->wall_gain = (uint64_t)rate - 1;
 }
 
 PUBLIC int clock_gettime(clockid_t clock, struct timespec *time) {
