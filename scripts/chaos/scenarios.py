@@ -36,6 +36,8 @@ class Scenario:
     is_quiet: bool = False
     # Leaders must have changed: the run does nothing else.
     changes_leaders: bool = False
+    # The first node is founded as the version before, and keeps its groups at that feature level.
+    has_older_node: bool = False
     # Something goes wrong while the cluster is formed: scripts/sim/foundings.py.
     has_rough_founding: bool = False
 
@@ -45,7 +47,7 @@ SCENARIOS = {each.name: each for each in (
              changes_leaders=True),
     Scenario("crashes", ("kill_all", "rolling_kill", "rolling_restart", "kill_any"), 10_000, changes_leaders=True),
     Scenario("cuts", ("one_way", "minority", "bridge", "rejoin", "long_cut"), 6_000, changes_leaders=True),
-    Scenario("loss", ("loss", "kill_any", "minority"), 10_000),
+    Scenario("loss", ("loss", "reorder", "kill_any", "minority"), 10_000),
     Scenario("power", ("power_cut",), 12_000, has_disks=True),
     Scenario("disks", ("full_disk", "slow_disk", "failed_fsync", "power_cut"), 12_000, has_disks=True),
     Scenario("damage", ("damage",), 6_000, checkpoint_interval="2s"),
@@ -56,7 +58,7 @@ SCENARIOS = {each.name: each for each in (
              ballast=800),
     Scenario("five", ("kill_two", "rolling_kill"), 8_000, nodes=5, changes_leaders=True),
     Scenario("members", ("replace", "grow", "kill_leader"), 8_000, strangers=12),
-    Scenario("versions", ("older_version", "kill_leader"), 8_000),
+    Scenario("versions", ("older_version", "kill_leader"), 8_000, has_older_node=True, faults_min=4),
     Scenario("regions", ("cut_region", "cut_regions", "kill_region", "distance", "global_leader"), 8_000,
              regions=THREE_REGIONS, rate=90.0),
 )}
@@ -80,13 +82,13 @@ SIMULATED = {each.name: each for each in (
     Scenario("power", ("power_cut", "crash_point", "slow_disk", "failed_fsync", "no_room", "forgotten_vote"), 12_000, has_disks=True, rate=_RATE,
              checkpoint_interval="3s"),
     Scenario("snapshots", ("snapshot", "broken_snapshot"), 10_000, checkpoint_interval="1s", ballast=40, rate=_RATE),
-    Scenario("clients", ("dead_clients", "limits_change", "kill_leader", "clocks", "late_return"), 6_000, 2_000, rate=_RATE),
+    Scenario("clients", ("dead_clients", "limits_change", "kill_leader", "clocks", "late_return", "no_return"), 6_000, 2_000, rate=_RATE),
     Scenario("quiet", ("middle_restart", "voter_restart", "one_way"), 30_000, rate=_RATE_QUIET, is_quiet=True),
     Scenario("members", ("replace", "grow", "kill_leader"), 8_000, 2_000, strangers=12, rate=_RATE),
     Scenario("regions", ("cut_region", "cut_regions", "kill_region", "distance", "global_leader"), 8_000,
              regions=THREE_REGIONS, rate=_RATE),
     Scenario("founding", ("moving_name", "global_leader"), 8_000, regions=THREE_REGIONS, rate=_RATE, has_rough_founding=True),
-    Scenario("names", ("moving_name", "broken_creation"), 30_000, regions=THREE_REGIONS, nodes=1, rate=_RATE_QUIET, is_quiet=True,
+    Scenario("names", ("moving_name", "broken_creation", "long_region_cut"), 30_000, regions=THREE_REGIONS, nodes=1, rate=_RATE_QUIET, is_quiet=True,
              checkpoint_interval="1h"),
     Scenario("steps", ("at_a_step",), 12_000, rate=_RATE, strangers=2, has_disks=True, checkpoint_interval="1h", faults_min=5, has_rough_founding=True),
     Scenario("outages", ("outage",), 12_000, rate=_RATE_LONG, is_quiet=True, faults_min=3),
