@@ -74,16 +74,30 @@ impl State {
         Ok(())
     }
 
-    /// What concurrency limits count is what the held leases cost.
+    /// What concurrency limits count is what the held leases cost. It is over the quota only by a
+    /// change of the limits, and nothing that costs is granted then.
     fn check_concurrency(&self, resource: &Resource) -> Result<(), Broken> {
         // A deleted resource forgets its held leases bit by bit, and what they count with it.
         for limit in resource.limits().filter(|_| !resource.deleted) {
-            let Usage::Concurrency(used) = limit.counter.usage else { continue };
+            let (Usage::Concurrency(used), Rule::Concurrency { quota }) =
+                (&limit.counter.usage, limit.spec.rule)
+            else {
+                continue;
+            };
             let held = resource.live.held.iter().filter_map(|seq| self.records.leases.get(*seq));
-            let cost: u64 = held.map(|lease| limit.cost(&lease.load)).sum();
-            ensure(used == cost, || {
+            let cost: u64 = held.clone().map(|lease| limit.cost(&lease.load)).sum();
+            ensure(*used == cost, || {
                 format!("{}/{}: counts {used}, held {cost}", resource.name, limit.name)
             })?;
+
+            let mut granted_since = held.filter(|lease| {
+                matches!(&lease.stage, LeaseStage::Held(holding)
+                    if holding.log_index > resource.effective_index)
+            });
+            ensure(
+                cost <= quota || granted_since.all(|lease| limit.cost(&lease.load) == 0),
+                || format!("{}/{}: {cost} are granted of {quota}", resource.name, limit.name),
+            )?;
         }
         Ok(())
     }

@@ -25,9 +25,11 @@ impl Run {
 
     /// Held cost is within the quota, or on its way down after the limit was lowered.
     pub fn check_concurrency(&mut self, step: &Step) -> Result<(), String> {
-        let changed =
-            step.commands.iter().any(|c| matches!(c, Command::Put { .. } | Command::Patch { .. }));
         for id in 0..self.model.resources.len() {
+            let changed = step.commands.iter().any(|command| {
+                matches!(command, Command::Put { resource, .. } | Command::Patch { resource, .. }
+                    if *resource == self.model.resources[id].name)
+            });
             let name = resource_name(self.model.resources[id].name);
             if self.model.resources[id].deleted {
                 continue;
