@@ -17,6 +17,8 @@ const HOLD: Duration = Duration::from_millis(50);
 /// How long a caller goes on repeating its call.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(20);
+/// What a node says while it starts or stops.
+const MEANWHILE: [&str; 3] = ["no-quorum", "shutting-down", "unknown-outcome"];
 const ACQUIRE: &str = "/v1/resources/r/acquire";
 
 /// A node with a resource that lets its callers wait and hold for long.
@@ -39,7 +41,9 @@ async fn until_answered(client: &Client, path: &str, key: &str, body: &Value) ->
             .try_call(Method::POST, path, &[("Idempotency-Key", key)], Some(body.clone()))
             .await;
         match answer {
-            Ok(answer) if answer.status != 503 => return answer,
+            Ok(answer) if !MEANWHILE.iter().any(|code| answer.body["code"] == *code) => {
+                return answer;
+            }
             Ok(_) | Err(_) => {}
         }
         assert!(start.elapsed() < PATIENCE, "{key} was not answered");

@@ -32,6 +32,8 @@ struct Faults {
     delay: Duration,
     /// Of a thousand frames, so many break their connection.
     broken_permille: u64,
+    /// Snapshots break after their first frame.
+    breaks_snapshots: bool,
     /// What nodes say that they can follow, if not all that there is.
     levels: BTreeMap<NodeId, u32>,
 }
@@ -42,6 +44,7 @@ pub struct Hub {
     faults: Mutex<Faults>,
     frames: AtomicU64,
     bulk: AtomicU64,
+    snapshots_broken: AtomicU64,
     /// The frames of the last snapshot.
     snapshot: Mutex<Vec<Bytes>>,
 }
@@ -83,6 +86,15 @@ impl Hub {
 
     pub fn set_broken_permille(&self, permille: u64) {
         self.faults.lock().broken_permille = permille;
+    }
+
+    pub fn break_snapshots(&self) {
+        self.faults.lock().breaks_snapshots = true;
+    }
+
+    /// How many [`Hub::break_snapshots`] has broken off.
+    pub fn snapshots_broken(&self) -> u64 {
+        self.snapshots_broken.load(Ordering::SeqCst)
     }
 
     /// Frames of snapshots that were sent so far.
@@ -188,6 +200,10 @@ impl Transport for Link {
                     if lane == Lane::Bulk {
                         hub.bulk.fetch_add(1, Ordering::SeqCst);
                         hub.snapshot.lock().push(frame.clone());
+                        if hub.faults.lock().breaks_snapshots && hub.snapshot.lock().len() > 1 {
+                            hub.snapshots_broken.fetch_add(1, Ordering::SeqCst);
+                            return None;
+                        }
                     }
                     while lane == Lane::Log && hub.faults.lock().starved.contains(&to) {
                         tokio::time::sleep(STARVED_PAUSE).await;
@@ -275,7 +291,8 @@ impl Cluster {
         self.dirs[&node].path().to_path_buf()
     }
 
-    /// The node is gone without a word.
+    /// The node is gone without a word to the others. Its log is closed in order: what a death
+    /// leaves on a disk is for `crash_points/`.
     pub fn kill(&mut self, node: NodeId) {
         self.hub.groups.lock().remove(&node);
         self.groups.remove(&node);
@@ -310,16 +327,19 @@ impl Cluster {
         .await
     }
 
-    /// Submits at whoever leads, again and again while it is certain that nothing happened or the
-    /// command may be repeated.
+    /// Submits at whoever leads, again and again while there is no leader with a quorum.
     pub async fn submit(&self, command: Command) -> Applied {
         let begun = std::time::Instant::now();
         loop {
             for node in self.nodes() {
                 match self.group(node).submit_local(command.clone()).await {
                     Ok(applied) => return applied,
-                    Err(SubmitError::ShuttingDown) => panic!("node {node} has stopped"),
-                    Err(_) => {}
+                    Err(
+                        SubmitError::NotLeader { .. }
+                        | SubmitError::NoQuorum
+                        | SubmitError::UnknownOutcome,
+                    ) => {}
+                    Err(error) => panic!("node {node} refuses {command:?}: {error}"),
                 }
             }
             assert!(begun.elapsed() < DEADLINE, "nobody takes {command:?}");

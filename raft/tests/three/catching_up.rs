@@ -94,10 +94,19 @@ async fn a_snapshot_whose_sender_falls_silent_gives_its_slot_back() {
 #[tokio::test]
 async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
     let (mut cluster, away) = one_left_behind().await;
-    // Every other frame breaks its connection.
-    cluster.hub.set_broken_permille(500);
+    cluster.hub.break_snapshots();
     cluster.open(away).await;
-    eventually("a few attempts", || (cluster.hub.bulk_frames() > 4).then_some(())).await;
+    let before = cluster.group(away).status().checkpoint;
+
+    eventually("a few are broken off", || (cluster.hub.snapshots_broken() > 2).then_some(())).await;
+    let status = cluster.group(away).status();
+    assert_eq!(status.checkpoint, before);
+    assert_eq!(cluster.group(away).read(|state| state.leases_live()), 0);
+
     cluster.hub.heal();
-    cluster.digests_are_equal().await;
+    let digest = cluster.digests_are_equal().await;
+    cluster.group(away).checkpoint().await.unwrap();
+    cluster.kill(away);
+    cluster.open(away).await;
+    assert_eq!(cluster.digests_are_equal().await, digest);
 }
