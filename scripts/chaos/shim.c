@@ -1,5 +1,5 @@
 /* Stands between a node and its disk: preloaded, it lets syncs fail or wait as files in $DISK_FAULTS say, while they
-   exist: "fail" makes every sync fail with EIO, "slow" holds each for as many milliseconds as it says. */
+   exist: "fail" makes every sync fail with EIO, "slow" holds each for as many milliseconds as it says, "stalled" holds all. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -21,6 +21,10 @@ static int sync_file(const char *call, int fd) {
   if (file) {
     if (fscanf(file, "%d", &ms) == 1) usleep(ms * 1000);
     fclose(file);
+  }
+  while ((file = fault("stalled"))) {
+    fclose(file);
+    usleep(10000);
   }
   file = fault("fail");
   if (!file) return real(fd);

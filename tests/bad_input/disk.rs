@@ -127,10 +127,14 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
         held.push(client.granted("r", json!({"ttl_ms": 900_000})).await.id());
     }
 
+    let mut released = held[..10].to_vec();
+    for id in &released {
+        client.release(id).await.is(200);
+    }
+
     let filler = fill(&disk.path, 0);
     // A release may now fail, or end the node: but what it answered stays true.
-    let mut released = Vec::new();
-    for id in &held[..50] {
+    for id in &held[10..50] {
         let path = format!("/v1/leases/{id}/release");
         let answer = client.try_call(reqwest::Method::POST, &path, &[], Some(json!({}))).await;
         match answer {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use crate::harness::{Node, Start, Tree, run};
+use crate::harness::{Node, Start, Tree, bare_client, concurrency, run};
 
 /// It ended with this code, said these words, and printed nothing to standard output.
 #[track_caller]
@@ -79,6 +79,23 @@ async fn a_damaged_identity_is_not_trusted() {
     failed(&dev(node.data()).await, 78, &["identity.json is missing", advice]);
     fs::write(&path, &good).unwrap();
     node.start_again().await;
+}
+
+#[tokio::test]
+async fn a_purged_log_without_its_checkpoints_is_not_trusted() {
+    let mut node = Node::start().await;
+    // A copy takes a checkpoint, after which the log is purged up to the one before.
+    let copy = format!("{}/v1/cluster/groups/local/copy", node.url());
+    for name in ["a", "b", "c", "d", "e"] {
+        node.client.create(name, concurrency(1)).await;
+        let copied = bare_client().get(&copy).send().await.unwrap();
+        copied.error_for_status().unwrap().bytes().await.unwrap();
+    }
+    node.stop().await;
+
+    let path = node.data().join("state/db");
+    fs::write(&path, vec![0; fs::read(&path).unwrap().len()]).unwrap();
+    failed(&dev(node.data()).await, 78, &["no checkpoint can be read", "replace-node", "backup"]);
 }
 
 #[tokio::test]

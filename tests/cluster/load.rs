@@ -212,8 +212,8 @@ impl Story {
         self
     }
 
-    /// No limit was exceeded, by the callers' clocks, and fencing tokens rise in the order of the
-    /// log.
+    /// No limit was exceeded, by the callers' clocks, and fencing tokens rise. These clocks show a
+    /// gross excess only: the exact check is [`Cluster::verify`](crate::cluster::Cluster::verify).
     pub fn kept(&self, limits: Limits) {
         assert!(self.held_max <= limits.slots, "{} leases were held at once", self.held_max);
         let most = self.most_within(limits.window);
@@ -222,6 +222,11 @@ impl Story {
             "{most} leases were granted in {:?}",
             limits.window
         );
+        self.tokens_rise();
+    }
+
+    /// Fencing tokens rise in the order of the log.
+    pub fn tokens_rise(&self) {
         let mut order: Vec<_> =
             self.grants.iter().map(|grant| (grant.log_index, grant.token)).collect();
         order.sort_unstable();

@@ -14,9 +14,9 @@
 //!   names.rs       nodes by name that move            told.rs      what nodes tell of where they are
 //!   status.rs      what `cluster status` shows        up.rs        a whole cluster on one machine
 //!   founding.rs    what the founders agree on          regions/     several regions
-//!   keys.rs        API keys, where they count
+//!   keys.rs        API keys, where they count          idle.rs      nobody calls
 //!   tls.rs         certificates: strangers, and switching over      backup.rs     backups, and the loss of everything
-//!   top.rs         the overview goes on at another node
+//!   top.rs         the overview goes on at another node            stalled_disk.rs  syncs that do not return
 //! ```
 #![allow(
     clippy::unwrap_used,
@@ -38,6 +38,7 @@ mod garbage;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod hung_up;
+mod idle;
 mod keys;
 mod level;
 mod load;
@@ -50,6 +51,7 @@ mod partition;
 mod pause;
 mod regions;
 mod rolling;
+mod stalled_disk;
 mod status;
 mod tls;
 mod told;

@@ -46,6 +46,8 @@ pub struct Member {
     pub host: Option<String>,
     /// Further arguments of its next starts.
     pub args: Vec<String>,
+    /// Further variables of its next starts.
+    pub env: Vec<(&'static str, String)>,
     /// The highest feature level that it follows from its next start on, as an older version does.
     pub level_max: Option<u32>,
     child: Option<Child>,
@@ -73,6 +75,7 @@ impl Member {
             names: None,
             host: None,
             args: Vec::new(),
+            env: Vec::new(),
             level_max: None,
             child: None,
         }
@@ -116,6 +119,7 @@ impl Member {
         command
             .env_remove("RUST_BACKTRACE")
             .env("RATEQUEUE_DRAIN", "0")
+            .envs(self.env.clone())
             .stdin(Stdio::null())
             .kill_on_drop(true);
         command

@@ -16,6 +16,7 @@ use crate::turn::Turn;
 /// (`cargo test --release`); nine others on a small machine would take minutes.
 const LOCAL_GRANTS: usize = if cfg!(debug_assertions) { 1_000 } else { 10_000 };
 const LOCAL_CALLERS: usize = 6;
+/// Never reached: the callers go as fast as their region decides.
 const LOCAL: Limits = Limits { slots: 1_000, rate: 1_000_000, window: Duration::from_millis(50) };
 const GLOBAL_CALLERS: usize = 4;
 const EVERYBODYS: Limits = Limits { slots: 5, rate: 20, window: Duration::from_millis(500) };
@@ -150,7 +151,7 @@ async fn with_all_links_cut_each_region_goes_on_by_itself() {
         let gap = story.longest_gap(cut, healed);
         println!("cut: {region}: {} grants, longest gap {gap:.0?}", story.grants.len());
         story.nothing_failed();
-        story.kept(LOCAL);
+        story.tokens_rise();
     }
     let story = global.stop().await;
     let meanwhile = story
@@ -212,7 +213,7 @@ async fn global_resources_go_on_where_their_majority_is() {
         let story = load.stop().await;
         println!("cut: {region}: longest gap {:.0?}", story.longest_gap(cut, healed));
         story.nothing_failed();
-        story.kept(LOCAL);
+        story.tokens_rise();
     }
     let story = global.stop().await;
     failed_for_a_reason(&story);

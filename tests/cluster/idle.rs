@@ -1,0 +1,43 @@
+//! A cluster that nobody calls writes nothing, in any of its groups.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, GLOBAL, REGION};
+use crate::harness::{concurrency, eventually, until};
+use crate::turn::Turn;
+
+/// Longer than any period of a leader: that of the signs of life is 5 s.
+const MEASURED: Duration = Duration::from_secs(6);
+
+/// What each node says of a field of each group.
+async fn all(cluster: &Cluster, field: &str) -> Vec<Value> {
+    let groups = [cluster.groups_of(REGION).await, cluster.groups_of(GLOBAL).await];
+    groups.iter().flat_map(|views| views.values()).map(|view| view[field].clone()).collect()
+}
+
+#[tokio::test]
+async fn an_idle_cluster_writes_nothing() {
+    let _turn = Turn::shared();
+    let cluster = Cluster::formed(3).await;
+    cluster.at(1).create("r", concurrency(2)).await;
+    let released = cluster.at(2).granted("r", json!({})).await.id();
+    cluster.at(3).release(&released).await.is(200);
+    cluster.at(3).granted("r", json!({"ttl_ms": 600_000})).await;
+
+    // A busy machine may cause an election, which writes an entry.
+    let (before, after) = eventually("a time without an election", || async {
+        let terms = all(&cluster, "term").await;
+        for group in [REGION, GLOBAL] {
+            cluster.agree_on(group, &[1, 2, 3]).await;
+        }
+        let before = all(&cluster, "last_log_index").await;
+        until(Instant::now() + MEASURED).await;
+        let after = all(&cluster, "last_log_index").await;
+        (all(&cluster, "term").await == terms).then_some((before, after))
+    })
+    .await;
+    assert!(before.len() == 6 && before.iter().all(Value::is_u64), "{before:?}");
+    assert_eq!(after, before);
+}

@@ -1,0 +1,79 @@
+//! A node whose syncs do not return tells its callers what may have happened, and what has not.
+
+use std::fs;
+use std::process::Command;
+
+use ratequeue_api::caps::BATCH_ITEMS_MAX;
+use ratequeue_raft::caps::COMMANDS_WAITING_MAX;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use crate::cluster::Cluster;
+use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually};
+use crate::turn::Turn;
+
+/// While this file is in the tree, syncs wait.
+const STALLED: &str = "stalled";
+
+/// The variables of a node whose syncs can be stalled.
+fn stallable(tree: &Tree) -> Vec<(&'static str, String)> {
+    let folder = tree.path().to_str().unwrap().to_owned();
+    let library = format!("{folder}/shim.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/chaos/shim.c");
+    let built = Command::new("cc").args(["-shared", "-fPIC", "-o", &library, source]).status();
+    assert!(built.unwrap().success());
+    vec![("LD_PRELOAD", library), ("DISK_FAULTS", folder)]
+}
+
+async fn acquire(node: &Client, key: &str) -> Answer {
+    node.keyed("/v1/resources/r/acquire", key, json!({"ttl_ms": 600_000})).await
+}
+
+#[tokio::test]
+async fn what_was_written_is_unknown_and_what_was_not_has_not_happened() {
+    let _turn = Turn::shared();
+    // With a peer it has the times of a cluster, and its region depends on its own disk alone.
+    let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1)]);
+    cluster.node_mut(1).env = stallable(cluster.tree());
+    cluster.start().await;
+    cluster.init().await;
+    let node = cluster.at(1);
+    node.create("r", concurrency(10)).await;
+
+    // The node repeats the first call, until all entries that may be on their way are.
+    let stall = cluster.tree().file(STALLED, "");
+    acquire(node, "written").await.problem(503, "unknown-outcome");
+    acquire(node, "not-written").await.problem(503, "no-quorum");
+
+    fs::remove_file(stall).unwrap();
+    let held = eventually("the disk is back", || async {
+        Some(acquire(node, "written").await).filter(Answer::is_success)
+    })
+    .await;
+    let all = node.leases("r", "held").await;
+    assert_eq!(all.iter().map(|lease| &lease["id"]).collect::<Vec<_>>(), [&json!(held.id())]);
+}
+
+/// A node that is alone lets its callers wait for long enough to have that many.
+#[tokio::test]
+async fn more_calls_than_may_wait_are_too_many() {
+    let _turn = Turn::shared();
+    let start = Start::dev();
+    let variables = stallable(start.tree());
+    let start = variables.iter().fold(start, |start, (name, value)| start.env(name, value));
+    let node = start.run().await;
+    node.client.create("r", concurrency(1_000_000)).await;
+
+    node.tree().file(STALLED, "");
+    let body = json!({"items": vec![json!({"resource": "r"}); BATCH_ITEMS_MAX]});
+    let mut batches = JoinSet::new();
+    for _ in 0..2 * COMMANDS_WAITING_MAX / BATCH_ITEMS_MAX {
+        let (client, body) = (node.client.clone(), body.clone());
+        batches.spawn(async move { client.post("/v1/acquire:batch", body).await });
+    }
+
+    let first = batches.join_next().await.unwrap().unwrap();
+    let items = first.is(200).body["items"].as_array().unwrap();
+    assert_eq!(items.len(), BATCH_ITEMS_MAX);
+    assert!(items.iter().all(|item| item["code"] == "too-many-requests"), "{:?}", items[0]);
+}
