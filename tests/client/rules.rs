@@ -8,8 +8,10 @@ use parking_lot::Mutex;
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::{AcquireRequest, ReleaseRequest};
 use serde_json::{Map, Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::fake::{Request, conformance, listen, port};
 
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Nothing more is to come in this time.
@@ -20,16 +22,14 @@ const QUIET: Duration = Duration::from_millis(500);
 struct Seen {
     node: &'static str,
     kind: String,
-    key: String,
-    /// Without `hold_ms`.
-    body: Value,
+    call: (String, String),
     /// It came after the end of the call.
     is_after: bool,
 }
 
 /// The nodes of one row.
 #[derive(Debug)]
-struct Fake {
+pub struct Fake {
     row: Value,
     state: Mutex<State>,
 }
@@ -38,6 +38,8 @@ struct Fake {
 struct State {
     seen: Vec<Seen>,
     asked: BTreeMap<(&'static str, String), usize>,
+    /// What acquires got from the row while the call lasted.
+    replies: Vec<String>,
     /// The call has ended: from now on all nodes are well.
     is_over: bool,
     /// Sockets that have a port and do not listen.
@@ -46,7 +48,7 @@ struct State {
 
 impl Fake {
     /// Starts the nodes of a row; gives their URLs.
-    fn start(row: &Value) -> (Arc<Self>, String) {
+    pub fn start(row: &Value) -> (Arc<Self>, String) {
         let fake = Arc::new(Self { row: row.clone(), state: Mutex::default() });
         let mut urls = Vec::new();
         for name in ["a", "b", "c"] {
@@ -54,13 +56,13 @@ impl Fake {
             if name != "a" && !is_down && row.get(name).is_none() {
                 continue;
             }
-            let socket = TcpSocket::new_v4().unwrap();
-            socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-            urls.push(format!("http://{}", socket.local_addr().unwrap()));
+            let (socket, url) = port();
+            urls.push(url);
             if is_down {
                 fake.state.lock().refusing.push(socket);
             } else {
-                tokio::spawn(accept(Arc::clone(&fake), name, socket.listen(64).unwrap()));
+                let fake = Arc::clone(&fake);
+                listen(socket, move |stream| serve(Arc::clone(&fake), name, stream));
             }
         }
 
@@ -68,33 +70,25 @@ impl Fake {
     }
 
     /// How a node is to reply to a request.
-    fn take(
-        &self,
-        node: &'static str,
-        path: &str,
-        key: String,
-        mut body: Map<String, Value>,
-    ) -> String {
-        let kind = path.rsplit('/').next().unwrap().to_owned();
-        body.remove("hold_ms");
+    fn take(&self, node: &'static str, request: Request) -> String {
+        let kind = request.path.rsplit('/').next().unwrap().to_owned();
         let mut state = self.state.lock();
         let is_after = state.is_over;
-        state.seen.push(Seen {
-            node,
-            kind: kind.clone(),
-            key,
-            body: Value::Object(body),
-            is_after,
-        });
+        state.seen.push(Seen { node, kind: kind.clone(), call: request.call(), is_after });
 
         let script = self.row[node][&kind].as_array().filter(|_| !(is_after && kind == "acquire"));
         let Some(script) = script else {
             return if kind == "release" { "200 released" } else { "200 held" }.to_owned();
         };
-        let nth = state.asked.entry((node, kind)).or_default();
-        let reply = &script[(*nth).min(script.len() - 1)];
+        let nth = state.asked.entry((node, kind.clone())).or_default();
+        let reply = script[(*nth).min(script.len() - 1)].as_str().unwrap().to_owned();
         *nth += 1;
-        reply.as_str().unwrap().to_owned()
+        state.replies.extend((kind == "acquire").then(|| reply.clone()));
+        reply
+    }
+
+    pub fn replies(&self) -> Vec<String> {
+        self.state.lock().replies.clone()
     }
 
     /// The nodes that got such requests while the call lasted, or after it.
@@ -105,43 +99,15 @@ impl Fake {
     }
 }
 
-async fn accept(fake: Arc<Fake>, name: &'static str, listener: TcpListener) {
-    while let Ok((stream, _)) = listener.accept().await {
-        let fake = Arc::clone(&fake);
-        tokio::spawn(async move {
-            // Whoever hangs up ends the connection.
-            let _ = serve(&fake, name, stream).await;
-        });
-    }
-}
-
-async fn serve(fake: &Fake, name: &'static str, stream: TcpStream) -> std::io::Result<()> {
+async fn serve(fake: Arc<Fake>, name: &'static str, stream: TcpStream) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
-    loop {
-        let mut line = String::new();
-        if stream.read_line(&mut line).await? == 0 {
-            return Ok(());
-        }
-        let path = line.split(' ').nth(1).unwrap().to_owned();
-        let (mut length, mut key) = (0, String::new());
-        loop {
-            line.clear();
-            stream.read_line(&mut line).await?;
-            match line.trim().split_once(": ") {
-                Some(("content-length", value)) => length = value.parse().unwrap(),
-                Some(("idempotency-key", value)) => key = value.to_owned(),
-                Some(_) => {}
-                None => break,
-            }
-        }
-        let mut body = vec![0; length];
-        stream.read_exact(&mut body).await?;
-
-        let reply = fake.take(name, &path, key, serde_json::from_slice(&body).unwrap_or_default());
+    while let Some(request) = Request::read(&mut stream).await? {
+        let reply = fake.take(name, request);
         if !play(&mut stream, &reply, fake.row["ttl_ms"].as_u64()).await? {
-            return Ok(());
+            break;
         }
     }
+    Ok(())
 }
 
 /// Plays a reply; gives whether the connection goes on.
@@ -218,8 +184,8 @@ fn outcome_of(error: &ClientError) -> Map<String, Value> {
 }
 
 /// Makes the call of a row; gives what its caller sees.
-async fn call(row: &Value, fake: &Fake, urls: &str) -> Map<String, Value> {
-    let client = Client::new(urls, None, PATIENCE).unwrap();
+pub async fn call(row: &Value, fake: &Fake, urls: &str, patience: Duration) -> Map<String, Value> {
+    let client = Client::new(urls, None, patience).unwrap();
     let request = AcquireRequest {
         wait_ms: row["wait_ms"].as_u64().unwrap_or_default(),
         ttl_ms: row["ttl_ms"].as_u64(),
@@ -263,7 +229,7 @@ async fn call(row: &Value, fake: &Fake, urls: &str) -> Map<String, Value> {
 /// What is wrong with a row.
 async fn check(row: Value) -> Option<String> {
     let (fake, urls) = Fake::start(&row);
-    let mut seen = call(&row, &fake, &urls).await;
+    let mut seen = call(&row, &fake, &urls, PATIENCE).await;
 
     let expect = row["expect"].as_object().unwrap();
     let asked = fake.nodes("acquire", false);
@@ -275,8 +241,7 @@ async fn check(row: Value) -> Option<String> {
 
     let state = fake.state.lock();
     let acquires = state.seen.iter().filter(|seen| seen.kind == "acquire");
-    let requests: BTreeSet<_> =
-        acquires.map(|seen| (seen.key.clone(), seen.body.to_string())).collect();
+    let requests: BTreeSet<_> = acquires.map(|seen| &seen.call).collect();
     let calls = if row["again"] == json!(true) { 2 } else { 1 };
     if requests.len() > calls {
         return Some(format!(
@@ -291,8 +256,7 @@ async fn check(row: Value) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_rule_holds() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/sdk/conformance/rules.json");
-    let rows: Vec<Value> = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
+    let rows = conformance("rules.json");
     assert!(rows.len() >= 60);
     let begin = Instant::now();
     let rows: Vec<_> = rows.into_iter().map(|row| tokio::spawn(check(row))).collect();

@@ -1,0 +1,245 @@
+//! The scenarios of `sdk/conformance`, played by the Rust client. See the README there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use ratequeue_api::client::{Client, ClientError, Held};
+use ratequeue_api::{AcquireRequest, ErrorCode, ReleaseRequest, Secret};
+use serde_json::{Value, json};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::fake::{Request, conformance, listen, port};
+
+/// Longer than any scenario.
+const NO_END_MS: u64 = 15_000;
+const HOLD_MS_MAX: u64 = 20_000;
+
+/// The nodes of one scenario.
+#[derive(Debug)]
+struct Fake {
+    steps: Vec<Value>,
+    urls: BTreeMap<String, String>,
+    played: Mutex<Played>,
+}
+
+#[derive(Debug, Default)]
+struct Played {
+    /// How many steps were taken.
+    taken: usize,
+    calls: BTreeSet<(String, String)>,
+    wrong: Vec<String>,
+}
+
+impl Fake {
+    /// Starts the nodes; gives their URLs, and the ports of those that are down.
+    fn start(scenario: &Value) -> (Arc<Self>, String, Vec<TcpSocket>) {
+        let names: Vec<String> = serde_json::from_value(scenario["nodes"].clone()).unwrap();
+        let (sockets, urls): (Vec<_>, Vec<_>) = names.iter().map(|_| port()).unzip();
+        let fake = Arc::new(Self {
+            steps: scenario["steps"].as_array().unwrap().clone(),
+            urls: names.iter().cloned().zip(urls.clone()).collect(),
+            played: Mutex::default(),
+        });
+
+        let mut down = Vec::new();
+        for (name, socket) in names.into_iter().zip(sockets) {
+            if scenario["down"].as_array().is_some_and(|down| down.contains(&json!(name))) {
+                down.push(socket);
+            } else {
+                let fake = Arc::clone(&fake);
+                listen(socket, move |stream| Arc::clone(&fake).serve(name.clone(), stream));
+            }
+        }
+        (fake, urls.join(","), down)
+    }
+
+    async fn serve(self: Arc<Self>, node: String, stream: TcpStream) -> std::io::Result<()> {
+        let mut stream = BufReader::new(stream);
+        while let Some(request) = Request::read(&mut stream).await? {
+            // No client repeats a call after this.
+            let no_step = json!({"answer": {"status": 400, "body": "no step"}});
+            let step = self.take(&node, &request).unwrap_or(&no_step);
+            tokio::time::sleep(ms(&step["delay_ms"])).await;
+            if step["drop"] == true {
+                break;
+            }
+            stream.write_all(self.answer(&step["answer"]).as_bytes()).await?;
+        }
+        Ok(())
+    }
+
+    /// The step that a request takes: the last one again if that repeats, else the next.
+    fn take(&self, node: &str, request: &Request) -> Option<&Value> {
+        let mut played = self.played.lock();
+        if request.path.ends_with("/acquire") {
+            played.calls.insert(request.call());
+            if request.body["hold_ms"].as_u64().is_none_or(|hold_ms| hold_ms > HOLD_MS_MAX) {
+                played.wrong.push(format!("{request:?} is held open for too long"));
+            }
+        }
+
+        let last = self.steps[..played.taken].last();
+        if let Some(last) = last.filter(|last| last["repeat"] == true && fits(last, node, request))
+        {
+            return Some(last);
+        }
+        let next = self.steps.get(played.taken).filter(|next| fits(next, node, request));
+        match next {
+            Some(_) => played.taken += 1,
+            None => played.wrong.push(format!("{request:?} at {node} fits no step")),
+        }
+        next
+    }
+
+    fn answer(&self, answer: &Value) -> String {
+        let body = &answer["body"];
+        let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
+        let mut head = format!("HTTP/1.1 {} X\r\n", answer["status"]);
+        for (name, value) in fields(&answer["headers"]) {
+            let value = value.as_str().unwrap_or_else(|| &self.urls[text(&value["url"])]);
+            head += &format!("{name}: {value}\r\n");
+        }
+        format!("{head}content-length: {}\r\n\r\n{body}", body.len())
+    }
+}
+
+fn fields(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+fn ms(value: &Value) -> Duration {
+    Duration::from_millis(value.as_u64().unwrap_or_default())
+}
+
+fn fits(step: &Value, node: &str, request: &Request) -> bool {
+    let wanted = &step["request"];
+    let sent = |name: &String| request.body.get(name).unwrap_or(&Value::Null);
+    let header = |name: &String| json!(request.headers.get(&name.to_lowercase()));
+    step["at"].as_str().is_none_or(|at| at == node)
+        && wanted["method"] == request.method
+        && wanted["path"] == request.path
+        && fields(&wanted["body"]).all(|(name, value)| sent(name) == value)
+        && fields(&wanted["headers"]).all(|(name, value)| header(name) == *value)
+        && fields(&wanted["at_most"])
+            .all(|(name, most)| (Some(1)..=most.as_u64()).contains(&sent(name).as_u64()))
+}
+
+fn request_of(call: &Value) -> AcquireRequest {
+    let mut request = json!({"wait_ms": call["timeout_ms"].as_u64().unwrap_or(NO_END_MS)});
+    for name in ["load", "priority", "ttl_ms", "metadata"] {
+        if let Some(value) = call.get(name) {
+            request[name] = value.clone();
+        }
+    }
+    serde_json::from_value(request).unwrap()
+}
+
+/// An error in the words of a scenario.
+fn failed(error: &ClientError) -> Value {
+    let outcomes = [
+        (ErrorCode::LimitExceeded, "rejected"),
+        (ErrorCode::WaitTimeout, "wait-timeout"),
+        (ErrorCode::QueueFull, "queue-full"),
+        (ErrorCode::LoadExceedsCapacity, "load-too-large"),
+        (ErrorCode::LeaseEnded, "lease-lost"),
+        (ErrorCode::Unauthenticated, "auth"),
+        (ErrorCode::ResourceNotFound, "configuration"),
+    ];
+
+    if let ClientError::Problem(problem) = error {
+        let outcome = outcomes.iter().find(|(code, _)| *code == problem.code);
+        let mut seen = json!(problem);
+        seen["outcome"] = json!(outcome.map(|(_, outcome)| outcome));
+        seen
+    } else if let ClientError::Unavailable(error) = error {
+        json!({"outcome": "unavailable", "no_effect": error.no_effect})
+    } else {
+        json!({"outcome": error.to_string()})
+    }
+}
+
+/// Acquires and works; gives what the caller sees, and the lease if there is one.
+async fn acquire(client: &Client, call: &Value) -> (Value, Option<Held>) {
+    let key = call["key"].as_str().map_or_else(Client::new_key, str::to_owned);
+    let mut acquisition = client.acquisition(text(&call["resource"]), &request_of(call), &key);
+    let mut positions = Vec::new();
+    let patience = Duration::from_millis(call["cancel_after_ms"].as_u64().unwrap_or(NO_END_MS));
+    let holding = acquisition.hold(|lease| positions.push(lease.position));
+
+    let (mut seen, held) = match tokio::time::timeout(patience, holding).await {
+        Ok(Ok(held)) => {
+            tokio::time::sleep(ms(&call["hold_ms"])).await;
+            let mut seen = json!(held.lease());
+            seen["outcome"] = json!(if held.is_lost() { "lost" } else { "granted" });
+            (seen, Some(held))
+        }
+        Ok(Err(error)) => (failed(&error), None),
+        Err(_) => {
+            // The steps tell whether it was given up.
+            let _ = acquisition.give_up().await;
+            (json!({"outcome": "cancelled"}), None)
+        }
+    };
+    seen["positions"] = json!(positions);
+    seen["degraded"] = json!(false);
+    (seen, held)
+}
+
+/// What is wrong with a scenario.
+async fn play(scenario: &Value) -> Vec<String> {
+    let (fake, urls, _down) = Fake::start(scenario);
+    let settings = &scenario["client"];
+    let patience = Duration::from_millis(settings["patience_ms"].as_u64().unwrap_or(10_000));
+    let api_key = settings["api_key"].as_str().map(|key| Secret::new(key.to_owned()));
+    let client = Client::new(&urls, api_key, patience).unwrap();
+    let calls = scenario["calls"].as_array().cloned().unwrap_or(vec![scenario["call"].clone()]);
+
+    let begun = Instant::now();
+    let (mut all_seen, mut leases) = (Vec::new(), Vec::new());
+    for call in &calls {
+        let (seen, held) = acquire(&client, call).await;
+        all_seen.push(seen);
+        leases.extend(held.map(|held| (held, &call["used"])));
+    }
+    for (held, used) in leases.into_iter().rev() {
+        let used = serde_json::from_value(used.clone()).unwrap();
+        // It may have ended by itself.
+        let _ = held.release(&ReleaseRequest { used }).await;
+    }
+
+    let mut expect = json!({"outcome": "granted", "positions": [], "within_ms": 30_000});
+    fields(&scenario["expect"]).for_each(|(name, value)| expect[name] = value.clone());
+    let within = ms(&expect.as_object_mut().unwrap().remove("within_ms").unwrap());
+    let Played { taken, calls: sent, mut wrong } = std::mem::take(&mut *fake.played.lock());
+    let unexpected = |seen: &&Value| fields(&expect).any(|(name, value)| seen[name] != *value);
+    wrong.extend(all_seen.iter().filter(unexpected).map(|seen| format!("{seen} is not {expect}")));
+    wrong.extend(fake.steps.get(taken).map(|step| format!("{step} was not taken")));
+    wrong.extend((sent.len() > calls.len()).then(|| format!("a call has changed: {sent:?}")));
+    wrong.extend((begun.elapsed() > within).then(|| format!("it took {:?}", begun.elapsed())));
+    wrong
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_scenario_is_played_as_it_says() {
+    let scenarios = conformance("scenarios.json");
+    assert!(scenarios.len() >= 50);
+    let plays = scenarios.into_iter().map(|scenario| {
+        tokio::spawn(async move {
+            let wrong = play(&scenario).await;
+            // An exception that is no longer needed is wrong too.
+            let is_excepted = scenario["except"].get("rust").is_some();
+            (wrong.is_empty() == is_excepted).then(|| (scenario["name"].clone(), wrong))
+        })
+    });
+
+    let results = futures::future::try_join_all(plays).await.unwrap();
+    let wrong: Vec<_> = results.into_iter().flatten().collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
