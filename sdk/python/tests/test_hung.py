@@ -121,6 +121,9 @@ def test_what_a_hung_node_grants_after_all_is_given_back(own_node: Node) -> None
         with client.acquire("r", ttl=60) as lease:
             assert lease.degraded
             own_node.resume()
-            # By then the node has answered the acquire that it was sent before, and the client has heard of it.
-            time.sleep(5)
-            assert client.stats("r")["held"] == 0
+
+            def is_given_back() -> bool:
+                stats = client.stats("r")
+                return bool(stats["throughput"]["released_per_s"] > 0 and stats["held"] == 0)
+
+            eventually("it was granted and released", is_given_back, 20)
