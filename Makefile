@@ -110,6 +110,7 @@ chaos: setup-test ## Clusters of release binaries under faults, judged by a chec
 
 chaos-night: setup-test ## The same with every scenario, again and again, for MINUTES=60
 	$(CARGO) build --release --locked
+	scripts/powercut.sh 3
 	scripts/chaos/run $(if $(SEED),--seed $(SEED)) --seconds 30 --minutes $(or $(MINUTES),60)
 
 sim: setup-test ## Plays SEEDS=200 runs of whole clusters on a simulated machine, where a seed decides all: some minutes
