@@ -193,7 +193,7 @@ impl Group {
         let answering = self.answered_within(self.timing().election_max);
         for voter in self.status().voters.into_keys().filter(|voter| answering.contains(voter)) {
             if voter != self.node()
-                && matches!(self.ask(voter, &Question::Room).await, Ok(Answer::Room(true)))
+                && matches!(self.call(voter, &Question::Room).await, Ok(Answer::Room(true)))
             {
                 return Some(voter);
             }
@@ -294,34 +294,39 @@ impl Group {
         leader: NodeId,
         question: &Question,
     ) -> Result<Answer, SubmitError> {
-        let Some(address) = self.address_of(leader) else {
-            return Err(SubmitError::NotLeader { leader: Some(leader) });
+        let mut roles = self.roles();
+        let deposed = roles.wait_for(|role| role.leader.is_some_and(|other| other != leader));
+        tokio::select! {
+            // The call is sent, and an answer that is there is taken.
+            biased;
+            answer = self.call(leader, question) => answer,
+            // One that stands still, or is cut off, need not be waited for: whoever leads now knows what it has decided.
+            _ = deposed => Err(SubmitError::UnknownOutcome),
+        }
+    }
+
+    /// Asks a node of the group, whoever leads.
+    async fn call(&self, node: NodeId, question: &Question) -> Result<Answer, SubmitError> {
+        let Some(address) = self.address_of(node) else {
+            return Err(SubmitError::NotLeader { leader: Some(node) });
         };
 
         let frame = codec::encode(schema::FORWARD_QUESTION, question)
             .map_err(|_too_large| SubmitError::Overloaded)?;
-        let to = Target { group: self.name().to_owned(), node: leader, address };
+        let to = Target { group: self.name().to_owned(), node, address };
         let call = self.transport().call(&to, Lane::Forward, frame.into());
-        let mut roles = self.roles();
-        let deposed = roles.wait_for(|role| role.leader.is_some_and(|other| other != leader));
 
-        let answered = tokio::select! {
-            answered = tokio::time::timeout(self.forward_timeout(), call) => answered,
-            // One that stands still, or is cut off, need not be waited for: whoever leads now knows what it has decided.
-            _ = deposed => return Err(SubmitError::UnknownOutcome),
-        };
-
-        let answer = match answered {
+        let answer = match tokio::time::timeout(self.forward_timeout(), call).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(TransportError::Unreachable(_))) => {
-                return Err(SubmitError::NotLeader { leader: Some(leader) });
+                return Err(SubmitError::NotLeader { leader: Some(node) });
             }
             Ok(Err(TransportError::Overloaded)) => return Err(SubmitError::Overloaded),
             Ok(Err(TransportError::Broken(_))) | Err(_) => return Err(SubmitError::UnknownOutcome),
         };
 
         codec::decode(schema::FORWARD_ANSWER, &answer).map_err(|error| {
-            tracing::warn!(group = self.name(), leader, %error, "the leader's answer cannot be read");
+            tracing::warn!(group = self.name(), node, %error, "the answer of a node cannot be read");
             SubmitError::UnknownOutcome
         })
     }

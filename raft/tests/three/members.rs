@@ -1,14 +1,18 @@
 //! Leadership that is handed over, and changes of the members.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use ratequeue_limiter::Reply;
 use ratequeue_raft::caps::ADDRESS_BYTES_MAX;
 use ratequeue_raft::{Address, ChangeError, Group, NodeRole, VoterChange};
+use ratequeue_storage::SpaceProbe;
 use tokio::task::JoinSet;
 
+use crate::common::hub::Cluster;
 use crate::common::*;
 use crate::{acquire_anywhere, three};
 
@@ -178,4 +182,21 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
     acquired(cluster.group(4), acquire("api", "after")).await;
     cluster.digests_are_equal().await;
     assert_eq!(cluster.group(1).status().voters.len(), 4);
+}
+
+#[tokio::test]
+async fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
+    let full: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
+    let told = Arc::clone(&full);
+    let space = SpaceProbe::new(move |path| {
+        Ok(if told.lock().iter().any(|dir| path.starts_with(dir)) { 20 << 20 } else { u64::MAX })
+    });
+    let cluster = Cluster::start(3, Opening { space, ..Opening::default() }).await;
+    // An answer that is there at once is not like one of a network.
+    cluster.hub.set_delay(Duration::from_millis(2));
+    let leader = cluster.leader().await;
+    let [other, roomy] = cluster.followers(leader)[..] else { panic!("there are three") };
+
+    full.lock().extend([other, leader].map(|node| cluster.dir(node)));
+    eventually("it is handed over", || cluster.group(roomy).is_leader().then_some(())).await;
 }

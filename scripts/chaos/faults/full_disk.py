@@ -3,7 +3,7 @@ from stage import Stage
 
 
 def strike(stage: Stage) -> dict[str, object]:
-    [node] = stage.pick()
+    node = stage.leader_or_any()
     disk = stage.nodes.disks[node]
     disk.fill()
     stage.confirm(disk.free_bytes() < 40 << 20, "the disk is full")
