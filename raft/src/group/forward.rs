@@ -297,8 +297,7 @@ impl Group {
         let mut roles = self.roles();
         let deposed = roles.wait_for(|role| role.leader.is_some_and(|other| other != leader));
         tokio::select! {
-            // The call is sent, and an answer that is there is taken.
-            biased;
+            biased; // An answer that is there is taken.
             answer = self.call(leader, question) => answer,
             // One that stands still, or is cut off, need not be waited for: whoever leads now knows what it has decided.
             _ = deposed => Err(SubmitError::UnknownOutcome),
