@@ -347,8 +347,9 @@ impl Cluster {
         }
     }
 
-    /// Waits until all running nodes have applied the same and returns the digest.
-    pub async fn digests_are_equal(&self) -> u64 {
+    /// Waits until all running nodes have applied the same, and have the same state. It need not be
+    /// that of an earlier look: a leader writes signs of life by itself.
+    pub async fn digests_are_equal(&self) {
         let begun = std::time::Instant::now();
         loop {
             let mut digests = BTreeSet::new();
@@ -356,7 +357,7 @@ impl Cluster {
                 digests.insert(group.digest().await);
             }
             if digests.len() == 1 {
-                return digests.first().unwrap().1;
+                return;
             }
             assert!(begun.elapsed() < DEADLINE, "they do not converge: {digests:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
