@@ -7,7 +7,8 @@ import contextlib
 import json
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -25,6 +26,9 @@ HELD_AT_MOST = 20_000
 """Milliseconds for which a call may be held open: common load balancers cut it after 29 or 30 s."""
 HELD_BY_DEFAULT = 30_000
 """Default of older servers."""
+PLAYS_MAX = 4
+"""Scenarios at a time. They share one interpreter, and some count in tenths of a second."""
+Plays = dict[tuple[str, str], Future[None]]
 ERRORS = {
     ratequeue.Rejected: "rejected",
     ratequeue.WaitTimeout: "wait-timeout",
@@ -295,9 +299,7 @@ def play_sync(scenario: dict[str, Any], fake: Fake) -> list[Seen]:
     return [seen for _, seen in todo]
 
 
-@pytest.mark.parametrize("kind", ["sync", "async"])
-@pytest.mark.parametrize("scenario", SCENARIOS, ids=[scenario["name"] for scenario in SCENARIOS])
-def test_scenario(scenario: dict[str, Any], kind: str) -> None:
+def check(scenario: dict[str, Any], kind: str) -> None:
     fake = Fake(scenario)
     began = time.monotonic()
     try:
@@ -315,3 +317,19 @@ def test_scenario(scenario: dict[str, Any], kind: str) -> None:
     body_of_key = dict(fake.acquires)
     assert len(body_of_key) <= len(all_seen)
     assert all(body == body_of_key[key] for key, body in fake.acquires)
+
+
+@pytest.fixture(scope="module")
+def plays(request: pytest.FixtureRequest) -> Iterator[Plays]:
+    """Plays the scenarios of the tests that were chosen, some at a time: most of a scenario is waiting."""
+    tests = [test for test in request.session.items if isinstance(test, pytest.Function)]
+    chosen: list[Any] = [test.callspec.params for test in tests if test.function is test_scenario]
+    pool = ThreadPoolExecutor(PLAYS_MAX)
+    yield {(each["scenario"]["name"], each["kind"]): pool.submit(check, **each) for each in chosen}
+    pool.shutdown(cancel_futures=True)
+
+
+@pytest.mark.parametrize("kind", ["sync", "async"])
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=[scenario["name"] for scenario in SCENARIOS])
+def test_scenario(plays: Plays, scenario: dict[str, Any], kind: str) -> None:
+    plays[scenario["name"], kind].result()
