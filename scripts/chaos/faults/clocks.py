@@ -12,8 +12,10 @@ def strike(stage: Stage) -> dict[str, object]:
     stage.free_wall_clock(node)
     if leads:
         stage.hand_over(node)
-    stage.set_wall_clock(node, *_WALLS[case])
-    stage.until(f"the wall clock of node {node} is wrong", lambda: abs(stage.wall_clock_ahead_s(node)) > _WRONG_S, 10.0)
+    jump_s, rate = _WALLS[case]
+    stage.set_wall_clock(node, jump_s, rate)
+    wrong_s = max(_WRONG_S, abs(jump_s) / 2)
+    stage.until(f"the wall clock of node {node} is wrong", lambda: abs(stage.wall_clock_ahead_s(node)) > wrong_s, 10.0)
     during = stage.hold(1, 4)
     stage.set_wall_clock(node, 0, 1)
     return {"node": node, "case": case, "during_s": during}
