@@ -38,8 +38,8 @@ pub struct Fake {
 struct State {
     seen: Vec<Seen>,
     asked: BTreeMap<(&'static str, String), usize>,
-    /// What acquires got from the row while the call lasted.
-    replies: Vec<String>,
+    /// What each kind of request got from the row; acquires, while the call lasted.
+    replies: BTreeMap<String, Vec<String>>,
     /// The call has ended: from now on all nodes are well.
     is_over: bool,
     /// Sockets that have a port and do not listen.
@@ -83,12 +83,12 @@ impl Fake {
         let nth = state.asked.entry((node, kind.clone())).or_default();
         let reply = script[(*nth).min(script.len() - 1)].as_str().unwrap().to_owned();
         *nth += 1;
-        state.replies.extend((kind == "acquire").then(|| reply.clone()));
+        state.replies.entry(kind).or_default().push(reply.clone());
         reply
     }
 
-    pub fn replies(&self) -> Vec<String> {
-        self.state.lock().replies.clone()
+    pub fn replies(&self, kind: &str) -> Vec<String> {
+        self.state.lock().replies.get(kind).cloned().unwrap_or_default()
     }
 
     /// The nodes that got such requests while the call lasted, or after it.
