@@ -7,7 +7,7 @@ HTTP ?= 127.0.0.1:7600
 DATA ?= ratequeue-data
 CONFIG ?= cluster-configs/one-region.toml
 
-.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
+.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside installs page packages test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
 
 help: ## Shows the verbs
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -55,17 +55,27 @@ inspections:
 test: program ## Runs every test, those of the Python package too
 	scripts/meanwhile.sh test-programs $(MAKE) from-outside
 	scripts/test.sh fuzzers examples patient
-	scripts/dist/build.sh --quick
-	scripts/dist/check.sh
+	$(MAKE) --jobs 2 --output-sync page packages
 
 program: setup-test
 	$(CARGO) build --workspace --locked
 
 # What needs nothing but the program.
 from-outside:
-	$(MAKE) --jobs 3 --output-sync faults readme full-disk kills
+	$(MAKE) --jobs 3 --output-sync faults readme full-disk kills installs
 	sdk/python/check.sh
+
+# Not left to who needs them: they take time, and the test of the Debian package cannot run beside apt.
+installs:
+	sdk/python/install.sh
+	dashboard/chromium.sh
+
+page:
 	dashboard/e2e.sh
+
+packages:
+	scripts/dist/build.sh --quick
+	scripts/dist/check.sh
 
 test-programs:
 	$(CARGO) build --workspace --all-targets --locked

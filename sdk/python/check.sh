@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the Python package: format, lints, types, tests against real nodes. Takes three to four minutes, and up to one more the
+# Checks the Python package: format, lints, types, tests against real nodes. Takes three minutes, and up to one more the
 # first time. Needs CPython 3.11 or newer with venv, Node.js for pyright, and PyPI when .venv is not up to date.
 # The server's binary: RATEQUEUE_BIN, else target/debug/ratequeue of this repository, else target/release/ratequeue.
 set -euo pipefail
@@ -27,17 +27,7 @@ trap stop EXIT
 cp "$binary" "$work/ratequeue"
 export RATEQUEUE_BIN="$work/ratequeue"
 
-# What is installed is remembered, so that a second run needs no network.
-wanted=$(cat pyproject.toml constraints.txt)
-if [ "$wanted" != "$(cat .venv/installed 2>/dev/null)" ]; then
-  rm -rf .venv
-  "${PYTHON:-python3}" -m venv .venv
-  pip=(.venv/bin/python -m pip install --quiet --disable-pip-version-check -c constraints.txt)
-  "${pip[@]}" uv
-  # Four times as fast as pip, which knows more ways to the packages.
-  VIRTUAL_ENV=$PWD/.venv .venv/bin/uv pip install --quiet -c constraints.txt -e '.[test]' || "${pip[@]}" -e '.[test]'
-  printf '%s\n' "$wanted" >.venv/installed
-fi
+./install.sh
 
 # Tests wait most of the time, so three lanes go on side by side. The suites that are about time are in the first, one after the other:
 # a client that gets no processor loses its place in the queue, as it must.
