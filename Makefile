@@ -7,7 +7,7 @@ HTTP ?= 127.0.0.1:7600
 DATA ?= ratequeue-data
 CONFIG ?= cluster-configs/one-region.toml
 
-.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside installs page packages test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
+.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside venv page packages test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
 
 help: ## Shows the verbs
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -62,13 +62,11 @@ program: setup-test
 
 # What needs nothing but the program.
 from-outside:
-	$(MAKE) --jobs 3 --output-sync faults readme full-disk kills installs
+	$(MAKE) --jobs 3 --output-sync faults readme full-disk kills venv
 	sdk/python/check.sh
 
-# Not left to who needs them: they take time, and the test of the Debian package cannot run beside apt.
-installs:
+venv:
 	sdk/python/install.sh
-	dashboard/chromium.sh
 
 page:
 	dashboard/e2e.sh

@@ -8,7 +8,15 @@ cd "$(dirname "$0")"
 say() { printf 'e2e: %s\n' "$*" >&2; }
 
 export CHROMIUM=${CHROMIUM:-/usr/bin/chromium}
-./chromium.sh
+if [ ! -x "$CHROMIUM" ]; then
+  if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+    say "installing chromium"
+    apt-get install -y -qq chromium >/dev/null 2>&1 || { apt-get update -qq && apt-get install -y -qq chromium >/dev/null; }
+  else
+    say "chromium is missing: install the package chromium (apt-get install chromium), or set CHROMIUM"
+    exit 1
+  fi
+fi
 
 command -v npm >/dev/null || { say "npm is missing: install Node.js 20.19 or newer"; exit 1; }
 RATEQUEUE_BINARY=$(realpath "${RATEQUEUE_BINARY:-../target/debug/ratequeue}")
