@@ -120,6 +120,16 @@ def run_and_end(code: str, url: str, name: str, **signals: Any) -> None:
         process.wait(60)
 
 
+DROPPED_BY_A_LATE_THREAD = """
+run = threading.Thread.run
+threading.Thread.run = lambda thread: (time.sleep(0.3), run(thread))
+owed = lease._state.runner.owed
+del lease
+while owed:
+    time.sleep(0.001)
+print('ready')
+"""
+"""The process ends when the release was handed to a thread, and that has not had a processor yet."""
 AT_EXIT = {
     "a lease without a block": "lease = ratequeue.Client(url).acquire(name, ttl=300).open()\nprint('ready')",
     "a thread that does not keep the process": """
@@ -141,6 +151,14 @@ loop = asyncio.new_event_loop()
 lease = loop.run_until_complete(main())
 print('ready')
 """,
+    "dropped just before": f"lease = ratequeue.Client(url).acquire(name, ttl=300).open(){DROPPED_BY_A_LATE_THREAD}",
+    "dropped just before, after its loop": f"""
+import asyncio, gc, ratequeue.aio
+loop = asyncio.new_event_loop()
+lease = loop.run_until_complete(ratequeue.aio.AsyncClient(url).acquire(name, ttl=300).open())
+loop.close()
+gc.collect()
+{DROPPED_BY_A_LATE_THREAD}""",
 }
 
 

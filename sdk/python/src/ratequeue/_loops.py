@@ -97,13 +97,14 @@ class InLoop(Runner):
     def in_background(self, make: MakeFlow) -> Any:
         loop = self._loop()
         if loop is None or not _is_running_here(loop):
-            return in_thread(functools.partial(self._give_back, {make: make}, time.monotonic() + GIVE_UP_TIMEOUT))
+            return self._in_thread(lambda: self._give_back({make: make}, time.monotonic() + GIVE_UP_TIMEOUT))
         return self._keep(self._run_to_the_end(make))
 
     def end(self, until: float) -> None:
         if self.owed:
             owed, self.owed = self.owed, {}
             self._give_back(owed, until)
+        self._join(until)
 
     def _give_back(self, owed: dict[object, MakeFlow], until: float) -> None:
         blocking = Blocking(self.core)

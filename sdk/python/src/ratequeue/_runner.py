@@ -7,12 +7,14 @@ server: places in the queue and leases that are to be given back. At the end of 
 from __future__ import annotations
 
 import atexit
+import threading
 import time
 import weakref
 from typing import Any, Callable, Optional, Protocol
 
 from ._flows import GIVE_UP_TIMEOUT, Core
 from ._retry import Flow
+from ._timers import new_thread
 
 MakeFlow = Callable[[], Flow[Any]]
 
@@ -28,6 +30,7 @@ class Runner:
         self.core = core
         self.owed: dict[object, MakeFlow] = {}
         """Flows that give something back, by the object that is to run them. Its single operations are safe for threads."""
+        self._threads: set[threading.Thread] = set()
         _runners.add(self)
 
     def call_later(self, seconds: float, call: Callable[[], object]) -> Timer:
@@ -50,6 +53,30 @@ class Runner:
         self.owed.clear()
         _runners.discard(self)
 
+    def _in_thread(self, work: Callable[[], object]) -> threading.Thread:
+        """Runs a function in a thread that :meth:`_join` waits for. Raises RuntimeError when it cannot be started."""
+
+        def run() -> None:
+            try:
+                work()
+            finally:
+                self._threads.discard(threading.current_thread())
+
+        thread = new_thread(run)
+        # Here and not by the thread: the process may end before that has had a processor.
+        self._threads.add(thread)
+        try:
+            thread.start()
+        except RuntimeError:
+            self._threads.discard(thread)
+            raise
+        return thread
+
+    def _join(self, until: float) -> None:
+        for thread in list(self._threads):
+            if thread.is_alive() and thread is not threading.current_thread():
+                thread.join(max(0.0, until - time.monotonic()))
+
 
 _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
 
@@ -64,6 +91,10 @@ def end_all(seconds: float = GIVE_UP_TIMEOUT) -> None:
 
 def next_owed(runner: Runner, until: float) -> Optional[MakeFlow]:
     """Takes one of the owed flows, while there is time."""
-    if not runner.owed or time.monotonic() >= until:
+    if time.monotonic() >= until:
         return None
-    return runner.owed.popitem()[1]
+    try:
+        # Without a look before: another thread may take the last one in between.
+        return runner.owed.popitem()[1]
+    except KeyError:
+        return None

@@ -34,7 +34,6 @@ class Blocking(Runner):
         make = functools.partial(_http.transport, core.settings, httpx.HTTPTransport)
         self._connections = Connections(make, core.clock)
         self._timers = Timers()
-        self._threads: set[threading.Thread] = set()
 
     def call_later(self, seconds: float, call: Callable[[], object]) -> Timer:
         return self._timers.call_later(seconds, call)
@@ -51,16 +50,12 @@ class Blocking(Runner):
         """Carries a flow out in a thread of its own. Raises RuntimeError when it cannot be started."""
 
         def run() -> None:
-            thread = threading.current_thread()
-            self._threads.add(thread)
             try:
                 self.run(make())
             except Exception:
                 log.exception("a call in the background failed")
-            finally:
-                self._threads.discard(thread)
 
-        return in_thread(run)
+        return self._in_thread(run)
 
     def finish(self, make: MakeFlow, timeout: float = GIVE_UP_TIMEOUT) -> None:
         """Carries a flow out even if the caller is interrupted again, and waits for it for so many seconds."""
@@ -95,11 +90,6 @@ class Blocking(Runner):
         # The parent goes on with its connections and locks. They are kept from being collected, so that this process writes
         # nothing to them.
         _of_the_parent.append(self)
-
-    def _join(self, until: float) -> None:
-        for thread in list(self._threads):
-            if thread is not threading.current_thread():
-                thread.join(max(0.0, until - time.monotonic()))
 
     def _run_until(self, flow: Flow[object], until: float) -> None:
         """Carries a flow out, or breaks it off at this time. Its background flows are owed instead of run."""

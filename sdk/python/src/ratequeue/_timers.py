@@ -134,8 +134,13 @@ class Timers:
         return calls
 
 
+def new_thread(run: Callable[[], object]) -> threading.Thread:
+    """Returns a thread for a function, which does not keep the process alive. It is not started."""
+    return threading.Thread(target=run, name="ratequeue-beat", daemon=True)
+
+
 def in_thread(run: Callable[[], object]) -> threading.Thread:
-    """Runs a function in a new thread, which does not keep the process alive."""
-    thread = threading.Thread(target=run, name="ratequeue-beat", daemon=True)
+    """Runs a function in a new thread."""
+    thread = new_thread(run)
     thread.start()
     return thread
