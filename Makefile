@@ -60,9 +60,9 @@ test: program ## Runs every test, those of the Python package too
 program: setup-test
 	$(CARGO) build --workspace --locked
 
-# What needs nothing but the program.
+# What needs nothing but the program. The callers of chaos come by the clock, however slow its nodes are: one thing beside it is all that it bears.
 from-outside:
-	$(MAKE) --jobs 3 --output-sync faults readme full-disk kills venv
+	$(MAKE) --jobs 2 --output-sync faults full-disk readme kills venv
 	sdk/python/check.sh
 
 venv:
