@@ -38,6 +38,9 @@ def main(url: str, name: str, count: int, seed: int) -> collections.Counter[str]
     ends: collections.Counter[str] = collections.Counter()
     chance = random.Random(seed)
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    # A first call imports for longer than a child lives: none would come to wait, hold or release.
+    with ratequeue.Client(url) as client:
+        client.stats(name)
     for nth in range(count):
         # Python swallows what a signal raises in the middle of os.fork.
         signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)

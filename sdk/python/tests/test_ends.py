@@ -10,7 +10,9 @@ import asyncio
 import gc
 import json
 import random
+import select
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -199,6 +201,24 @@ with client.acquire(name, ttl=300):
             threading.Timer(0.5, own_node.resume).start()
             caller.wait(60)
             eventually("nobody waits", lambda: client.stats("r")["queue_depth"] == 0, BUSY)
+
+
+@pytest.mark.parametrize("module", ["certifi", "httpcore"])
+def test_an_end_while_the_first_call_imports_asks_no_node(module: str) -> None:
+    """To give up is to acquire and release. Who has not sent anything would get a lease by that, and may end before it is back."""
+    code = """
+class Interrupts:
+    def find_spec(self, module, *_):
+        if module == name:
+            sys.meta_path.remove(self)
+            print('ready')
+            raise SystemExit
+sys.meta_path.insert(0, Interrupts())
+ratequeue.Client(url).acquire('r').open()
+"""
+    with socket.create_server(("127.0.0.1", 0)) as node:
+        run_and_end(code, f"http://127.0.0.1:{node.getsockname()[1]}", module)
+        assert select.select([node], [], [], 0)[0] == []
 
 
 def test_signals_that_are_handled_or_ignored_stay_so() -> None:

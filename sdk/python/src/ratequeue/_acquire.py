@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Mapping
 from typing import Any, Callable, Generic, Optional, TypeVar
 
-from . import _limited, _wire
+from . import _http, _limited, _wire
 from ._flows import Attempt
 from ._lease import BaseLease
 from ._runner import MakeFlow, Runner
@@ -73,6 +73,8 @@ class BaseAcquire(Generic[R, L]):
 
 def owing(runner: Runner, request: AcquireRequest) -> tuple[Attempt, MakeFlow]:
     """Returns a new attempt and the flow that gives it up, which the runner owes until the attempt has ended."""
+    # Before anything is owed: who is interrupted in this has sent nothing, and giving up would have no time for it.
+    _http.load(runner.core.settings)
     attempt = Attempt()
 
     def give_up() -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Callable, TypeVar
 
 import httpx
@@ -23,6 +24,17 @@ _ADVICE = {
     "CERTIFICATE_VERIFY_FAILED": "Give the cluster's ca.crt as ca, or set RATEQUEUE_CA",
     "WRONG_VERSION_NUMBER": "The node does not speak TLS: give an http:// URL",
 }
+
+
+def load(settings: Settings) -> None:
+    """Loads what the first connection needs, which takes tenths of a second: certificates, and what httpx imports late."""
+    _ = settings.tls
+    _import()
+
+
+@functools.cache
+def _import() -> None:
+    httpx.HTTPTransport(verify=False, trust_env=False).close()
 
 
 def transport(settings: Settings, make: Callable[..., T]) -> T:
