@@ -17,6 +17,6 @@ trap 'rm -rf "$work"' EXIT
 # What was built is run by what is said of it here: nobody waits for a lock of cargo then.
 "$cargo" nextest list --workspace --locked --list-type binaries-only --message-format json >"$work/tests.json"
 "$cargo" metadata --locked --format-version 1 >"$work/packages.json"
-run=("$cargo" nextest run --binaries-metadata "$work/tests.json" --cargo-metadata "$work/packages.json" --test-threads $((3 * $(nproc))))
+run=("$cargo" nextest run --binaries-metadata "$work/tests.json" --cargo-metadata "$work/packages.json" --test-threads $((5 * $(nproc) / 2)))
 [ $# = 0 ] || run=(scripts/meanwhile.sh "$*" "${run[@]}")
 "${run[@]}"
