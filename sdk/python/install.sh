@@ -10,7 +10,7 @@ if [ "$wanted" != "$(cat .venv/installed 2>/dev/null)" ]; then
   "${PYTHON:-python3}" -m venv .venv
   pip=(.venv/bin/python -m pip install --quiet --disable-pip-version-check -c constraints.txt)
   "${pip[@]}" uv
-  # Four times as fast as pip, which knows more ways to the packages.
-  VIRTUAL_ENV=$PWD/.venv .venv/bin/uv pip install --quiet -c constraints.txt -e '.[test]' || "${pip[@]}" -e '.[test]'
+  # Faster than pip, which knows more ways to the packages. With bytecode: where Python may write none, every process would compile its imports.
+  VIRTUAL_ENV=$PWD/.venv .venv/bin/uv pip install --quiet --compile-bytecode -c constraints.txt -e '.[test]' || "${pip[@]}" -e '.[test]'
   printf '%s\n' "$wanted" >.venv/installed
 fi
