@@ -7,7 +7,7 @@ HTTP ?= 127.0.0.1:7600
 DATA ?= ratequeue-data
 CONFIG ?= cluster-configs/one-region.toml
 
-.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside venv page packages test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
+.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside venv static-program page packages test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
 
 help: ## Shows the verbs
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
@@ -60,7 +60,7 @@ test: program ## Runs every test, those of the Python package too
 program: setup-test
 	$(CARGO) build --workspace --locked
 
-# What needs nothing but the program. The callers of chaos come by the clock, however slow its nodes are: one thing beside it is all that it bears.
+# What needs nothing but the program. The callers of chaos come by the clock, however slow its nodes are: so one thing runs beside it, not all.
 from-outside:
 	$(MAKE) --jobs 2 --output-sync faults full-disk readme kills venv
 	sdk/python/check.sh
@@ -68,10 +68,14 @@ from-outside:
 venv:
 	sdk/python/install.sh
 
-page:
+# It takes the place of the program: nobody may copy that meanwhile.
+static-program:
+	scripts/dist/program.sh --quick
+
+page: static-program
 	dashboard/e2e.sh
 
-packages:
+packages: static-program
 	scripts/dist/build.sh --quick
 	scripts/dist/check.sh
 
