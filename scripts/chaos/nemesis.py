@@ -91,7 +91,7 @@ def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: f
         result.weak.append("no leader changed")
     result.violations += stage.breaches
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
-    notes = {"margin_ms": margin_ms + lag_ms, "least_ok": int(scenario.rate * seconds / 4),
+    notes = {"margin_ms": margin_ms + lag_ms, "pauses": stage.pauses, "least_ok": int(scenario.rate * seconds / 4),
              "must_bind": [resource.name for resource in stage.load.resources if resource.name != FRESH.name]}
     write(folder / "run.json", {"scenario": scenario.name, "seed": seed, "regions": stage.regions, "begun": begun,
                                 "ended": ended, "notes": notes})

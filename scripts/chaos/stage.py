@@ -96,6 +96,9 @@ class Stage:
         self.breaches: list[str] = []
         # Lines in the logs of nodes that are errors, and rightly so.
         self.explained: set[str] = set()
+        # A node, and from when to when it may have stood still.
+        self.pauses: list[tuple[int, int, int]] = []
+        self._paused_since: dict[int, int] = {}
         self._decks: dict[str, list[Any]] = {}
         self._shimmed: set[int] = set()
         self._history = History(folder / "history-0.jsonl")
@@ -228,9 +231,14 @@ class Stage:
 
     def pause(self, *numbers: int) -> None:
         for number in numbers:
+            self.begin_pause(number)
             self.nodes.processes[number].send_signal(signal.SIGSTOP)
         for number in numbers:
             self.until(f"node {number} stands still", lambda: self.is_paused(number), 2.0)
+
+    def begin_pause(self, number: int) -> None:
+        """From now on the node may stand still: the checker has to know that its answers may be that old."""
+        self._paused_since[number] = time.monotonic_ns()
 
     def is_paused(self, number: int) -> bool:
         return _state(Path(f"/proc/{self.nodes.processes[number].pid}/stat")) == "T"
@@ -238,6 +246,8 @@ class Stage:
     def resume(self, *numbers: int) -> None:
         for number in numbers:
             self.nodes.processes[number].send_signal(signal.SIGCONT)
+            if number in self._paused_since:
+                self.pauses.append((number, self._paused_since.pop(number), time.monotonic_ns()))
 
     def exit_code(self, number: int, within_s: float) -> int:
         """The code that a node ends with by itself."""

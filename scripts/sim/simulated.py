@@ -82,6 +82,7 @@ class Simulated(Stage):
     @contextlib.contextmanager
     def stopping(self, number: int, place: str, text: str = "", nth: int = 1) -> Iterator[None]:
         """After it the node stands still, before its nth call that puts the text at the place: machine/breakpoint.c."""
+        self.begin_pause(number)
         _machine.machine_stop_at(number, place.encode(), text.encode(), nth)
         yield
         self.until(f"node {number} has come to call {nth} with {text!r} at {place}", _machine.machine_has_stopped, _STEP_WITHIN_S)

@@ -184,7 +184,7 @@ def _kept(world: World, result: Check, lease: Lease) -> None:
             if alive is None or call.at > alive.at:
                 alive = call
             if call.rank == HELD:
-                until = lease.deadline(call, extends, world.limits, world.margin_ns)
+                until = lease.deadline(call, extends, world.limits, world.margin)
                 held = max(held or (until, call), (until, call), key=lambda one: one[0])
             else:
                 until = call.at + _KEPT_NS

@@ -30,6 +30,7 @@ class Hand:
     def __init__(self, run: Run, limits: dict[str, Any], **spec: Any) -> None:
         self._records: list[Record] = []
         run.histories[99] = self._records
+        self._run = run
         self._base = run.run["ended"] + 1_000 * MS
         run.run["ended"] += 300_000 * MS
         self._limits = limits
@@ -41,6 +42,10 @@ class Hand:
         self._records.append({"n": n, "at": self._base + int(at * MS), "do": do, "node": 1, **what})
         if until is not None:
             self._records.append({"n": n, "until": self._base + int(until * MS), "outcome": outcome, **answer})
+
+    def pause(self, at: float, until: float, node: int) -> None:
+        """All calls go to node 1."""
+        self._run.run["notes"].setdefault("pauses", []).append([node, self._base + int(at * MS), self._base + int(until * MS)])
 
     def acquire(self, at: float, until: float | None, name: str, answer: Record, outcome: str = "ok",
                 **what: Any) -> None:
@@ -104,6 +109,24 @@ def _(run: Run) -> None:
     hand = Hand(run, SLOT)
     hand.held(10, 20, "a", 1, left_ms=2_000)
     hand.held(1_600, 1_650, "b", 2)
+
+
+def late_answer(run: Run, node: int, since_ms: int) -> None:
+    """An answer after 3 s says that 2 s are left, and the slot is given on at once. A node stood still until that answer."""
+    hand = Hand(run, SLOT)
+    hand.pause(since_ms, 3_000, node)
+    hand.held(10, 3_010, "a", 1, left_ms=2_000)
+    hand.held(3_020, 3_030, "b", 2)
+
+
+@plant("held", "an answer that is old, while another node stood still")
+def _(run: Run) -> None:
+    late_answer(run, node=2, since_ms=500)
+
+
+@plant("held", "an answer that is older than the pause of its node")
+def _(run: Run) -> None:
+    late_answer(run, node=1, since_ms=2_000)
 
 
 @plant("held", "a slot that is given on before its extended time")

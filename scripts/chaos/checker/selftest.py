@@ -15,7 +15,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from checker import Damaged, Report, check, log_plants
-from checker.plants import PLANTS
+from checker.plants import PLANTS, late_answer
 from checker.simulate import MS, Record, Run, Simulation
 
 _OPERATIONS = 1_500
@@ -82,6 +82,15 @@ def check_gap(folder: Path, clean: Run) -> None:
     run.write(folder)
     report = check(folder)
     expect(report.is_good, f"a gap between dumps is a violation:\n{report.as_text()}")
+
+
+def check_pause(folder: Path, clean: Run) -> None:
+    """An answer may be as old as the pause of its node is long."""
+    run = clean.copy()
+    late_answer(run, node=1, since_ms=500)
+    run.write(folder)
+    report = check(folder)
+    expect(report.is_good, f"an answer that waited with its node is a violation:\n{report.as_text()}")
 
 
 def check_looked(folder: Path, clean: Run) -> None:
@@ -190,6 +199,7 @@ def main() -> int:
             clean.run["notes"]["must_bind"] = ["slots"]
             check_looked(folder, clean)
             check_gap(folder.with_name("gap"), clean)
+            check_pause(folder.with_name("pause"), clean)
             check_files(folder, clean)
             check_repeated(folder, clean)
             print(f"{check_plants(folder, clean)} planted violations are found, each by its check", flush=True)

@@ -38,12 +38,13 @@ _share = sys.intern
 class Call:
     """One call and its outcome."""
 
-    __slots__ = ("file", "n", "at", "until", "do", "outcome", "subject", "state", "rank", "code", "token", "index",
+    __slots__ = ("file", "n", "at", "until", "node", "do", "outcome", "subject", "state", "rank", "code", "token", "index",
                  "left", "span_ms", "used", "refunded", "debited", "status")
 
     def __init__(self, file: str, record: dict[str, Any]) -> None:
         get = record.get
         self.file, self.n, self.at = file, record["n"], record["at"]
+        self.node: int | None = get("node")
         self.do: str = _share(record["do"])
         self.until: float = math.inf
         self.outcome = "unknown"
@@ -101,6 +102,25 @@ class Call:
         until = "never" if self.until == math.inf else f"{self.until / MS:.3f} ms"
         return (f"{self.file} n {self.n}: {self.do} {self.subject}, {self.at / MS:.3f} ms to {until}: "
                 f"{self.outcome} {', '.join(said)}".rstrip())
+
+
+class Margin:
+    """How old an answer may be when its receipt is noted."""
+
+    def __init__(self, notes: dict[str, Any]) -> None:
+        self._ns = int(notes.get("margin_ms", MARGIN_MS)) * MS
+        # By node, the latest first: from when to when it may have stood still.
+        self._pauses: dict[int | None, list[tuple[int, int]]] = {}
+        for node, since, until in sorted(notes.get("pauses", ()), reverse=True):
+            self._pauses.setdefault(node, []).append((since, until))
+
+    def made_since(self, call: Call) -> float:
+        """When its answer was made, at the earliest. A node may be stopped between making an answer and sending it."""
+        made = call.until - self._ns
+        for since, until in self._pauses.get(call.node, ()):
+            if since <= call.until and made <= until:
+                made = min(made, since - self._ns)
+        return max(call.at, made)
 
 
 class Request:
@@ -170,7 +190,7 @@ class Lease:
             return self.charged.get(limit, 0)
         return cost_of(self.request.load if self.request else 0, cost)
 
-    def derive(self, limits: Limits, margin_ns: int) -> None:
+    def derive(self, limits: Limits, margin: Margin) -> None:
         """Works out what is certain, once all calls are there."""
         self.calls.sort(key=lambda call: call.until)
         held: list[Call] = []
@@ -199,20 +219,19 @@ class Lease:
         if self.waited <= self.granted:
             self.asked = max(self.asked, self.waited)
         if held:
-            self.held_until = self._held_until(held, limits, margin_ns)
+            self.held_until = self._held_until(held, limits, margin)
 
-    def _held_until(self, held: list[Call], limits: Limits, margin_ns: int) -> float:
+    def _held_until(self, held: list[Call], limits: Limits, margin: Margin) -> float:
         """A lease that is told to be held has been held all the time since its grant."""
         extends = [call for call in self.calls if call.do == "extend" and call.may_have_happened]
         shown = max(call.at for call in held)
-        promised = max(self.deadline(call, extends, limits, margin_ns) for call in held)
+        promised = max(self.deadline(call, extends, limits, margin) for call in held)
         return max(shown, min(promised, self.released))
 
-    def deadline(self, told: Call, extends: Iterable[Call], limits: Limits, margin_ns: int) -> float:
+    def deadline(self, told: Call, extends: Iterable[Call], limits: Limits, margin: Margin) -> float:
         """When the time was over that an answer told, at the earliest. An extend that was decided later, or may have
         been, can have made it shorter."""
-        left = (told.left or 0) * MS
-        deadline = max(told.at + left, told.until + left - margin_ns)
+        deadline = margin.made_since(told) + (told.left or 0) * MS
         for extend in extends:
             if extend is not told and extend.decided_by > told.at:
                 ttl_ms = limits.ttl_ms_min(self.resource, extend.span_ms)
@@ -233,7 +252,7 @@ class World:
     """All that the clients of a run wrote down."""
 
     def __init__(self, folder: Folder) -> None:
-        self.margin_ns = int(folder.notes.get("margin_ms", MARGIN_MS)) * MS
+        self.margin = Margin(folder.notes)
         self.leases: dict[str, Lease] = {}
         self.requests: dict[tuple[str, str], Request] = {}
         self.limits = Limits()
@@ -254,7 +273,7 @@ class World:
         self.limits.settle()
         self._link_refusals()
         for lease in self.leases.values():
-            lease.derive(self.limits, self.margin_ns)
+            lease.derive(self.limits, self.margin)
         self._note_writes()
 
     def written_since(self, group: str, by: float) -> float:
