@@ -13,6 +13,7 @@ unknown, too: a finding is a fault, and no finding is a matter of luck.
     order.py      order expiry waits
     logs.py       agree            the decisions of all dumps, merged
     told.py       told refused     what clients were told is in the logs
+    left.py       left             no answer says more time than is left
     recount.py    log-held log-rate log-token log-once log-expiry
     idle.py       log-idle         nobody waits for what is there
     end.py        verify final     and progress: whether the run did enough to mean anything
@@ -23,7 +24,7 @@ from __future__ import annotations
 import gc
 from pathlib import Path
 
-from . import end, held, idle, leases, logs, order, rate, recount, told
+from . import end, held, idle, leases, left, logs, order, rate, recount, told
 from .records import Damaged, Folder
 from .report import Check, Report
 from .world import World
@@ -50,7 +51,7 @@ def _check(folder: Folder) -> Report:
     report.checks += [held.check(world), rate.check(world)]
     report.checks += leases.checks(world)
     report.checks += order.checks(world)
-    report.checks += [logs.agree(merged), *told.checks(world, merged)]
+    report.checks += [logs.agree(merged), *told.checks(world, merged), left.check(world, merged)]
     report.checks += recount.checks(world, merged)
     report.checks.append(idle.check(world, merged))
     report.checks += [end.verify(folder), end.final(folder)]

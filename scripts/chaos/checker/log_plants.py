@@ -124,6 +124,14 @@ def _(run: Run) -> None:
                                   record["decision"] != "ended"])
 
 
+@plant("left", "a second more than is left, of a lease that is released in time")
+def _(run: Run) -> None:
+    lease = _told(run, lambda record: record["resource"] == "wide" and record.get("state") == "released")["lease"]
+    for client, records in run.histories.items():
+        run.histories[client] = [record | {"expires_in_ms": record["expires_in_ms"] + 1_000}
+                                 if record.get("lease") == lease and "expires_in_ms" in record else record for record in records]
+
+
 @plant("refused", "a lease of a key that was refused")
 def _(run: Run) -> None:
     Hand(run, SLOT).acquire(10, 20, "a", {"code": "no-quorum", "status": 503}, "refused")
