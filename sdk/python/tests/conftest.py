@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
 import signal
 import tempfile
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Callable, cast
@@ -25,6 +27,23 @@ _numbers = itertools.count()
 
 # Who stops the tests stops the nodes as well: as with Ctrl-C, what was started is ended.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def pytest_collection_finish() -> None:
+    # So that a collection after each test looks at little.
+    gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def collected(request: pytest.FixtureRequest) -> Iterator[None]:
+    """What a test leaves open warns in that test, under its filters, and not in a later one."""
+    yield
+    if request.node.get_closest_marker("filterwarnings"):
+        # A thread that has released a dropped lease holds the connections of its client for a moment longer.
+        for thread in threading.enumerate():
+            if thread.name == "ratequeue-beat":
+                thread.join(10)
+    gc.collect()
 
 
 @pytest.fixture

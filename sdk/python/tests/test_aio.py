@@ -6,7 +6,6 @@ import asyncio
 import gc
 import os
 import signal
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 
@@ -199,11 +198,6 @@ def test_loops_that_were_closed_are_forgotten(ratequeue_node: Node, make: Make) 
         assert len(client._runners._runners) == 1
         # Without shutting down its asynchronous generators, unlike asyncio.run.
         loop.close()
-    client._runners._runners.clear()
-    del loop
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        gc.collect()
 
 
 def test_one_client_in_the_loops_of_several_threads(ratequeue_node: Node, make: Make) -> None:

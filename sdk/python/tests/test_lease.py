@@ -222,8 +222,6 @@ def test_a_lease_that_is_dropped_after_its_loop_is_released(
     assert client.stats(name)["held"] == 1
     del lease, loop
     eventually("it is released", is_free(client, name))
-    del own
-    gc.collect()
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
