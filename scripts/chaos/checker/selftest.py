@@ -122,7 +122,9 @@ def check_files(folder: Path, clean: Run) -> None:
 
 def tiled(run: Run, tiles: int) -> Run:
     """The same run again and again, one after the other, on other resources."""
-    length = run.run["ended"] - run.run["begun"] + 1_000 * MS
+    # Log time stands still between two tiles: what it has lost in the outages of one, it must not make up.
+    length_us = (run.run["ended"] - run.run["begun"]) // 1_000
+    length = length_us * 1_000 + 1_000 * MS
     last = {group: max(record["index"] for records in run.logs.values() for record in records
                        if (record["resource"] == "all") == (group == "global")) for group in ("eu", "global")}
     result = Run(run.run, {}, {}, run.verdicts, run.faults, run.final)
@@ -132,7 +134,7 @@ def tiled(run: Run, tiles: int) -> Run:
             own += [_moved(record, nth, nth * length, last, len(records)) for record in records]
     for group in ("eu", "global"):
         whole = _whole_log(run, group)
-        moved = [_moved_decision(record, nth, nth * length // 1_000, last[group])
+        moved = [_moved_decision(record, nth, nth * length_us, last[group])
                  for nth in range(tiles) for record in whole]
         for node, part in run.logs:
             # A dump begins where another tile does, so no entry is cut.
