@@ -11,11 +11,11 @@ from itertools import accumulate
 
 from .logs import Group, Merged
 from .report import Check
-from .world import HELD, MS, Call, Lease, World
+from .world import CLOCK_PARTS, HELD, MS, Call, Lease, World
 
 _US = 1_000
-# Twice the 200 ppm by which the clock of a node may be off.
-_DRIFT = 0.0004
+# Twice what the clock of a node may be off by.
+_DRIFT = 2 / CLOCK_PARTS
 
 
 class _Lag:

@@ -16,10 +16,8 @@ from dataclasses import dataclass
 
 from .limits import Bound, Rule
 from .report import Check
-from .world import MS, S, Lease, World
+from .world import CLOCK_PARTS, MS, S, Lease, World
 
-# By how much two clocks of one machine, or of two, may differ: one part in 5,000 is 200 ppm.
-_PARTS = 5_000
 _SHOWN = 8
 # Longer spans of a bucket are not looked at, nor more of them at once.
 _SPAN_MAX_NS = 120 * S
@@ -80,7 +78,7 @@ def _given_back(used: object, cost: str, units: int) -> int:
 
 
 def _window(result: Check, name: str, rule: Rule, bound: Bound, grants: list[_Grant]) -> float:
-    width = rule.window_ms * MS * (_PARTS - 1) // _PARTS
+    width = rule.window_ms * MS * (CLOCK_PARTS - 1) // CLOCK_PARTS
     begins: list[tuple[int, int]] = []
     backs: list[tuple[float, int]] = []
     counted: dict[int, int] = {}
@@ -157,7 +155,7 @@ class _Spans:
     """
 
     def __init__(self, window_ns: int) -> None:
-        self._window = window_ns * _PARTS
+        self._window = window_ns * CLOCK_PARTS
         self._quota = 0
         self._begins: list[int] = []
         # The step from the begin before; the first one is never read.
@@ -201,13 +199,13 @@ class _Spans:
 
     @property
     def _rate(self) -> int:
-        return self._quota * (_PARTS + 1)
+        return self._quota * (CLOCK_PARTS + 1)
 
     def _refill(self, quota: float) -> None:
         """Another quota: a higher one may have refilled all the time, so that the spans begin anew."""
         if int(quota) != self._quota:
             had = list(self._begins), list(self._steps), self._last
-            more = (int(quota) - self._quota) * (_PARTS + 1)
+            more = (int(quota) - self._quota) * (CLOCK_PARTS + 1)
             self._quota = int(quota)
             begins, steps, last = had
             if not begins:

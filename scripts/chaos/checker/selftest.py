@@ -10,6 +10,8 @@ import argparse
 import sys
 import tempfile
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -75,22 +77,19 @@ def check_plants(folder: Path, clean: Run) -> int:
     return len(PLANTS)
 
 
-def check_gap(folder: Path, clean: Run) -> None:
-    """What may lie between two dumps is not missed in them."""
-    run = clean.copy()
-    log_plants.place_in_a_gap(run)
-    run.write(folder)
-    report = check(folder)
-    expect(report.is_good, f"a gap between dumps is a violation:\n{report.as_text()}")
-
-
-def check_pause(folder: Path, clean: Run) -> None:
-    """An answer may be as old as the pause of its node is long."""
-    run = clean.copy()
-    late_answer(run, node=1, since_ms=500)
-    run.write(folder)
-    report = check(folder)
-    expect(report.is_good, f"an answer that waited with its node is a violation:\n{report.as_text()}")
+def check_harmless(folder: Path, clean: Run) -> None:
+    """What only looks like a violation is none."""
+    harmless: dict[str, Callable[[Run], None]] = {
+        "a place in the gap between two dumps": log_plants.place_in_a_gap,
+        "an answer that waited with its node": partial(late_answer, node=1, since_ms=500),
+    }
+    for nth, (what, put) in enumerate(harmless.items()):
+        run = clean.copy()
+        put(run)
+        own = folder.with_name(f"harmless-{nth}")
+        run.write(own)
+        report = check(own)
+        expect(report.is_good, f"{what} is a violation:\n{report.as_text()}")
 
 
 def check_looked(folder: Path, clean: Run) -> None:
@@ -200,8 +199,7 @@ def main() -> int:
             clean = Simulation(wish.seed, _OPERATIONS).run()
             clean.run["notes"]["must_bind"] = ["slots"]
             check_looked(folder, clean)
-            check_gap(folder.with_name("gap"), clean)
-            check_pause(folder.with_name("pause"), clean)
+            check_harmless(folder, clean)
             check_files(folder, clean)
             check_repeated(folder, clean)
             print(f"{check_plants(folder, clean)} planted violations are found, each by its check", flush=True)

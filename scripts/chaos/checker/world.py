@@ -22,7 +22,9 @@ S = 1_000_000_000
 # The time between the making of an answer and the note of its receipt: scheduling on a machine with little left, and a
 # lost segment or two. A run that delays the way between clients and nodes notes a longer one ("margin_ms").
 MARGIN_MS = 300
-# Ended leases are remembered for 60 s of log time, which is never faster than real time but for 200 ppm.
+# By how much two clocks of one machine, or of two, may differ: one part in 5,000 is 200 ppm.
+CLOCK_PARTS = 5_000
+# Ended leases are remembered for 60 s of log time, which is never faster than real time but for that.
 REMEMBERED_NS = 59 * S
 PRIORITY_DEFAULT = 5
 _ENDED = ("released", "expired", "cancelled", "timed_out", "rejected", "lapsed")
