@@ -93,8 +93,11 @@ def _unresolved(world: World) -> int:
 
 
 def _unsettled(calls: list[Call]) -> int:
+    unknown = [call.at for call in calls if call.outcome == "unknown" and call.do != "look"]
+    if not unknown:
+        return 0
     answered = max((call.at for call in calls if call.outcome != "unknown"), default=-1)
-    return sum(call.outcome == "unknown" and call.do != "look" and call.at > answered for call in calls)
+    return sum(at > answered for at in unknown)
 
 
 def _longest_gap_ms(calls: list[Call]) -> float:

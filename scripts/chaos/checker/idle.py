@@ -18,7 +18,7 @@ from .world import Request, World, cost_of
 def check(world: World, merged: Merged) -> Check:
     result = Check("log-idle", "queues after an entry")
     for name, group in sorted(merged.groups.items()):
-        for _, decisions in group.spans():
+        for _, decisions in group.spans:
             _look(world, result, name, decisions)
     return result
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -22,6 +22,7 @@ from .world import World
 _LINE = re.compile(r'\{"index":(\d+),"term":\d+,"committed":(true|false),"time_us":\d+,"resource":"([^"\\]*)",'
                    r'"decision":"\w+"(?:,"lease":"([^".]*)\.)?')
 _parse = json.JSONDecoder().raw_decode
+_share = sys.intern
 # A group and an index.
 _At = tuple[str, int]
 # Differences that are described.
@@ -56,6 +57,8 @@ class Group:
         self.entries: dict[int, tuple[Decision, ...]] = {}
         # Which entries are covered: first and last, in order, apart from one another.
         self.covered: list[tuple[int, int]] = []
+        # The decisions of each of them; and whether it is one from the beginning of the log.
+        self.spans: list[tuple[bool, list[Decision]]] = []
         self.queued: dict[str, Decision] = {}
         self.granted: dict[str, Decision] = {}
         self.ended: dict[str, Decision] = {}
@@ -65,13 +68,6 @@ class Group:
         at = bisect_right(self.covered, (first, 1 << 62)) - 1
         return at >= 0 and self.covered[at][0] <= first and last <= self.covered[at][1]
 
-    def spans(self) -> Iterator[tuple[bool, list[Decision]]]:
-        """The decisions of each span without a gap; and whether it is one from the beginning of the log."""
-        indexes = sorted(self.entries)
-        for first, last in self.covered:
-            inside = indexes[bisect_left(indexes, first):bisect_right(indexes, last)]
-            yield first <= 1, [decision for index in inside for decision in self.entries[index]]
-
     def settle(self, covered: list[tuple[int, int]]) -> None:
         for first, last in sorted(covered):
             if self.covered and first <= self.covered[-1][1] + 1:
@@ -79,8 +75,12 @@ class Group:
             else:
                 self.covered.append((first, last))
         tables = {"queued": self.queued, "granted": self.granted, "ended": self.ended}
-        for index in sorted(self.entries):
-            for decision in self.entries[index]:
+        indexes = sorted(self.entries)
+        for first, last in self.covered:
+            inside = indexes[bisect_left(indexes, first):bisect_right(indexes, last)]
+            decisions = [decision for index in inside for decision in self.entries[index]]
+            self.spans.append((first <= 1, decisions))
+            for decision in decisions:
                 table = tables.get(decision.kind)
                 if table is not None:
                     table.setdefault(decision.lease, decision)
@@ -180,8 +180,9 @@ class Merged:
             self._said[at] = said, file
             for line in lines:
                 self._known[hash(line)] = at
-            group = self.groups.setdefault(name, Group(name))
-            group.entries[index] = tuple(filter(None, map(_decision, lines)))
+            if name not in self.groups:
+                self.groups[name] = Group(name)
+            self.groups[name].entries[index] = tuple(filter(None, map(_decision, lines)))
             return
         self.compared += 1
         if first[0] != said:
@@ -219,8 +220,8 @@ def agree(merged: Merged) -> Check:
 
 def _decision(line: str) -> Decision | None:
     record, _ = _parse(line)
-    kind, index, time_us = record["decision"], record["index"], record["time_us"]
-    resource, lease = record["resource"], record.get("lease", "")
+    kind, index, time_us = _share(record["decision"]), record["index"], record["time_us"]
+    resource, lease = _share(record["resource"]), _share(record.get("lease", ""))
     if kind == "granted":
         return Decision(index, time_us, kind, resource, lease, record.get("request"), record.get("load"),
                         record["fencing_token"])

@@ -102,7 +102,7 @@ class _Resource:
 def checks(world: World, merged: Merged) -> list[Check]:
     both = _Checks(Check("log-held", "grants"), Check("log-rate", "grants"))
     for name, group in sorted(merged.groups.items()):
-        for is_from_start, decisions in group.spans():
+        for is_from_start, decisions in group.spans:
             _Recount(name, world, both, is_from_start).run(decisions)
     both.held.why_skipped = both.rate.why_skipped = "grants under limits that are not known"
     return [both.held, both.rate, _tokens(merged), _once(merged), _early(world, merged)]
@@ -233,7 +233,7 @@ def _tokens(merged: Merged) -> Check:
     result = Check("log-token", "grants")
     for name, group in sorted(merged.groups.items()):
         highest: dict[str, Decision] = {}
-        for _, decisions in group.spans():
+        for _, decisions in group.spans:
             for decision in decisions:
                 if decision.kind != "granted":
                     continue
@@ -252,7 +252,7 @@ def _once(merged: Merged) -> Check:
         queued: dict[str, Decision] = {}
         granted: dict[str, Decision] = {}
         ended: dict[str, Decision] = {}
-        for _, decisions in group.spans():
+        for _, decisions in group.spans:
             # An end may lie in the gap.
             by_key: dict[str, Decision] = {}
             for decision in decisions:

@@ -70,7 +70,8 @@ class Call:
     def end(self, record: dict[str, Any]) -> None:
         get = record.get
         self.until, self.outcome = record["until"], _share(record["outcome"])
-        self.state, self.code = get("state"), get("code")
+        state = get("state")
+        self.state, self.code = state and _share(state), get("code")
         if self.state is None and self.outcome == "refused":
             self.state = _STATE_OF_CODE.get(self.code or "")
         self.rank = _RANK.get(self.state) if self.state and self.outcome != "unknown" else None
@@ -153,12 +154,14 @@ class Request:
 class Lease:
     """A lease that some client was told of."""
 
-    __slots__ = ("id", "request", "calls", "charged", "token", "asked", "granted", "told_held", "told_waiting",
-                 "waited", "released", "held_until", "is_lapsed")
+    __slots__ = ("id", "group", "request", "resource", "calls", "charged", "token", "asked", "granted", "told_held",
+                 "told_waiting", "waited", "released", "held_until", "is_lapsed")
 
     def __init__(self, lease: str) -> None:
         self.id = lease
+        self.group = _share(lease.partition(".")[0])
         self.request: Request | None = None
+        self.resource: str | None = None
         # In the order of their outcomes.
         self.calls: list[Call] = []
         self.charged: dict[str, int] | None = None
@@ -173,14 +176,6 @@ class Lease:
         self.released: float = math.inf
         self.held_until: float = -math.inf
         self.is_lapsed = False
-
-    @property
-    def group(self) -> str:
-        return self.id.partition(".")[0]
-
-    @property
-    def resource(self) -> str | None:
-        return self.request.resource if self.request else None
 
     @property
     def priority(self) -> int:
@@ -344,7 +339,7 @@ class World:
     def _lease(self, lease: str, call: Call) -> Lease:
         found = self.leases.get(lease)
         if found is None:
-            found = self.leases[lease] = Lease(lease)
+            found = self.leases[_share(lease)] = Lease(_share(lease))
         found.calls.append(call)
         return found
 
@@ -363,7 +358,7 @@ class World:
                 target.leases.append(name)
             lease = self._lease(name, call)
             if lease.request is None:
-                lease.request = target
+                lease.request, lease.resource = target, target.resource
         charged = record.get("charged")
         if charged is not None and lease is not None and lease.charged is None:
             lease.charged = self._charges.setdefault(tuple(sorted(charged.items())), charged)
