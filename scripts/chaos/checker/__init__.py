@@ -17,6 +17,7 @@ unknown, too: a finding is a fault, and no finding is a matter of luck.
     recount.py    log-held log-rate log-token log-once log-expiry
     idle.py       log-idle         nobody waits for what is there
     end.py        verify final     and progress: whether the run did enough to mean anything
+    cores.py      two checks at once, for a long run
     selftest.py   plants a violation of each kind and demands that it is found
 """
 from __future__ import annotations
@@ -24,37 +25,42 @@ from __future__ import annotations
 import gc
 from pathlib import Path
 
-from . import end, held, idle, leases, left, logs, order, rate, recount, told
+from . import cores, end, held, idle, leases, left, logs, order, rate, recount, told
 from .records import Damaged, Folder
 from .report import Check, Report
 from .world import World
 
 __all__ = ["Check", "Damaged", "Report", "check"]
 
+# Fewer calls take seconds on one core.
+_FORK_FROM = 100_000
 
-def check(folder: Path) -> Report:
-    """All checks of a run. Raises Damaged when a file is not what it should be."""
+
+def check(folder: Path, fork_from: int = _FORK_FROM) -> Report:
+    """All checks of a run; on two cores if it has `fork_from` calls. Raises Damaged when a file is not what it should be."""
     # There are no cycles among millions of records, and looking for them takes half of the time.
     was_enabled = gc.isenabled()
     gc.disable()
     try:
-        return _check(Folder(folder))
+        return _check(Folder(folder), fork_from)
     finally:
         if was_enabled:
             gc.enable()
 
 
-def _check(folder: Folder) -> Report:
+def _check(folder: Folder, fork_from: int) -> Report:
     world = World(folder)
-    merged = logs.Merged(folder, world)
-    report = Report()
-    report.checks += [held.check(world), rate.check(world)]
-    report.checks += leases.checks(world)
-    report.checks += order.checks(world)
-    report.checks += [logs.agree(merged), *told.checks(world, merged), left.check(world, merged)]
-    report.checks += recount.checks(world, merged)
-    report.checks.append(idle.check(world, merged))
-    report.checks += [end.verify(folder), end.final(folder)]
+    both = cores.at_once if len(world.calls) >= fork_from else cores.in_turn
+    report, merged = both(lambda: _of_calls(world), lambda: logs.Merged(folder, world))
+    compared, recounted = both(lambda: [logs.agree(merged), *told.checks(world, merged), left.check(world, merged)],
+                               lambda: [*recount.checks(world, merged), idle.check(world, merged)])
+    report.checks += [*compared, *recounted, end.verify(folder), end.final(folder)]
+    end.progress(report, folder, merged)
+    return report
+
+
+def _of_calls(world: World) -> Report:
+    """What needs no log."""
+    report = Report([held.check(world), rate.check(world), *leases.checks(world), *order.checks(world)])
     end.count(report, world)
-    end.progress(report, folder, world, merged)
     return report

@@ -127,7 +127,7 @@ def _told_after_ms(world: World) -> float:
     return round(longest, 1)
 
 
-def progress(report: Report, folder: Folder, world: World, merged: Merged) -> None:
+def progress(report: Report, folder: Folder, merged: Merged) -> None:
     """A run that did little is no good run."""
     weak = report.weak.append
     least = folder.notes.get("least_ok", _LEAST_OK)
@@ -141,7 +141,7 @@ def progress(report: Report, folder: Folder, world: World, merged: Merged) -> No
             why = f": it is not so that {missing}" if missing else ""
             weak(f"the fault {fault.get('fault')!r} at {fault.get('at', 0) / MS:.3f} ms was not confirmed{why}")
     for resource in folder.notes.get("must_bind") or []:
-        most = max((share for (name, _), share in world.most.items() if name == resource), default=0.0)
+        most = max(check.most.get(resource, 0.0) for check in report.checks)
         if most < _BOUND_SHARE_MIN:
             weak(f"{resource}: at most {most:.0%} of a quota was in use")
     if folder.final is None:

@@ -28,7 +28,7 @@ def check(world: World) -> Check:
     result.looked = sum(len(leases) for resource, leases in by_resource.items() if resource in judged)
     for resource, limit, rule, bound in limits:
         held = [(lease, lease.costs(limit, rule.cost)) for lease in by_resource.get(resource, ())]
-        _sweep(world, result, resource, limit, bound, [(lease, cost) for lease, cost in held if cost > 0])
+        _sweep(result, resource, limit, bound, [(lease, cost) for lease, cost in held if cost > 0])
 
     limits_named = {name for name, _ in world.limits.unsteady}
     result.skipped = len(limits_named)
@@ -36,8 +36,7 @@ def check(world: World) -> Check:
     return result
 
 
-def _sweep(world: World, result: Check, resource: str, limit: str, bound: Bound,
-           held: list[tuple[Lease, int]]) -> None:
+def _sweep(result: Check, resource: str, limit: str, bound: Bound, held: list[tuple[Lease, int]]) -> None:
     # An end comes before a begin at the same time.
     events = [(lease.told_held, 1, nth) for nth, (lease, _) in enumerate(held) if lease.held_until > lease.told_held]
     events += [(lease.held_until, 0, nth) for nth, (lease, _) in enumerate(held)
@@ -65,8 +64,7 @@ def _sweep(world: World, result: Check, resource: str, limit: str, bound: Bound,
             result.violate(f"{resource} {limit}: {used} are held for certain at {at / MS:.3f} ms, and {quota:g} was "
                            f"the highest quota: {len(now)} leases",
                            *(_shown(*held[one]) for one in sorted(now)[-_SHOWN:]))
-    if most:
-        world.bind(resource, limit, most, 1)
+    result.saw_in_use(resource, most)
 
 
 def _shown(lease: Lease, cost: int) -> str:

@@ -50,7 +50,7 @@ def check(world: World) -> Check:
         grants = sorted((grant for grant in grants if grant.units > 0), key=lambda grant: grant.until)
         judge = _window if rule.algorithm == "sliding_window" else _bucket
         most = judge(result, f"{resource} {limit}", rule, bound, grants)
-        world.bind(resource, limit, most, 1)
+        result.saw_in_use(resource, most)
     result.why_skipped = "grants whose call was longer than the window"
     return result
 

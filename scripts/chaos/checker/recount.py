@@ -155,7 +155,7 @@ class _Recount:
                 is_rate = True
                 used, bound = count.grant(rule, decision.lease, units, decision.time_us), rule.capacity
                 result = self._both.rate
-            self._world.bind(resource.name, limit, used, bound)
+            result.saw_in_use(resource.name, used / bound if bound else 0.0)
             if units and used > bound:
                 result.violate(f"{self._group}: {resource.name} {limit}: {used:g} units after a grant of {units}, and "
                                f"the bound was {bound:g}", decision)

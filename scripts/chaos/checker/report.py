@@ -22,6 +22,12 @@ class Check:
     # What could not be judged, and why.
     skipped: int = 0
     why_skipped: str = ""
+    # By resource: the largest share of a quota that it saw in use.
+    most: dict[str, float] = field(default_factory=dict)
+
+    def saw_in_use(self, resource: str, share: float) -> None:
+        if share > self.most.get(resource, 0.0):
+            self.most[resource] = share
 
     def violate(self, text: str, *records: object) -> None:
         self.found += 1

@@ -92,6 +92,17 @@ def check_harmless(folder: Path, clean: Run) -> None:
         expect(report.is_good, f"{what} is a violation:\n{report.as_text()}")
 
 
+def check_forked(folder: Path, clean: Run) -> None:
+    """Two cores find what one does."""
+    run = clean.copy()
+    # One for each of the two forks.
+    for name in ("held", "told"):
+        next(put for meant, _, put in PLANTS if meant == name)(run)
+    run.write(folder)
+    alone, forked = check(folder), check(folder, fork_from=0)
+    expect(alone.violations > 0 and forked == alone, f"two cores say:\n{forked.as_text()}\nand one:\n{alone.as_text()}")
+
+
 def check_looked(folder: Path, clean: Run) -> None:
     """No check is clean for want of something to look at."""
     clean.write(folder)
@@ -177,12 +188,12 @@ def check_million(folder: Path) -> str:
     tiled(run, _TILES).write(folder)
     size = sum(path.stat().st_size for path in folder.iterdir()) / 1e6
     print(f"{size:.0f} MB are written", flush=True)
-    begun, cpu = time.monotonic(), time.process_time()
+    begun = time.monotonic()
     report = check(folder)
-    seconds, cpu = time.monotonic() - begun, time.process_time() - cpu
+    seconds = time.monotonic() - begun
     print(report.as_text())
     expect(report.is_good, "a million operations are not clean")
-    return f"{report.operations} operations: {seconds:.1f} s, {cpu:.1f} s of a core"
+    return f"{report.operations} operations: {seconds:.1f} s"
 
 
 def main() -> int:
@@ -200,6 +211,7 @@ def main() -> int:
             clean.run["notes"]["must_bind"] = ["slots"]
             check_looked(folder, clean)
             check_harmless(folder, clean)
+            check_forked(folder.with_name("forked"), clean)
             check_files(folder, clean)
             check_repeated(folder, clean)
             print(f"{check_plants(folder, clean)} planted violations are found, each by its check", flush=True)

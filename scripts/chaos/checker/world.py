@@ -256,8 +256,6 @@ class World:
         # All calls, by what they did; those of leases and keys are there too.
         self.calls: list[Call] = []
         self.changes: list[tuple[Call, Change]] = []
-        # How much of a quota was in use at most, by resource and limit.
-        self.most: dict[tuple[str, str], float] = {}
         # By group: writes that were answered ok, by their end; and the latest begin among those so far.
         self._ends: dict[str, list[float]] = {}
         self._begins: dict[str, list[float]] = {}
@@ -292,12 +290,6 @@ class World:
             ended.sort()
             self._ends[group] = [until for until, _ in ended]
             self._begins[group] = list(accumulate((at for _, at in ended), max))
-
-    def bind(self, resource: str, limit: str, used: float, quota: float) -> None:
-        """Notes how much of a quota was in use."""
-        share = used / quota if quota else 0.0
-        if share > self.most.get((resource, limit), 0.0):
-            self.most[resource, limit] = share
 
     def _read(self, file: str, records: Iterable[tuple[int, dict[str, Any]]], name: str) -> None:
         pending: dict[int, tuple[Call, Any]] = {}
