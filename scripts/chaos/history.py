@@ -26,15 +26,18 @@ did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one ma
               is that of the problem; `state` of the lease if it says one.
     unknown   it may have happened: a broken connection, no answer in time, `unknown-outcome`.
 
-A call without a second record was broken off with its client, and is unknown too.
+A call without a second record was broken off: its caller hung up, or its client was killed. It is unknown too.
 
 Beside the histories, the folder of a run has
 
     run.json             {"scenario", "seed", "regions": {"eu": [1, 2, 3]}, "begun", "ended": ns, "notes": {...}}
-    faults.jsonl         {"fault": "kill leader", "at": ns, "until": ns, "confirmed": true, "detail": {...}} a line each
-    history-N.jsonl      of client N
-    log-NODE-K.jsonl     what `ratequeue log dump --json` printed of a node's folder, K = 0, 1, ... as the run went on
+    faults.jsonl         {"fault": "kill_leader", "at": ns, "until": ns, "confirmed": true, "detail": {...}} a line each
+    history-N.jsonl      of client N; 0 has the calls that the stage makes itself
+    lag-N                the longest time that client N was late, in ms
+    harvest/NODE-K/      a copy of the folder of a node that was down; K counts the copies of all nodes, from 1
+    log-NODE-K.jsonl     what `ratequeue log dump --json` printed of that copy
     verify-NODE-K.json   what `ratequeue verify-log --json` printed of the same
+    files-NODE-K.json    what `ratequeue verify --json` printed of the same
     final.json           {"digests": {"eu": {"1": "..."}}, "leaders": {"eu": 2}, "through": [1, 2, 3]} after the faults
 """
 from __future__ import annotations
