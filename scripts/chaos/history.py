@@ -34,7 +34,7 @@ Beside the histories, the folder of a run has
     faults.jsonl         {"fault": "kill_leader", "at": ns, "until": ns, "confirmed": true, "detail": {...}} a line each
     history-N.jsonl      of client N; 0 has the calls that the stage makes itself
     lag-N                the longest time that client N was late, in ms
-    harvest/NODE-K/      a copy of the folder of a node that was down; K counts the copies of all nodes, from 1
+    harvest/NODE-K/      a copy of a node's folder at one instant; K counts the copies of all nodes, from 1
     log-NODE-K.jsonl     what `ratequeue log dump --json` printed of that copy
     verify-NODE-K.json   what `ratequeue verify-log --json` printed of the same
     files-NODE-K.json    what `ratequeue verify --json` printed of the same
