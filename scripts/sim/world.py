@@ -48,8 +48,8 @@ def library(folder: Path) -> Path:
     if not built.exists() or built.stat().st_mtime < max(path.stat().st_mtime for path in _SOURCES.iterdir()):
         folder.mkdir(parents=True, exist_ok=True)
         new = folder / f"machine-{os.getpid()}.so"
-        line = ["cc", "-O2", "-Wall", "-Wextra", "-Werror", "-fvisibility=hidden", "-shared", "-fPIC", "-o", str(new), *map(str, sources), "-ldl",
-                "-lpthread"]
+        line = ["cc", "-O2", "-Wall", "-Wextra", "-Werror", "-fvisibility=hidden", "-ftls-model=initial-exec", "-fno-plt", "-shared", "-fPIC",
+                "-o", str(new), *map(str, sources), "-ldl", "-lpthread"]
         done = subprocess.run(line, capture_output=True, text=True)
         if done.returncode != 0:
             raise Unable(f"the machine cannot be built:\n{done.stderr}")
@@ -66,6 +66,8 @@ def check_program(program: Path) -> None:
 def _settle(core: int) -> None:
     """One core, and the same addresses each time: locks are spread by their addresses."""
     os.sched_setaffinity(0, {core})
+    # Whoever wakes the next process is about to sleep, and would only be put aside on its way there.
+    os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
     # Where that is forbidden, two runs of a seed may differ in the order in which a lock is given.
     ctypes.CDLL(None).personality(_SAME_ADDRESSES)
 

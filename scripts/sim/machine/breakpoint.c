@@ -18,7 +18,7 @@ void perhaps_stop(const char *place, const struct iovec *parts, int count) {
   if (!strstr(place, point->place) || !has(point->text, parts, count) || --point->hits_left) return;
   process->stands_still = 1;
   machine->thread[self].state = READY;
-  pass(1);
+  pass();
 }
 
 /* A node stands still, as by SIGSTOP, before its nth call from now on that puts the text at the place: part of a path on its disk, or

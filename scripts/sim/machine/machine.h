@@ -3,6 +3,7 @@
 
      threads.c     one thread at a time runs, of all processes; which one is next is drawn. They are switched where they
                    wait, wake somebody, send something or sync a file
+     fibers.c      how a process goes over from one of its threads to another
      system.c      time stands still while anybody runs: when all wait, it goes to where the first of them is woken. Each node's
                    clock has its own rate. What a process draws from the system, the seed gives
      files.c       waits for descriptors
@@ -46,7 +47,6 @@ enum { TIME, EVENT, SIGNAL };
 enum { SERVER, CALLER };
 
 typedef struct {
-  int go; /* said by the thread that ran before */
   int state, process, woken, is_detached, is_wire;
   int polls;        /* the set of descriptors that it waits for, or ANY */
   uint64_t address; /* what else it waits for */
@@ -54,6 +54,7 @@ typedef struct {
 } Thread;
 
 typedef struct {
+  int go; /* said by the process that ran before */
   int pid, alive, node, first, stands_still, syncs_fail;
   int callers;      /* connections that it has accepted from what is no node, and not closed */
   long ppm;         /* how its clocks differ from the machine's */
@@ -125,14 +126,23 @@ int new_thread(int process, int state);
 int start_thread(pthread_t *handle, const pthread_attr_t *attributes, void *(*run)(void *), void *argument);
 int thread_of(pthread_t handle);
 void prepare_threads(void);
-void wait_to_run(void);
-void pass(int comes_back);
+void wait_for_turn(void);
+void pass(void);
+void pass_for_good(void);
 void perhaps_pass(void);
 int block(uint64_t address, int polls, uint64_t until);
 void sleep_until(uint64_t until);
 int wake(int process, uint64_t address, int count);
 void touch(int process, int set);
 long futex(int *word, int operation, int value, const struct timespec *time, int *other, unsigned bits);
+
+/* fibers.c */
+void become_fiber(void);
+void lend(void);
+void await_lent(void);
+void go_over(int thread);
+void go_home(void);
+void send_home(void);
 
 /* files.c */
 void until_ready(int file, short events);

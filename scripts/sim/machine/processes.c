@@ -27,7 +27,9 @@ static long setting(const char *name) {
 
 /* Another program in the same process, whose thread runs already. */
 static void go_on(int process) {
-  me = process, self = machine->runs;
+  me = process;
+  self = machine->process[me].first = machine->runs;
+  become_fiber();
   for (int t = 0; t < machine->threads; t++)
     if (machine->thread[t].process == me && t != self) machine->thread[t].state = FREE;
 }
@@ -53,13 +55,14 @@ __attribute__((constructor)) static void enter(void) {
 
   int thread = machine->process[me].first = new_thread(me, READY);
   self = thread;
+  become_fiber();
   if (me == 0) {
     machine->thread[thread].state = RUNNING, machine->runs = thread;
     return;
   }
   __atomic_store_n(&machine->arrived, pid, __ATOMIC_RELEASE);
   SYS(SYS_futex, &machine->arrived, FUTEX_WAKE, 1, NULL, 0, 0);
-  wait_to_run();
+  wait_for_turn();
 }
 
 static void bury(int process) {
@@ -76,7 +79,7 @@ void leave(void) {
   bury(me);
   machine->leaving = machine->process[me].pid;
   if (me == 0) switch_off();
-  else pass(0);
+  else pass_for_good();
   self = -1;
 }
 

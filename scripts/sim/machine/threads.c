@@ -4,7 +4,6 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <linux/futex.h>
-#include <stdlib.h>
 #include <sys/syscall.h>
 
 /* What a wait is for, if not for a word in memory. */
@@ -40,35 +39,48 @@ static int next_thread(void) {
   }
 }
 
-void wait_to_run(void) {
-  int *go = &machine->thread[self].go;
-  while (!__atomic_load_n(go, __ATOMIC_ACQUIRE)) SYS(SYS_futex, go, FUTEX_WAIT, 0, NULL, 0, 0);
-  *go = 0;
-  if (machine->leaving) see_off();
-}
-
-/* Lets another thread run, which may be this one again. */
-void pass(int comes_back) {
+static void draw_next(void) {
   machine->steps++;
   machine->now += 200 + below(2 * US);
   int next = next_thread();
   note((uint64_t)next ^ machine->now << 12);
   machine->thread[next].state = RUNNING;
   machine->runs = next;
-  if (next != self) {
-    int *go = &machine->thread[next].go;
-    __atomic_store_n(go, 1, __ATOMIC_RELEASE);
-    SYS(SYS_futex, go, FUTEX_WAKE, 1, NULL, 0, 0);
-    if (!comes_back) return;
-    wait_to_run();
+}
+
+static void give_turn(void) {
+  int *go = &machine->process[machine->thread[machine->runs].process].go;
+  __atomic_store_n(go, 1, __ATOMIC_RELEASE);
+  SYS(SYS_futex, go, FUTEX_WAKE, 1, NULL, 0, 0);
+}
+
+void wait_for_turn(void) {
+  int *go = &machine->process[me].go;
+  while (!__atomic_load_n(go, __ATOMIC_ACQUIRE)) SYS(SYS_futex, go, FUTEX_WAIT, 0, NULL, 0, 0);
+  *go = 0;
+  if (machine->leaving) see_off();
+}
+
+/* Lets another thread run, which may be this one again. */
+void pass(void) {
+  draw_next();
+  while (machine->runs != self) {
+    if (machine->thread[machine->runs].process == me) go_over(machine->runs), send_home();
+    else give_turn(), wait_for_turn();
   }
   if (machine->process[me].signals && machine->process[me].first == self) take_signals();
+}
+
+/* The same, from a process that has no thread any more. */
+void pass_for_good(void) {
+  draw_next();
+  give_turn();
 }
 
 void perhaps_pass(void) {
   if (below(PASSES_ONE_IN)) return;
   machine->thread[self].state = READY;
-  pass(1);
+  pass();
 }
 
 /* Waits for a word, for descriptors, or for nothing but time. Says what woke it. */
@@ -76,7 +88,7 @@ int block(uint64_t address, int polls, uint64_t until) {
   Thread *thread = &machine->thread[self];
   thread->address = address, thread->polls = polls, thread->until = until;
   thread->state = BLOCKED;
-  pass(1);
+  pass();
   thread->address = 0, thread->polls = 0;
   return thread->woken;
 }
@@ -122,10 +134,9 @@ typedef struct {
 
 static void *begin(void *given) {
   Begin begin = *(Begin *)given;
-  free(given);
   self = begin.thread;
   pthread_setspecific(at_end, (void *)ROUNDS);
-  wait_to_run();
+  lend();
   return begin.run(begin.argument);
 }
 
@@ -138,7 +149,8 @@ static void end(void *rounds_left) {
   Thread *thread = &machine->thread[self];
   thread->state = thread->is_detached ? FREE : DEAD;
   wake(me, END_OF_THREAD | (uint64_t)self, THREADS);
-  pass(0);
+  draw_next();
+  go_home();
   self = -1;
 }
 
@@ -152,14 +164,12 @@ int start_thread(pthread_t *handle, const pthread_attr_t *attributes, void *(*ru
   int t = new_thread(me, READY), detached = 0;
   if (attributes) pthread_attr_getdetachstate(attributes, &detached);
   machine->thread[t].is_detached = detached == PTHREAD_CREATE_DETACHED;
-  Begin *given = malloc(sizeof *given);
-  *given = (Begin){run, argument, t};
-  int error = real(handle, attributes, begin, given);
+  int error = real(handle, attributes, begin, &(Begin){run, argument, t});
   if (error) {
     machine->thread[t].state = FREE;
-    free(given);
     return error;
   }
+  await_lent();
   machine->thread[t].handle = *handle;
   return 0;
 }
@@ -196,7 +206,7 @@ PUBLIC int pthread_detach(pthread_t handle) {
 PUBLIC int sched_yield(void) {
   if (!takes_part()) return (int)told(SYS(SYS_sched_yield, 0, 0, 0, 0, 0, 0));
   machine->thread[self].state = READY;
-  pass(1);
+  pass();
   return 0;
 }
 
