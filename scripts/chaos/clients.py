@@ -36,7 +36,6 @@ _CALL_S = 4.0
 _END_S = 30.0
 # Callers alive at once; those beyond are not born, which the run counts.
 _ALIVE_MAX = 600
-_LAG_EVERY_S = 0.02
 # So many of those who hold a lease notice that its time is over when they go on with it.
 _LATE = 0.03
 _FOR_THE_MOMENT = ("no-quorum", "shutting-down", "storage-full", "too-many-requests")
@@ -84,8 +83,8 @@ class Client:
                 read_at = path.stat().st_mtime_ns
                 self.load = workload.read(path)
                 self.caller.find(self.load.places)
-            due = time.monotonic() + _LAG_EVERY_S
-            await asyncio.sleep(_LAG_EVERY_S)
+            due = time.monotonic() + self.load.watch_every_s
+            await asyncio.sleep(self.load.watch_every_s)
             late_ms = (time.monotonic() - due) * 1000
             if late_ms > worst_ms:
                 worst_ms = late_ms

@@ -1,4 +1,4 @@
-"""One run: a cluster, clients, faults one after another, and the judgement."""
+"""One run: a cluster, clients, and faults one after another."""
 from __future__ import annotations
 
 import contextlib
@@ -6,28 +6,22 @@ import importlib
 import json
 import os
 import random
-import shutil
-import subprocess
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from checker import Report, check
 from disks import Disk
 from layout import Layout
 from scenarios import ONE_REGION, Scenario
-from stage import Caller, Failed, Nodes, NotInstalled, Stage, lan, net
+from stage import Caller, Nodes, NotInstalled, Stage, lan, net
 from workload import FRESH, Resource, Workload, usual
 
 _CLIENTS = 4
 _RTT_MS = 40.0
 # Before the first fault: the limits bind by then.
 _WARM_S = 1.5
-# What is said of the time of an answer may be wrong by this, and by what the clients were late.
-_MARGIN_MS = 300
 _BETWEEN_S = (0.3, 1.5)
 # After the faults, all nodes have one state within this.
 _HEALED_MAX_S = 10.0
@@ -38,41 +32,23 @@ _MAKE_ERRORS = {"damage", "failed_fsync", "full_disk", "no_room", "older_version
 
 
 @dataclass
-class Result:
-    """What a run did, and what was found."""
+class Played:
+    """What was seen while a run took place."""
 
-    scenario: str
-    seed: int
-    folder: Path
-    faults: int = 0
-    gap_max_ms: int = 0
-    report: Report = field(default_factory=Report)
-    violations: list[str] = field(default_factory=list)
+    violations: list[str]
     # The run did too little to prove anything.
-    weak: list[str] = field(default_factory=list)
-    # Each fault that was installed, with its case where it has several.
-    cases: list[tuple[str, str]] = field(default_factory=list)
-    again: str = ""
-
-    def is_ok(self) -> bool:
-        return not self.violations and not self.weak
+    weak: list[str]
 
 
-def perform(scenario: Scenario, binary: Path, folder: Path, seed: int, seconds: float) -> Result:
-    """A whole run. What the cluster did wrong is in the result; `Failed` means that the run itself broke off."""
-    result = Result(scenario.name, seed, folder, gap_max_ms=scenario.gap_max_ms)
+def perform(scenario: Scenario, binary: Path, folder: Path, seed: int, seconds: float) -> Played:
+    """A run on this machine. `Failed` means that the run itself broke off."""
     with staged(scenario, binary, folder, random.Random(f"{scenario.name} {seed}")) as stage:
-        play(scenario, stage, result, seed, seconds)
-    dump_logs(binary, folder)
-    judge(result, scenario, check(folder))
-    result.cases = [(fault["fault"], fault["detail"].get("case", "")) for fault in struck(folder) if fault["confirmed"]]
-    return result
+        return play(scenario, stage, seed, seconds)
 
 
-def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: float, clients: int = _CLIENTS,
-         margin_ms: int = _MARGIN_MS, after_fault: Callable[[Any], None] | None = None) -> None:
+def play(scenario: Scenario, stage: Stage, seed: int, seconds: float, clients: int = _CLIENTS, after_fault: Callable[[Any], None] | None = None) -> Played:
     """Everything up to the judgement. At its end all nodes are dead, and what they have is kept."""
-    folder = result.folder
+    folder = stage.folder
     stage.begin_clients(workload_of(scenario, stage, clients), clients, seed)
     lay_ballast(stage, scenario.ballast)
     begun = time.monotonic_ns()
@@ -82,23 +58,21 @@ def play(scenario: Scenario, stage: Stage, result: Result, seed: int, seconds: f
         return scenario.changes_leaders and stage.terms() == terms
 
     time.sleep(_WARM_S)
-    result.faults = strike_all(scenario, stage, seconds, lacks_election, after_fault)
+    strike_all(scenario, stage, seconds, lacks_election, after_fault)
     ended = time.monotonic_ns()
     heal(stage)
     stage.end_clients()
     write(folder / "final.json", final(stage))
-    if lacks_election():
-        result.weak.append("no leader changed")
-    result.violations += stage.breaches
+    weak = ["no leader changed"] if lacks_election() else []
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
-    notes = {"margin_ms": margin_ms + lag_ms, "pauses": stage.pauses, "least_ok": int(scenario.rate * seconds / 4),
+    notes = {"margin_ms": stage.margin_ms + lag_ms, "pauses": stage.pauses, "least_ok": int(scenario.rate * seconds / 4),
              "must_bind": [resource.name for resource in stage.load.resources if resource.name != FRESH.name]}
     write(folder / "run.json", {"scenario": scenario.name, "seed": seed, "regions": stage.regions, "begun": begun,
                                 "ended": ended, "notes": notes})
     stage.kill(*stage.ids)
     for number in stage.ids:
         stage.harvest(number)
-    result.violations += unexplained(folder, stage.explained)
+    return Played(stage.breaches + unexplained(folder, stage.explained), weak)
 
 
 def struck(folder: Path) -> list[dict[str, Any]]:
@@ -112,17 +86,6 @@ def unexplained(folder: Path, explained: set[str]) -> list[str]:
         return []
     return [f"node {path.stem.removeprefix('node-')} logs an error: {line}" for path in sorted(folder.glob("node-*.log"))
             for line in path.read_text(errors="replace").splitlines() if line not in explained and any(sign in line for sign in _SIGNS)]
-
-
-def judge(result: Result, scenario: Scenario, report: Report) -> None:
-    result.report = report
-    result.violations += [f"{each.name}: {text}" for each in report.checks for text in each.violations[:3]]
-    result.weak += report.weak
-    if report.longest_gap_ms > result.gap_max_ms:
-        result.violations.append(f"for {report.longest_gap_ms:.0f} ms no call succeeded; {result.gap_max_ms} ms are the most "
-                                 "that these faults may cost")
-    if 0 < scenario.told_max_ms < report.told_after_ms:
-        result.violations.append(f"a call that was open was told of its grant after {report.told_after_ms:.0f} ms")
 
 
 @contextlib.contextmanager
@@ -175,7 +138,7 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
             resources += usual(region, f"{region}.", scenario.rate)[:2]
         resources.append(Resource("world", "global", {"slots": {"kind": "concurrency", "quota": 4}}))
     fresh = Resource(FRESH.name, stage.group, FRESH.limits)
-    return Workload(scenario.rate / clients, {}, {}, [*resources, fresh])
+    return Workload(scenario.rate / clients, stage.watch_every_s, {}, {}, [*resources, fresh])
 
 
 def lay_ballast(stage: Stage, count: int) -> None:
@@ -186,8 +149,8 @@ def lay_ballast(stage: Stage, count: int) -> None:
     caller.close()
 
 
-def strike_all(scenario: Scenario, stage: Stage, seconds: float, needs_more: Callable[[], bool], after_fault: Callable[[Any], None] | None) -> int:
-    """Faults from a shuffled deck, until the time is over, and to the end of the deck while the run needs more; how many there were."""
+def strike_all(scenario: Scenario, stage: Stage, seconds: float, needs_more: Callable[[], bool], after_fault: Callable[[Any], None] | None) -> None:
+    """Faults from a shuffled deck, until the time is over, and to the end of the deck while the run needs more."""
     until = time.monotonic() + seconds
     count = 0
     while time.monotonic() < until or count < scenario.faults_min or (count < len(scenario.faults) and needs_more()):
@@ -203,7 +166,6 @@ def strike_all(scenario: Scenario, stage: Stage, seconds: float, needs_more: Cal
         if after_fault:
             after_fault(stage)
         stage.hold(*_BETWEEN_S)
-    return count
 
 
 def heal(stage: Stage) -> None:
@@ -231,22 +193,6 @@ def final(stage: Stage) -> dict[str, Any]:
             return {"digests": digests, "leaders": {group: of[0] if len(of) == 1 else of for group, of in leaders.items()},
                     "through": through}
         time.sleep(0.2)
-
-
-def dump_logs(binary: Path, folder: Path) -> None:
-    """What the logs say, of every folder that was kept."""
-    def dump(copy: Path) -> None:
-        for command, name in ((["log", "dump"], f"log-{copy.name}.jsonl"), (["verify-log"], f"verify-{copy.name}.json"),
-                              (["verify"], f"files-{copy.name}.json")):
-            with (folder / name).open("wb") as output:
-                done = subprocess.run([str(binary), *command, "--data", str(copy), "--json"], stdout=output,
-                                      stderr=subprocess.PIPE)
-            if done.returncode not in (0, 1):
-                raise Failed(f"{' '.join(command)} of {copy} has ended with {done.returncode}: {done.stderr.decode()}")
-        shutil.rmtree(copy)
-
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        list(pool.map(dump, sorted((folder / "harvest").iterdir())))
 
 
 def write(path: Path, content: Any) -> None:

@@ -88,6 +88,10 @@ def _state(stat: Path) -> str:
 class Stage:
     """What a fault may do, and what it has to know."""
 
+    # What is said of the time of an answer may be wrong by this, and by what the clients were late.
+    margin_ms = 300
+    watch_every_s = 0.02
+
     def __init__(self, nodes: Nodes, folder: Path, dice: random.Random) -> None:
         self.nodes = nodes
         self.folder = folder

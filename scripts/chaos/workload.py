@@ -37,6 +37,8 @@ class Workload:
 
     # Callers a second of one client.
     rate: float
+    # How often a client looks whether it is late, and whether all this has changed.
+    watch_every_s: float
     places: dict[int, str]
     # The nodes of each region.
     regions: dict[str, list[int]]
@@ -62,7 +64,7 @@ def read(path: Path) -> Workload:
     ranges = ("load", "wait_ms", "ttl_ms", "hold_ms")
     resources = [Resource(**(each | {name: tuple(each[name]) for name in ranges})) for each in read["resources"]]
     places = {int(node): place for node, place in read["places"].items()}
-    return Workload(read["rate"], places, read["regions"], resources)
+    return Workload(read["rate"], read["watch_every_s"], places, read["regions"], resources)
 
 
 def usual(placement: str, prefix: str = "", rate: float = 120.0) -> list[Resource]:

@@ -16,9 +16,6 @@ from cycle import cycle  # noqa: E402
 from scenarios import ONE_REGION, Scenario  # noqa: E402
 
 _RTT_MS = 40.0
-_CLIENTS = 2
-# Nobody is late here, and all have one clock. But each node on the way of an answer rounds down.
-_MARGIN_MS = 5
 # Not in all runs: a cycle restarts every node, and so hides what one fault leaves in memory for the next.
 _CYCLES_ONE_IN = 5
 
@@ -43,11 +40,12 @@ def main() -> None:
     folder = Path(sys.argv[1])
     wish = json.loads((folder / "wish.json").read_text())
     scenario = Scenario(**wish["scenario"])
-    result = nemesis.Result(scenario.name, wish["seed"], folder)
     stage = staged(scenario, Path(wish["binary"]), folder, wish["seed"])
     after_fault = None if wish["seed"] % _CYCLES_ONE_IN else cycle
-    nemesis.play(scenario, stage, result, wish["seed"], wish["seconds"], _CLIENTS, _MARGIN_MS, after_fault)
-    nemesis.write(folder / "result.json", {"faults": result.faults, "violations": result.violations, "weak": result.weak, "covered": stage.covered})
+    # One client keeps up with any number of callers here. Where clients are killed, another has to live on.
+    clients = 2 if "dead_clients" in scenario.faults else 1
+    played = nemesis.play(scenario, stage, wish["seed"], wish["seconds"], clients, after_fault)
+    nemesis.write(folder / "result.json", vars(played) | {"covered": stage.covered})
 
 
 if __name__ == "__main__":

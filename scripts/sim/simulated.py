@@ -57,6 +57,10 @@ def regions(count: int, nodes: int) -> Layout:
 class Simulated(Stage):
     """What a fault may do, where the machine does it."""
 
+    # Nobody is late here, and all have one clock. But each node on the way of an answer rounds down.
+    margin_ms = 5
+    watch_every_s = 0.25
+
     def __init__(self, nodes: Nodes, folder: Path, dice: random.Random, turn: int) -> None:
         super().__init__(nodes, folder, dice)
         self.covered: list[tuple[str, str]] = []
