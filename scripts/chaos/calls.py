@@ -2,7 +2,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 from dataclasses import dataclass, field
 from typing import Any
@@ -14,6 +13,7 @@ _DOUBTFUL = ("unknown-outcome", "shutting-down")
 # Of what an answer says, this is written down.
 _SAID = ("state", "expires_in_ms", "charged", "position", "refunded", "debited", "version", "code", "violated")
 _IDLE_MAX = 64
+_END_OF_HEAD = b"\r\n\r\n"
 
 
 @dataclass
@@ -29,21 +29,39 @@ class Answer:
         return str(self.body.get("code", ""))
 
 
-class Connection:
+class Connection(asyncio.BufferedProtocol):
     """One connection, for one call at a time."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader, self._writer = reader, writer
+    # For all of them: what has come is taken out at once.
+    _buffer = memoryview(bytearray(1 << 16))
 
-    async def exchange(self, request: bytes) -> tuple[int, dict[str, str], bytes]:
-        self._writer.write(request)
-        head = (await self._reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
-        fields = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in head[1:])}
-        content = await self._reader.readexactly(int(fields.get("content-length", "0")))
-        return int(head[0].split()[1]), fields, content
+    def __init__(self) -> None:
+        self._unread = b""
+        self._answer: asyncio.Future[bytes] = asyncio.Future()
+        self._answer.cancel()
 
-    def close(self) -> None:
-        self._writer.close()
+    async def exchange(self, request: bytes) -> bytes:
+        """The whole answer, with its head."""
+        self._answer = asyncio.Future()
+        self.transport.write(request)
+        return await self._answer
+
+    def connection_made(self, transport: Any) -> None:
+        self.transport: asyncio.Transport = transport
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._unread += self._buffer[:nbytes]
+        head, ends, content = self._unread.partition(_END_OF_HEAD)
+        if ends and len(content) >= int(_field(head, b"content-length") or 0) and not self._answer.done():
+            self._answer.set_result(self._unread)
+            self._unread = b""
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if not self._answer.done():
+            self._answer.set_exception(ConnectionError("the connection has ended before the answer"))
 
 
 class Caller:
@@ -65,8 +83,9 @@ class Caller:
         """One call; one that is cancelled is broken off and stays without an outcome."""
         number = self._history.call(node=node, **({"key": key} if key else {}), **record)
         try:
-            answer = await asyncio.wait_for(self._exchange(node, method, path, body, key), within_s)
-        except (OSError, EOFError, ValueError, asyncio.TimeoutError, asyncio.LimitOverrunError):
+            async with asyncio.timeout(within_s):
+                answer = await self._exchange(node, method, path, body, key)
+        except (OSError, ValueError):
             answer = Answer("unknown")
         said = {name: answer.body.get(name) for name in _SAID}
         self._history.outcome(number, answer.outcome, status=answer.status or None, lease=answer.body.get("id"),
@@ -80,31 +99,31 @@ class Caller:
         head += f"Content-Length: {len(content)}\r\n\r\n"
         connection = await self._connection(node)
         try:
-            status, fields, content = await connection.exchange(head.encode() + content)
+            answered, _, content = (await connection.exchange(head.encode() + content)).partition(_END_OF_HEAD)
         except BaseException:
-            connection.close()
+            connection.transport.close()
             raise
-        if fields.get("connection", "").lower() == "close" or len(self._idle[node]) >= _IDLE_MAX:
-            connection.close()
+        if _field(answered, b"connection") == b"close" or len(self._idle[node]) >= _IDLE_MAX:
+            connection.transport.close()
         else:
             self._idle[node].append(connection)
-        said = json.loads(content) if content else {}
-        if "ratequeue-log-index" in fields:
-            said["log_index"] = int(fields["ratequeue-log-index"])
+        status, said = int(answered.split(maxsplit=2)[1]), json.loads(content) if content else {}
+        if index := _field(answered, b"ratequeue-log-index"):
+            said["log_index"] = int(index)
         return Answer(_outcome(status, said), status, said)
 
     async def _connection(self, node: int) -> Connection:
-        if self._idle[node]:
-            return self._idle[node].pop()
+        while self._idle[node]:
+            connection = self._idle[node].pop()
+            if not connection.transport.is_closing():
+                return connection
         host, port = self.places[node].rsplit(":", 1)
-        return Connection(*await asyncio.open_connection(host, int(port)))
+        return (await asyncio.get_running_loop().create_connection(Connection, host, int(port)))[1]
 
-    def forget(self, node: int) -> None:
-        """Closes what is kept to a node: after a fault it may be dead without a word."""
-        for connection in self._idle[node]:
-            with contextlib.suppress(OSError):
-                connection.close()
-        self._idle[node].clear()
+
+def _field(head: bytes, name: bytes) -> bytes:
+    """The value of a field, in lower case; empty if there is none."""
+    return head.lower().partition(b"\r\n" + name + b":")[2].partition(b"\r\n")[0].strip()
 
 
 def _outcome(status: int, said: dict[str, Any]) -> str:
