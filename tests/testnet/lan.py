@@ -10,7 +10,6 @@ What a node does not hear is decided where it would arrive, by the address that 
 from __future__ import annotations
 
 import contextlib
-import ipaddress
 import os
 import re
 import signal
@@ -55,8 +54,7 @@ class Lan:
         return range(1, 2)
 
     def nodes_of(self, _region: int = 1) -> list[Node]:
-        hosts = ipaddress.IPv4Network(self.subnet)
-        return [Node(1, index, str(hosts[index])) for index in range(1, self.nodes + 1)]
+        return [Node(1, index, names.host(self.subnet, index)) for index in range(1, self.nodes + 1)]
 
     def namespace_of(self, node: Node) -> str:
         return _namespace(self.tag, node.index)
@@ -133,7 +131,7 @@ def _make(lan: Lan) -> None:
         ip(f"-n {switch} link set {bridge} up")
     ip(f"link add {tag} type veth peer name root netns {switch}")
     ip(f"-n {switch} link set root master http up")
-    ip(f"addr add {ipaddress.IPv4Network(lan.subnet)[30]}/27 dev {tag}")
+    ip(f"addr add {names.host(lan.subnet, 30)}/27 dev {tag}")
     ip(f"link set {tag} up")
     for node in lan.nodes_of():
         space = lan.namespace_of(node)

@@ -7,6 +7,7 @@
 """
 from __future__ import annotations
 
+import functools
 import ipaddress
 import re
 import tempfile
@@ -79,7 +80,7 @@ class Layout:
 
     @property
     def root_ip(self) -> str:
-        return str(ipaddress.IPv4Network(self.subnet)[30])
+        return host(self.subnet, 30)
 
     def namespace(self, region: int) -> str:
         return f"{self.tag}r{region}"
@@ -89,8 +90,7 @@ class Layout:
 
     def nodes_of(self, region: int) -> list[Node]:
         first = (region - 1) * self.nodes
-        hosts = ipaddress.IPv4Network(self.subnet)
-        return [Node(region, index, str(hosts[first + index])) for index in range(1, self.nodes + 1)]
+        return [Node(region, index, host(self.subnet, first + index)) for index in range(1, self.nodes + 1)]
 
     def region_numbers(self) -> range:
         return range(1, self.regions + 1)
@@ -119,6 +119,11 @@ class Layout:
     def from_json(state: dict[str, Any]) -> Layout:
         regions = state["regions"]
         return Layout(state["tag"], len(regions), len(regions[0]["nodes"]), state["subnet"])
+
+
+@functools.cache
+def host(subnet: str, number: int) -> str:
+    return str(ipaddress.IPv4Network(subnet)[number])
 
 
 def check_tag(tag: str) -> None:
