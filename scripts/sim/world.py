@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import select
 import struct
 import subprocess
 import tempfile
@@ -102,15 +103,13 @@ def run(machine: Path, seed: int, command: list[str], core: int, output: Path, s
 def _comes_to_its_end(process: subprocess.Popen[bytes], state: Path, still_s: float) -> bool:
     """Waits for as long as simulated time passes: a run whose core others keep busy is slow, and does not hang."""
     before = _BEGINS_NS
-    while True:
-        try:
-            process.wait(still_s)
-            return True
-        except subprocess.TimeoutExpired:
+    with open(os.pidfd_open(process.pid)) as end:
+        while not select.select([end], [], [], still_s)[0]:
             now = _HEAD.unpack_from(state.read_bytes())[0]
             if now == before or now > _BEGINS_NS + _SIMULATED_MAX_NS:
                 return False
             before = now
+    return True
 
 
 def _end_all(name: str) -> None:
