@@ -235,14 +235,14 @@ class Stage:
 
     def pause(self, *numbers: int) -> None:
         for number in numbers:
-            self.begin_pause(number)
+            self.begin_pause(number, time.monotonic_ns())
             self.nodes.processes[number].send_signal(signal.SIGSTOP)
         for number in numbers:
             self.until(f"node {number} stands still", lambda: self.is_paused(number), 2.0)
 
-    def begin_pause(self, number: int) -> None:
-        """From now on the node may stand still: the checker has to know that its answers may be that old."""
-        self._paused_since[number] = time.monotonic_ns()
+    def begin_pause(self, number: int, since_ns: int) -> None:
+        """From then on the node may stand still: the checker has to know that its answers may be that old."""
+        self._paused_since[number] = since_ns
 
     def is_paused(self, number: int) -> bool:
         return _state(Path(f"/proc/{self.nodes.processes[number].pid}/stat")) == "T"

@@ -19,7 +19,7 @@ from workload import FRESH
 
 # It is part of this process, as of all others.
 _machine = ctypes.CDLL(None)
-_machine.machine_dropped.restype = ctypes.c_uint64
+_machine.machine_dropped.restype = _machine.machine_stopped.restype = ctypes.c_uint64
 _machine.machine_disk.argtypes = [ctypes.c_int, ctypes.c_uint64, ctypes.c_int]
 _machine.machine_end_at.argtypes = [ctypes.c_int, ctypes.c_uint64]
 _machine.machine_room.argtypes = [ctypes.c_int, ctypes.c_uint64]
@@ -86,10 +86,9 @@ class Simulated(Stage):
     @contextlib.contextmanager
     def stopping(self, number: int, place: str, text: str = "", nth: int = 1) -> Iterator[None]:
         """After it the node stands still, before its nth call that puts the text at the place: machine/breakpoint.c."""
-        self.begin_pause(number)
         _machine.machine_stop_at(number, place.encode(), text.encode(), nth)
         yield
-        self.until(f"node {number} has come to call {nth} with {text!r} at {place}", _machine.machine_has_stopped, _STEP_WITHIN_S)
+        self.begin_pause(number, self.until(f"node {number} has come to call {nth} with {text!r} at {place}", _machine.machine_stopped, _STEP_WITHIN_S))
 
     def stop_at(self, number: int, place: str, text: str = "", nth: int = 1) -> int:
         """The same, where the node comes there by itself."""

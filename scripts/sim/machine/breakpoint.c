@@ -16,7 +16,7 @@ void perhaps_stop(const char *place, const struct iovec *parts, int count) {
   Process *process = &machine->process[me];
   if (!point->hits_left || process->node != point->node) return;
   if (!strstr(place, point->place) || !has(point->text, parts, count) || --point->hits_left) return;
-  process->stands_still = 1;
+  process->stands_still = 1, point->stopped = machine->now;
   machine->thread[self].state = READY;
   pass();
 }
@@ -25,9 +25,10 @@ void perhaps_stop(const char *place, const struct iovec *parts, int count) {
    "connection". Every call has the empty text, a sync too. */
 PUBLIC void machine_stop_at(int node, const char *place, const char *text, int nth) {
   Breakpoint *point = &machine->breakpoint;
-  point->node = node, point->hits_left = nth;
+  point->node = node, point->hits_left = nth, point->stopped = 0;
   snprintf(point->place, sizeof point->place, "%s", place);
   snprintf(point->text, sizeof point->text, "%s", text);
 }
 
-PUBLIC int machine_has_stopped(void) { return !machine->breakpoint.hits_left; }
+/* Since when it stands still, by the clock of the machine; 0 until it does. */
+PUBLIC uint64_t machine_stopped(void) { return machine->breakpoint.stopped; }

@@ -74,6 +74,7 @@ typedef struct {
 
 typedef struct {
   int node, hits_left;
+  uint64_t stopped;
   char place[64], text[64];
 } Breakpoint;
 
