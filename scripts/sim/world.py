@@ -67,14 +67,15 @@ def check_program(program: Path) -> None:
 def _settle(core: int) -> None:
     """One core, and the same addresses each time: locks are spread by their addresses."""
     os.sched_setaffinity(0, {core})
-    # Whoever wakes the next process is about to sleep, and would only be put aside on its way there.
-    os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
     # Where that is forbidden, two runs of a seed may differ in the order in which a lock is given.
     ctypes.CDLL(None).personality(_SAME_ADDRESSES)
 
 
-def without_huge_pages() -> None:
-    """For this process and all that it starts: they live for a moment, and clearing huge pages took a tenth of a run."""
+def prepare() -> None:
+    """For this process and all that it starts."""
+    # Whoever wakes the next process is about to sleep, and would only be put aside on its way there.
+    os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+    # They live for a moment, and clearing huge pages took a tenth of a run.
     ctypes.CDLL(None).prctl(_NO_HUGE_PAGES, *map(ctypes.c_ulong, (1, 0, 0, 0)))
 
 
