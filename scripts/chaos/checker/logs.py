@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 from bisect import bisect_left, bisect_right
 from pathlib import Path
+from sys import intern
 from typing import Any, NamedTuple
 
-from .records import Damaged, Folder
+from .records import Damaged, Folder, parse
 from .report import Check
 from .world import World
 
@@ -21,8 +21,6 @@ from .world import World
 # another form is parsed whole.
 _LINE = re.compile(r'\{"index":(\d+),"term":\d+,"committed":(true|false),"time_us":\d+,"resource":"([^"\\]*)",'
                    r'"decision":"\w+"(?:,"lease":"([^".]*)\.)?')
-_parse = json.JSONDecoder().raw_decode
-_share = sys.intern
 # A group and an index.
 _At = tuple[str, int]
 # Differences that are described.
@@ -219,9 +217,9 @@ def agree(merged: Merged) -> Check:
 
 
 def _decision(line: str) -> Decision | None:
-    record, _ = _parse(line)
-    kind, index, time_us = _share(record["decision"]), record["index"], record["time_us"]
-    resource, lease = _share(record["resource"]), _share(record.get("lease", ""))
+    record, _ = parse(line)
+    kind, index, time_us = intern(record["decision"]), record["index"], record["time_us"]
+    resource, lease = intern(record["resource"]), intern(record.get("lease", ""))
     if kind == "granted":
         return Decision(index, time_us, kind, resource, lease, record.get("request"), record.get("load"),
                         record["fencing_token"])

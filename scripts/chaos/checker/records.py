@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-_parse = json.JSONDecoder().raw_decode
+parse = json.JSONDecoder().raw_decode
 
 
 class Damaged(Exception):
@@ -72,7 +72,7 @@ def objects(path: Path, torn_end: bool = False) -> Iterator[tuple[int, dict[str,
         number, line = 0, ""
         try:
             for number, line in enumerate(lines, 1):
-                found, end = _parse(line)
+                found, end = parse(line)
                 # Behind the object there is the end of the line, and nothing else.
                 if len(line) - end > 1 and line[end:].strip() or found.__class__ is not dict:
                     raise ValueError("not an object and a line's end")

@@ -9,9 +9,9 @@ All times are nanoseconds of the clients' clock.
 from __future__ import annotations
 
 import math
-import sys
 from bisect import bisect_right
 from itertools import accumulate
+from sys import intern
 from typing import Any, Iterable
 
 from .limits import Change, Limits
@@ -34,8 +34,6 @@ _STATE_OF_CODE = {"lease-expired": "expired", "wait-timeout": "timed_out", "reso
 WAITING, HELD, ENDED = 0, 1, 2
 _RANK = {"waiting": WAITING, "held": HELD} | dict.fromkeys(_ENDED, ENDED)
 
-_share = sys.intern
-
 
 class Call:
     """One call and its outcome."""
@@ -47,7 +45,7 @@ class Call:
         get = record.get
         self.file, self.n, self.at = file, record["n"], record["at"]
         self.node: int | None = get("node")
-        self.do: str = _share(record["do"])
+        self.do: str = intern(record["do"])
         self.until: float = math.inf
         self.outcome = "unknown"
         # The key of an acquire, the id of the lease of others.
@@ -69,9 +67,9 @@ class Call:
 
     def end(self, record: dict[str, Any]) -> None:
         get = record.get
-        self.until, self.outcome = record["until"], _share(record["outcome"])
+        self.until, self.outcome = record["until"], intern(record["outcome"])
         state = get("state")
-        self.state, self.code = state and _share(state), get("code")
+        self.state, self.code = state and intern(state), get("code")
         if self.state is None and self.outcome == "refused":
             self.state = _STATE_OF_CODE.get(self.code or "")
         self.rank = _RANK.get(self.state) if self.state and self.outcome != "unknown" else None
@@ -133,7 +131,7 @@ class Request:
 
     def __init__(self, record: dict[str, Any]) -> None:
         get = record.get
-        self.resource: str = _share(record["resource"])
+        self.resource: str = intern(record["resource"])
         self.key: str | None = get("key")
         self.calls: list[Call] = []
         self.leases: list[str] = []
@@ -159,7 +157,7 @@ class Lease:
 
     def __init__(self, lease: str) -> None:
         self.id = lease
-        self.group = _share(lease.partition(".")[0])
+        self.group = intern(lease.partition(".")[0])
         self.request: Request | None = None
         self.resource: str | None = None
         # In the order of their outcomes.
@@ -314,7 +312,7 @@ class World:
             key = call.subject if call.subject is not None else f"{call.file} {call.n}"
             request = self.requests.get((record["resource"], key))
             if request is None:
-                request = self.requests[_share(record["resource"]), key] = Request(record)
+                request = self.requests[intern(record["resource"]), key] = Request(record)
             request.calls.append(call)
             return request
         if call.do in ("patch", "put"):
@@ -331,7 +329,8 @@ class World:
     def _lease(self, lease: str, call: Call) -> Lease:
         found = self.leases.get(lease)
         if found is None:
-            found = self.leases[_share(lease)] = Lease(_share(lease))
+            lease = intern(lease)
+            found = self.leases[lease] = Lease(lease)
         found.calls.append(call)
         return found
 
