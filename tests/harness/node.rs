@@ -242,10 +242,10 @@ impl Node {
         self.child.id().expect("the node runs")
     }
 
-    /// How much memory it has now, in MiB.
+    /// How much memory it has now, in MiB, without the pages of its program.
     pub fn memory_mib(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         line.split_whitespace().next().unwrap().parse::<u64>().unwrap() / 1_024
     }
 

@@ -182,3 +182,13 @@ async fn a_node_says_what_it_is_told_to_say() {
     node.client.create("r", concurrency(1)).await;
     says_it_is_at(&node.client, "http://box.example:7600").await;
 }
+
+/// The tables of docs/decisions/0043-an-earlier-histogram-for-two-libraries.md alone would be more.
+#[tokio::test]
+async fn a_node_begins_with_little_memory() {
+    // Each thread has some, and their number goes by the cores.
+    let node = Start::dev().env("TOKIO_WORKER_THREADS", "2").run().await;
+    node.client.create("r", concurrency(1)).await;
+    let memory = node.memory_mib();
+    assert!(memory < 25, "{memory} MiB");
+}
