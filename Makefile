@@ -105,6 +105,7 @@ kills:
 patient:
 	scripts/chaos/checker/selftest.py
 	scripts/fuzz.sh 3
+	scripts/sim/selftest.py
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 

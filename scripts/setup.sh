@@ -82,7 +82,7 @@ need_python() {
   command -v python3 >/dev/null || install python3 python3
   python3 -c 'import ensurepip, venv' 2>/dev/null || install python3-venv python3-venv
   python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-    { say "$(python3 --version) is too old for the tests of the Python package: install 3.11 or newer"; exit 1; }
+    { say "$(python3 --version) is too old for the tests: install 3.11 or newer"; exit 1; }
 }
 
 # For the dashboard, its packages and the browser that drives it; and for the checks of types of the Python package.

@@ -1,6 +1,6 @@
 /* The threads of a process take turns on one thread of the system, the first: to go over from one to another takes no call to the
-   system then. Each has its own thread of the system all the same, which begins it, rests meanwhile, and ends it; so the C library
-   sees nothing unusual. */
+   system then. Each has its own thread of the system all the same, which begins it, rests meanwhile, and ends it. What the system
+   keeps for a thread, they share: its id and name, and which signals it takes. */
 #include "machine.h"
 
 #include <asm/hwcap2.h>
@@ -17,6 +17,7 @@
 typedef struct {
   void *stack;  /* where it goes on */
   void *locals; /* its thread-local storage */
+  long id;      /* of its thread of the system */
   int is_lent;
   _Alignas(16) void *resting[RESTING_WORDS]; /* the stack of its thread of the system, while its own is lent */
 } Fiber;
@@ -63,7 +64,7 @@ void lend(void) {
   uint64_t all = UINT64_MAX;
   SYS(SYS_rt_sigprocmask, SIG_BLOCK, &all, NULL, sizeof all, 0, 0);
   become_fiber();
-  own.is_lent = 1;
+  own.id = SYS(SYS_gettid, 0, 0, 0, 0, 0, 0), own.is_lent = 1;
   void **returns_to = &own.resting[RESTING_WORDS - 2];
   *returns_to = rest;
   swap_stacks(&own.stack, returns_to - KEPT_REGISTERS);
@@ -89,7 +90,11 @@ void go_home(void) {
   go_over(machine->process[me].first);
 }
 
+/* Returns when it is gone: whether the next thread gets its stack must not be a matter of real time. */
 void send_home(void) {
-  if (ended) set_and_wake(&ended->is_lent, 0);
+  if (!ended) return;
+  long id = ended->id;
+  set_and_wake(&ended->is_lent, 0);
   ended = NULL;
+  while (SYS(SYS_tgkill, machine->process[me].pid, id, 0, 0, 0, 0) == 0) SYS(SYS_sched_yield, 0, 0, 0, 0, 0, 0);
 }
