@@ -93,9 +93,9 @@ class Client:
     def _bear(self) -> None:
         self._born += 1
         resource = self.random.choice(self.load.resources)
-        lives = [self.hold, self.try_once, self.poll, self.hang_up, self.forget, self.change_limits]
-        life = self.random.choices(lives, (5, 3, 3, 1, 1, 0.3))[0]
-        self._begin(life(resource, f"c{self.number}-{self._born}"))
+        weights = {self.hold: 5, self.try_once: 3, self.poll: 3, self.hang_up: 1, self.forget: 1, self.change_limits: 0.3}
+        [life] = self.random.choices(list(weights), list(weights.values()))
+        self._begin(life(resource, f"c{self.number}-{self._born}-{life.__name__}"))
 
     def _begin(self, life: Coroutine[None, None, None]) -> None:
         task = asyncio.get_running_loop().create_task(life)

@@ -3,12 +3,12 @@
 A history is a file of JSON objects, a line each, appended without a buffer: a client that is killed has written what it
 did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one machine shares.
 
-    {"n": 7, "at": 1500, "do": "acquire", "node": 2, "resource": "slots", "key": "c1-7", "load": 3, "priority": 5,
-     "wait_ms": 3000, "ttl_ms": 2000}
+    {"n": 7, "at": 1500, "do": "acquire", "node": 2, "resource": "slots", "key": "c1-7-hold", "load": 3,
+     "priority": 5, "wait_ms": 3000, "ttl_ms": 2000}
     {"n": 7, "until": 9100, "outcome": "ok", "status": 200, "lease": "eu.5-0", "state": "held", "token": 17,
      "index": 123, "expires_in_ms": 1990, "charged": {"slots": 3}}
 
-`n` counts within a file. `do` is one of
+`n` counts within a file. A key ends with the life of its caller (clients.py). `do` is one of
 
     acquire   resource, key, load, priority, wait_ms, ttl_ms, hold_ms. The same key again is the same request again.
     release   lease, used (a number, or absent)
