@@ -134,6 +134,7 @@ void perhaps_pass(void);
 int block(uint64_t address, int polls, uint64_t until);
 void sleep_until(uint64_t until);
 int wake(int process, uint64_t address, int count);
+void touch_at(int process, int set, uint64_t time);
 void touch(int process, int set);
 long futex(int *word, int operation, int value, const struct timespec *time, int *other, unsigned bits);
 

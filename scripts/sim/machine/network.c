@@ -1,5 +1,6 @@
 /* Connections between processes. Under each is one within the system: what is sent has arrived when the call returns, and it
-   is known which port is whose. Between nodes, a thread of the sender carries what is sent, after a time that is drawn. */
+   is known which port is whose. Between nodes it takes a time that is drawn. Either a thread of the sender carries it then, so that a
+   cut holds it up and the sender's death loses it; or it is there at once, and the receiver is not woken for it before then. */
 #include "machine.h"
 
 #include <arpa/inet.h>
@@ -20,6 +21,8 @@
 #define TAKES_MORE_US 200
 /* What is lost comes again after this time. */
 #define AGAIN_MS 200
+/* Of the messages that nothing holds up, one in so many is carried. */
+#define CARRIED_ONE_IN 4
 
 typedef struct Message {
   struct Message *next;
@@ -143,7 +146,10 @@ PUBLIC int connect(int file, const struct sockaddr *address, socklen_t size) {
   if (result == -EAGAIN) result = -ETIMEDOUT;
   if (result == 0) {
     opened(file, connection, CALLER);
-    touch(ANY, ANY);
+    struct ucred listener;
+    socklen_t known = sizeof listener;
+    SYS(SYS_getsockopt, file, SOL_SOCKET, SO_PEERCRED, &listener, &known, 0);
+    touch(process_of(listener.pid), ANY);
   }
   return (int)told(result);
 }
@@ -240,6 +246,20 @@ static void *carry(void *nothing) {
   return nothing;
 }
 
+/* Whether it has taken the way's only message, without the thread that carries. */
+static int hand_over(Way *way, uint64_t takes_us) {
+  Message *message = way->first;
+  int is_held_up = is_cut(way) || machine->cut_within[machine->process[me].node][machine->process[way->to].node];
+  if (message != way->last || is_held_up || takes_us >= TAKES_US + TAKES_MORE_US || !below(CARRIED_ONE_IN)) return 0;
+  long sent = SYS(SYS_sendto, way->file, message->bytes, message->size, MSG_NOSIGNAL | MSG_DONTWAIT, 0, 0);
+  if (sent > 0) message->sent = (size_t)sent;
+  if (message->sent < message->size) return 0;
+  touch_at(way->to, way->connection->set[way->other_end], message->due);
+  way->first = way->last = NULL;
+  free(message);
+  return 1;
+}
+
 static void send_later(Way *way, const struct iovec *parts, int count, size_t size) {
   Message *message = malloc(sizeof *message + size);
   *message = (Message){.size = size};
@@ -255,6 +275,7 @@ static void send_later(Way *way, const struct iovec *parts, int count, size_t si
   if (way->last) way->last->next = message;
   else way->first = message;
   way->last = message;
+  if (hand_over(way, takes)) return;
 
   if (wire < 0) {
     pthread_t handle;

@@ -107,15 +107,17 @@ int wake(int process, uint64_t address, int count) {
   return woken;
 }
 
-/* Descriptors of a process may have become ready. */
-void touch(int process, int set) {
+/* Descriptors of a process may be ready at that time. */
+void touch_at(int process, int set, uint64_t time) {
   for (int t = 0; t < machine->threads; t++) {
     Thread *thread = &machine->thread[t];
     if (thread->state == BLOCKED && thread->polls && (process == ANY || thread->process == process) &&
-        (set == ANY || thread->polls == ANY || thread->polls == set))
-      thread->state = READY, thread->woken = EVENT;
+        (set == ANY || thread->polls == ANY || thread->polls == set) && thread->until > time)
+      thread->until = time;
   }
 }
+
+void touch(int process, int set) { touch_at(process, set, machine->now); }
 
 int new_thread(int process, int state) {
   int t = 0;
