@@ -154,6 +154,15 @@ def _(run: Run) -> None:
             _ended("a", resource="heavy"), _granted("c", 3, resource="heavy", load=7))
 
 
+@plant("log-held", "the quota of before, after it was lowered twice and a change stayed unknown")
+def _(run: Run) -> None:
+    hand = Hand(run, {"slots": {"kind": "concurrency", "quota": 2}})
+    for key, quota, answer in (("a", 1, {"version": 2}), ("b", 1, {"version": 2}), ("c", 2, {})):
+        hand.call(10, 20, "patch", {"resource": "by-hand", "key": key, "limits": {"slots": {"quota": quota}}}, answer, "ok" if answer else "unknown")
+    _append(run, *({"decision": "limits_changed", "version": version, "resource": "by-hand"} for version in (1, 2)),
+            _granted("a", 1, resource="by-hand"), _granted("b", 2, resource="by-hand"))
+
+
 @plant("log-rate", "more than the window has")
 def _(run: Run) -> None:
     _append(run, *(_granted(str(nth), nth, resource="window", load=4) for nth in range(6)))

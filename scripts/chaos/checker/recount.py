@@ -195,18 +195,18 @@ def _most_generous(limits: Limits, resource: str) -> dict[str, Rule] | None:
 
 
 def _changed(limits: Limits, resource: _Resource, decision: Decision) -> dict[str, Rule] | None:
-    """The limits from a version on: those of the change that was told it, or of any that may have made it.
+    """The limits from a version on: what a change says that was told it, and for the rest the most that an unknown one allows.
 
-    A change that changed nothing is told the version that there was. If another one may have made it, either counts.
+    A change that changed nothing is told the version that there was, and what it says holds there all the same.
     """
     changes = limits.changes.get(resource.name, [])
     told = [change for change in changes if change.version == decision.number]
-    able = told + [change for change in changes if change.version is None]
+    able = [change for change in changes if change.version is None] + told
     rules = resource.rules if resource.rules is not None else _most_generous(limits, resource.name)
     if not able:
         return None
     for change in able:
-        rules = applied(rules, change, at_most=len(able) > 1)
+        rules = applied(rules, change, at_most=change.version is None and len(able) > 1)
     return rules
 
 
