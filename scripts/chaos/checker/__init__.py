@@ -7,16 +7,17 @@ unknown, too: a finding is a fault, and no finding is a matter of luck.
     records.py    the files of a folder
     world.py      calls, put together by lease and by key, and what follows for certain from each
     limits.py     the limits that can have been in force
-    held.py       held             how much is held at once
-    rate.py       rate             how much is admitted in a window, and by a bucket
-    leases.py     token once release place
-    order.py      order expiry waits
-    logs.py       agree            the decisions of all dumps, merged
-    told.py       told refused     what clients were told is in the logs
-    left.py       left             no answer says more time than is left
-    recount.py    log-held log-rate log-token log-once log-expiry
-    idle.py       log-idle         nobody waits for what is there
-    end.py        verify final     and progress: whether the run did enough to mean anything
+    oracle.py     how the checks of the next four files are declared
+    held.py       how much is held at once
+    rate.py       how much is admitted in a window, and by a bucket
+    leases.py     what the answers say of one lease, and of one key
+    order.py      the queue, and the times that answers tell
+    logs.py       the decisions of all dumps, merged
+    told.py       what clients were told is in the logs
+    left.py       no answer says more time than is left
+    recount.py    every bound, token, end and expiry, at every entry of the logs
+    idle.py       nobody waits for what is there
+    end.py        the nodes at the end, and whether the run did enough to mean anything
     cores.py      two checks at once, for a long run
     selftest.py   plants a violation of each kind and demands that it is found
 """
@@ -25,7 +26,7 @@ from __future__ import annotations
 import gc
 from pathlib import Path
 
-from . import cores, end, held, idle, leases, left, logs, order, rate, recount, told
+from . import cores, end, held, idle, leases, left, logs, oracle, order, rate, recount, told
 from .records import Damaged, Folder
 from .report import Check, Report
 from .world import World
@@ -61,6 +62,6 @@ def _check(folder: Folder, fork_from: int) -> Report:
 
 def _of_calls(world: World) -> Report:
     """What needs no log."""
-    report = Report([held.check(world), rate.check(world), *leases.checks(world), *order.checks(world)])
+    report = Report(oracle.checks(world, held, rate, leases, order))
     end.count(report, world)
     return report

@@ -10,14 +10,15 @@ import heapq
 import math
 
 from .limits import Bound
+from .oracle import oracle
 from .report import Check
 from .world import MS, Lease, World
 
 _SHOWN = 8
 
 
-def check(world: World) -> Check:
-    result = Check("held", "leases held")
+@oracle("held", "leases held", why_skipped="resources with a limit whose shape was changed")
+def _held(world: World, result: Check) -> None:
     limits = world.limits.of_kind("concurrency")
     by_resource: dict[str, list[Lease]] = {}
     for lease in world.leases.values():
@@ -32,8 +33,6 @@ def check(world: World) -> Check:
 
     limits_named = {name for name, _ in world.limits.unsteady}
     result.skipped = len(limits_named)
-    result.why_skipped = "resources with a limit whose shape was changed"
-    return result
 
 
 def _sweep(result: Check, resource: str, limit: str, bound: Bound, held: list[tuple[Lease, int]]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 import math
 from typing import Iterator
 
+from .oracle import oracle
 from .report import Check
 from .world import ENDED, HELD, MS, REMEMBERED_NS, S, WAITING, Call, Lease, Request, World
 
@@ -13,12 +14,8 @@ _KEPT_NS = 14 * S
 _CALL_MAX_NS = 40 * S
 
 
-def checks(world: World) -> list[Check]:
-    return [_token(world), _once(world), _release(world), _place(world)]
-
-
-def _token(world: World) -> Check:
-    result = Check("token", "grants")
+@oracle("token", "grants")
+def _token(world: World, result: Check) -> None:
     by_resource: dict[str, list[Lease]] = {}
     for lease in world.leases.values():
         if lease.token is not None and lease.resource is not None:
@@ -32,7 +29,6 @@ def _token(world: World) -> Check:
             if other is not lease:
                 result.violate(f"{resource}: two leases have the token {lease.token}", *_tellers(other, lease))
         _rise(result, resource, leases)
-    return result
 
 
 def _rise(result: Check, resource: str, leases: list[Lease]) -> None:
@@ -55,8 +51,8 @@ def _tellers(*leases: Lease) -> Iterator[Call]:
         yield next(call for call in lease.calls if call.token is not None)
 
 
-def _once(world: World) -> Check:
-    result = Check("once", "keys and leases")
+@oracle("once", "keys and leases")
+def _once(world: World, result: Check) -> None:
     result.looked = len(world.requests) + len(world.leases)
     for request in world.requests.values():
         if len(request.leases) > 1:
@@ -75,7 +71,6 @@ def _once(world: World) -> Check:
         if len(tokens) > 1:
             result.violate(f"{lease.id} has the tokens {sorted(tokens)}", *lease.calls[:6])
         _goes_forward(result, lease)
-    return result
 
 
 def _one_lease(world: World, result: Check, request: Request, of_place: bool) -> None:
@@ -121,8 +116,8 @@ def _goes_forward(result: Check, lease: Lease) -> None:
                 result.violate(f"{lease.id} ended as {last.state}, and then as {call.state}", last, call)
 
 
-def _release(world: World) -> Check:
-    result = Check("release", "releases answered ok")
+@oracle("release", "releases answered ok")
+def _release(world: World, result: Check) -> None:
     for lease in world.leases.values():
         first: Call | None = None
         for call in lease.calls:
@@ -135,7 +130,6 @@ def _release(world: World) -> Check:
                 result.violate(f"two releases of {lease.id} are answered differently", first, call)
         if first is not None:
             _stays_released(result, lease, first)
-    return result
 
 
 def _said(call: Call) -> tuple[object, ...]:
@@ -153,8 +147,8 @@ def _stays_released(result: Check, lease: Lease, first: Call) -> None:
             result.violate(f"{lease.id} is {call.state} after a release said {first.state}", first, call)
 
 
-def _place(world: World) -> Check:
-    result = Check("place", "leases and places")
+@oracle("place", "leases and places")
+def _place(world: World, result: Check) -> None:
     for request in world.requests.values():
         if len(request.leases) > 1:
             _one_lease(world, result, request, of_place=True)
@@ -162,7 +156,6 @@ def _place(world: World) -> Check:
         if lease.resource not in world.limits.deleted:
             result.looked += 1
             _kept(world, result, lease)
-    return result
 
 
 def _kept(world: World, result: Check, lease: Lease) -> None:

@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import math
 
+from .oracle import oracle
 from .report import Check
 from .world import MS, Call, Lease, World
 
@@ -14,16 +15,12 @@ _ROUNDED_MS = 4
 _COMPARED_MAX = 16
 
 
-def checks(world: World) -> list[Check]:
-    return [_order(world), _expiry(world), _waits(world)]
-
-
-def _order(world: World) -> Check:
+@oracle("order", "places told", why_skipped="places that may be passed over")
+def _order(world: World, result: Check) -> None:
     """First come, first served, inside a priority; and nothing of a lower one before it.
 
     A place that was told before another acquire began is before it in the queue, and gets the lower token.
     """
-    result = Check("order", "places told")
     by_resource: dict[str, list[Lease]] = {}
     for lease in world.leases.values():
         if lease.resource is not None and lease.resource not in world.limits.deleted:
@@ -36,8 +33,6 @@ def _order(world: World) -> Check:
             continue
         result.looked += len(places)
         _in_order(result, resource, places, leases)
-    result.why_skipped = "places that may be passed over"
-    return result
 
 
 def _in_order(result: Check, resource: str, places: list[Lease], leases: list[Lease]) -> None:
@@ -75,13 +70,13 @@ def _overtook(result: Check, resource: str, before: Lease, lease: Lease) -> None
                    f"{before.priority}, which had been waiting before it was asked for", *dict.fromkeys(told))
 
 
-def _expiry(world: World) -> Check:
+@oracle("expiry", "times told")
+def _expiry(world: World, result: Check) -> None:
     """The time that is left does not grow, unless it is extended.
 
     What an answer takes between nodes is taken off, so it may say less than was left, by as much as its call took. And
     a new leader counts from the last entry on, so what has passed since then is left once more.
     """
-    result = Check("expiry", "times told")
     for lease in world.leases.values():
         told = [call for call in lease.calls if call.left is not None and call.is_ok]
         result.looked += len(told)
@@ -94,7 +89,6 @@ def _expiry(world: World) -> Check:
             if later.do != "extend":
                 before = [one for one in told[max(0, nth - _COMPARED_MAX):nth] if one.until <= later.at]
                 _does_not_grow(world, result, lease, before, later, extends)
-    return result
 
 
 def _is_as_asked(world: World, result: Check, lease: Lease, told: Call) -> None:
@@ -119,9 +113,9 @@ def _does_not_grow(world: World, result: Check, lease: Lease, before: list[Call]
             return
 
 
-def _waits(world: World) -> Check:
+@oracle("waits", "waits that ran out")
+def _waits(world: World, result: Check) -> None:
     """A wait is over when its time is, and not before. How late it is said is a figure."""
-    result = Check("waits", "waits that ran out")
     for request in world.requests.values():
         if request.resource in world.limits.deleted:
             continue
@@ -136,4 +130,3 @@ def _waits(world: World) -> Check:
                 early_ms = (request.began + wait_ns - call.until) / MS
                 result.violate(f"{request.resource}: a wait of {wait_ns / MS:.0f} ms was over {early_ms:.0f} ms early",
                                request.calls[0], call)
-    return result

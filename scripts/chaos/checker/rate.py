@@ -15,6 +15,7 @@ from bisect import bisect_right, insort
 from dataclasses import dataclass
 
 from .limits import Bound, Rule
+from .oracle import oracle
 from .report import Check
 from .world import CLOCK_PARTS, MS, S, Lease, World
 
@@ -35,8 +36,8 @@ class _Grant:
     back_at: float
 
 
-def check(world: World) -> Check:
-    result = Check("rate", "grants")
+@oracle("rate", "grants", why_skipped="grants whose call was longer than the window")
+def _rate(world: World, result: Check) -> None:
     limits = world.limits.of_kind("rate")
     judged = {resource for resource, _, _, _ in limits}
     by_resource: dict[str, list[Lease]] = {}
@@ -51,8 +52,6 @@ def check(world: World) -> Check:
         judge = _window if rule.algorithm == "sliding_window" else _bucket
         most = judge(result, f"{resource} {limit}", rule, bound, grants)
         result.saw_in_use(resource, most)
-    result.why_skipped = "grants whose call was longer than the window"
-    return result
 
 
 def _grant(lease: Lease, limit: str, rule: Rule) -> _Grant:
