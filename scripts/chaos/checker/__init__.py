@@ -9,7 +9,7 @@ unknown, too: a finding is a fault, and no finding is a matter of luck.
     limits.py     the limits that can have been in force
     oracle.py     how the checks of the next four files are declared
     held.py       how much is held at once
-    rate.py       how much is admitted in a window, and by a bucket
+    rate.py       how much is admitted in a window and by a bucket, and how much is given back
     leases.py     what the answers say of one lease, and of one key
     order.py      the queue, and the times that answers tell
     logs.py       the decisions of all dumps, merged

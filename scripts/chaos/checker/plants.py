@@ -183,6 +183,20 @@ def _(run: Run) -> None:
         hand.held(10 + nth * 90, 12 + nth * 90, str(nth), nth + 1)
 
 
+@plant("refund", "more is given back than was left unused")
+def _(run: Run) -> None:
+    hand = Hand(run, _RPM)
+    hand.held(10, 20, "a", 1, load=5)
+    hand.release(30, 40, "a", {"rpm": 3}, used=3)
+
+
+@plant("refund", "a release that does not say what it used is given something back")
+def _(run: Run) -> None:
+    hand = Hand(run, _RPM)
+    hand.held(10, 20, "a", 1, load=5)
+    hand.release(30, 40, "a", {"rpm": 1})
+
+
 @plant("token", "one token for two leases")
 def _(run: Run) -> None:
     hand = Hand(run, _TWO_SLOTS)

@@ -54,6 +54,19 @@ def _rate(world: World, result: Check) -> None:
         result.saw_in_use(resource, most)
 
 
+@oracle("refund", "refunds told")
+def _refund(world: World, result: Check) -> None:
+    """No more is given back than was left unused. The counts of grants, here and in the logs, take off what the server says."""
+    for lease in world.leases.values():
+        releases = [call for call in lease.calls if call.do == "release" and call.may_have_happened]
+        for call in releases:
+            for limit, back in (call.refunded or {}).items():
+                result.looked += 1
+                unused = max(_given_back(each.used, "load", lease.costs(limit, "load")) for each in releases)
+                if back > unused:
+                    result.violate(f"{lease.id} is given back {back} of {limit}, and left {unused} unused", call)
+
+
 def _grant(lease: Lease, limit: str, rule: Rule) -> _Grant:
     units = lease.costs(limit, rule.cost)
     releases = [call for call in lease.calls if call.do == "release" and call.may_have_happened]
