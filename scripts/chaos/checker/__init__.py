@@ -26,7 +26,8 @@ from __future__ import annotations
 import gc
 from pathlib import Path
 
-from . import cores, end, held, idle, leases, left, logs, oracle, order, rate, recount, told
+from . import cores, end, idle, left, logs, oracle, recount, told
+from . import held, leases, order, rate  # noqa: F401 (they declare oracles)
 from .records import Damaged, Folder
 from .report import Check, Report
 from .world import World
@@ -62,6 +63,6 @@ def _check(folder: Folder, fork_from: int) -> Report:
 
 def _of_calls(world: World) -> Report:
     """What needs no log."""
-    report = Report(oracle.checks(world, held, rate, leases, order))
+    report = Report(oracle.checks(world))
     end.count(report, world)
     return report

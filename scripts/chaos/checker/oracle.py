@@ -1,34 +1,30 @@
-"""A check that reads the calls alone: it is declared where it is written, and found there."""
+"""Checks that read the calls alone: each is declared where it is written."""
 from __future__ import annotations
 
-from dataclasses import dataclass
-from types import ModuleType
 from typing import Callable
 
 from .report import Check
 from .world import World
 
 Judge = Callable[[World, Check], None]
+# By name: what it counts, why it skips, and the function.
+_ORACLES: dict[str, tuple[str, str, Judge]] = {}
 
 
-@dataclass(frozen=True)
-class _Oracle:
-    name: str
-    unit: str
-    why_skipped: str
-    judge: Judge
-
-    def check(self, world: World) -> Check:
-        result = Check(self.name, self.unit, why_skipped=self.why_skipped)
-        self.judge(world, result)
-        return result
+def oracle(name: str, unit: str, why_skipped: str = "") -> Callable[[Judge], Judge]:
+    """Has a function called for every run. `unit` is what it counts in `looked`, `why_skipped` what it counts in `skipped`."""
+    def note(judge: Judge) -> Judge:
+        if name in _ORACLES:
+            raise ValueError(f"there is an oracle {name} already: give this one another name")
+        _ORACLES[name] = unit, why_skipped, judge
+        return judge
+    return note
 
 
-def oracle(name: str, unit: str, why_skipped: str = "") -> Callable[[Judge], _Oracle]:
-    """Makes a check of a function. `unit` is what it counts in `looked`, `why_skipped` what it counts in `skipped`."""
-    return lambda judge: _Oracle(name, unit, why_skipped, judge)
-
-
-def checks(world: World, *modules: ModuleType) -> list[Check]:
-    """What the oracles of these modules find, in the order in which they are written."""
-    return [each.check(world) for module in modules for each in vars(module).values() if isinstance(each, _Oracle)]
+def checks(world: World) -> list[Check]:
+    """What each oracle finds."""
+    results = []
+    for name, (unit, why_skipped, judge) in _ORACLES.items():
+        results.append(Check(name, unit, why_skipped=why_skipped))
+        judge(world, results[-1])
+    return results
