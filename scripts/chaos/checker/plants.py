@@ -190,6 +190,14 @@ def _(run: Run) -> None:
     hand.release(30, 40, "a", {"rpm": 3}, used=3)
 
 
+@plant("refund", "a refund that only a later release would explain")
+def _(run: Run) -> None:
+    hand = Hand(run, _RPM)
+    hand.held(10, 20, "a", 1, load=5)
+    hand.release(30, 40, "a", {"rpm": 3}, used=3)
+    hand.release(50, 60, "a", {"rpm": 3}, used=1)
+
+
 @plant("refund", "a release that does not say what it used is given something back")
 def _(run: Run) -> None:
     hand = Hand(run, _RPM)

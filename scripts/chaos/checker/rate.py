@@ -54,15 +54,19 @@ def _rate(world: World, result: Check) -> None:
         result.saw_in_use(resource, most)
 
 
-@oracle("refund", "refunds told")
+@oracle("refund", "refunds told", why_skipped="refunds of leases whose charges nobody was told")
 def _refund(world: World, result: Check) -> None:
     """No more is given back than was left unused. The counts of grants, here and in the logs, take off what the server says."""
     for lease in world.leases.values():
         releases = [call for call in lease.calls if call.do == "release" and call.may_have_happened]
         for call in releases:
             for limit, back in (call.refunded or {}).items():
+                if lease.charged is None:
+                    result.skipped += 1
+                    continue
                 result.looked += 1
-                unused = max(_given_back(each.used, "load", lease.costs(limit, "load")) for each in releases)
+                # It is answered as the release that was decided first: any that had begun by then.
+                unused = max(_given_back(each.used, "load", lease.charged.get(limit, 0)) for each in releases if each.at <= call.until)
                 if back > unused:
                     result.violate(f"{lease.id} is given back {back} of {limit}, and left {unused} unused", call)
 
