@@ -49,9 +49,8 @@ def _restart(stage: Simulated, node: int) -> None:
 
 def _send_snapshot(stage: Simulated, sender: int, receiver: int) -> None:
     before = stage.snapshots(receiver)
-    stage.leave_behind(receiver, sender)
-    stage.heal()
-    stage.until(f"node {receiver} has installed a snapshot", lambda: stage.snapshots(receiver) > before, _WITHIN_S)
+    stage.send_snapshot(sender, receiver, lambda: stage.until(
+        f"node {receiver} has installed a snapshot", lambda: stage.snapshots(receiver) > before, _WITHIN_S))
     stage.wait_ready()
 
 

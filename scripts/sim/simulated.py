@@ -6,14 +6,14 @@ import ctypes
 import json
 import random
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
 from disk import Disk
 from lan import Lan
-from layout import Layout, Node
+from layout import Failed, Layout, Node
 from stage import Nodes, Stage
 from workload import FRESH
 
@@ -26,6 +26,8 @@ _machine.machine_room.argtypes = [ctypes.c_int, ctypes.c_uint64]
 _SUBNET = "198.19.0.0/27"
 # A node that is to end at a step comes to it by then.
 _STEP_WITHIN_S = 20.0
+# How long a leader takes to give up on a dead node and purge what that lacks: nearly always, and always.
+_PURGE_S, _PURGE_MAX_S = 0.3, 5.0
 # So many calls change files in every start.
 _START_STEPS = 4
 # Two clocks may differ by twice as much.
@@ -127,17 +129,32 @@ class Simulated(Stage):
 
         self.until(f"node {number} has made a checkpoint", is_made, _STEP_WITHIN_S)
 
-    def leave_behind(self, number: int, leader: int) -> None:
-        """After it a node runs, is cut off, and lacks entries that its leader has purged."""
+    def send_snapshot(self, sender: int, receiver: int, wait: Callable[[], object]) -> None:
+        """Has a node need a snapshot of another. `wait` returns when that has come far enough, and fails if none comes."""
+        self._leave_behind(receiver, sender, _PURGE_S)
+        try:
+            wait()
+        except Failed:
+            # A leader purges nothing that it is still trying to send, so the node may have caught up without. If it has not, that is a finding.
+            applied = self.view(sender, self.group)["applied_index"]
+            time.sleep(_PURGE_S)
+            if self.view(receiver, self.group)["applied_index"] < applied:
+                raise
+            self._leave_behind(receiver, sender, _PURGE_MAX_S)
+            wait()
+
+    def _leave_behind(self, number: int, leader: int, purge_s: float) -> None:
+        """After it a node lacks entries that its leader has had so long to purge, and has just become reachable."""
         self.hand_over(leader)
         # What is sent over a cut arrives later. What is sent to a dead node does not.
         self.kill(number)
         for _ in range(2):
             self.checkpoint(leader)
-        time.sleep(0.3)
+        time.sleep(purge_s)
         self.cut_between([number], self.others(number))
         self.start(number)
         time.sleep(0.1)
+        self.heal()
 
     # What a kernel does elsewhere
 

@@ -64,9 +64,8 @@ def purge(stage: Simulated) -> Iterator[int]:
 def _in_a_snapshot(stage: Simulated) -> tuple[int, int]:
     """The sender, and the receiver, which stands still."""
     sender, receiver = stage.random.sample(stage.ids[:-1], 2)
-    stage.leave_behind(receiver, sender)
-    stage.heal()
-    return sender, stage.stop_at(receiver, "/state/", nth=stage.random.randint(1, _CHECKPOINT_STEPS))
+    stage.send_snapshot(sender, receiver, lambda: stage.stop_at(receiver, "/state/", nth=stage.random.randint(1, _CHECKPOINT_STEPS)))
+    return sender, receiver
 
 
 @contextmanager
