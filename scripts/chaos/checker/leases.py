@@ -161,8 +161,6 @@ def _place(world: World, result: Check) -> None:
 def _kept(world: World, result: Check, lease: Lease) -> None:
     """Nobody loses what was acknowledged: a lease before its time, a place before 15 s of silence."""
     extends = [call for call in lease.calls if call.do == "extend" and call.may_have_happened]
-    releases = [call.at for call in lease.calls if call.do == "release" and call.may_have_happened]
-    given_up = min(releases, default=math.inf)
     # A caller whose call broke off may be taken to be gone.
     may_lapse = any(call.outcome == "unknown" and call.do in ("acquire", "look") for call in lease.calls)
     changes = world.limits.changes.get(lease.resource or "", [])
@@ -188,7 +186,7 @@ def _kept(world: World, result: Check, lease: Lease) -> None:
             if alive is not None and call.until <= alive.at + REMEMBERED_NS:
                 result.violate(f"{lease.id} is not found, though it was there", alive, call)
             continue
-        lost = _lost(call, given_up, may_lapse, len(changes) == 1)
+        lost = _lost(call, lease.released, may_lapse, len(changes) == 1)
         if held is None and place is not None and lost and call.state in ("expired", "lapsed"):
             # It may have been granted since, and have had its time, without its caller hearing of it.
             ttl_ms = world.limits.ttl_ms_min(lease.resource, lease.request.ttl_ms if lease.request else 0)

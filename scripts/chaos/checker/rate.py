@@ -58,23 +58,21 @@ def _rate(world: World, result: Check) -> None:
 def _refund(world: World, result: Check) -> None:
     """No more is given back than was left unused. The counts of grants, here and in the logs, take off what the server says."""
     for lease in world.leases.values():
-        releases = [call for call in lease.calls if call.do == "release" and call.may_have_happened]
-        for call in releases:
+        for call in lease.releases:
             for limit, back in (call.refunded or {}).items():
                 if lease.charged is None:
                     result.skipped += 1
                     continue
                 result.looked += 1
                 # It is answered as the release that was decided first: any that had begun by then.
-                unused = max(_given_back(each.used, "load", lease.charged.get(limit, 0)) for each in releases if each.at <= call.until)
+                unused = max(_given_back(each.used, "load", lease.charged.get(limit, 0)) for each in lease.releases if each.at <= call.until)
                 if back > unused:
                     result.violate(f"{lease.id} is given back {back} of {limit}, and left {unused} unused", call)
 
 
 def _grant(lease: Lease, limit: str, rule: Rule) -> _Grant:
     units = lease.costs(limit, rule.cost)
-    releases = [call for call in lease.calls if call.do == "release" and call.may_have_happened]
-    back_at = min((call.at for call in releases), default=math.inf)
+    releases, back_at = lease.releases, lease.released
     # All releases of a lease are answered as the first one that was decided.
     told = next((call.refunded for call in releases if call.is_ok and call.refunded is not None), None)
     if told is not None:

@@ -179,6 +179,11 @@ class Lease:
     def priority(self) -> int:
         return self.request.priority if self.request else PRIORITY_DEFAULT
 
+    @property
+    def releases(self) -> list[Call]:
+        """Those that may have happened."""
+        return [call for call in self.calls if call.do == "release" and call.may_have_happened]
+
     def costs(self, limit: str, cost: str) -> int:
         """What its grant was charged: as the answer says, or as its load and the limit make it."""
         if self.charged is not None:
@@ -188,11 +193,10 @@ class Lease:
     def derive(self, limits: Limits, margin: Margin) -> None:
         """Works out what is certain, once all calls are there."""
         self.calls.sort(key=lambda call: call.until)
+        self.released = min((call.at for call in self.releases), default=math.inf)
         held: list[Call] = []
         for call in self.calls:
             rank = call.rank
-            if call.do == "release" and call.may_have_happened:
-                self.released = min(self.released, call.at)
             if rank is None:
                 continue
             if rank == WAITING:
