@@ -1,7 +1,7 @@
 # Three nodes on one machine, for trying out: any one of them may die. They form their cluster by themselves.
 #
 #   make dist
-#   docker build -f deploy/Containerfile -t ratequeue:0.1.0 target/dist/image
+#   docker build -f deploy/Containerfile -t ratequeue:0.2.0 target/dist/image
 #   docker compose -f deploy/compose.yaml up
 #
 # The dashboard and the API of each are on http://127.0.0.1:7601 to 7603. More in docs/containers.md.
@@ -9,7 +9,7 @@
 name: ratequeue
 
 x-node: &node
-  image: ratequeue:0.1.0
+  image: ratequeue:0.2.0
   # No public registry has it: an image of this name there is somebody else's.
   pull_policy: never
   # --insecure: plain text, since the peer ports are open to the network of this file only, and those for callers to this machine.

@@ -20,4 +20,4 @@ generatorOptions:
 # There is no public registry: build the image (docs/containers.md), push it to yours, and name it here (newName).
 images:
   - name: ratequeue
-    newTag: 0.1.0
+    newTag: 0.2.0

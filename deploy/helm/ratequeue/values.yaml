@@ -2,7 +2,7 @@
 replicas: 3
 
 # There is no public registry: build the image (docs/containers.md), push it to yours, and name it here.
-image: ratequeue:0.1.0
+image: ratequeue:0.2.0
 
 storage:
   size: 10Gi

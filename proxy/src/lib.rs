@@ -1,0 +1,1 @@
+//! An HTTP proxy that takes a RateQueue lease for each request.
