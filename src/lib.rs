@@ -15,19 +15,24 @@
 //! No rule of limits lives here: calls become commands, the group decides them, and outcomes become
 //! answers.
 
-mod audit;
+mod auth;
 mod backup;
 mod cli;
+mod cluster;
 mod config;
+mod exit;
 #[cfg(fuzzing)]
 pub mod fuzz;
 mod http;
 mod node;
-mod ops;
-pub mod run;
+mod server;
 mod service;
+mod telemetry;
+mod verify_log;
 
 use std::process::ExitCode;
+
+pub use server::run;
 
 /// The program: does what its command line says.
 #[must_use]

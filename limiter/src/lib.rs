@@ -53,14 +53,14 @@ pub use commands::Applied;
 pub use limit::throttle::Throttle;
 pub use model::api_key::{Action, ApiKey, BadKeyId, KeyId, Scope, SecretDigest};
 pub use model::command::{
-    Acquire, Attend, Call, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach,
-    Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, PutClaimed, PutResource,
+    Acquire, Call, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach, Extend,
+    FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, PutClaimed, PutResource, Reattach,
     Release, UnclaimName,
 };
-pub use model::event::{Corrections, Event, EventKind, Rejection, Standing};
+pub use model::event::{Corrections, Event, EventKind, QueueCounts, Rejection};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
-    Features, LEVEL_CALLERS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_NAMES, LEVEL_TOGETHER,
+    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_NAMES,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
@@ -69,7 +69,8 @@ pub use model::name::{
 pub use model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 pub use model::outcome::{
     Blocked, ClaimView, End, Grant, LeaseState, LeaseView, LimitUsage, LiveLeases, Outcome,
-    PastClaims, Phase, Place, QueueHead, Refusal, Released, Reply, ResourceUsage, ResourceView,
+    PastClaims, Phase, QueueHead, QueuePosition, Refusal, Released, Reply, ResourceUsage,
+    ResourceView,
 };
 pub use model::patch::{LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch};
 pub use model::spec::{

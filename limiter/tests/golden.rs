@@ -21,8 +21,8 @@ use std::path::{Path, PathBuf};
 use goldenscript::ArgumentConsumer;
 use language::{Result, print};
 use ratequeue_limiter::{
-    Acquire, Applied, Attend, Call, Command, Detach, Extend, Keepalive, LEVEL_MAX, LeaseId,
-    LogTime, Outcome, Release, Reply, RequestId, ResourceName,
+    Acquire, Applied, Call, Command, Detach, Extend, Keepalive, LEVEL_MAX, LeaseId, LogTime,
+    Outcome, Reattach, Release, Reply, RequestId, ResourceName,
 };
 use twins::Twins;
 
@@ -150,7 +150,7 @@ impl Script {
                 let (key, lease) = self.next_lease(args)?;
                 (
                     format!("attend {key}"),
-                    Command::Attend(Attend { lease, call: language::number_next(args)? }),
+                    Command::Reattach(Reattach { lease, call: language::number_next(args)? }),
                 )
             }
             "detach" | "forsake" => {

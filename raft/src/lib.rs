@@ -59,18 +59,20 @@ pub use backup::{BadCopy, Copied, CopyPiece, Founders, NotBegun};
 pub use error::{FormError, OpenError, SubmitError, TooLarge};
 pub use group::{
     Attachment, ChangeError, CheckpointStatus, Group, GroupMeasures, GroupOptions, GroupStatus,
-    Looked, NodeRole, NotCopied, Progress, ShutdownError, VoterChange, Woken, tolerated_losses,
+    LeaseRead, NodeRole, NotCopied, Progress, ShutdownError, VoterChange, Woken, tolerated_losses,
 };
 pub use health::Health;
 pub use histogram::{AtomicHistogram, HistogramCounts};
 pub use node::{Address, NodeId};
 pub use peers::{Calls, Peers};
 pub use propose::proposal::Applied;
-pub use propose::space::{DiskStatus, Room};
+pub use propose::space::{DiskPressure, DiskStatus};
 pub use ratequeue_link::{CallRefused, LinkError, LinkOptions, ProbeError};
 pub use replay::{Replay, Replayed, verify_checkpoints};
 pub use replica::clock;
 pub use replica::growth::{CheckpointPolicy, CheckpointSkipped};
-pub use replica::journal::{EventBatch, EventReader, EventsError, Happening, JournalGap, Witness};
+pub use replica::journal::{
+    EntrySource, EventBatch, EventReader, EventsError, JournalEntry, JournalGap,
+};
 pub use timing::Timing;
 pub use transport::{Lane, NoTransport, Responses, Target, Transport, TransportError};

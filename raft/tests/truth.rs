@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use common::hub::Cluster;
 use common::*;
 use ratequeue_limiter::{
-    Attend, Call, Command, Detach, LEVEL_MAX, LeaseId, LeaseState, LeaseView, Outcome, Phase, Reply,
+    Call, Command, Detach, LEVEL_MAX, LeaseId, LeaseState, LeaseView, Outcome, Phase, Reattach,
+    Reply,
 };
 use ratequeue_raft::{Group, SubmitError};
 
@@ -207,7 +208,7 @@ async fn a_lease_whose_caller_is_away_is_claimed_before_it_is_said_to_be_held() 
     let looked = f.look(b.id).await.unwrap();
     assert_eq!((looked.call, looked.claimed, is_held(&looked.view.unwrap())), (7, false, true));
 
-    let attend = Command::Attend(Attend { lease: b.id, call: 8 });
+    let attend = Command::Reattach(Reattach { lease: b.id, call: 8 });
     assert!(is_held(&view(f.submit(attend).await.unwrap().outcome)));
     let looked = f.look(b.id).await.unwrap();
     assert_eq!((looked.call, looked.claimed), (8, true));

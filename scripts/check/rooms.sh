@@ -33,5 +33,5 @@ rooms limiter/src caps model limit collections state lease commands
 rooms raft/src caps sync node error health histogram timing transport time_left format replica checkpoint replay consensus backup propose group peers
 rooms src config audit backup node ops service http run cli
 without src/service axum clap http:: StatusCode hyper
-without src/ops axum clap http:: StatusCode hyper
+without src/cluster axum clap http:: StatusCode hyper
 exit $fail

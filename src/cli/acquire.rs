@@ -12,9 +12,9 @@ use ratequeue_api::{AcquireRequest, Lease, Load, ReleaseRequest, Released};
 use tokio::process::{Child, Command};
 
 use super::completions::resource_names;
-use super::signals::{Ending, Signals};
 use super::{Server, duration, failed, resource_name};
-use crate::cli::exit::{self, Exit, Failed};
+use crate::exit::{self, Exit, Failed};
+use crate::server::signals::{Ending, Signals};
 
 /// A time to live that is shorter than asked for by more than this was lowered, and did not only
 /// pass on the way.

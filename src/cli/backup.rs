@@ -16,10 +16,10 @@ use super::cluster::{NodeReport, Place, refuse_without_key};
 use super::failed;
 use super::output::{PRIVATE, json, print};
 use super::this_node::{Described, ThisNode};
+use crate::auth::keyring::unix_ms;
 use crate::backup::{BackupFile, Manifest, Splitter, read};
-use crate::cli::exit::{Exit, Failed};
 use crate::config::{ClusterFile, GLOBAL};
-use crate::node::keyring::unix_ms;
+use crate::exit::{Exit, Failed};
 
 /// How often the progress is shown.
 const SHOWN_EVERY: Duration = Duration::from_millis(200);

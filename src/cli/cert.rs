@@ -11,10 +11,10 @@ use ratequeue_link::Host;
 use ratequeue_storage::write_whole_as;
 use ratequeue_tls::issue::{Authority, Issued, Place, authority};
 
-use super::secure::in_folder;
-use crate::cli::exit::{Exit, Failed};
 use crate::cli::output::{PRIVATE, PUBLIC, print};
 use crate::config::{ClusterFile, NodeConfig};
+use crate::exit::{Exit, Failed};
+use crate::server::tls::in_folder;
 
 /// Makes certificates: a CA for a cluster, and what it signs for nodes and clients
 #[derive(Debug, Subcommand)]

@@ -9,8 +9,8 @@ use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
 
 use super::{DEAD_AFTER, DEFAULT_URL, block_on, failed, output};
-use crate::cli::access::Access;
-use crate::cli::exit::{Exit, Failed};
+use crate::cli::connection::Access;
+use crate::exit::{Exit, Failed};
 
 /// Set by the shell's script, to the name of the shell.
 pub const VARIABLE: &str = "RATEQUEUE_COMPLETE";

@@ -9,7 +9,7 @@ use ratequeue_api::key::{
 
 use super::output::{Failures, cell, json, print, table};
 use super::{Server, duration, failed};
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// Items on the pages that a list is read in.
 const PAGE_ITEMS: u64 = 500;

@@ -12,38 +12,28 @@
 //!   completions.rs  completions, also of names        duration.rs     times as people write them
 //! ```
 
-mod access;
 mod acquire;
-mod addresses;
-mod audit;
 mod backup;
 mod bench;
-mod callers;
 mod cert;
 mod cluster;
 mod completions;
+mod connection;
 mod doctor;
 mod duration;
-pub mod exit;
-mod forming;
 mod key;
 mod lease;
-mod listeners;
-mod log;
 mod man;
-mod memory;
+mod messages;
 mod output;
-mod parent;
 mod resource;
-mod secure;
 mod server;
-mod signals;
 mod stats;
 mod tail;
 mod this_node;
 mod top;
 mod verify;
-mod words;
+mod verify_log;
 
 use std::time::Duration;
 
@@ -53,10 +43,10 @@ use ratequeue_api::client::Client;
 use ratequeue_limiter::{BadName, ResourceName};
 use tokio::runtime::Builder;
 
-use self::access::Access;
-use self::exit::{Exit, Failed};
+use self::connection::Access;
+use self::messages::failed;
 use self::output::print;
-use self::words::failed;
+use crate::exit::{Exit, Failed};
 
 /// How long calls to the server may take, waits in the queue not counted.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -65,7 +55,7 @@ const DEAD_AFTER: Duration = Duration::from_secs(1);
 
 /// A rate limiter that is also a queue: exact, replicated, close to the workloads.
 #[derive(Debug, Parser)]
-#[command(name = "ratequeue", version, about, arg_required_else_help = true, after_help = exit::help())]
+#[command(name = "ratequeue", version, about, arg_required_else_help = true, after_help = crate::exit::help())]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -95,9 +85,9 @@ enum Command {
     Key(key::Key),
     Acquire(acquire::Acquire),
     #[command(subcommand)]
-    Log(audit::Log),
+    Log(verify_log::Log),
     Verify(verify::Verify),
-    VerifyLog(audit::VerifyLog),
+    VerifyLog(verify_log::VerifyLog),
     /// Makes certificates: a CA for a cluster, and what it signs for nodes and clients
     #[command(subcommand)]
     Cert(cert::Cert),

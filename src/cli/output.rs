@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// Who may read a secret: its owner.
 pub const PRIVATE: u32 = 0o600;

@@ -10,20 +10,24 @@ use ratequeue_link::{HostPort, ListenAddress};
 use ratequeue_tls::Subject;
 use tokio::runtime::Handle;
 
-use super::addresses::{Addresses, Advertised, from_here};
-use super::callers::Callers;
+use super::cluster::bootstrap::Forming;
+use super::duration;
 use super::duration::InvalidDuration;
-use super::forming::Forming;
-use super::secure::{PeerCertificates, Security, ServerTls};
-use super::signals::Signals;
 use super::this_node::{Described, ThisNode};
-use super::{duration, listeners, log, memory, parent};
-use crate::cli::exit::{Exit, Failed};
-use crate::http::server;
-use crate::run::{
+use crate::exit::{Exit, Failed};
+use crate::http::conn::server;
+use crate::server::addresses::{Addresses, Advertised, from_here};
+use crate::server::auth::Callers;
+use crate::server::listeners;
+use crate::server::logging;
+use crate::server::memory;
+use crate::server::parent;
+use crate::server::run::{
     BasePath, CheckpointPolicy, Descriptors, Listening, NodeOptions, OpenError, Origin, Pinned,
     Running, consensus_runtime,
 };
+use crate::server::signals::Signals;
+use crate::server::tls::{PeerCertificates, Security, ServerTls};
 
 /// Runs one node for trying out: one region, its state in a folder
 #[derive(Debug, Args)]
@@ -146,7 +150,7 @@ impl Metrics {
 impl Dev {
     pub fn run(self) -> Result<Exit, Failed> {
         // Before its certificates are read: one that ends soon is warned of.
-        log::install()?;
+        logging::install()?;
         let data = self.data.clone();
         let (checkpoint, pinned) = (self.checkpoints.policy(), self.metrics.pinned()?);
         let ca = self.tls.ca();
@@ -188,7 +192,7 @@ fn welcome(url: &str, data: &Path, ca: Option<&Path>) -> String {
 impl NodeArgs {
     pub fn run(self) -> Result<Exit, Failed> {
         self.parent.map_or(Ok(()), parent::end_with)?;
-        log::install()?;
+        logging::install()?;
         let Described { file, id, region, node } = self.this.read()?;
 
         let places = self.addresses.of(&node);

@@ -7,7 +7,7 @@ use ratequeue_api::event::{Event, EventKind};
 use super::completions::resource_names;
 use super::output::{json_line, print_line};
 use super::{Server, duration, failed, resource_name};
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// Shows what happens, as it happens: who waits, who is granted, what ends
 ///

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use rustix::system::uname;
 
-use super::addresses::ids_at;
-use crate::cli::exit::{Exit, Failed};
 use crate::config::{ClusterFile, NodeConfig};
+use crate::exit::{Exit, Failed};
+use crate::server::addresses::ids_at;
 
 #[derive(Debug, Args)]
 pub struct ThisNode {

@@ -8,10 +8,10 @@ use ratequeue_raft::{Replay, verify_checkpoints};
 use ratequeue_storage::{GroupName, Header, SlotError};
 use serde::Serialize;
 
-use super::audit::Stopped;
 use super::output::{json, print, table};
+use super::verify_log::Stopped;
 use crate::backup::read;
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// Checks the files of a stopped node, or a backup: whether each is whole, and what is in it
 ///

@@ -4,7 +4,7 @@ use ratequeue_api::ErrorCode;
 
 use super::convert;
 use super::problem::Failure;
-use crate::node::keyring::NotAdmitted;
+use crate::auth::keyring::NotAdmitted;
 use crate::service::Denied;
 
 /// One text for no key, a malformed, an unknown, an expired and a revoked one.

@@ -10,8 +10,10 @@ use ratequeue_api::{AcquireRequest, ExtendRequest, ReleaseRequest};
 use ratequeue_limiter::{KeyId, LeaseId, NamePattern, ResourceName};
 use serde_json::value::RawValue;
 
+use super::convert;
 use super::extract::{Json, RequestKey};
-use super::{convert, events, origin};
+use super::handlers::events;
+use super::origin;
 
 /// A body of each call that has one.
 pub fn bodies(bytes: &[u8]) {
@@ -56,7 +58,7 @@ pub fn texts(bytes: &[u8]) {
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let _ = (text.parse::<LeaseId>(), text.parse::<KeyId>(), events::resource_names(Some(text)));
-    crate::node::keyring::parse(text);
+    crate::auth::keyring::parse(text);
     let Some((pattern, name)) = text.split_once(' ') else { return };
     if let (Ok(pattern), Ok(name)) = (NamePattern::new(pattern), ResourceName::new(name)) {
         let _ = pattern.covers(name.as_str());

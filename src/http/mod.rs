@@ -11,38 +11,21 @@
 //!   server.rs    connections: seats.rs http2.rs head.rs secure.rs explain.rs idle.rs linger.rs stall.rs
 //! ```
 
-mod access;
-mod acquire;
-pub mod base_path;
-mod batch;
-mod cluster;
+mod auth;
+pub mod conn;
 mod convert;
-mod dashboard;
 mod denied;
-mod events;
-mod explain;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzz;
-mod head;
-mod http2;
-mod idle;
-mod keys;
-mod leases;
-mod linger;
+mod handlers;
 mod openapi;
 mod origin;
 mod problem;
 mod relayed;
-mod resources;
 mod respond;
 mod response;
-mod seats;
-mod secure;
-pub mod server;
 mod shared;
-mod stall;
-mod watch;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -84,7 +67,7 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
         Ok(key) => {
             let request_id = key.0.as_str().to_owned();
             request.extensions_mut().insert(key);
-            (request_id, access::guard(&service, request, next).await)
+            (request_id, auth::guard(&service, request, next).await)
         }
         // A key that is refused names no request: the problem is found by a name of its own.
         Err(failure) => (RequestKey::random_text(), failure.into_response()),

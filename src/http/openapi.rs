@@ -8,7 +8,16 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{acquire, batch, cluster, dashboard, events, keys, leases, resources, shared, watch};
+use super::handlers::acquire;
+use super::handlers::batch;
+use super::handlers::cluster;
+use super::handlers::dashboard;
+use super::handlers::events;
+use super::handlers::keys;
+use super::handlers::leases;
+use super::handlers::resources;
+use super::handlers::stats;
+use super::shared;
 use crate::service::Service;
 
 #[derive(OpenApi)]
@@ -38,8 +47,8 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(resources::get, resources::put, resources::patch, resources::delete))
         .routes(routes!(acquire::acquire))
         .routes(routes!(leases::list))
-        .routes(routes!(watch::stats))
-        .routes(routes!(watch::series))
+        .routes(routes!(stats::stats))
+        .routes(routes!(stats::series))
         .routes(routes!(events::events))
         .routes(routes!(leases::look))
         .routes(routes!(leases::release))
@@ -57,10 +66,10 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(keys::own))
         .routes(routes!(keys::revoke))
         .routes(routes!(keys::rotate))
-        .routes(routes!(watch::healthz))
-        .routes(routes!(watch::startupz))
-        .routes(routes!(watch::readyz))
-        .routes(routes!(watch::metrics))
+        .routes(routes!(stats::healthz))
+        .routes(routes!(stats::startupz))
+        .routes(routes!(stats::readyz))
+        .routes(routes!(stats::metrics))
         .routes(routes!(serve))
         .routes(routes!(dashboard::page))
         .routes(routes!(dashboard::asset))

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderName, Method, header};
 use ratequeue_api::header as names;
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
-use super::events::LAST_EVENT_ID;
+use super::handlers::events::LAST_EVENT_ID;
 use crate::node::Origin;
 
 /// How long a browser may remember that it may call.

@@ -8,10 +8,10 @@ use ratequeue_raft::{ChangeError, Group, SubmitError};
 
 use super::convert;
 use super::response::{DecidedBy, log_index};
+use crate::cluster::Refused;
 use crate::node::EVENT_STREAMS_MAX;
-use crate::node::aside::{NotRead, READS_MAX};
 use crate::node::peer_calls::Verdict;
-use crate::ops::Refused;
+use crate::node::slow_reads::{NotRead, READS_MAX};
 use crate::service::{Cause, Denied, ServiceError};
 
 /// When what a busy node has refused may be tried again, in milliseconds.

@@ -73,7 +73,7 @@ fn operations(item: &mut PathItem) -> impl Iterator<Item = (bool, &mut Operation
 fn complete_operation(path: &str, is_read: bool, operation: &mut Operation) {
     let has = |of| match of {
         Of::All => true,
-        Of::Calls => !super::server::HEALTH.contains(&path),
+        Of::Calls => !super::conn::server::HEALTH.contains(&path),
         Of::Bodies => operation.request_body.is_some(),
         Of::Writes => !is_read,
     };

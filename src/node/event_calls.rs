@@ -40,7 +40,7 @@ impl EventFilter {
 
 /// An event as callers are told of it, and what decides who is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ToldEvent {
+pub struct PublishedEvent {
     pub kind: EventKind,
     /// `None` when it is about its group.
     pub resource: Option<ResourceName>,
@@ -55,7 +55,7 @@ pub struct ToldEvent {
 /// What has happened in a group.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventsPage {
-    pub events: Vec<ToldEvent>,
+    pub events: Vec<PublishedEvent>,
     /// Everything up to this log index is told.
     pub after: u64,
     /// What was asked for is not known any more; from this log index on it is.

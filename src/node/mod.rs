@@ -17,22 +17,18 @@
 //!   ends.rs         why it does not start, or cannot go on
 //! ```
 
-pub mod aside;
+mod bootstrap;
 pub mod catalog;
 pub mod changes;
-pub mod counters;
 pub mod descriptors;
-mod ends;
+mod error;
 pub mod event_calls;
-mod founding;
-pub mod keyring;
 mod member;
-pub mod metrics;
 mod options;
 pub mod peer_calls;
 pub mod regions;
 pub mod restored;
-pub mod shares;
+pub mod slow_reads;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -50,18 +46,18 @@ use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, StateOptions, Stat
 use tokio::sync::{Notify, OnceCell, Semaphore, watch};
 use tokio_util::context::TokioContext;
 
-pub use ends::{Ended, ShutdownError, StartError};
+pub use error::{Ended, ShutdownError, StartError};
 pub use member::{Member, NoRegion};
 pub use options::{NodeOptions, Origin};
 pub use voters::global_voters;
 
+use crate::auth::keyring::Keyring;
 use crate::config::GLOBAL;
-use aside::Aside;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::stats::Stats;
 use changes::Changes;
-use counters::Stats;
-use keyring::Keyring;
-use metrics::Metrics;
 use regions::{Regions, address};
+use slow_reads::SlowReadQueue;
 
 /// A group of one has nobody to tell that it is there, and elects itself at once: it need not wake
 /// up for either.
@@ -93,15 +89,15 @@ pub struct Node {
     pub options: NodeOptions,
     pub stats: Stats,
     /// Where lists are made.
-    pub lists: Aside,
+    pub lists: SlowReadQueue,
     /// Where the metrics are rendered.
-    pub scrapes: Aside,
+    pub scrapes: SlowReadQueue,
     pub metrics: Metrics,
     /// Places for those who read events.
     pub event_streams: Arc<Semaphore>,
     pub changes: Changes,
     pub keyring: Keyring,
-    pub forming: founding::Forming,
+    pub forming: bootstrap::Forming,
     /// The nodes that this one founds its cluster with; `None` when it joins one.
     founding: Mutex<Option<Founding>>,
     /// The cluster begins with a backup, and not all of its nodes may have come yet.
@@ -142,14 +138,14 @@ impl Node {
         let node = Self {
             options,
             stats,
-            lists: Aside::new(Duration::ZERO),
-            scrapes: Aside::new(SCRAPES_APART),
+            lists: SlowReadQueue::new(Duration::ZERO),
+            scrapes: SlowReadQueue::new(SCRAPES_APART),
             metrics: Metrics::default(),
             event_streams: Arc::new(Semaphore::new(EVENT_STREAMS_MAX as usize)),
             changes: Changes::default(),
             keyring,
-            forming: founding::Forming::default(),
-            may_wait: AtomicBool::new(founding::is_restored(founding.as_ref())),
+            forming: bootstrap::Forming::default(),
+            may_wait: AtomicBool::new(bootstrap::is_restored(founding.as_ref())),
             founding: Mutex::new(founding),
             data,
             member: OnceCell::new(),
@@ -265,7 +261,7 @@ impl Node {
             transport: Arc::clone(transport),
             others: self.others_in(name),
             // Who is alone waits for nobody.
-            may_lead: is_alone || !founding::is_restored(self.founding().as_ref()),
+            may_lead: is_alone || !bootstrap::is_restored(self.founding().as_ref()),
             is_store_replaceable: !self.others_in(&self.options.region).is_empty(),
         };
         Ok(Group::open(options).await?)
@@ -391,7 +387,7 @@ impl Node {
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         let Some(member) = self.member.get() else { return Ok(()) };
         let (region, global) =
-            tokio::join!(ends::shut_down(&member.region), ends::shut_down(&member.global));
+            tokio::join!(error::shut_down(&member.region), error::shut_down(&member.global));
         if let Some(peers) = member.regions.peers() {
             peers.shutdown().await;
         }

@@ -10,7 +10,7 @@ use ratequeue_tls::PortTls;
 use tokio::runtime::Handle;
 
 use crate::config::{ClusterFile, Scheme};
-use crate::node::counters::Pinned;
+use crate::telemetry::stats::Pinned;
 
 /// Where a web page is from (RFC 6454): `https://admin.example`, as its browser says it.
 #[derive(Debug, Clone, PartialEq, Eq)]

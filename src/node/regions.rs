@@ -3,7 +3,7 @@
 //!
 //! Every node is a member of the global group, as a voter or a learner, and the address of a member
 //! says where the node is, how it is called, and in which region: `PEER HTTP REGION`, and what is
-//! under way with it (`crate::ops`). So the membership of the global group is the address book,
+//! under way with it (`crate::cluster`). So the membership of the global group is the address book,
 //! replicated to every node. Addresses of nodes are resolved here, the same for HTTP and the peer
 //! link:
 //!

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::{Acquire, LeaseState, LeaseView, LimitUsage, Phase, Refusal, Reply};
 use ratequeue_raft::{Group, SubmitError, Woken};
 
-use super::caller::Denied;
+use super::disconnect::DisconnectGuard;
 use super::error::{Cause, ServiceError};
 use super::router::{CallKind, Handled, Router, decided};
-use super::unanswered::Unanswered;
 use super::{Answered, Incoming, Service};
+use crate::auth::caller::Denied;
 use crate::node::Node;
 
 /// How long a granted call waits for this node to catch up with the leader, to tell what is left.
@@ -31,12 +31,12 @@ pub struct Acquired {
 
 /// What an acquire has come to, until its caller is told. When it is dropped before, he has hung up.
 #[must_use]
-pub struct Untold {
+pub struct PendingResponse {
     acquired: Acquired,
-    unanswered: Unanswered,
+    unanswered: DisconnectGuard,
 }
 
-impl Untold {
+impl PendingResponse {
     /// Its caller is being told.
     pub fn tell(self) -> Acquired {
         self.unanswered.answered();
@@ -54,14 +54,14 @@ impl Service {
         acquire: &Acquire,
         hold: Duration,
         call: &Incoming,
-    ) -> Result<Answered<Untold>, ServiceError> {
+    ) -> Result<Answered<PendingResponse>, ServiceError> {
         if self.node.is_stopping() {
             return Err(Cause::ShuttingDown.into());
         }
         let node = &*self.node;
         let router = Router::new(node, call, CallKind::Acquire)?;
         let decide = async |group: Group| {
-            let mut unanswered = Unanswered::new(&group, call.can_return);
+            let mut unanswered = DisconnectGuard::new(&group, call.can_return);
             let answer = decide_unanswered(node, &group, acquire, &mut unanswered, hold).await;
             self.untold(unanswered, answer, call)
         };
@@ -74,13 +74,13 @@ impl Service {
     /// Those of the acquire, and as [`Service::still_counts`].
     pub(super) fn untold(
         &self,
-        unanswered: Unanswered,
+        unanswered: DisconnectGuard,
         answer: Handled<Acquired>,
         call: &Incoming,
-    ) -> Handled<Untold> {
+    ) -> Handled<PendingResponse> {
         let unanswered = self.still_counts(unanswered, call)?;
         match answer {
-            Ok((acquired, index)) => Ok((Untold { acquired, unanswered }, index)),
+            Ok((acquired, index)) => Ok((PendingResponse { acquired, unanswered }, index)),
             Err(error) => {
                 unanswered.failed();
                 Err(error)
@@ -94,9 +94,9 @@ impl Service {
     /// When its API key ended while it waited. What it has is given back.
     fn still_counts(
         &self,
-        unanswered: Unanswered,
+        unanswered: DisconnectGuard,
         call: &Incoming,
-    ) -> Result<Unanswered, ServiceError> {
+    ) -> Result<DisconnectGuard, ServiceError> {
         if self.counts(&call.caller) {
             return Ok(unanswered);
         }
@@ -110,7 +110,7 @@ impl Service {
     /// As [`Service::still_counts`].
     pub(super) fn settle(
         &self,
-        unanswered: Unanswered,
+        unanswered: DisconnectGuard,
         is_ok: bool,
         call: &Incoming,
     ) -> Result<(), ServiceError> {
@@ -128,7 +128,7 @@ async fn decide_unanswered(
     node: &Node,
     group: &Group,
     acquire: &Acquire,
-    unanswered: &mut Unanswered,
+    unanswered: &mut DisconnectGuard,
     hold: Duration,
 ) -> Handled<Acquired> {
     let resource = &acquire.resource;
@@ -170,7 +170,7 @@ async fn decide_unanswered(
 pub async fn wait(
     node: &Node,
     group: &Group,
-    unanswered: &mut Unanswered,
+    unanswered: &mut DisconnectGuard,
     waiting: LeaseView,
     index: u64,
     hold: Duration,
@@ -209,9 +209,9 @@ pub(super) fn may_be_over(view: &LeaseView, index: u64) -> bool {
 /// again when it should have ended.
 ///
 /// # Errors
-/// As [`Unanswered::confirm`].
+/// As [`DisconnectGuard::confirm`].
 pub(super) async fn in_time(
-    unanswered: &mut Unanswered,
+    unanswered: &mut DisconnectGuard,
     mut view: LeaseView,
     least: Duration,
 ) -> Result<LeaseView, ServiceError> {

@@ -16,9 +16,9 @@ use ratequeue_raft::{Group, NodeId};
 use super::Service;
 use super::error::{Cause, ServiceError};
 use super::resources::exists_in;
+use crate::cluster;
 use crate::config::check_view;
 use crate::node::NotJoined;
-use crate::ops;
 
 /// How long a node may take to say that it is ready.
 const READY_WITHIN: Duration = Duration::from_secs(1);
@@ -26,19 +26,19 @@ const READY_WITHIN: Duration = Duration::from_secs(1);
 impl Service {
     /// The cluster as this node sees it.
     pub async fn cluster(&self) -> ClusterView {
-        ops::view::of(&self.node).await
+        cluster::view::of(&self.node).await
     }
 
     /// What this node says of itself.
     pub async fn report(&self) -> NodeReport {
         // Whoever asks does not wait until it is sure that there is no quorum.
         let ready = tokio::time::timeout(READY_WITHIN, self.ready()).await;
-        ops::view::report(&self.node, ready.is_ok_and(|ready| ready.is_ok())).await
+        cluster::view::report(&self.node, ready.is_ok_and(|ready| ready.is_ok())).await
     }
 
     /// All nodes of the cluster, and what each says of itself.
     pub async fn nodes(&self) -> NodesView {
-        ops::view::nodes(&self.node, self.report().await).await
+        cluster::view::nodes(&self.node, self.report().await).await
     }
 
     /// Has this node form its cluster, unless it is formed; says how far that is.
@@ -57,7 +57,7 @@ impl Service {
         let AdoptRequest { cluster_id, founding, reach, .. } = request;
         let node = Arc::clone(&self.node);
         let adopting = tokio::spawn(async move {
-            ops::founding::adopt(&node, &cluster_id, founding.as_ref()).await
+            cluster::founding::adopt(&node, &cluster_id, founding.as_ref()).await
         });
         let cluster_id = adopting.await.map_err(|_ended| Cause::ShuttingDown)??;
 
@@ -118,7 +118,7 @@ impl Service {
         // On its own, so that what was checked is recorded also when the caller hangs up.
         let node = Arc::clone(&self.node);
         let admitting = tokio::spawn(async move {
-            Ok::<_, NotJoined>(ops::admit(&node, node.joined_member()?, &request).await)
+            Ok::<_, NotJoined>(cluster::admit(&node, node.joined_member()?, &request).await)
         });
         Ok(admitting.await.map_err(|_ended| Cause::ShuttingDown)???)
     }

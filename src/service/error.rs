@@ -4,11 +4,11 @@ use ratequeue_api::cluster::NodeView;
 use ratequeue_limiter::{BadName, Refusal, ResourceName};
 use ratequeue_raft::{ChangeError, CheckpointSkipped, Group, NotCopied, SubmitError};
 
-use super::caller::Denied;
+use crate::auth::caller::Denied;
+use crate::cluster::Refused;
 use crate::config::InvalidNode;
-use crate::node::aside::NotRead;
+use crate::node::slow_reads::NotRead;
 use crate::node::{NoRegion, NotJoined};
-use crate::ops::Refused;
 
 /// A call that was not done.
 #[derive(Debug, thiserror::Error)]

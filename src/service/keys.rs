@@ -11,12 +11,12 @@ use ratequeue_limiter::{
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, sleep};
 
-use super::caller::{Caller, Denied};
 use super::error::{Cause, ServiceError};
 use super::router::decided;
 use super::{Decided, Service};
-use crate::node::keyring::{new_secret, unix_ms};
-use crate::node::shares::Share;
+use crate::auth::caller::{Caller, Denied};
+use crate::auth::keyring::{new_secret, unix_ms};
+use crate::auth::quotas::KeyQuota;
 use crate::node::{Member, Origin};
 
 /// Pause between two tries to make a key in a cluster that does not decide yet.
@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// What a call shows of who makes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shown<'a> {
+pub enum Credentials<'a> {
     Nothing,
     /// An API key, as its caller has written it.
     Key(&'a str),
@@ -80,9 +80,9 @@ impl Service {
     /// When there is none, or it does not count; and when it calls too often.
     pub async fn authenticate(
         &self,
-        shown: Shown<'_>,
+        shown: Credentials<'_>,
         is_relayed: bool,
-    ) -> Result<(Caller, Option<Share>), ServiceError> {
+    ) -> Result<(Caller, Option<KeyQuota>), ServiceError> {
         let Some(member) = self.protected() else { return Ok((Caller::Anybody, None)) };
         if self.waits_for_nodes() {
             // It waits for its nodes, and there is nothing to call but what brings them.
@@ -90,9 +90,9 @@ impl Service {
         }
         let (keyring, global) = (&self.node.keyring, &member.global);
         let known = match shown {
-            Shown::Key(text) => keyring.find(global, text).await?,
-            Shown::Certificate(id) => keyring.find_by_id(global, id).await?,
-            Shown::Nothing => None,
+            Credentials::Key(text) => keyring.find(global, text).await?,
+            Credentials::Certificate(id) => keyring.find_by_id(global, id).await?,
+            Credentials::Nothing => None,
         };
         let key = match known {
             Some(key) => key,
@@ -113,7 +113,7 @@ impl Service {
     ///
     /// # Errors
     /// When its API key calls too often, or has too many calls under way.
-    pub fn admit(&self, caller: &Caller) -> Result<Option<Share>, ServiceError> {
+    pub fn admit(&self, caller: &Caller) -> Result<Option<KeyQuota>, ServiceError> {
         let Caller::Key(key) = caller else { return Ok(None) };
         let admitted = self.node.keyring.admit(key);
         admitted.map(Some).map_err(|not| Cause::from(Denied::from(not)).into())

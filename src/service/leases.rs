@@ -8,13 +8,13 @@ use ratequeue_limiter::{
 use ratequeue_raft::Group;
 
 use super::acquire::{in_time, wait};
-use super::caller::Caller;
+use super::disconnect::DisconnectGuard;
 use super::error::ServiceError;
 use super::router::{CallKind, Router, decided};
-use super::unanswered::Unanswered;
 use super::{Answered, Incoming, Service};
+use crate::auth::caller::Caller;
 use crate::node::Node;
-use crate::node::aside::PIECE;
+use crate::node::slow_reads::PIECE;
 
 /// Pause between two looks at a lease of somebody else.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
@@ -91,8 +91,11 @@ impl Service {
             }
             // Whoever has the id can come back.
             let glances = hold.is_zero();
-            let mut unanswered =
-                if glances { Unanswered::glance(&group) } else { Unanswered::new(&group, true) };
+            let mut unanswered = if glances {
+                DisconnectGuard::glance(&group)
+            } else {
+                DisconnectGuard::new(&group, true)
+            };
             let view = look_unanswered(node, &group, lease, &mut unanswered, hold).await;
             let view = match view {
                 Ok(view) => in_time(&mut unanswered, view, Duration::from_millis(1)).await,
@@ -228,7 +231,7 @@ async fn look_unanswered(
     node: &Node,
     group: &Group,
     lease: LeaseId,
-    unanswered: &mut Unanswered,
+    unanswered: &mut DisconnectGuard,
     hold: Duration,
 ) -> Result<LeaseView, ServiceError> {
     let looked = group.look(lease).await?;

@@ -15,8 +15,9 @@
 //! [`Decided`] by a group of this node, or in another region, whose reply is passed on as it is.
 
 mod acquire;
-mod caller;
+mod batch;
 mod cluster;
+mod disconnect;
 mod error;
 mod events;
 mod keys;
@@ -26,25 +27,23 @@ mod put;
 pub mod relay;
 mod resources;
 mod router;
-mod together;
-mod unanswered;
-mod watch;
+mod stats;
 
 use std::fmt;
 use std::sync::Arc;
 
 use ratequeue_raft::{Group, NodeId};
 
-pub use acquire::{Acquired, Untold};
-pub use caller::{Caller, Denied};
+pub use crate::auth::caller::{Caller, Denied};
+pub use acquire::{Acquired, PendingResponse};
 pub use error::{Cause, ServiceError};
-pub use events::{EventQuery, EventStream, Place, Told};
-pub use keys::{KeyDraft, Shown};
+pub use events::{EventCursor, EventQuery, EventStream, StreamItem};
+pub use keys::{Credentials, KeyDraft};
 pub use leases::{LeaseCursor, LeasePage, LeaseQuery, ListState, ListedLease};
 pub use peers::{ApiHandler, peer_handler};
 pub use resources::{ResourcePage, ResourceQuery};
 pub use router::Attempt;
-pub use watch::{ResourceStanding, SeriesQuery, SeriesStanding};
+pub use stats::{ResourceStanding, SeriesQuery, SeriesStanding};
 
 use crate::node::Node;
 use crate::node::peer_calls::ApiCall;

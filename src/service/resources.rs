@@ -13,8 +13,8 @@ use super::error::{Cause, ServiceError};
 use super::relay::ANSWER_WITHIN;
 use super::router::{CallKind, Router, decided};
 use super::{Answered, Incoming, Service};
-use crate::node::aside::PIECE;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, RegionPage};
+use crate::node::slow_reads::PIECE;
 use crate::node::{Member, Node};
 
 /// How long the answer to a delete waits for the name to be free again.

@@ -38,26 +38,26 @@ impl Sum {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct QueuePosition {
     seq: u64,
     load: u64,
-    standing: Standing,
+    standing: QueueCounts,
 }
 
 /// Whether a place counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum QueueCounts {
     In,
     /// It is kept, and passed over.
     Aside,
     Gone,
 }
 
-impl Place {
+impl QueuePosition {
     fn sum(self) -> Sum {
         match self.standing {
-            Standing::In => Sum { count: 1, load: u128::from(self.load) },
-            Standing::Aside | Standing::Gone => Sum::default(),
+            QueueCounts::In => Sum { count: 1, load: u128::from(self.load) },
+            QueueCounts::Aside | QueueCounts::Gone => Sum::default(),
         }
     }
 }
@@ -65,7 +65,7 @@ impl Place {
 #[derive(Debug, Default)]
 pub(crate) struct PriorityQueue {
     /// In the order of `seq`.
-    places: Vec<Place>,
+    places: Vec<QueuePosition>,
     /// `tree[i]` sums the places from `i + 1 - lowbit(i + 1)` to `i`.
     tree: Vec<Sum>,
     total: Sum,
@@ -78,7 +78,7 @@ fn lowbit(i: usize) -> usize {
 }
 
 impl PriorityQueue {
-    fn push(&mut self, place: Place) {
+    fn push(&mut self, place: QueuePosition) {
         let i = self.places.len() + 1;
         let mut sum = place.sum();
         let mut step = 1;
@@ -111,24 +111,26 @@ impl PriorityQueue {
     }
 
     /// Gives a place another standing; false when it is not there, or has gone already.
-    fn stand(&mut self, seq: u64, standing: Standing) -> bool {
+    fn stand(&mut self, seq: u64, standing: QueueCounts) -> bool {
         let Some(at) = self.find(seq) else { return false };
-        let Some(place) = self.places.get_mut(at).filter(|place| place.standing != Standing::Gone)
+        let Some(place) =
+            self.places.get_mut(at).filter(|place| place.standing != QueueCounts::Gone)
         else {
             return false;
         };
-        let (before, was_aside) = (place.sum(), place.standing == Standing::Aside);
+        let (before, was_aside) = (place.sum(), place.standing == QueueCounts::Aside);
         place.standing = standing;
         let after = place.sum();
 
-        self.aside = self.aside + usize::from(standing == Standing::Aside) - usize::from(was_aside);
+        self.aside =
+            self.aside + usize::from(standing == QueueCounts::Aside) - usize::from(was_aside);
         self.total = self.total.minus(before).plus(after);
         let mut i = at + 1;
         while let Some(node) = self.tree.get_mut(i - 1) {
             *node = node.minus(before).plus(after);
             i += lowbit(i);
         }
-        if standing == Standing::Gone {
+        if standing == QueueCounts::Gone {
             self.pack();
         }
         true
@@ -143,7 +145,7 @@ impl PriorityQueue {
             return;
         }
         let mut packed = Self { aside: self.aside, ..Self::default() };
-        for place in self.places.iter().filter(|place| place.standing != Standing::Gone) {
+        for place in self.places.iter().filter(|place| place.standing != QueueCounts::Gone) {
             packed.push(*place);
         }
         *self = packed;
@@ -181,13 +183,13 @@ impl Queue {
             queue.places.last().is_none_or(|last| last.seq < seq),
             "who comes later stands behind"
         );
-        queue.push(Place { seq, load, standing: Standing::In });
+        queue.push(QueuePosition { seq, load, standing: QueueCounts::In });
     }
 
     /// Leaves the queue; false when it was not in it.
     pub fn remove(&mut self, priority: u8, seq: u64) -> bool {
         let Some(queue) = self.priorities.get_mut(&priority) else { return false };
-        let removed = queue.stand(seq, Standing::Gone);
+        let removed = queue.stand(seq, QueueCounts::Gone);
         if queue.kept() == 0 {
             self.priorities.remove(&priority);
         }
@@ -196,19 +198,19 @@ impl Queue {
 
     /// Is passed over from now on, and keeps its place.
     pub fn step_aside(&mut self, priority: u8, seq: u64) {
-        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Standing::Aside));
+        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, QueueCounts::Aside));
     }
 
     /// Has its turn again, at its old place.
     pub fn step_back(&mut self, priority: u8, seq: u64) {
-        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Standing::In));
+        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, QueueCounts::In));
     }
 
     /// True when it keeps a place, with a turn or without.
     pub fn keeps(&self, priority: u8, seq: u64) -> bool {
         let place =
             self.priorities.get(&priority).and_then(|queue| queue.places.get(queue.find(seq)?));
-        place.is_some_and(|place| place.standing != Standing::Gone)
+        place.is_some_and(|place| place.standing != QueueCounts::Gone)
     }
 
     /// All that keep a place, with a turn or without.
@@ -250,7 +252,7 @@ impl Queue {
             queue
                 .places
                 .iter()
-                .find(|place| place.standing != Standing::Gone)
+                .find(|place| place.standing != QueueCounts::Gone)
                 .map(|place| place.seq)
         };
         self.head().or_else(|| self.priorities.values().find_map(kept))

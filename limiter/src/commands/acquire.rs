@@ -5,7 +5,7 @@ use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::estimate::blocked;
 use crate::state::indexes::Remembered;
 use crate::state::lease::LeaseStage;
@@ -53,7 +53,7 @@ impl State {
         id: u64,
         acquire: &Acquire,
         refusal: &Refusal,
-    ) -> Result<(), Defect> {
+    ) -> Result<(), InvariantViolation> {
         let Some(rejection) = Rejection::of(refusal) else { return Ok(()) };
         let (load, priority) = (acquire.load.total(), acquire.priority.get());
         let resource = self.records.resource(id)?;

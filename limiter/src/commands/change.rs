@@ -14,7 +14,7 @@ use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};
 use crate::model::spec::{Cost, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::indexes::Remembered;
 use crate::state::lease::LeaseRecord;
 use crate::state::records::{RecordKey, RememberedRequest};
@@ -27,7 +27,7 @@ impl State {
         &mut self,
         request: &RequestId,
         body: u64,
-    ) -> Result<Option<Outcome>, Defect> {
+    ) -> Result<Option<Outcome>, InvariantViolation> {
         let answer = match self.recall(request)? {
             None => return Ok(None),
             Some(Remembered::Change(id)) => match self.records.remembered.get(id) {
@@ -120,10 +120,10 @@ impl State {
         entry: &mut Entry,
         id: u64,
         spec: ResourceSpec,
-    ) -> Result<(), Defect> {
+    ) -> Result<(), InvariantViolation> {
         let spec = self.specs.share(Arc::new(spec));
         let Some(resource) = self.records.resources.get_mut(id) else {
-            return Err(Defect::new("a resource is changed that is gone"));
+            return Err(InvariantViolation::new("a resource is changed that is gone"));
         };
         let Resource { record, live, .. } = resource;
         let held_cost = |cost: &Cost| held_cost(&live.held, &self.records.leases, cost);

@@ -6,7 +6,7 @@ use crate::model::command::{ClaimName, FenceClaims, UnclaimName};
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
 use crate::state::claim::Claim;
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::records::RecordKey;
 use crate::state::{Entry, State};
 
@@ -58,7 +58,8 @@ impl State {
 
     fn claim_reply(&self, id: u64, fresh: bool) -> Outcome {
         let claim = self.records.claims.get(id).map(|claim| claim.view());
-        let claim = claim.ok_or_else(|| Defect::new("a claim is gone that has a name"))?;
+        let claim =
+            claim.ok_or_else(|| InvariantViolation::new("a claim is gone that has a name"))?;
         Ok(Reply::Claimed { claim, fresh })
     }
 

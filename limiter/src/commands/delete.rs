@@ -3,7 +3,7 @@
 use crate::model::command::DeleteResource;
 use crate::model::event::EventKind;
 use crate::model::outcome::{Outcome, Refusal, Reply};
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::records::RecordKey;
 use crate::state::{Entry, State};
 
@@ -18,7 +18,7 @@ impl State {
         self.check_condition(found, delete.condition)?;
 
         let Some(resource) = self.records.resources.get_mut(id) else {
-            return Err(Defect::new("a name belongs to a resource that is gone").into());
+            return Err(InvariantViolation::new("a name belongs to a resource that is gone").into());
         };
         debug_assert!(!resource.deleted, "a deleted resource has no name");
         self.records.changes.edit(RecordKey::Resource(id), &mut resource.record).deleted = true;

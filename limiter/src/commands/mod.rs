@@ -94,7 +94,7 @@ impl State {
             Command::PutClaimed(put) => self.put_claimed(entry, put),
             Command::RaiseLevel(level) => Ok(self.raise_level(level)),
             Command::Call(call) => self.acquire(entry, call.acquire, call.call),
-            Command::Attend(attend) => self.attend(entry, attend),
+            Command::Reattach(attend) => self.attend(entry, attend),
             Command::Detach(detach) => self.detach(entry, &detach),
             Command::ChangeKey(change) => self.change_key(entry, change),
         }

@@ -3,7 +3,7 @@
 use crate::model::command::Release;
 use crate::model::lease_id::LeaseId;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Released, Reply};
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::lease::LeaseStage;
 use crate::state::{Entry, State};
 
@@ -17,7 +17,7 @@ impl State {
     fn released(&self, seq: u64) -> Outcome {
         let lease = self.records.lease(seq)?;
         let LeaseStage::Ended(end) = &lease.stage else {
-            return Err(Defect::new("a released lease has not ended").into());
+            return Err(InvariantViolation::new("a released lease has not ended").into());
         };
 
         match end.state {

@@ -15,7 +15,7 @@
 use crate::lease::transitions::Ending;
 use crate::model::command::NO_CALL;
 use crate::model::outcome::LeaseState;
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::lease::{Caller, LeaseStage, Presence};
 use crate::state::records::EditLease;
 use crate::state::{Entry, State};
@@ -28,7 +28,7 @@ impl State {
         entry: &mut Entry,
         seq: u64,
         call: u64,
-    ) -> Result<(), Defect> {
+    ) -> Result<(), InvariantViolation> {
         self.keep_alive(entry.now, seq)?;
         let lease = self.records.lease(seq)?;
         // What is overdue, and only left over because there was too much of it, is not revived.
@@ -60,7 +60,7 @@ impl State {
 
     /// Gives a lease that was passed over its turn again, unless it has become impossible
     /// meanwhile.
-    fn step_back(&mut self, entry: &mut Entry, seq: u64) -> Result<(), Defect> {
+    fn step_back(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(lease.is_waiting(), "only a waiting lease has a turn");
         resource.live.queue.step_back(lease.priority, seq);
@@ -71,7 +71,11 @@ impl State {
     }
 
     /// The last call for a lease has ended without an answer.
-    pub(crate) fn detach_caller(&mut self, entry: &mut Entry, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn detach_caller(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+    ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let claim_ms = self.records.resource(lease.resource)?.spec.queue.claim_ms;
         let caller = lease.caller;
@@ -96,7 +100,7 @@ impl State {
 
     /// Takes a lease that its caller is away from out of its turn, since its resource waits for no
     /// claims.
-    pub(crate) fn pass_over(&mut self, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn pass_over(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         self.edit_live(seq, |lease| lease.caller.presence = Presence::PassedOver)?;
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(lease.is_waiting(), "only a waiting lease has a turn");
@@ -106,7 +110,7 @@ impl State {
 
     /// Claims a held lease, as its holder has just shown to be there: the end of no call counts any
     /// more, and be it told late.
-    pub(crate) fn claim_lease(&mut self, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn claim_lease(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let caller = Caller { call: NO_CALL, presence: Presence::Attached, claim_until: None };
         if !lease.is_held() || lease.caller == caller {

@@ -4,14 +4,17 @@ use crate::model::lease_id::LeaseId;
 use crate::model::name::RequestId;
 use crate::model::outcome::Refusal;
 use crate::model::time::LogTime;
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::indexes::Remembered;
 use crate::state::{Entry, State};
 
 impl State {
     /// What this request id stands for. The held leases of a deleted resource are forgotten, also
     /// those that are left over because there were too many.
-    pub(crate) fn recall(&mut self, request: &RequestId) -> Result<Option<Remembered>, Defect> {
+    pub(crate) fn recall(
+        &mut self,
+        request: &RequestId,
+    ) -> Result<Option<Remembered>, InvariantViolation> {
         let found = self.find_request(request);
         let Some(Remembered::Lease(seq)) = found else { return Ok(found) };
         let lease = self.records.lease(seq)?;

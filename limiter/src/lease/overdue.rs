@@ -3,7 +3,7 @@
 
 use crate::lease::transitions::Ending;
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::estimate::blocked;
 use crate::state::lease::LeaseStage;
 use crate::state::records::{EditLease, RecordKey};
@@ -11,7 +11,11 @@ use crate::state::{Entry, State};
 
 impl State {
     /// Ends a lease if its timer has run out, in the way that came first; true when it did.
-    pub(crate) fn end_overdue(&mut self, entry: &mut Entry, seq: u64) -> Result<bool, Defect> {
+    pub(crate) fn end_overdue(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+    ) -> Result<bool, InvariantViolation> {
         let Some(lease) = self.records.leases.get(seq).filter(|lease| lease.is_overdue(entry.now))
         else {
             return Ok(false);
@@ -40,7 +44,9 @@ impl State {
                 self.lapse(entry, seq)?;
             }
             LeaseStage::Held(_) => self.end(entry, seq, Ending::of(LeaseState::Expired))?,
-            LeaseStage::Ended(_) => return Err(Defect::new("an ended lease has a timer")),
+            LeaseStage::Ended(_) => {
+                return Err(InvariantViolation::new("an ended lease has a timer"));
+            }
         }
 
         Ok(true)
@@ -48,10 +54,10 @@ impl State {
 
     /// Ends a lease that nobody has claimed. Nothing was done for it, so its charges are given back
     /// as far as they count.
-    fn lapse(&mut self, entry: &mut Entry, seq: u64) -> Result<(), Defect> {
+    fn lapse(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let LeaseStage::Held(holding) = &lease.stage else {
-            return Err(Defect::new("a lease lapses that is not held"));
+            return Err(InvariantViolation::new("a lease lapses that is not held"));
         };
 
         let mut ending = Ending::of(LeaseState::Lapsed);

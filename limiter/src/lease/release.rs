@@ -4,7 +4,7 @@ use crate::lease::transitions::Ending;
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::lease::LeaseStage;
 use crate::state::records::{EditLease, RecordKey};
 use crate::state::{Entry, State};
@@ -45,10 +45,17 @@ impl State {
     }
 
     /// Corrects the charges of a held lease to what was really used.
-    fn true_up(&mut self, entry: &Entry, seq: u64, used: &Load) -> Result<Ending, Defect> {
+    fn true_up(
+        &mut self,
+        entry: &Entry,
+        seq: u64,
+        used: &Load,
+    ) -> Result<Ending, InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let LeaseStage::Held(holding) = &lease.stage else {
-            return Err(Defect::new("charges are corrected of a lease that is not held"));
+            return Err(InvariantViolation::new(
+                "charges are corrected of a lease that is not held",
+            ));
         };
 
         let mut ending = Ending::of(LeaseState::Released);

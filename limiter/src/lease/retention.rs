@@ -4,14 +4,18 @@
 use crate::caps;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::indexes::Remembered;
 use crate::state::records::RecordKey;
 
 impl State {
     /// Forgets ended leases and changes, after an entry with so many events: those past their time,
     /// and the oldest when there are too many.
-    pub(crate) fn forget_old(&mut self, now: LogTime, events: usize) -> Result<(), Defect> {
+    pub(crate) fn forget_old(
+        &mut self,
+        now: LogTime,
+        events: usize,
+    ) -> Result<(), InvariantViolation> {
         let bounds_bytes = self.level().bounds_bytes();
         let more = if bounds_bytes {
             caps::FORGOTTEN_PER_ENTRY_MORE
@@ -74,14 +78,14 @@ impl State {
     }
 
     /// Takes its metadata from the oldest ended lease that has any; false when none has.
-    fn strip_oldest(&mut self) -> Result<bool, Defect> {
+    fn strip_oldest(&mut self) -> Result<bool, InvariantViolation> {
         let leases = &self.records.leases;
         let has_metadata =
             |seq: u64| leases.get(seq).is_some_and(|lease| !lease.metadata.is_empty());
         let Some(seq) = self.indexes.ended.first_with(has_metadata) else { return Ok(false) };
 
         let Some(lease) = self.records.leases.get_mut(seq) else {
-            return Err(Defect::new("an ended lease is gone that is listed"));
+            return Err(InvariantViolation::new("an ended lease is gone that is listed"));
         };
         let bytes = self.indexes.remembered_bytes.saturating_sub(lease.metadata_bytes());
         self.indexes.remembered_bytes = bytes;

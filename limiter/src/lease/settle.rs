@@ -4,14 +4,18 @@
 use crate::caps;
 use crate::lease::transitions::Ending;
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::lease::Presence;
 use crate::state::records::RecordKey;
 use crate::state::{Entry, State};
 
 impl State {
     /// Does what is due in one resource, before a command in it is decided.
-    pub(crate) fn settle_due(&mut self, entry: &mut Entry, id: u64) -> Result<(), Defect> {
+    pub(crate) fn settle_due(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+    ) -> Result<(), InvariantViolation> {
         if self.records.resources.get(id).is_some_and(|resource| resource.is_due(entry.now)) {
             self.settle_now(entry, id)?;
         }
@@ -19,7 +23,11 @@ impl State {
     }
 
     /// Does what is due in one resource for the sake of a command, and grants its queue what fits.
-    pub(crate) fn settle_now(&mut self, entry: &mut Entry, id: u64) -> Result<(), Defect> {
+    pub(crate) fn settle_now(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+    ) -> Result<(), InvariantViolation> {
         if self.level().shares_work() {
             entry.work_left = self.settle(entry, id, entry.work_left)?;
         } else {
@@ -35,7 +43,7 @@ impl State {
         entry: &mut Entry,
         id: u64,
         budget: usize,
-    ) -> Result<usize, Defect> {
+    ) -> Result<usize, InvariantViolation> {
         let Some(resource) = self.records.resources.get(id) else { return Ok(budget) };
         if resource.deleted {
             return self.dissolve(entry, id, budget);
@@ -55,20 +63,32 @@ impl State {
         Ok(left)
     }
 
-    fn expire(&mut self, entry: &mut Entry, id: u64, mut budget: usize) -> Result<usize, Defect> {
+    fn expire(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
         while budget > 0 {
             let first = self.records.resource(id)?.live.timers.first().copied();
             let Some((_, seq)) = first.filter(|(at, _)| *at <= entry.now) else { break };
             budget -= 1;
             if !self.end_overdue(entry, seq)? {
-                return Err(Defect::new("a timer has run out of a lease that is not overdue"));
+                return Err(InvariantViolation::new(
+                    "a timer has run out of a lease that is not overdue",
+                ));
             }
         }
         Ok(budget)
     }
 
     /// Goes on looking for waiting leases that a change of the limits has made impossible.
-    fn sweep(&mut self, entry: &mut Entry, id: u64, mut budget: usize) -> Result<usize, Defect> {
+    fn sweep(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
         while budget > 0 {
             let Some(resource) = self.records.resources.get_mut(id) else { break };
             let Some((priority, seq)) = resource.sweep.as_deref().copied() else { break };
@@ -84,7 +104,7 @@ impl State {
 
             let Some((_, seq)) = next else { break };
             let Some(lease) = self.records.leases.get(seq) else {
-                return Err(Defect::new("a lease is gone that is in the queue"));
+                return Err(InvariantViolation::new("a lease is gone that is in the queue"));
             };
             if let Some(refusal) = resource.impossible(&lease.load) {
                 self.end(entry, seq, Ending::refused(LeaseState::Rejected, refusal))?;
@@ -99,7 +119,7 @@ impl State {
         entry: &mut Entry,
         id: u64,
         mut budget: usize,
-    ) -> Result<usize, Defect> {
+    ) -> Result<usize, InvariantViolation> {
         let level = self.level();
         while budget > 0 {
             let resource = self.records.resource(id)?;
@@ -124,7 +144,12 @@ impl State {
 
     /// Ends the waiting leases of a deleted resource and forgets its held ones; the last step
     /// forgets the resource.
-    fn dissolve(&mut self, entry: &mut Entry, id: u64, mut budget: usize) -> Result<usize, Defect> {
+    fn dissolve(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
         while budget > 0 {
             let resource = self.records.resource(id)?;
             if let Some(seq) = resource.live.queue.any() {

@@ -16,7 +16,7 @@
 //! forgotten. The caller reschedules the resource. A held lease of a deleted resource is forgotten
 //! without an end (`forget_held`).
 //!
-//! What must hold before and after is asserted. What cannot be is a [`Defect`].
+//! What must hold before and after is asserted. What cannot be is a [`InvariantViolation`].
 
 use crate::caps;
 use crate::collections::index;
@@ -26,7 +26,7 @@ use crate::model::lease_id::LeaseId;
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::indexes::Remembered;
 use crate::state::lease::{Caller, Ended, Holding, LeaseRecord, LeaseStage, Presence};
 use crate::state::records::{EditLease, RecordKey};
@@ -61,7 +61,7 @@ impl State {
         acquire: Acquire,
         body: u64,
         call: u64,
-    ) -> Result<u64, Defect> {
+    ) -> Result<u64, InvariantViolation> {
         debug_assert!(self.find_request(&acquire.request).is_none(), "a request has one lease");
         let resource = self.records.resource(id)?;
         debug_assert!(!resource.deleted, "nothing is admitted to a deleted resource");
@@ -104,7 +104,11 @@ impl State {
     }
 
     /// Puts a new lease at the end of its priority in the queue.
-    pub(crate) fn enqueue(&mut self, entry: &mut Entry, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn enqueue(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+    ) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(lease.is_waiting(), "only a waiting lease joins the queue");
         debug_assert!(!resource.live.queue.keeps(lease.priority, seq), "it joins the queue once");
@@ -118,7 +122,7 @@ impl State {
     }
 
     /// Notes that somebody still asks for a lease, or did until now, if it waits.
-    pub(crate) fn keep_alive(&mut self, now: LogTime, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn keep_alive(&mut self, now: LogTime, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let LeaseStage::Waiting { alive_until, .. } = &lease.stage else { return Ok(()) };
         let next = now.after_us(caps::KEEPALIVE_US);
@@ -136,11 +140,11 @@ impl State {
     }
 
     /// Charges a new or waiting lease to all limits and makes it held. They must all fit.
-    pub(crate) fn grant(&mut self, entry: &mut Entry, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn grant(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let level = self.level();
         let EditLease { lease: tracked, resource, meta, changes } = self.records.lease_mut(seq)?;
         if !tracked.is_waiting() {
-            return Err(Defect::new("a lease is granted that does not wait"));
+            return Err(InvariantViolation::new("a lease is granted that does not wait"));
         }
         debug_assert!(!resource.deleted, "a deleted resource grants nothing");
         debug_assert!(
@@ -196,10 +200,10 @@ impl State {
         now: LogTime,
         seq: u64,
         deadline: LogTime,
-    ) -> Result<(), Defect> {
+    ) -> Result<(), InvariantViolation> {
         debug_assert!(deadline >= now, "a deadline lies ahead");
         if !self.records.lease(seq)?.is_held() {
-            return Err(Defect::new("a lease is prolonged that is not held"));
+            return Err(InvariantViolation::new("a lease is prolonged that is not held"));
         }
         self.edit_live(seq, |lease| {
             if let LeaseStage::Held(holding) = &mut lease.stage {
@@ -213,7 +217,7 @@ impl State {
         &mut self,
         seq: u64,
         change: impl FnOnce(&mut LeaseRecord),
-    ) -> Result<(), Defect> {
+    ) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         debug_assert!(!lease.is_ended(), "an ended lease stays as it is");
         let before = lease.timer();
@@ -235,7 +239,7 @@ impl State {
         entry: &mut Entry,
         seq: u64,
         ending: Ending,
-    ) -> Result<(), Defect> {
+    ) -> Result<(), InvariantViolation> {
         let state = ending.state;
         debug_assert!(
             !matches!(state, LeaseState::Waiting | LeaseState::Held),
@@ -257,7 +261,7 @@ impl State {
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
                 Some(holding.fencing_token)
             }
-            LeaseStage::Ended(_) => return Err(Defect::new("a lease ends twice")),
+            LeaseStage::Ended(_) => return Err(InvariantViolation::new("a lease ends twice")),
         };
         timer.map(|at| resource.live.timers.remove(&(at, seq)));
         resource.live.tidy();
@@ -292,7 +296,7 @@ impl State {
 
     /// Forgets an ended lease; the caller has taken it off the list of those. Its request may be
     /// used again.
-    pub(crate) fn forget(&mut self, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn forget(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         debug_assert!(lease.is_ended(), "only what has ended is forgotten");
         self.indexes.remembered_bytes =
@@ -302,7 +306,7 @@ impl State {
     }
 
     /// Forgets a held lease of a deleted resource.
-    pub(crate) fn forget_held(&mut self, seq: u64) -> Result<(), Defect> {
+    pub(crate) fn forget_held(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(
             resource.deleted && lease.is_held(),

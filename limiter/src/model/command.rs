@@ -46,7 +46,7 @@ pub enum Command {
     /// Asks for a lease, in a call whose end may be told later.
     Call(Call),
     /// Says that another call asks for a lease from now on, and claims it if it is held.
-    Attend(Attend),
+    Reattach(Reattach),
     /// Says that calls have ended without an answer.
     Detach(Detach),
     /// Creates, rotates or revokes an API key.
@@ -86,7 +86,7 @@ impl Command {
             | Self::Unclaim(_)
             | Self::Fence(_)
             | Self::RaiseLevel(_)
-            | Self::Attend(_)
+            | Self::Reattach(_)
             | Self::Detach(_)
             | Self::ChangeKey(_) => Ok(()),
         }
@@ -111,7 +111,7 @@ impl Command {
             | Self::Unclaim(_)
             | Self::Fence(_)
             | Self::RaiseLevel(_) => LEVEL_FIRST,
-            Self::Call(_) | Self::Attend(_) | Self::Detach(_) => LEVEL_CALLERS,
+            Self::Call(_) | Self::Reattach(_) | Self::Detach(_) => LEVEL_CALLERS,
             Self::ChangeKey(_) => LEVEL_KEYS,
         }
     }
@@ -133,7 +133,7 @@ impl Command {
             | Self::Keepalive(_)
             | Self::Tick
             | Self::RaiseLevel(_)
-            | Self::Attend(_)
+            | Self::Reattach(_)
             | Self::Detach(_)
             | Self::ChangeKey(_) => None,
         }
@@ -256,7 +256,7 @@ pub struct Call {
 /// Says that another call asks for a lease from now on. One that waits is kept alive and has its
 /// caller back; one that is held is claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attend {
+pub struct Reattach {
     /// Which lease.
     pub lease: LeaseId,
     /// The number of the call.

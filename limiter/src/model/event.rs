@@ -10,14 +10,14 @@ pub struct Event {
     /// The resource it concerns.
     pub resource: ResourceName,
     /// How the resource stands once it has happened; `None` when it is deleted.
-    pub standing: Option<Standing>,
+    pub standing: Option<QueueCounts>,
     /// What happened.
     pub kind: EventKind,
 }
 
 /// How many wait for a resource, and how many hold it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct QueueCounts {
     /// Leases in its queue.
     pub queue_depth: u64,
     /// Leases held.

@@ -27,7 +27,7 @@ pub const LEVEL_NAMES: u32 = 2;
 pub const LEVEL_KEYS: u32 = 3;
 
 /// The level that brings commands which a node forwards together.
-pub const LEVEL_TOGETHER: u32 = 3;
+pub const LEVEL_BATCH: u32 = 3;
 
 /// The highest level that this version can follow.
 pub const LEVEL_MAX: u32 = LEVEL_KEYS;

@@ -274,7 +274,7 @@ pub struct LeaseView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// In the queue.
-    Waiting(Place),
+    Waiting(QueuePosition),
     /// Held.
     Held(Grant),
     /// Over.
@@ -283,7 +283,7 @@ pub enum Phase {
 
 /// A place in the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct QueuePosition {
     /// From 1.
     pub position: u64,
     /// The loads of the leases before it, summed up.

@@ -7,9 +7,9 @@ use crate::model::outcome::Refusal;
 /// counted ([`crate::State::defects`]): every replica has the same records, so every replica meets
 /// it at the same command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Defect(&'static str);
+pub(crate) struct InvariantViolation(&'static str);
 
-impl Defect {
+impl InvariantViolation {
     #[cold]
     #[track_caller]
     pub fn new(what: &'static str) -> Self {
@@ -18,8 +18,8 @@ impl Defect {
     }
 }
 
-impl From<Defect> for Refusal {
-    fn from(Defect(what): Defect) -> Self {
+impl From<InvariantViolation> for Refusal {
+    fn from(InvariantViolation(what): InvariantViolation) -> Self {
         Self::Internal(what.to_owned())
     }
 }

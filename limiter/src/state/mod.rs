@@ -22,12 +22,12 @@ pub(crate) mod shelf;
 pub(crate) mod view;
 
 use crate::collections::shared::Shared;
-use crate::model::event::{Event, EventKind, Standing};
+use crate::model::event::{Event, EventKind, QueueCounts};
 use crate::model::level::{LEVEL_FIRST, Level};
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::changes::{Extent, NotCut, Period};
-use crate::state::defect::Defect;
+use crate::state::defect::InvariantViolation;
 use crate::state::indexes::Indexes;
 use crate::state::records::{Record, RecordKey, Records};
 use crate::state::resource::Resource;
@@ -70,7 +70,7 @@ pub(crate) struct Entry {
 impl Entry {
     /// Tells what has just happened to a resource, which is as it is after it.
     pub fn emit(&mut self, resource: &Resource, kind: EventKind) {
-        let standing = (!resource.deleted).then(|| Standing {
+        let standing = (!resource.deleted).then(|| QueueCounts {
             queue_depth: resource.live.queue.total().count,
             held: u64::try_from(resource.live.held.len()).unwrap_or(u64::MAX),
         });
@@ -78,7 +78,7 @@ impl Entry {
     }
 
     /// Notes a defect that nobody can be told of.
-    pub fn note(&mut self, _: Defect) {
+    pub fn note(&mut self, _: InvariantViolation) {
         self.defects += 1;
     }
 }

@@ -18,7 +18,7 @@ use crate::model::outcome::Reply;
 use crate::model::time::LogTime;
 use crate::state::changes::{ChangeTracker, Extent, Next, NotCut, Period, Tracked};
 use crate::state::claim::{Catalog, Claim};
-use crate::state::defect::{Defect, Inconsistent};
+use crate::state::defect::{Inconsistent, InvariantViolation};
 use crate::state::lease::LeaseRecord;
 use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::shelf::{Shelf, WrongKind};
@@ -261,25 +261,27 @@ impl Records {
     }
 
     /// A resource that must be there.
-    pub fn resource(&self, id: u64) -> Result<&Resource, Defect> {
-        self.resources.get(id).ok_or_else(|| Defect::new("a resource is gone that has leases"))
+    pub fn resource(&self, id: u64) -> Result<&Resource, InvariantViolation> {
+        self.resources
+            .get(id)
+            .ok_or_else(|| InvariantViolation::new("a resource is gone that has leases"))
     }
 
     /// A lease that must be there.
-    pub fn lease(&self, seq: u64) -> Result<&LeaseRecord, Defect> {
+    pub fn lease(&self, seq: u64) -> Result<&LeaseRecord, InvariantViolation> {
         self.leases
             .get(seq)
             .map(|lease| &**lease)
-            .ok_or_else(|| Defect::new("a lease is gone that is listed"))
+            .ok_or_else(|| InvariantViolation::new("a lease is gone that is listed"))
     }
 
     /// A live lease with its resource, both to be edited.
-    pub fn lease_mut(&mut self, seq: u64) -> Result<EditLease<'_>, Defect> {
+    pub fn lease_mut(&mut self, seq: u64) -> Result<EditLease<'_>, InvariantViolation> {
         let Some(lease) = self.leases.get_mut(seq) else {
-            return Err(Defect::new("a lease is gone that is listed"));
+            return Err(InvariantViolation::new("a lease is gone that is listed"));
         };
         let Some(resource) = self.resources.get_mut(lease.resource) else {
-            return Err(Defect::new("a resource is gone that has leases"));
+            return Err(InvariantViolation::new("a resource is gone that has leases"));
         };
         Ok(EditLease { lease, resource, meta: &mut self.meta, changes: &mut self.changes })
     }

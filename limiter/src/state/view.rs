@@ -7,8 +7,8 @@ use crate::model::lease_id::LeaseId;
 use crate::model::level::Level;
 use crate::model::name::{RequestId, ResourceName};
 use crate::model::outcome::{
-    End, Grant, LeaseState, LeaseView, LiveLeases, Phase, Place, QueueHead, Refusal, ResourceUsage,
-    ResourceView,
+    End, Grant, LeaseState, LeaseView, LiveLeases, Phase, QueueHead, QueuePosition, Refusal,
+    ResourceUsage, ResourceView,
 };
 use crate::model::time::LogTime;
 use crate::state::State;
@@ -354,9 +354,9 @@ fn place(
     until: LogTime,
     at: LogTime,
     level: Level,
-) -> Place {
+) -> QueuePosition {
     let ahead = resource.live.queue.ahead(lease.priority, seq);
-    Place {
+    QueuePosition {
         position: ahead.count + 1,
         load_ahead: u64::try_from(ahead.load).unwrap_or(u64::MAX),
         retry_after_ms: estimate_ms(resource, &lease.load, lease.priority, Some(seq), at, level),

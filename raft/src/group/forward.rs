@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ratequeue_codec::{self as codec, schema};
-use ratequeue_limiter::{Command, LEVEL_CALLERS, LEVEL_FIRST, LEVEL_TOGETHER, LeaseId};
+use ratequeue_limiter::{Command, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LeaseId};
 use ratequeue_link::CallRefused;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::error::SubmitError;
 use crate::group::handle::Group;
-use crate::group::look::Looked;
+use crate::group::read::LeaseRead;
 use crate::node::NodeId;
 use crate::propose::proposal::Applied;
 use crate::time_left;
@@ -40,7 +40,7 @@ pub(super) enum Question {
     /// How a lease is.
     Look(LeaseId),
     /// Whether there is room on its disk.
-    Room,
+    DiskPressure,
     /// To decide several commands.
     SubmitAll(Vec<Command>),
 }
@@ -52,8 +52,8 @@ impl Question {
         match self {
             Self::Submit(command) => command.level(),
             Self::ReadIndex => LEVEL_FIRST,
-            Self::Look(_) | Self::Room => LEVEL_CALLERS,
-            Self::SubmitAll(_) => LEVEL_TOGETHER,
+            Self::Look(_) | Self::DiskPressure => LEVEL_CALLERS,
+            Self::SubmitAll(_) => LEVEL_BATCH,
         }
     }
 }
@@ -63,8 +63,8 @@ impl Question {
 pub(super) enum Answer {
     Submitted(Box<Result<Applied, SubmitError>>),
     ReadIndex(Result<u64, SubmitError>),
-    Looked(Box<Result<Looked, SubmitError>>),
-    Room(bool),
+    LeaseRead(Box<Result<LeaseRead, SubmitError>>),
+    DiskPressure(bool),
     SubmittedAll(Vec<Result<Applied, SubmitError>>),
 }
 
@@ -187,13 +187,16 @@ impl Group {
 
     /// Another voter that answers and has room on its disk.
     pub(crate) async fn voter_with_room(&self) -> Option<NodeId> {
-        if self.level() < Question::Room.level() {
+        if self.level() < Question::DiskPressure.level() {
             return None;
         }
         let answering = self.answered_within(self.timing().election_max);
         for voter in self.status().voters.into_keys().filter(|voter| answering.contains(voter)) {
             if voter != self.node()
-                && matches!(self.call(voter, &Question::Room).await, Ok(Answer::Room(true)))
+                && matches!(
+                    self.call(voter, &Question::DiskPressure).await,
+                    Ok(Answer::DiskPressure(true))
+                )
             {
                 return Some(voter);
             }
@@ -244,8 +247,8 @@ impl Group {
                 *result
             }
             Answer::ReadIndex(_)
-            | Answer::Looked(_)
-            | Answer::Room(_)
+            | Answer::LeaseRead(_)
+            | Answer::DiskPressure(_)
             | Answer::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
         }
     }
@@ -257,8 +260,8 @@ impl Group {
             }
             Answer::ReadIndex(result) => result,
             Answer::Submitted(_)
-            | Answer::Looked(_)
-            | Answer::Room(_)
+            | Answer::LeaseRead(_)
+            | Answer::DiskPressure(_)
             | Answer::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
         }
     }
@@ -272,11 +275,11 @@ impl Group {
         match &answer {
             Answer::Submitted(result) => self.note_answer(result.as_ref().as_ref().err()),
             Answer::ReadIndex(result) => self.note_answer(result.as_ref().err()),
-            Answer::Looked(result) => self.note_answer(result.as_ref().as_ref().err()),
+            Answer::LeaseRead(result) => self.note_answer(result.as_ref().as_ref().err()),
             Answer::SubmittedAll(results) => {
                 results.iter().for_each(|result| self.note_answer(result.as_ref().err()));
             }
-            Answer::Room(_) => {}
+            Answer::DiskPressure(_) => {}
         }
         Ok(answer)
     }
@@ -345,8 +348,8 @@ impl Group {
             Question::ReadIndex => Answer::ReadIndex(
                 self.read_barrier_local().await.map(|()| self.applied_index().unwrap_or_default()),
             ),
-            Question::Look(lease) => Answer::Looked(Box::new(self.look_here(lease).await)),
-            Question::Room => Answer::Room(self.has_room()),
+            Question::Look(lease) => Answer::LeaseRead(Box::new(self.look_here(lease).await)),
+            Question::DiskPressure => Answer::DiskPressure(self.has_room()),
             Question::SubmitAll(commands) => {
                 Answer::SubmittedAll(self.submit_all_local(commands).await)
             }

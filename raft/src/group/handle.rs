@@ -23,7 +23,7 @@ use crate::health::Health;
 use crate::node::{Address, NodeId};
 use crate::propose::proposal::{self, Answer, Applied, Submitted, Together};
 use crate::propose::proposer;
-use crate::propose::space::{DiskStatus, Room};
+use crate::propose::space::{DiskPressure, DiskStatus};
 use crate::replica::Replica;
 use crate::replica::growth::CheckpointSkipped;
 use crate::replica::journal::EventReader;
@@ -293,7 +293,7 @@ impl Group {
     }
 
     pub(crate) fn has_room(&self) -> bool {
-        self.inner.space.room() == Room::Enough
+        self.inner.space.room() == DiskPressure::Enough
     }
 
     /// The last log index that this node has applied.

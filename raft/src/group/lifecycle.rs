@@ -98,8 +98,11 @@ impl Inner {
         );
 
         tasks.spawn(guarded(self.health.clone(), "level", raising));
-        let shortening =
-            room::shorten_log(Arc::clone(&self.replica), Arc::clone(&self.space), self.log.clone());
+        let shortening = disk_pressure::shorten_log(
+            Arc::clone(&self.replica),
+            Arc::clone(&self.space),
+            self.log.clone(),
+        );
         tasks.spawn(guarded(self.health.clone(), "room", shortening));
         let keeping = tick::keep_all(Arc::clone(&self.replica), own.clone());
         tasks.spawn(guarded(self.health.clone(), "places", keeping));
@@ -113,8 +116,11 @@ impl Inner {
         let mut tasks = self.tasks.lock();
         let keeping = tick::keep_alive(Arc::clone(&self.replica), group.downgrade());
         tasks.spawn(guarded(self.health.clone(), "keepalive", keeping));
-        let making_room =
-            room::hand_over(Arc::clone(&self.replica), Arc::clone(&self.space), group.downgrade());
+        let making_room = disk_pressure::hand_over(
+            Arc::clone(&self.replica),
+            Arc::clone(&self.space),
+            group.downgrade(),
+        );
         tasks.spawn(guarded(self.health.clone(), "hand over", making_room));
     }
 

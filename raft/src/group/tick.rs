@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::caps;
 use crate::group::handle::WeakGroup;
 use crate::propose::proposal::{Answer, Submitted};
-use crate::propose::space::Room;
+use crate::propose::space::DiskPressure;
 use crate::replica::Replica;
 use crate::replica::role::Role;
 
@@ -35,7 +35,11 @@ impl OwnCommands {
 
 /// Submits a tick whenever the state says that something is due, or could be forgotten, while this
 /// node leads. Asleep otherwise.
-pub(crate) async fn tick(replica: Arc<Replica>, room: impl Fn() -> Room, commands: OwnCommands) {
+pub(crate) async fn tick(
+    replica: Arc<Replica>,
+    room: impl Fn() -> DiskPressure,
+    commands: OwnCommands,
+) {
     let mut roles = replica.roles.subscribe();
     let mut forgets_from = LogTime::default();
     while wait_to_lead(&mut roles).await {
@@ -66,9 +70,9 @@ pub(crate) async fn tick(replica: Arc<Replica>, room: impl Fn() -> Room, command
 /// who call do it on the way; at once while there is no room for a checkpoint of all that it
 /// remembers, and the log cannot be purged for want of one. Where nothing is remembered, when to
 /// look again.
-fn forgets_at(replica: &Replica, room: Room) -> LogTime {
+fn forgets_at(replica: &Replica, room: DiskPressure) -> LogTime {
     match replica.machine.read().state.next_forgotten() {
-        Some(at) if room < Room::Enough => at,
+        Some(at) if room < DiskPressure::Enough => at,
         Some(at) => after(at, caps::FORGET_PATIENCE),
         None => after(replica.clock.now(), caps::FORGET_PATIENCE),
     }
@@ -204,7 +208,7 @@ mod tests {
 
     /// How long after a resource was made, when nobody calls any more, a tick comes, and the next
     /// one, in ms.
-    async fn ticks_with(room: Room) -> [u64; 2] {
+    async fn ticks_with(room: DiskPressure) -> [u64; 2] {
         let mut machine = Machine::default();
         machine.state.apply(1, LogTime(0), vec![put()]);
         let hand = Arc::new(Hand::default());
@@ -240,7 +244,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_past_is_forgotten_though_nobody_calls() {
-        assert_eq!(ticks_with(Room::Enough).await, [120_000, 120_100]);
-        assert_eq!(ticks_with(Room::Low).await, [60_000, 60_100]);
+        assert_eq!(ticks_with(DiskPressure::Enough).await, [120_000, 120_100]);
+        assert_eq!(ticks_with(DiskPressure::Low).await, [60_000, 60_100]);
     }
 }

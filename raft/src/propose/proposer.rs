@@ -24,7 +24,7 @@ use crate::format::types::{Data, LeaderId};
 use crate::health::Health;
 use crate::propose::level;
 use crate::propose::proposal::{self, Callers, Submitted};
-use crate::propose::space::{Room, Space};
+use crate::propose::space::{DiskPressure, Space};
 use crate::replica::Replica;
 use crate::transport::Transport;
 
@@ -252,8 +252,8 @@ impl Running {
     }
 
     /// Refuses what the disk has no room for.
-    fn keep_within(&mut self, room: Room) {
-        if room == Room::Enough {
+    fn keep_within(&mut self, room: DiskPressure) {
+        if room == DiskPressure::Enough {
             return;
         }
         self.refuse_if(SubmitError::StorageFull, |command| room < room_for(command));
@@ -298,25 +298,25 @@ impl Running {
 }
 
 /// How much room there must be for a command: least for what gives something back.
-fn room_for(command: &Command) -> Room {
+fn room_for(command: &Command) -> DiskPressure {
     match command {
         Command::PutResource(_)
         | Command::PatchResource(_)
         | Command::Acquire(_)
         | Command::Call(_)
         | Command::Claim(_)
-        | Command::PutClaimed(_) => Room::Enough,
+        | Command::PutClaimed(_) => DiskPressure::Enough,
         Command::Extend(_)
         | Command::DeleteResource(_)
         | Command::Keepalive(_)
-        | Command::Attend(_)
+        | Command::Reattach(_)
         | Command::ChangeKey(_)
-        | Command::RaiseLevel(_) => Room::Low,
+        | Command::RaiseLevel(_) => DiskPressure::Low,
         Command::Release(_)
         | Command::Detach(_)
         | Command::Unclaim(_)
         | Command::Fence(_)
-        | Command::Tick => Room::Scarce,
+        | Command::Tick => DiskPressure::Scarce,
     }
 }
 

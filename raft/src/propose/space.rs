@@ -13,7 +13,7 @@ use crate::replica::Replica;
 
 /// How much room is left, by what may still be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum DiskPressure {
     /// Nothing may be written any more.
     Gone,
     /// Only what ends leases.
@@ -28,7 +28,7 @@ pub enum Room {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskStatus {
     /// How much room is left.
-    pub room: Room,
+    pub room: DiskPressure,
     /// Free bytes.
     pub free_bytes: u64,
     /// Free bytes below which nothing new is taken on.
@@ -46,13 +46,18 @@ pub(crate) struct Space {
 /// The last look.
 #[derive(Debug, Clone, Copy)]
 struct Last {
-    room: Room,
+    room: DiskPressure,
     at: Option<Instant>,
 }
 
 impl Space {
     pub fn new(log_dir: PathBuf, replica: Arc<Replica>, slots: Arc<Slots>) -> Self {
-        Self { log_dir, replica, slots, last: Mutex::new(Last { room: Room::Enough, at: None }) }
+        Self {
+            log_dir,
+            replica,
+            slots,
+            last: Mutex::new(Last { room: DiskPressure::Enough, at: None }),
+        }
     }
 
     /// Bytes of records for which the reserve has room: see [`Slots::lacking_bytes`].
@@ -75,7 +80,7 @@ impl Space {
 
     /// How much room there is, as of a moment ago. If free space cannot be
     /// read, the last answer counts.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> DiskPressure {
         let now = Instant::now();
         let mut last = self.last.lock();
         if last.at.is_some_and(|at| now.saturating_duration_since(at) < caps::SPACE_CHECK_INTERVAL)
@@ -86,10 +91,10 @@ impl Space {
         last.at = Some(now);
         if let Some((free, limit)) = self.look() {
             let room = match free {
-                free if free < caps::FREE_BYTES_LAST => Room::Gone,
-                free if free < caps::FREE_BYTES_SCARCE => Room::Scarce,
-                free if limit.is_full(free, last.room < Room::Enough) => Room::Low,
-                _ => Room::Enough,
+                free if free < caps::FREE_BYTES_LAST => DiskPressure::Gone,
+                free if free < caps::FREE_BYTES_SCARCE => DiskPressure::Scarce,
+                free if limit.is_full(free, last.room < DiskPressure::Enough) => DiskPressure::Low,
+                _ => DiskPressure::Enough,
             };
             if room != last.room {
                 let (group, reserve) = (self.slots.group(), limit.free_bytes_min);

@@ -27,16 +27,16 @@ pub struct EventBatch {
     /// About when it was made. It never falls from one batch to the next.
     pub at: Instant,
     /// How this node came to know of it.
-    pub witness: Witness,
+    pub witness: EntrySource,
     /// What happened.
-    pub what: Happening,
+    pub what: JournalEntry,
     /// Each event as text, for all readers: made by the first who tells of the batch.
     pub texts: OnceLock<Box<[Arc<str>]>>,
 }
 
 /// How a node came to know of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Witness {
+pub enum EntrySource {
     /// It led the group when the entry was made. A new leader applies the last entries of the one
     /// before it: for those it is none.
     Leader,
@@ -48,7 +48,7 @@ pub enum Witness {
 
 /// What an entry did.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Happening {
+pub enum JournalEntry {
     /// Its commands, in order; at least one event.
     Events(Vec<Event>),
     /// A new leader began.
@@ -64,8 +64,8 @@ impl EventBatch {
     /// Events in it: at least one, since what did nothing is not recorded.
     fn events(&self) -> usize {
         match &self.what {
-            Happening::Events(events) => events.len(),
-            Happening::NewLeader { .. } => 1,
+            JournalEntry::Events(events) => events.len(),
+            JournalEntry::NewLeader { .. } => 1,
         }
     }
 }
@@ -178,12 +178,12 @@ impl Journal {
     }
 
     /// Takes in what an entry did, which this node has made as the leader if it `is_own`.
-    pub fn record(&self, index: u64, at: Instant, is_own: bool, what: Happening) {
+    pub fn record(&self, index: u64, at: Instant, is_own: bool, what: JournalEntry) {
         let mut kept = self.kept.lock();
         let witness = match (index <= kept.replayed_to, is_own) {
-            (true, _) => Witness::Replay,
-            (false, true) => Witness::Leader,
-            (false, false) => Witness::Follower,
+            (true, _) => EntrySource::Replay,
+            (false, true) => EntrySource::Leader,
+            (false, false) => EntrySource::Follower,
         };
         let at = kept.at.map_or(at, |newest| newest.max(at));
         kept.at = Some(at);
@@ -236,10 +236,10 @@ mod tests {
 
     use super::*;
 
-    fn events(count: usize) -> Happening {
+    fn events(count: usize) -> JournalEntry {
         let resource = ResourceName::new("a").unwrap();
         let event = Event { resource, standing: None, kind: EventKind::Deleted };
-        Happening::Events(vec![event; count])
+        JournalEntry::Events(vec![event; count])
     }
 
     fn indexes(journal: &Journal, after: u64, max: usize) -> Result<Vec<u64>, JournalGap> {
@@ -263,8 +263,8 @@ mod tests {
 
         let witnesses: Vec<_> =
             journal.after(10, 100).unwrap().iter().map(|batch| batch.witness).collect();
-        let Witness::Replay = witnesses[0] else { panic!("{witnesses:?}") };
-        assert_eq!(witnesses[2..], [Witness::Follower, Witness::Leader]);
+        let EntrySource::Replay = witnesses[0] else { panic!("{witnesses:?}") };
+        assert_eq!(witnesses[2..], [EntrySource::Follower, EntrySource::Leader]);
     }
 
     #[test]
@@ -291,7 +291,7 @@ mod tests {
         journal.restart(50);
         assert_eq!(indexes(&journal, 1, 1), Err(JournalGap { first_index: 51 }));
         assert_eq!(indexes(&journal, 50, 1), Ok(vec![]));
-        journal.record(51, earlier, false, Happening::NewLeader { leader: 3, term: 7 });
+        journal.record(51, earlier, false, JournalEntry::NewLeader { leader: 3, term: 7 });
         assert_eq!(indexes(&journal, 50, 1), Ok(vec![51]));
     }
 }

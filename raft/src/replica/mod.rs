@@ -24,7 +24,7 @@ use crate::replica::attachments::Attachments;
 use crate::replica::clock::LogClock;
 use crate::replica::due::Due;
 use crate::replica::growth::CheckpointTrigger;
-use crate::replica::journal::{Happening, Journal};
+use crate::replica::journal::{Journal, JournalEntry};
 use crate::replica::measures::Measures;
 use crate::replica::role::{LeaderContact, RoleWatch};
 use crate::sync::RwLock;
@@ -125,7 +125,7 @@ impl Replica {
         self.attachments.wake(&applied.events);
         if !applied.events.is_empty() {
             let made = self.made_at(batch.stamp);
-            let what = Happening::Events(applied.events);
+            let what = JournalEntry::Events(applied.events);
             self.journal.record(id.index, made, id.node == self.node, what);
         }
 
@@ -150,7 +150,7 @@ impl Replica {
         };
 
         if before.is_none_or(|before| (before.term, before.node) != (id.term, id.node)) {
-            let what = Happening::NewLeader { leader: id.node, term: id.term };
+            let what = JournalEntry::NewLeader { leader: id.node, term: id.term };
             self.journal.record(id.index, Instant::now(), id.node == self.node, what);
         }
     }
@@ -204,7 +204,7 @@ mod races;
 mod tests {
     use super::clock::SystemClock;
     use super::growth::CheckpointPolicy;
-    use super::journal::Witness;
+    use super::journal::EntrySource;
     use super::role::Role;
     use super::*;
     use crate::format::types::LeaderId;
@@ -222,6 +222,6 @@ mod tests {
 
         let batches = replica.journal.after(0, 2).unwrap();
         let witnesses: Vec<_> = batches.iter().map(|batch| batch.witness).collect();
-        assert_eq!(witnesses, [Witness::Follower, Witness::Leader]);
+        assert_eq!(witnesses, [EntrySource::Follower, EntrySource::Leader]);
     }
 }

@@ -22,8 +22,8 @@ use ratequeue_limiter::{
     ResourceName, ResourceSpec, Rule, TrueUp, TtlMs, WaitMs,
 };
 use ratequeue_raft::{
-    Address, Attachment, CheckpointPolicy, EventBatch, Group, GroupOptions, Happening, NoTransport,
-    OpenError, Timing, Transport, Woken,
+    Address, Attachment, CheckpointPolicy, EventBatch, Group, GroupOptions, JournalEntry,
+    NoTransport, OpenError, Timing, Transport, Woken,
 };
 use ratequeue_storage::{SpaceProbe, StateOptions, StateStore};
 
@@ -90,8 +90,8 @@ pub async fn acquired(group: &Group, command: Command) -> LeaseView {
 /// The events of a batch.
 pub fn happened(batch: &EventBatch) -> &[Event] {
     match &batch.what {
-        Happening::Events(events) => events,
-        Happening::NewLeader { .. } => &[],
+        JournalEntry::Events(events) => events,
+        JournalEntry::NewLeader { .. } => &[],
     }
 }
 

@@ -1,13 +1,13 @@
 //! What is told to whoever watches: the same on every node, in the order of the log.
 
 use futures::FutureExt;
-use ratequeue_raft::{EventsError, Group, Happening, NodeId, Witness};
+use ratequeue_raft::{EntrySource, EventsError, Group, JournalEntry, NodeId};
 
 use crate::common::*;
 use crate::{acquire_anywhere, three};
 
 /// All that a node's journal has.
-fn told(group: &Group) -> Vec<(u64, Happening, Witness)> {
+fn told(group: &Group) -> Vec<(u64, JournalEntry, EntrySource)> {
     let mut events = group.events(Some(0));
     let mut told = Vec::new();
     while let Some(read) = events.next(3).now_or_never() {
@@ -16,10 +16,10 @@ fn told(group: &Group) -> Vec<(u64, Happening, Witness)> {
     told
 }
 
-fn leaders(told: &[(u64, Happening, Witness)]) -> Vec<NodeId> {
-    let leader = |what: &Happening| match what {
-        Happening::NewLeader { leader, .. } => Some(*leader),
-        Happening::Events(_) => None,
+fn leaders(told: &[(u64, JournalEntry, EntrySource)]) -> Vec<NodeId> {
+    let leader = |what: &JournalEntry| match what {
+        JournalEntry::NewLeader { leader, .. } => Some(*leader),
+        JournalEntry::Events(_) => None,
     };
     told.iter().filter_map(|(_, what, _)| leader(what)).collect()
 }
@@ -41,7 +41,7 @@ async fn every_node_tells_the_same_also_after_a_restart() {
 
     let of = |node| told(cluster.group(node));
     let expected: Vec<_> = of(second).into_iter().map(|(at, what, _)| (at, what)).collect();
-    let events = expected.iter().filter(|(_, what)| matches!(what, Happening::Events(_)));
+    let events = expected.iter().filter(|(_, what)| matches!(what, JournalEntry::Events(_)));
     assert_eq!(events.count(), 7, "{expected:?}");
     for node in cluster.nodes() {
         let told: Vec<_> = of(node).into_iter().map(|(at, what, _)| (at, what)).collect();
@@ -50,9 +50,9 @@ async fn every_node_tells_the_same_also_after_a_restart() {
     assert!(leaders(&of(second)).ends_with(&[second]), "{:?}", leaders(&of(second)));
 
     // Each knows how it came to know of them.
-    let replayed = of(first).iter().filter(|told| told.2 == Witness::Replay).count();
+    let replayed = of(first).iter().filter(|told| told.2 == EntrySource::Replay).count();
     assert!(replayed >= before, "{replayed} of {before}");
-    let led = |node: NodeId| of(node).iter().filter(|told| told.2 == Witness::Leader).count();
+    let led = |node: NodeId| of(node).iter().filter(|told| told.2 == EntrySource::Leader).count();
     assert!(led(second) > 0);
     assert_eq!(led(first), 0);
 

@@ -18,10 +18,10 @@ use tokio::task::JoinSet;
 
 use super::Call;
 use super::caller::{Caller, Target};
-use crate::cli::exit::{Exit, Failed};
 use crate::cli::output::{json, print};
-use crate::cli::signals::Signals;
 use crate::cli::{Server, duration, failed};
+use crate::exit::{Exit, Failed};
+use crate::server::signals::Signals;
 
 /// Calls that are due and that nobody is free for yet. The next ones are handed out late, and count
 /// from when they were due.

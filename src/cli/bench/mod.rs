@@ -17,7 +17,7 @@ use clap::{Subcommand, ValueEnum};
 use tokio::runtime::Builder;
 
 use super::block_on_threads;
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// Measures how fast a server answers
 #[derive(Debug, Subcommand)]

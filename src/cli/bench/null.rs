@@ -7,8 +7,8 @@ use axum::serve::ListenerExt;
 use clap::Args;
 use tokio::net::TcpListener;
 
-use crate::cli::exit::{Exit, Failed};
 use crate::cli::output::print_line;
+use crate::exit::{Exit, Failed};
 
 /// Serves an answer that costs nothing, whatever is asked: the yardstick of the others
 #[derive(Debug, Args)]

@@ -18,12 +18,12 @@ use ratequeue_api::key::{CreateKeyRequest, KeyAction, KeyScope};
 
 use super::nodes::client_of;
 use super::{FILE, LOOK_PAUSE, NodeReport, Nodes, Silence, is_formed};
-use crate::cli::access::Access;
-use crate::cli::callers::administrator_key;
-use crate::cli::exit::{Exit, Failed};
+use crate::cli::connection::Access;
 use crate::cli::{failed, print};
 use crate::config::{ClusterFile, GLOBAL};
+use crate::exit::{Exit, Failed};
 use crate::node::restored::first_number;
+use crate::server::auth::administrator_key;
 
 /// How long the nodes are given to agree on leaders.
 const READY_WITHIN: Duration = Duration::from_secs(15);

@@ -11,9 +11,9 @@ use clap::Args;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, NodeView};
 
 use super::{ClusterArgs, Nodes, Place};
-use crate::cli::exit::{Exit, Failed};
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
+use crate::exit::{Exit, Failed};
 
 /// Pause between two questions how far a change is.
 const WATCH_PAUSE: Duration = Duration::from_millis(200);

@@ -7,6 +7,7 @@
 //!   leader.rs   hands leadership over
 //! ```
 
+pub mod bootstrap;
 mod init;
 mod leader;
 mod members;
@@ -24,7 +25,7 @@ use self::nodes::is_formed;
 pub use self::nodes::{FILE, NodeReport, Nodes, Silence, refuse_without_key};
 use self::place::ClusterArgs;
 pub use self::place::Place;
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// How long one node is given to do what it is asked for.
 const NODE_PATIENCE: Duration = Duration::from_secs(5);

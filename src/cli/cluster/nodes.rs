@@ -11,10 +11,10 @@ use ratequeue_api::cluster::{
 };
 
 use super::{LEADER_WITHIN, LOOK_PAUSE, NODE_PATIENCE};
-use crate::cli::access::Access;
-use crate::cli::exit::{Exit, Failed};
+use crate::cli::connection::Access;
 use crate::cli::{DEAD_AFTER, failed};
 use crate::config::GLOBAL;
+use crate::exit::{Exit, Failed};
 
 /// What says which nodes there are, when it is a file.
 pub const FILE: &str = "the file";

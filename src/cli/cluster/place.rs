@@ -9,9 +9,9 @@ use ratequeue_api::cluster::{ClusterView, NodeView};
 use super::NODE_PATIENCE;
 use super::nodes::{FILE, Nodes, Silence, client_of, look};
 use crate::cli::DEFAULT_URL;
-use crate::cli::access::{Access, told_by};
-use crate::cli::exit::{Exit, Failed};
+use crate::cli::connection::{Access, told_by};
 use crate::config::ClusterFile;
+use crate::exit::{Exit, Failed};
 
 /// The file of a cluster, for commands that need what only a file says.
 #[derive(Debug, Args)]

@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use super::{NodeReport, Nodes, Place};
 use crate::cli::doctor;
-use crate::cli::exit::{Exit, Failed};
 use crate::cli::output::{NONE, cell, json, print, table};
 use crate::config::GLOBAL;
+use crate::exit::{Exit, Failed};
 
 /// Shows regions, groups, leaders, voters, lag; exits with 1 when a member is not healthy, and says what
 /// mends it

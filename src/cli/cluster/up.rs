@@ -12,10 +12,10 @@ use futures::stream::FuturesUnordered;
 use tokio::process::{Child, Command};
 
 use super::{ClusterArgs, LOOK_PAUSE, Nodes, init};
-use crate::cli::exit::{Exit, Failed};
 use crate::cli::output::print;
-use crate::cli::signals::{Ending, Signals};
 use crate::config::ClusterFile;
+use crate::exit::{Exit, Failed};
+use crate::server::signals::{Ending, Signals};
 
 /// How long the processes are given to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);

@@ -14,9 +14,9 @@ use ratequeue_api::cluster::NodesView;
 
 use self::findings::{Finding, Patient, Verdict, findings};
 use super::cluster::{NodeReport, Place, refuse_without_key};
-use crate::cli::exit::{Exit, Failed};
+use crate::auth::keyring::unix_ms;
 use crate::cli::output::{json, print};
-use crate::node::keyring::unix_ms;
+use crate::exit::{Exit, Failed};
 
 /// How long a node may take that waits for others itself.
 const ASKED_WITHIN: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::differences::ADDED;
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// Entries that one folder may hold, whatever they are.
 const ENTRIES_MAX: usize = 10_000;

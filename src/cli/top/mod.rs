@@ -30,7 +30,7 @@ use self::ask::{Overview, Source};
 use self::rows::{Column, Row};
 use super::output::{json, print, table};
 use super::{Server, failed};
-use crate::cli::exit::{Exit, Failed};
+use crate::exit::{Exit, Failed};
 
 /// Shows how all resources stand, live in the terminal: who waits, who holds, and what blocks
 ///

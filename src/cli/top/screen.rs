@@ -14,9 +14,9 @@ use super::ask::{Answer, Overview, Source};
 use super::picture::draw;
 use super::state::{State, Wish};
 use crate::cli::Server;
-use crate::cli::access::told_by;
-use crate::cli::exit::{Exit, Failed};
-use crate::cli::signals::Signals;
+use crate::cli::connection::told_by;
+use crate::exit::{Exit, Failed};
+use crate::server::signals::Signals;
 
 /// How often the picture is drawn anew when nothing happens: it says how old it is.
 const TICK: Duration = Duration::from_secs(1);

@@ -6,9 +6,9 @@ use std::time::Duration;
 use ratequeue_raft::{EventReader, EventsError, Group, SubmitError};
 use tokio::time::sleep;
 
-use super::Place;
+use super::EventCursor;
 use super::shown;
-use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, ToldEvent};
+use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
 use crate::node::peer_calls::{PeerAnswer, PeerCall};
 use crate::node::{Member, Node};
 use crate::service::error::{Cause, ServiceError};
@@ -65,7 +65,7 @@ enum Source {
 /// What a feed comes to next.
 pub enum Next {
     /// All that is asked for up to its position: maybe nothing.
-    Events(Vec<ToldEvent>),
+    Events(Vec<PublishedEvent>),
     Gap(u64),
     Lagged,
     Ended,
@@ -76,7 +76,7 @@ impl Feed {
         node: &Arc<Node>,
         member: &Member,
         group: String,
-        place: Option<&Place>,
+        place: Option<&EventCursor>,
         filter: &Arc<EventFilter>,
     ) -> Result<Self, ServiceError> {
         // The entry is read again: its later events are not known.
@@ -108,8 +108,8 @@ impl Feed {
     }
 
     /// Where a caller goes on that knows all up to the position.
-    pub fn place(&self) -> Place {
-        Place { group: self.group.clone(), index: self.position() + 1, ordinal: 0 }
+    pub fn place(&self) -> EventCursor {
+        EventCursor { group: self.group.clone(), index: self.position() + 1, ordinal: 0 }
     }
 
     pub async fn next(&mut self) -> Next {

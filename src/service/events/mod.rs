@@ -28,10 +28,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::Service;
-use super::caller::Caller;
 use super::error::{Cause, ServiceError};
-use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, ToldEvent};
-use crate::node::shares::Share;
+use crate::auth::caller::Caller;
+use crate::auth::quotas::KeyQuota;
+use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
 use crate::node::{Member, Node};
 use feed::{EVENTS_AT_ONCE, Feed, Next};
 
@@ -45,14 +45,14 @@ pub struct EventQuery {
     /// Of this region, or the global group; of both groups of this node when absent.
     pub region: Option<String>,
     /// From these places on; from now on in groups without one.
-    pub resume: Vec<Place>,
+    pub resume: Vec<EventCursor>,
     /// Who asks: events of what it may not see are left out.
     pub caller: Caller,
 }
 
 /// A place in the log of a group: the event with this ordinal, or the beginning of the entry (0).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct EventCursor {
     pub group: String,
     pub index: u64,
     pub ordinal: u32,
@@ -60,23 +60,23 @@ pub struct Place {
 
 /// What a stream tells next.
 #[derive(Debug)]
-pub enum Told {
+pub enum StreamItem {
     Ready(EventsReady),
     /// What is asked for of a group, maybe nothing, and the place up to which that is all.
-    Events(Vec<ToldEvent>, Place),
+    Events(Vec<PublishedEvent>, EventCursor),
     Gap(EventsGap),
     /// The last that it tells.
     Lagged(EventsLagged),
 }
 
 /// The place of a stream at this node, and in the share of its API key.
-type Seat = (OwnedSemaphorePermit, Option<Share>);
+type Seat = (OwnedSemaphorePermit, Option<KeyQuota>);
 
 /// How often a quiet stream sees whether its caller still counts.
 const CALLER_CHECK: Duration = Duration::from_secs(1);
 
 /// A stream of events. It ends when the node stops, its reader has lagged, or a region is lost.
-pub type EventStream = Pin<Box<dyn Stream<Item = Told> + Send>>;
+pub type EventStream = Pin<Box<dyn Stream<Item = StreamItem> + Send>>;
 
 impl Service {
     /// The events that a caller wants, as they happen.
@@ -178,13 +178,14 @@ fn told_to(service: Service, caller: Caller, told: EventStream) -> EventStream {
     };
     let told = told.take_until(Box::pin(ended)).take_while(move |_| std::future::ready(counts()));
 
-    let may_see =
-        move |event: &ToldEvent| event.resource.as_ref().is_none_or(|name| caller.may_read(name));
+    let may_see = move |event: &PublishedEvent| {
+        event.resource.as_ref().is_none_or(|name| caller.may_read(name))
+    };
     told.map(move |told| match told {
-        Told::Events(events, place) => {
-            Told::Events(events.into_iter().filter(&may_see).collect(), place)
+        StreamItem::Events(events, place) => {
+            StreamItem::Events(events.into_iter().filter(&may_see).collect(), place)
         }
-        other @ (Told::Ready(_) | Told::Gap(_) | Told::Lagged(_)) => other,
+        other @ (StreamItem::Ready(_) | StreamItem::Gap(_) | StreamItem::Lagged(_)) => other,
     })
     .boxed()
 }
@@ -193,10 +194,10 @@ fn told_to(service: Service, caller: Caller, told: EventStream) -> EventStream {
 fn stream_of(node: Arc<Node>, seat: Seat, feeds: Vec<Feed>) -> EventStream {
     let at: BTreeMap<_, _> =
         feeds.iter().map(|feed| (feed.group.clone(), feed.position())).collect();
-    let told: SelectAll<BoxStream<'static, Option<Told>>> =
+    let told: SelectAll<BoxStream<'static, Option<StreamItem>>> =
         stream::select_all(feeds.into_iter().map(|feed| told_by(feed).boxed()));
 
-    let ready = stream::once(async { Some(Told::Ready(EventsReady { at })) });
+    let ready = stream::once(async { Some(StreamItem::Ready(EventsReady { at })) });
     // The first feed that ends, ends them all: its reader is to come back.
     let told = ready.chain(told).take_while(|told| std::future::ready(told.is_some()));
     let told = told.filter_map(std::future::ready);
@@ -211,7 +212,7 @@ fn stream_of(node: Arc<Node>, seat: Seat, feeds: Vec<Feed>) -> EventStream {
 }
 
 /// What a feed tells; `None` when it ends.
-fn told_by(feed: Feed) -> impl Stream<Item = Option<Told>> + Send {
+fn told_by(feed: Feed) -> impl Stream<Item = Option<StreamItem>> + Send {
     stream::unfold(Some((feed, false)), async |state| {
         let (mut feed, is_over) = state?;
         if is_over {
@@ -219,11 +220,13 @@ fn told_by(feed: Feed) -> impl Stream<Item = Option<Told>> + Send {
         }
         let group = feed.group.clone();
         Some(match feed.next().await {
-            Next::Events(events) => (Some(Told::Events(events, feed.place())), Some((feed, false))),
-            Next::Gap(first_index) => {
-                (Some(Told::Gap(EventsGap { group, first_index })), Some((feed, false)))
+            Next::Events(events) => {
+                (Some(StreamItem::Events(events, feed.place())), Some((feed, false)))
             }
-            Next::Lagged => (Some(Told::Lagged(EventsLagged { group })), Some((feed, true))),
+            Next::Gap(first_index) => {
+                (Some(StreamItem::Gap(EventsGap { group, first_index })), Some((feed, false)))
+            }
+            Next::Lagged => (Some(StreamItem::Lagged(EventsLagged { group })), Some((feed, true))),
             Next::Ended => (None, None),
         })
     })

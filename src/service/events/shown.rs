@@ -6,12 +6,16 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use ratequeue_api::ErrorCode;
 use ratequeue_api::event::{Event, EventKind};
 use ratequeue_limiter::{self as core, LeaseId, LeaseState, Rejection, ResourceName};
-use ratequeue_raft::{EventBatch, Group, Happening};
+use ratequeue_raft::{EventBatch, Group, JournalEntry};
 
-use crate::node::event_calls::{EventFilter, ToldEvent};
+use crate::node::event_calls::{EventFilter, PublishedEvent};
 
 /// The events of these batches that pass, as callers are told of them.
-pub fn all(group: &Group, batches: &[Arc<EventBatch>], filter: &EventFilter) -> Vec<ToldEvent> {
+pub fn all(
+    group: &Group,
+    batches: &[Arc<EventBatch>],
+    filter: &EventFilter,
+) -> Vec<PublishedEvent> {
     let mut told = Vec::new();
     for batch in batches {
         let mut tell = |kind, resource: Option<&ResourceName>, at: usize, ordinal| {
@@ -22,17 +26,17 @@ pub fn all(group: &Group, batches: &[Arc<EventBatch>], filter: &EventFilter) -> 
             let texts = batch.texts.get_or_init(|| texts(group, batch));
             if let Some(json) = texts.get(at) {
                 let (resource, json) = (resource.cloned(), Arc::clone(json));
-                told.push(ToldEvent { kind, resource, index: batch.index, ordinal, json });
+                told.push(PublishedEvent { kind, resource, index: batch.index, ordinal, json });
             }
         };
 
         match &batch.what {
-            Happening::Events(events) => {
+            JournalEntry::Events(events) => {
                 for ((at, event), ordinal) in events.iter().enumerate().zip(1..) {
                     tell(kind_of(&event.kind), Some(&event.resource), at, ordinal);
                 }
             }
-            Happening::NewLeader { .. } => tell(EventKind::LeaderChanged, None, 0, 1),
+            JournalEntry::NewLeader { .. } => tell(EventKind::LeaderChanged, None, 0, 1),
         }
     }
     told
@@ -41,7 +45,7 @@ pub fn all(group: &Group, batches: &[Arc<EventBatch>], filter: &EventFilter) -> 
 /// The events of a batch as JSON.
 fn texts(group: &Group, batch: &EventBatch) -> Box<[Arc<str>]> {
     let events: Vec<_> = match &batch.what {
-        Happening::Events(events) => {
+        JournalEntry::Events(events) => {
             let at =
                 |ordinal, event: &core::Event| new(group, batch, ordinal, kind_of(&event.kind));
             (1..)
@@ -49,7 +53,7 @@ fn texts(group: &Group, batch: &EventBatch) -> Box<[Arc<str>]> {
                 .map(|(ordinal, event)| of_resource(at(ordinal, event), event))
                 .collect()
         }
-        Happening::NewLeader { leader, term } => {
+        JournalEntry::NewLeader { leader, term } => {
             let event = new(group, batch, 1, EventKind::LeaderChanged);
             vec![Event { leader: Some(*leader), term: Some(*term), ..event }]
         }

@@ -85,7 +85,7 @@ impl Model {
                 Answer::Deleted
             }
             Command::Acquire(..)
-            | Command::Attend { .. }
+            | Command::Reattach { .. }
             | Command::Detach { .. }
             | Command::Release { .. }
             | Command::Extend { .. }

@@ -253,7 +253,7 @@ impl Model {
     pub fn decide(&mut self, command: &Command) -> Answer {
         match command {
             Command::Acquire(acquire, call) => self.acquire(acquire, *call),
-            Command::Attend { request, call } => {
+            Command::Reattach { request, call } => {
                 let Some(lease) = self.target(*request) else { return Answer::NoLease };
                 self.call_for(lease, *call);
                 Answer::Attended(lease, self.leases[lease].life)

@@ -102,7 +102,7 @@ impl Dice {
     fn command(&mut self) -> Command {
         let resource = if self.one_in(4) { RESOURCES[1] } else { RESOURCES[0] };
         match self.rng.random_range(0..if self.level == 1 { 200 } else { 232 }) {
-            200..206 => Command::Attend { request: self.known(), call: self.call() },
+            200..206 => Command::Reattach { request: self.known(), call: self.call() },
             206.. => {
                 let calls =
                     (0..self.rng.random_range(1..3)).map(|_| (self.known(), self.call())).collect();

@@ -110,7 +110,7 @@ pub enum Command {
     },
     /// By a call of this number; 0 is none.
     Acquire(Acquire, u64),
-    Attend {
+    Reattach {
         request: u64,
         call: u64,
     },

@@ -167,8 +167,8 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
         Command::Acquire(asked, call) => {
             core::Command::Call(core::Call { acquire: acquire(asked), call: *call })
         }
-        Command::Attend { request, call } => {
-            core::Command::Attend(core::Attend { lease: lease_of(*request), call: *call })
+        Command::Reattach { request, call } => {
+            core::Command::Reattach(core::Reattach { lease: lease_of(*request), call: *call })
         }
         Command::Detach { calls, for_good } => core::Command::Detach(core::Detach {
             calls: calls.iter().map(|(request, call)| (lease_of(*request), *call)).collect(),

@@ -1,0 +1,176 @@
+//! Connections of callers, over TLS or in plain text.
+//!
+//! ```text
+//!  TCP ──> bounds of writes (stall.rs) ──> TLS, if the port has certificates ──> requests
+//! ```
+
+use std::io;
+use std::time::SystemTime;
+
+use axum::http::Request;
+use ratequeue_api::ErrorCode;
+use ratequeue_tls::{PortTls, Role, TlsStream};
+use tokio::net::TcpStream;
+use tokio_util::either::Either;
+
+use super::write_timeout::StallingStream;
+use crate::http::problem::Failure;
+
+/// With this a client begins that speaks HTTP/2, and no request of HTTP/1.1 does.
+const PREFACE: [u8; 4] = *b"PRI ";
+
+/// A connection, over TLS or not.
+pub type SecuredStream = Either<StallingStream, TlsStream<StallingStream>>;
+
+/// Whom the certificate of a client names, as the authority of the cluster has signed it. Requests
+/// of such a client carry it in their extensions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientCertificate(pub Role);
+
+/// What a client has shown when its connection began.
+#[derive(Debug)]
+pub struct ShownCertificate {
+    client: ClientCertificate,
+    ends: SystemTime,
+}
+
+impl ShownCertificate {
+    /// The certificate, for a request that comes now: a connection may outlast it.
+    pub fn at(&self, now: SystemTime) -> Option<&ClientCertificate> {
+        (now < self.ends).then_some(&self.client)
+    }
+}
+
+/// A connection that is ready for requests.
+#[derive(Debug)]
+pub struct Secured {
+    pub stream: SecuredStream,
+    pub client: Option<ShownCertificate>,
+    /// It is in plain text, and the port takes TLS only: each request is told so.
+    pub is_refused: bool,
+}
+
+impl Secured {
+    /// Looks how the client speaks, and shakes hands with it. The caller bounds the time.
+    ///
+    /// # Errors
+    /// When the client breaks off, or one of the two refuses the other.
+    pub async fn accept(tcp: TcpStream, tls: Option<&PortTls>) -> io::Result<Self> {
+        let plain = |tcp, is_refused| {
+            let stream = Either::Left(StallingStream::new(tcp));
+            Self { stream, client: None, is_refused }
+        };
+        let Some(tls) = tls else { return Ok(plain(tcp, false)) };
+        if !ratequeue_tls::speaks_tls(&tcp).await? {
+            return Ok(plain(tcp, !tls.is_plain_allowed));
+        }
+
+        let stream = ratequeue_tls::accept(&tls.certificates, StallingStream::new(tcp)).await?;
+        let subject = stream.subject().filter(|subject| subject.cluster == tls.cluster);
+        let client = subject.zip(stream.ends()).map(|(subject, ends)| ShownCertificate {
+            client: ClientCertificate(subject.role),
+            ends,
+        });
+        Ok(Self { stream: Either::Right(stream), client, is_refused: false })
+    }
+
+    /// Whether the client speaks HTTP/2: as was agreed on in the handshake, or as it begins in
+    /// plain text (RFC 9113, 3.3). Waits until it does, and the caller bounds the time.
+    ///
+    /// # Errors
+    /// When it breaks off.
+    pub async fn speaks_http2(&self) -> io::Result<bool> {
+        match &self.stream {
+            Either::Left(stream) => stream.begins_with(PREFACE).await,
+            Either::Right(stream) => Ok(stream.protocol() == Some(b"h2")),
+        }
+    }
+}
+
+/// The answer to a request in plain text where TLS is required.
+pub fn plain_refused<B>(request: &Request<B>) -> Failure {
+    let host = request.headers().get(axum::http::header::HOST);
+    let host = host.and_then(|host| host.to_str().ok()).unwrap_or("this address");
+    let detail = format!(
+        "This port takes TLS only: ask https://{host}. A client needs the CA of the cluster for it: --ca or RATEQUEUE_CA."
+    );
+    Failure::new(ErrorCode::BadRequest, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use axum::extract::Extension;
+    use axum::routing::get;
+    use ratequeue_link::ListenAddress;
+    use ratequeue_tls::issue::{Authority, Issued, Place, authority};
+    use ratequeue_tls::{Certificates, Clients, Files};
+
+    use super::*;
+    use crate::http::conn::base_path::BasePath;
+    use crate::http::conn::server::Server;
+    use crate::node::descriptors::Descriptors;
+
+    async fn who(client: Option<Extension<ClientCertificate>>) -> String {
+        client.map_or_else(|| "nobody".to_owned(), |Extension(client)| format!("{:?}", client.0))
+    }
+
+    /// What the server says to a client with this certificate.
+    async fn asked_by(url: &str, ca: &str, client: Option<&Issued>) -> String {
+        let mut builder = reqwest::Client::builder().no_proxy();
+        builder = builder.tls_certs_only([reqwest::Certificate::from_pem(ca.as_bytes()).unwrap()]);
+        if let Some(Issued { certificate, key }) = client {
+            let pem = format!("{certificate}{key}");
+            builder = builder.identity(reqwest::Identity::from_pem(pem.as_bytes()).unwrap());
+        }
+        let answer = builder.build().unwrap().get(url).send().await.unwrap();
+        answer.text().await.unwrap()
+    }
+
+    #[test]
+    fn a_certificate_that_ends_stands_for_nobody_on_a_connection_that_goes_on() {
+        let ends = SystemTime::UNIX_EPOCH + Duration::from_secs(100);
+        let client = ClientCertificate(Role::Client("ci".to_owned()));
+        let shown = ShownCertificate { client: client.clone(), ends };
+        assert_eq!(shown.at(ends - Duration::from_secs(1)), Some(&client));
+        assert_eq!(shown.at(ends), None);
+    }
+
+    #[tokio::test]
+    async fn requests_carry_whom_the_certificate_of_the_client_names() {
+        let _ = ratequeue_tls::cryptography().install_default();
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name| folder.path().join(name);
+        let issued = authority("demo", 1).unwrap();
+        let ca = Authority::read(&issued.certificate, &issued.key).unwrap();
+        let node = ca.node(1, &[Place::Ip([127, 0, 0, 1].into())], 1).unwrap();
+        std::fs::write(at("ca.crt"), &issued.certificate).unwrap();
+        std::fs::write(at("node.crt"), &node.certificate).unwrap();
+        std::fs::write(at("node.key"), &node.key).unwrap();
+
+        let clients = Clients::Optional(at("ca.crt"));
+        let files = Files { cert: at("node.crt"), key: at("node.key"), clients };
+        let certificates = Arc::new(Certificates::read(files, None).unwrap());
+        let tls = PortTls { certificates, cluster: "demo".to_owned(), is_plain_allowed: false };
+        let listeners = "127.0.0.1:0".parse::<ListenAddress>().unwrap().bind().await.unwrap();
+        let url = format!("https://{}/", listeners.address());
+
+        let server = Arc::new(Server::new(
+            1,
+            Descriptors::acquire(0).unwrap(),
+            Some(tls),
+            BasePath::default(),
+        ));
+        server.open(axum::Router::new().route("/", get(who)));
+        let serving = tokio::spawn(Arc::clone(&server).run(listeners));
+
+        let client = ca.client("ci", 1).unwrap();
+        assert_eq!(asked_by(&url, &issued.certificate, None).await, "nobody");
+        assert_eq!(asked_by(&url, &issued.certificate, Some(&client)).await, "Client(\"ci\")");
+
+        server.close();
+        tokio::time::timeout(Duration::from_secs(10), serving).await.unwrap().unwrap();
+    }
+}

@@ -1,0 +1,288 @@
+//! Events as server-sent events (WHATWG HTML, "Server-sent events").
+//!
+//! The id of a message is the place of its event, and after it that of each other group in the
+//! stream: whoever comes back with it gets what follows, of all of them. `ready` and `gap` have one
+//! too, so that nothing is lost when a stream breaks off before its first event. While nothing happens
+//! that is asked for, a message with an id alone says how far the stream is.
+//!
+//! Many read the same: the JSON of an event is made once for all, and what is told at once is written
+//! at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::fmt::Write;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, HeaderName, header};
+use axum::response::{IntoResponse, Response};
+use futures::{Stream, StreamExt, stream};
+use ratequeue_api::Problem;
+use ratequeue_api::caps::{EVENT_PLACE_LEN_MAX, EVENT_RESOURCES_MAX};
+use ratequeue_api::event::Event;
+use ratequeue_limiter::ResourceName;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::http::extract::QueryParams;
+use crate::http::problem::Failure;
+use crate::node::event_calls::PublishedEvent;
+use crate::service::{Caller, EventCursor, EventQuery, EventStream, Service, StreamItem};
+
+/// The header with which a reader comes back.
+pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// A stream that tells nothing for so long shows that it is there.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// How old the id may be that a reader has, while other things happen than it asks for. A busy group
+/// keeps the events of some seconds.
+const ID_AGE_MAX: Duration = Duration::from_secs(1);
+/// A line that readers skip.
+const COMMENT: &str = ":\n\n";
+/// Tells proxies that gather answers to pass these on as they come.
+const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// The parameters of a stream of events.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct EventParams {
+    /// Of these resources, with commas between them, at most 100; of all when absent.
+    resource: Option<String>,
+    /// Of these kinds, with commas between them; of all when absent.
+    kinds: Option<String>,
+    /// Of this region, or `global`; of the groups that the asked node is in when absent.
+    region: Option<String>,
+}
+
+/// Tells what happens, as it happens: server-sent events.
+///
+/// The first message is `ready`, with the log index of each group after which its events follow.
+/// Then each message is an event: `event:` is its kind, `data:` the event as JSON, and `id:` its
+/// place, for `Last-Event-ID`. `gap` says that what was to be resumed is not known any more, and
+/// where it goes on; `lagged` that the reader was too slow, and ends the stream. A message with an
+/// `id:` alone says how far the stream is, while nothing happens that is asked for. A comment comes
+/// after 15 s without a message.
+#[utoipa::path(
+    get, path = "/v1/events", tag = "watching",
+    params(EventParams, ("Last-Event-ID" = Option<String>, Header, description = "The id of the last message, to go on after it")),
+    responses(
+        (status = 200, description = "A stream of events", body = Event, content_type = "text/event-stream"),
+        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
+        (status = 429, description = "Too many streams are open", body = Problem, content_type = "application/problem+json"),
+    )
+)]
+pub async fn events(
+    State(service): State<Service>,
+    QueryParams(params): QueryParams<EventParams>,
+    caller: Option<Extension<Caller>>,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let query = EventQuery {
+        resources: resource_names(params.resource.as_deref())?,
+        kinds: list(params.kinds.as_deref())?,
+        region: params.region,
+        resume: resume(&headers)?,
+        caller: caller.map(|Extension(caller)| caller).unwrap_or_default(),
+    };
+    let resume = query.resume.clone();
+    let told = service.events(query).await?;
+
+    let messages = kept_alive(messages(told, resume)).map(Ok::<_, Infallible>);
+    let headers = [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-cache"),
+        (X_ACCEL_BUFFERING, "no"),
+    ];
+    Ok((headers, Body::from_stream(messages)).into_response())
+}
+
+/// What stands in a list with commas; nothing when it is absent.
+fn list<T: FromStr<Err: std::fmt::Display> + Ord>(
+    text: Option<&str>,
+) -> Result<BTreeSet<T>, Failure> {
+    let items = text.into_iter().flat_map(|text| text.split(',')).map(str::parse);
+    items.collect::<Result<_, _>>().map_err(|error| Failure::bad_request(format!("{error}.")))
+}
+
+/// The names in a list with commas; nothing when it is absent.
+pub fn resource_names(text: Option<&str>) -> Result<BTreeSet<ResourceName>, Failure> {
+    let names = text.into_iter().flat_map(|text| text.split(',')).map(ResourceName::new);
+    let names: BTreeSet<_> = names
+        .collect::<Result<_, _>>()
+        .map_err(|error| Failure::bad_request(format!("resource: {error}.")))?;
+    if names.len() > EVENT_RESOURCES_MAX {
+        let text = format!("resource may name {EVENT_RESOURCES_MAX} resources.");
+        return Err(Failure::bad_request(text));
+    }
+    Ok(names)
+}
+
+/// The places from which a reader comes back.
+pub fn resume(headers: &HeaderMap) -> Result<Vec<EventCursor>, Failure> {
+    let Some(value) = headers.get(&LAST_EVENT_ID) else { return Ok(Vec::new()) };
+    let bad = || Failure::bad_request("Last-Event-ID must be the id of an event, as it was told.");
+    let text = value.to_str().map_err(|_| bad())?;
+    if text.is_empty() {
+        return Ok(Vec::new());
+    }
+    if text.len() > EVENT_PLACE_LEN_MAX {
+        return Err(bad());
+    }
+    text.split(',').map(parse_place).collect::<Option<_>>().ok_or_else(bad)
+}
+
+fn parse_place(text: &str) -> Option<EventCursor> {
+    let [group, index, ordinal] = *text.split(':').collect::<Vec<_>>() else { return None };
+    let group = (!group.is_empty()).then(|| group.to_owned())?;
+    Some(EventCursor { group, index: index.parse().ok()?, ordinal: ordinal.parse().ok()? })
+}
+
+/// What is told, as messages.
+fn messages(told: EventStream, resume: Vec<EventCursor>) -> impl Stream<Item = String> + Send {
+    let (mut places, mut told_at) = (Places::default(), Instant::now());
+    let messages = told.map(move |told| {
+        let mut messages = match told {
+            StreamItem::Ready(ready) => {
+                places.begin(&ready.at, &resume);
+                message("ready", &ready, &places.id(""))
+            }
+            StreamItem::Events(events, place) => places.tell(&events, place),
+            StreamItem::Gap(gap) => {
+                places.0.insert(gap.group.clone(), (gap.first_index, 0));
+                message("gap", &gap, &places.id(&gap.group))
+            }
+            StreamItem::Lagged(lagged) => message("lagged", &lagged, ""),
+        };
+
+        if messages.is_empty() && told_at.elapsed() >= ID_AGE_MAX {
+            messages = format!("id: {}\n\n", places.id(""));
+        }
+        if !messages.is_empty() {
+            told_at = Instant::now();
+        }
+        messages
+    });
+    messages.filter(|messages| std::future::ready(!messages.is_empty()))
+}
+
+/// Messages, and a comment when there is none for long.
+fn kept_alive(messages: impl Stream<Item = String> + Send) -> impl Stream<Item = String> + Send {
+    stream::unfold(Box::pin(messages), async |mut messages| {
+        let next = timeout(KEEP_ALIVE, messages.next()).await;
+        let next = next.unwrap_or_else(|_quiet| Some(COMMENT.to_owned()))?;
+        Some((next, messages))
+    })
+}
+
+/// How far each group of a stream has been told: an entry, and an ordinal in it.
+#[derive(Debug, Default)]
+struct Places(BTreeMap<String, (u64, u32)>);
+
+impl Places {
+    fn begin(&mut self, at: &BTreeMap<String, u64>, resume: &[EventCursor]) {
+        for (group, after) in at {
+            let resumed = resume.iter().find(|place| place.group == *group);
+            let place = resumed.map_or((after + 1, 0), |place| (place.index, place.ordinal));
+            self.0.insert(group.clone(), place);
+        }
+    }
+
+    /// The messages of events of one group, which tell all of it up to a place.
+    fn tell(&mut self, events: &[PublishedEvent], up_to: EventCursor) -> String {
+        let EventCursor { group, index, ordinal } = up_to;
+        // Meanwhile the places of the other groups stay.
+        let id = self.id(&group);
+        let others = id.find(',').and_then(|at| id.get(at..)).unwrap_or_default();
+        self.0.insert(group.clone(), (index, ordinal));
+
+        let mut messages = String::new();
+        for PublishedEvent { kind, index, ordinal, json, .. } in events {
+            // A string takes all that is written.
+            let _ = write!(
+                messages,
+                "event: {kind}\ndata: {json}\nid: {group}:{index}:{ordinal}{others}\n\n"
+            );
+        }
+        messages
+    }
+
+    /// The places of all groups: first that of the one that is told of, if any.
+    fn id(&self, group: &str) -> String {
+        let mut places: Vec<_> = self.0.iter().collect();
+        places.sort_by_key(|(name, _)| *name != group);
+        let places =
+            places.iter().map(|(name, (index, ordinal))| format!("{name}:{index}:{ordinal}"));
+        places.collect::<Vec<_>>().join(",")
+    }
+}
+
+/// A message; without an id when that is empty.
+fn message(kind: &str, data: &impl Serialize, id: &str) -> String {
+    // Strings and numbers always have a JSON form, which has no line breaks.
+    let data = serde_json::to_string(data).unwrap_or_default();
+    let id = if id.is_empty() { String::new() } else { format!("id: {id}\n") };
+    format!("event: {kind}\ndata: {data}\n{id}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use ratequeue_api::event::EventKind;
+
+    use super::*;
+
+    #[test]
+    fn an_id_brings_back_to_the_place_of_every_group() {
+        let mut places = Places::default();
+        let at = BTreeMap::from([("eu".to_owned(), 7), ("global".to_owned(), 3)]);
+        places.begin(&at, &[]);
+        assert_eq!(places.id("global"), "global:4:0,eu:8:0");
+        places.0.insert("eu".to_owned(), (9, 2));
+        assert_eq!(places.id("eu"), "eu:9:2,global:4:0");
+
+        let resumed: Vec<_> =
+            "eu:9:2,global:4:0".split(',').map(|p| parse_place(p).unwrap()).collect();
+        assert_eq!((resumed[0].group.as_str(), resumed[0].index, resumed[0].ordinal), ("eu", 9, 2));
+        places.begin(&BTreeMap::from([("eu".to_owned(), 8)]), &resumed);
+        assert_eq!(places.0["eu"], (9, 2));
+        for bad in ["", "eu", "eu:1", "eu:1:2:3", ":1:2", "eu:x:1", "eu:1:-1"] {
+            assert!(parse_place(bad).is_none(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn events_are_told_with_the_place_of_each_and_of_the_other_groups() {
+        let mut places =
+            Places(BTreeMap::from([("eu".to_owned(), (7, 0)), ("global".to_owned(), (3, 0))]));
+        let event = |index, ordinal| PublishedEvent {
+            kind: EventKind::Granted,
+            resource: None,
+            index,
+            ordinal,
+            json: "{}".into(),
+        };
+        let up_to = EventCursor { group: "eu".to_owned(), index: 9, ordinal: 0 };
+        let told = "event: granted\ndata: {}\nid: eu:7:2,global:3:0\n\n\
+                    event: granted\ndata: {}\nid: eu:8:1,global:3:0\n\n";
+        assert_eq!(places.tell(&[event(7, 2), event(8, 1)], up_to.clone()), told);
+        assert_eq!(places.id("global"), "global:3:0,eu:9:0");
+        assert_eq!(places.tell(&[], up_to), "");
+    }
+
+    #[test]
+    fn lists_are_read_and_what_is_wrong_is_named() {
+        let kinds: BTreeSet<EventKind> = list(Some("granted,released")).unwrap();
+        assert_eq!(
+            kinds.into_iter().collect::<Vec<_>>(),
+            [EventKind::Granted, EventKind::Released]
+        );
+        assert!(list::<EventKind>(None).unwrap().is_empty());
+        assert!(list::<EventKind>(Some("granted,")).is_err());
+        assert!(resource_names(Some("a,b")).is_ok() && resource_names(Some("a,,b")).is_err());
+        let many: Vec<_> = (0..=EVENT_RESOURCES_MAX).map(|n| format!("r{n}")).collect();
+        assert!(resource_names(Some(&many.join(","))).is_err());
+    }
+}

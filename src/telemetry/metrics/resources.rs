@@ -1,0 +1,170 @@
+//! What resources did, and how they stand: those that are listed one by one, all others together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ratequeue_limiter::{LiveLeases, ResourceName, ResourceUsage};
+use ratequeue_raft::Group;
+
+use super::exposition::Exposition;
+use super::table;
+use crate::node::slow_reads::PIECE;
+use crate::telemetry::stats::{LISTED_MAX, Stats, Tally, Units, ratio};
+
+/// Stands for all resources that are not listed, and for their limits. Neither can have this name.
+const OTHER: &str = "(other)";
+
+/// The resources of both groups that are not listed.
+#[derive(Debug, Default)]
+struct Others {
+    tally: Tally,
+    /// Where this node leads: how they stand.
+    live: Option<Live>,
+}
+
+#[derive(Debug, Default)]
+struct Live {
+    resources: u64,
+    waiting: u64,
+    waiting_load: u64,
+    held: u64,
+}
+
+impl Live {
+    fn add(&mut self, live: &LiveLeases) {
+        self.resources += 1;
+        self.waiting += live.waiting;
+        self.waiting_load = self.waiting_load.saturating_add(live.waiting_load);
+        self.held += live.held;
+    }
+
+    fn add_all(&mut self, others: &Self) {
+        self.resources += others.resources;
+        self.waiting += others.waiting;
+        self.waiting_load = self.waiting_load.saturating_add(others.waiting_load);
+        self.held += others.held;
+    }
+}
+
+/// Adds the counters of the resources that the counters choose and of those that are pinned; where
+/// a group is led also their gauges, and those of others as far as there is room.
+pub(super) fn expose(out: &mut Exposition, stats: &Stats, groups: [&Group; 2]) {
+    let mut others = Others::default();
+    for group in groups {
+        expose_group(out, stats, group, &mut others);
+    }
+
+    expose_tally(out, OTHER, &others.tally);
+    if let Some(live) = others.live {
+        out.count(&table::QUEUE_DEPTH, &[OTHER], live.waiting);
+        out.count(&table::QUEUE_LOAD, &[OTHER], live.waiting_load);
+        out.count(&table::HELD, &[OTHER], live.held);
+    }
+}
+
+fn expose_group(out: &mut Exposition, stats: &Stats, group: &Group, others: &mut Others) {
+    let is_leader = group.leader() == Some(group.node());
+    let (mut counted, unlisted) = stats.choose(group.name());
+    others.tally.add(&unlisted);
+    let pinned = group.read(|state| {
+        let here = stats.pinned().iter().filter(|name| state.has_resource(name));
+        here.cloned().collect::<Vec<_>>()
+    });
+    for name in pinned {
+        counted.entry(name).or_default();
+    }
+
+    let mut names: BTreeSet<ResourceName> = counted.keys().cloned().collect();
+    if is_leader {
+        let live = fill_up(group, &mut names);
+        out.count(&table::LEFT_OUT, &[group.name()], live.resources);
+        others.live.get_or_insert_default().add_all(&live);
+    }
+    expose_listed(out, group, &names, &counted, is_leader);
+}
+
+fn expose_listed(
+    out: &mut Exposition,
+    group: &Group,
+    names: &BTreeSet<ResourceName>,
+    counted: &BTreeMap<ResourceName, Tally>,
+    is_leader: bool,
+) {
+    let names: Vec<&ResourceName> = names.iter().collect();
+    for piece in names.chunks(PIECE) {
+        let usages: Vec<_> =
+            group.read_now(|state, now| piece.iter().map(|name| state.usage(name, now)).collect());
+
+        for (name, usage) in piece.iter().zip(usages) {
+            // One that was deleted meanwhile has none.
+            let Some(usage) = usage else { continue };
+            if is_leader {
+                expose_usage(out, name.as_str(), &usage);
+            }
+            if let Some(tally) = counted.get(*name) {
+                expose_tally(out, name.as_str(), tally);
+            }
+        }
+    }
+}
+
+/// Adds the first resources that are not listed, as far as there is room, and sums up the rest.
+fn fill_up(group: &Group, names: &mut BTreeSet<ResourceName>) -> Live {
+    let mut others = Live::default();
+    let mut after = None;
+    loop {
+        let piece = group.read(|state| state.live_leases(after.as_ref(), PIECE));
+        let Some(last) = piece.last() else { return others };
+        after = Some(last.resource.clone());
+
+        for live in piece {
+            if names.contains(&live.resource) {
+                continue;
+            }
+            if names.len() < LISTED_MAX {
+                names.insert(live.resource);
+            } else {
+                others.add(&live);
+            }
+        }
+    }
+}
+
+/// Adds what was counted of a resource.
+fn expose_tally(out: &mut Exposition, name: &str, tally: &Tally) {
+    let counts = &tally.counts;
+    for (metric, outcome, n) in [
+        (&table::ACQUIRES, "granted", counts.granted),
+        (&table::ACQUIRES, "refused", counts.refused),
+        (&table::ACQUIRES, "timed_out", counts.timed_out),
+        (&table::ACQUIRES, "rejected", counts.rejected),
+        (&table::ACQUIRES, "cancelled", counts.cancelled),
+        (&table::LEASES_ENDED, "released", counts.released),
+        (&table::LEASES_ENDED, "expired", counts.expired),
+        (&table::LEASES_ENDED, "lapsed", counts.lapsed),
+    ] {
+        out.count(metric, &[name, outcome], n);
+    }
+
+    let limits = tally.corrected.by_limit().map(|(limit, units)| (limit.as_str(), units));
+    let others =
+        Some((OTHER, tally.corrected.others)).filter(|(_, units)| *units != Units::default());
+    for (limit, units) in limits.chain(others) {
+        out.count(&table::REFUNDED, &[name, limit], units.refunded);
+        out.count(&table::DEBITED, &[name, limit], units.debited);
+    }
+}
+
+/// Adds how a resource stands.
+fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
+    out.count(&table::QUEUE_DEPTH, &[name], usage.queue_depth);
+    out.count(&table::QUEUE_LOAD, &[name], usage.queue_load);
+    out.set(&table::OLDEST_WAIT, &[name], ratio(usage.oldest_wait_ms, 1_000));
+    out.count(&table::HELD, &[name], usage.held);
+
+    for limit in &usage.limits {
+        let labels = [name, limit.name.as_str()];
+        out.count(&table::QUOTA, &labels, limit.quota);
+        out.count(&table::REMAINING, &labels, limit.remaining);
+        out.set(&table::UTILIZATION, &labels, ratio(limit.used, limit.capacity));
+    }
+}

@@ -1,0 +1,4 @@
+//! Per-resource statistics and Prometheus metrics.
+
+pub mod metrics;
+pub mod stats;
