@@ -133,7 +133,7 @@ def test_a_heartbeat_outlives_the_ttl(client: ratequeue.Client, make: Make) -> N
 def test_trust_ends_before_the_server_gives_the_lease_to_others(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     with client.acquire(name, ttl=1) as lease:
-        lease._heart.stop()
+        lease._renewer.stop()
         with client.acquire(name) as next_lease:
             assert next_lease.fencing_token > 0
             with pytest.raises(ratequeue.LeaseLost, match="longer ttl"):

@@ -17,13 +17,14 @@ import pytest
 
 import ratequeue
 import ratequeue.aio
-from ratequeue import _admin, _answers, _settings, _usage, _wire
-from ratequeue._clock import including_sleep
-from ratequeue._connections import IDLE_FOR, Connections
-from ratequeue._flows import margin
-from ratequeue._nodes import SUBJECTS_MAX, Nodes
-from ratequeue._retry import PAUSE_MAX, pauses, try_timeout
-from ratequeue._timers import CANCELLED_MIN, Timers
+from ratequeue import _usage
+from ratequeue._core import admin, responses, settings, wire
+from ratequeue._core.clock import including_sleep
+from ratequeue._core.flows import margin
+from ratequeue._core.nodes import SUBJECTS_MAX, Nodes
+from ratequeue._core.retry import PAUSE_MAX, pauses, try_timeout
+from ratequeue._runtime.pool import IDLE_FOR, ConnectionPool
+from ratequeue._runtime.timers import CANCELLED_MIN, Timers
 
 
 @pytest.mark.parametrize(
@@ -57,13 +58,13 @@ from ratequeue._timers import CANCELLED_MIN, Timers
 def test_a_wrong_argument_is_named(argument: str, value: Any, allowed: str) -> None:
     given = {"resource": "r", "load": 1, "timeout": None, "priority": 5, "ttl": None, "key": None, "metadata": None}
     with pytest.raises(ratequeue.ConfigurationError, match=allowed):
-        _wire.acquire_request(**{**given, argument: value})
+        wire.acquire_request(**{**given, argument: value})
 
 
 def test_seconds_become_milliseconds_rounded_up() -> None:
-    assert _wire.milliseconds("t", 0.1, 0) == 100
-    assert _wire.milliseconds("t", 0.0001, 0) == 1
-    assert _wire.milliseconds("t", 1.001, 0) == 1001
+    assert wire.milliseconds("t", 0.1, 0) == 100
+    assert wire.milliseconds("t", 0.0001, 0) == 1
+    assert wire.milliseconds("t", 1.001, 0) == 1001
 
 
 @pytest.mark.parametrize(
@@ -128,9 +129,9 @@ def test_leaders_that_were_not_named_lately_are_forgotten() -> None:
 
 
 def test_the_group_of_a_lease_is_before_the_last_dot() -> None:
-    assert _wire.release("eu.west.0123456789abcdefghij", None).subject == _wire.about_lease("eu.west.other")
-    assert _wire.about_lease("eu.west.x") != _wire.about_lease("eu.east.x")
-    assert _wire.about_lease("r.x") != _wire.about_resource("r")
+    assert wire.release("eu.west.0123456789abcdefghij", {}).subject == wire.about_lease("eu.west.other")
+    assert wire.about_lease("eu.west.x") != wire.about_lease("eu.east.x")
+    assert wire.about_lease("r.x") != wire.about_resource("r")
 
 
 def test_pauses_double_up_to_a_maximum() -> None:
@@ -155,11 +156,11 @@ def test_the_margin_is_small_and_never_all() -> None:
 
 
 def test_settings() -> None:
-    assert _settings.urls(" http://a/ , http://b,http://a,") == ("http://a", "http://b")
+    assert settings.urls(" http://a/ , http://b,http://a,") == ("http://a", "http://b")
     for url in ("a:7600", "http://a:7600/", "http://a:7600/v1", "a:7600/v1/"):
-        assert _settings.urls(url) == ("http://a:7600",)
-    assert _settings.urls("https://A/Rate/queue/v1/") == ("https://a/Rate/queue",)
-    assert _settings.urls("https://a/v1,[::1]:7600") == ("https://a", "http://[::1]:7600")
+        assert settings.urls(url) == ("http://a:7600",)
+    assert settings.urls("https://A/Rate/queue/v1/") == ("https://a/Rate/queue",)
+    assert settings.urls("https://a/v1,[::1]:7600") == ("https://a", "http://[::1]:7600")
     no_urls = [
         "ftp://a:7600",
         "http://",
@@ -187,7 +188,7 @@ def test_settings() -> None:
         assert "hidden" not in str(refused.value)
         with pytest.raises(ratequeue.ConfigurationError, match=advice):
             ratequeue.aio.AsyncClient(url)
-    assert _settings.urls("http://[::1]:7600//") == ("http://[::1]:7600",)
+    assert settings.urls("http://[::1]:7600//") == ("http://[::1]:7600",)
     for urls in ([], " , ", 7, [7]):
         with pytest.raises(ratequeue.ConfigurationError, match="1 to 64 URLs"):
             ratequeue.Client(urls)  # type: ignore[arg-type]
@@ -203,7 +204,7 @@ def test_settings() -> None:
             ratequeue.Client("http://a", patience=patience)  # type: ignore[arg-type]
     with pytest.raises(ratequeue.ConfigurationError, match="proxy"):
         ratequeue.Client("http://a", proxy="nothing")
-    own = _settings.settings("http://a", " hidden\n", 1, "deny", True, None, "http://me:hidden@b")
+    own = settings.settings("http://a", " hidden\n", 1, "deny", True, None, "http://me:hidden@b")
     assert own.headers["authorization"] == "Bearer hidden"
     assert "hidden" not in repr(own)
     assert own.headers["user-agent"] == f"ratequeue-python/{ratequeue.__version__}"
@@ -219,7 +220,7 @@ def test_settings() -> None:
 def test_an_api_key_may_be_in_a_file(tmp_path: pathlib.Path) -> None:
     file = tmp_path / "key"
     file.write_text("hidden\n")
-    own = _settings.settings("http://a", f"@{file}", 1, "deny", True, None)
+    own = settings.settings("http://a", f"@{file}", 1, "deny", True, None)
     assert own.headers["authorization"] == "Bearer hidden"
     with pytest.raises(ratequeue.ConfigurationError, match=r"api_key: .*cannot be read"):
         ratequeue.Client("http://a", api_key=f"@{file}.gone")
@@ -235,9 +236,9 @@ def test_an_api_key_may_be_in_a_file(tmp_path: pathlib.Path) -> None:
     ],
 )
 def test_what_no_node_answers_is_said_so(body: bytes) -> None:
-    answer = _wire.Answer("http://a", 429, {}, body, 0.0)
-    assert "does not answer like a RateQueue node" in str(_answers.error(answer))
-    for read in (_answers.page, _answers.lease):
+    answer = wire.Response("http://a", 429, {}, body, 0.0)
+    assert "does not answer like a RateQueue node" in str(responses.error(answer))
+    for read in (responses.page, responses.lease):
         with pytest.raises(ratequeue.RateQueueError, match="does not answer like"):
             read(answer)
 
@@ -268,7 +269,7 @@ def test_errors_survive_pickling() -> None:
     ],
 )
 def test_how_a_lease_ended_is_said(body: bytes, state: Optional[str], advice: str) -> None:
-    lost = _answers.error(_wire.Answer("http://a", 410, {}, body, 0.0))
+    lost = responses.error(wire.Response("http://a", 410, {}, body, 0.0))
     assert isinstance(lost, ratequeue.LeaseLost)
     assert lost.state == state
     with pytest.raises(ratequeue.LeaseLost, match=advice):
@@ -282,9 +283,9 @@ def test_the_queue_of_a_resource_is_sent_as_it_was_given() -> None:
         ratequeue.QueueSettings(claim_ms=0),
     ]
     for queue in queues:
-        call = _admin.put("r", {"limits": {}, "queue": queue}, None, False)
+        call = admin.put("r", {"limits": {}, "queue": queue}, None, False)
         assert json.loads(call.body or b"")["queue"] == queue
-    assert b"claim_ms" not in (_admin.put("r", {"limits": {}}, None, False).body or b"")
+    assert b"claim_ms" not in (admin.put("r", {"limits": {}}, None, False).body or b"")
 
 
 def test_timers_fire_in_order_and_can_be_cancelled() -> None:
@@ -388,7 +389,7 @@ def test_each_message_says_once_what_to_do() -> None:
     }
     for code, detail in problems.items():
         body = json.dumps({"code": code, "detail": detail, "violated": ["slots"] if code == "limit-exceeded" else None})
-        text = str(_answers.error(_wire.Answer("http://a", 409, {}, body.encode(), 0.0)))
+        text = str(responses.error(wire.Response("http://a", 409, {}, body.encode(), 0.0)))
         assert not re.search("PUT|wait_ms", text)
         assert (
             len(re.findall("(?i)create it|read it again|read the resource again|try again|a new key|free", text)) == 1
@@ -397,7 +398,7 @@ def test_each_message_says_once_what_to_do() -> None:
 
 def test_connections_are_kept_by_node_for_a_while() -> None:
     now = 0.0
-    connections: Connections[object] = Connections(object, lambda: now)
+    connections: ConnectionPool[object] = ConnectionPool(object, lambda: now)
     first, second, other = connections.take("a"), connections.take("a"), connections.take("b")
     for url, connection in (("a", first), ("a", second), ("b", other)):
         assert connections.give(url, connection) == []

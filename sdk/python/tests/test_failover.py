@@ -21,7 +21,7 @@ from typing import Optional
 from cluster import Cluster
 
 import ratequeue
-from ratequeue import _wire
+from ratequeue._core import wire
 from ratequeue.aio import AsyncClient, Lease
 
 TASKS = 1000
@@ -165,7 +165,7 @@ async def run(cluster: Cluster) -> tuple[list[Record], Provider, list[int], str]
             if n % 10 == 9:
                 await asyncio.sleep(0.1)
         records = await asyncio.gather(*tasks)
-        asked_first = client._core.nodes.first(_wire.about_resource("shared"))
+        asked_first = client._core.nodes.first(wire.about_resource("shared"))
         return records, provider, await killing, asked_first
 
 

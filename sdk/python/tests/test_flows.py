@@ -11,14 +11,15 @@ from typing import Any, Callable, Optional
 import pytest
 
 import ratequeue
-from ratequeue import _settings, _wire
-from ratequeue._answers import LeaseView
-from ratequeue._flows import Attempt, Core, Grant, margin
-from ratequeue._lease import State
-from ratequeue._retry import Background, Flow, Pause, Reply, Send
-from ratequeue._runner import Runner
-from ratequeue._settings import OnUnavailable
-from ratequeue._wire import Answer, NoAnswer
+from ratequeue._core import settings, wire
+from ratequeue._core.feedback import Feedback
+from ratequeue._core.flows import Attempt, Core, Grant, margin
+from ratequeue._core.responses import LeaseView
+from ratequeue._core.retry import Background, Flow, Reply, Send, Sleep
+from ratequeue._core.settings import OnUnavailable
+from ratequeue._core.wire import NoResponse, Response
+from ratequeue._lease import LeaseState
+from ratequeue._runtime.runner import Runner
 
 HELD = {"id": "g.1", "resource": "r", "state": "held", "fencing_token": 7, "expires_in_ms": 60_000}
 WAITING = {"id": "g.1", "resource": "r", "state": "waiting", "position": 1}
@@ -30,6 +31,7 @@ VIEW: dict[str, Any] = {
     "limits": RPM,
     "queue": {"max_wait_ms": 30_000},
 }
+LEASE = LeaseView("g.1", "r", "held", 7, {}, 60, 0, 0, 0)
 
 Play = Callable[[Send], Reply]
 
@@ -43,8 +45,8 @@ class Played:
         self.play = play
         self.sent: list[tuple[float, str]] = []
         self.background: list[Any] = []
-        settings = _settings.settings("http://a", None, patience, on_unavailable, True, None)
-        self.core = Core(settings, lambda: self.now)
+        checked = settings.settings("http://a", None, patience, on_unavailable, True, None)
+        self.core = Core(checked, lambda: self.now)
 
     def run(self, flow: Flow[Any]) -> Any:
         reply: Reply = None
@@ -57,25 +59,25 @@ class Played:
             if isinstance(effect, Send):
                 self.sent.append((self.now, effect.call.path))
                 reply = self.play(effect)
-                if isinstance(reply, Answer):
+                if isinstance(reply, Response):
                     reply = replace(reply, sent=self.now)
-                self.now += effect.timeout if isinstance(reply, NoAnswer) and reply.late else self.takes
-            elif isinstance(effect, Pause):
+                self.now += effect.timeout if isinstance(reply, NoResponse) and reply.late else self.takes
+            elif isinstance(effect, Sleep):
                 self.now += effect.seconds
             elif isinstance(effect, Background):
                 self.background.append(effect.make())
 
     def open(self, resource: str = "r", timeout: Optional[float] = None, patience: Optional[float] = None) -> Any:
-        request = _wire.acquire_request(resource, 1, timeout, 5, None, None, None, patience)
+        request = wire.acquire_request(resource, 1, timeout, 5, None, None, None, patience)
         return self.run(self.core.open(request, Attempt(), None))
 
     def know(self, view: dict[str, Any]) -> None:
-        self.core.know_limits(Answer("http://a", 200, {}, json.dumps(view).encode(), self.now))
+        self.core.known.store(view)
 
 
-def answer(send: Send, body: dict[str, Any]) -> Answer:
+def answer(send: Send, body: dict[str, Any]) -> Response:
     status = {"no-quorum": 503, "unknown-outcome": 503}.get(body.get("code", ""), 200)
-    return Answer(send.url, status, {}, json.dumps(body).encode(), 1000.0)
+    return Response(send.url, status, {}, json.dumps(body).encode(), 1000.0)
 
 
 def test_a_resource_without_a_quorum_leaves_the_others_limited() -> None:
@@ -121,7 +123,7 @@ def test_a_grant_does_not_wait_for_the_limits_to_be_learned() -> None:
 def test_what_a_node_said_outlives_the_silence_of_others() -> None:
     said = {"code": "no-quorum", "title": "t", "detail": "It is decided in us, which cannot be reached."}
     replies: list[Any] = [said]
-    late = NoAnswer("http://a", "timed out", unsent=False, late=True)
+    late = NoResponse("http://a", "timed out", unsent=False, late=True)
     played = Played(lambda send: answer(send, replies.pop(0)) if replies else late, patience=5)
     began = played.now
     with pytest.raises(ratequeue.Unavailable, match="decided in us, which cannot be reached") as unavailable:
@@ -133,7 +135,7 @@ def test_what_a_node_said_outlives_the_silence_of_others() -> None:
 
 
 def test_a_last_try_without_time_for_an_answer_says_nothing() -> None:
-    late = NoAnswer("http://a", "timed out", unsent=False, late=True)
+    late = NoResponse("http://a", "timed out", unsent=False, late=True)
     played = Played(lambda send: late if send.timeout <= 0.2 else answer(send, UNKNOWN))
     for _ in range(20):
         with pytest.raises(ratequeue.Unavailable) as unavailable:
@@ -142,7 +144,7 @@ def test_a_last_try_without_time_for_an_answer_says_nothing() -> None:
 
 
 def test_patience_of_one_call(caplog: pytest.LogCaptureFixture) -> None:
-    played = Played(lambda send: NoAnswer(send.url, "timed out", unsent=False, late=True))
+    played = Played(lambda send: NoResponse(send.url, "timed out", unsent=False, late=True))
     for patience in (0.5, 1.0, 4.0):
         began = played.now
         with pytest.raises(ratequeue.Unavailable):
@@ -202,7 +204,7 @@ def test_a_first_call_without_an_answer_is_given_up_by_its_key() -> None:
         (ratequeue.local(1), 20.0, None),
         (ratequeue.local(1), 20.0, 0),
     ):
-        played = Played(lambda send: NoAnswer(send.url, "timeout", unsent=False, late=True), choice, patience)  # type: ignore[arg-type]
+        played = Played(lambda send: NoResponse(send.url, "timeout", unsent=False, late=True), choice, patience)  # type: ignore[arg-type]
         with pytest.raises(ratequeue.Unavailable):
             played.open(timeout=timeout)
         played.play = lambda send: answer(send, HELD)
@@ -213,7 +215,7 @@ def test_a_first_call_without_an_answer_is_given_up_by_its_key() -> None:
 
 
 def test_what_certainly_did_not_happen_is_not_given_up() -> None:
-    played = Played(lambda send: NoAnswer(send.url, "refused", unsent=True))
+    played = Played(lambda send: NoResponse(send.url, "refused", unsent=True))
     with pytest.raises(ratequeue.Unavailable):
         played.open()
     assert played.background == []
@@ -241,12 +243,12 @@ def test_it_is_tried_until_the_promised_time() -> None:
 
 def test_a_place_outlasts_two_nodes_that_hang() -> None:
     played = Played(lambda send: answer(send, WAITING))
-    request = _wire.acquire_request("r", 1, None, 5, None, None, None)
-    call = request.call(_wire.HOLD_MS_MAX)
+    request = wire.acquire_request("r", 1, None, 5, None, None, None)
+    call = request.call(wire.HOLD_MS_MAX)
     replies: list[bool] = [False, False, True]
 
     def play(send: Send) -> Reply:
-        return answer(send, HELD) if replies.pop(0) else NoAnswer(send.url, "timeout", unsent=False, late=True)
+        return answer(send, HELD) if replies.pop(0) else NoResponse(send.url, "timeout", unsent=False, late=True)
 
     played.play = play
     began = played.now
@@ -255,11 +257,11 @@ def test_a_place_outlasts_two_nodes_that_hang() -> None:
 
 
 def test_trust_counts_from_the_sending_of_the_try_that_was_answered() -> None:
-    lost = NoAnswer("http://a", "timeout", unsent=False, late=True)
+    lost = NoResponse("http://a", "timeout", unsent=False, late=True)
     trusted = 60 - margin(60)
     # The first answer is lost, then it waits through two polls; each answer takes two seconds.
     replies: list[Any] = [lost, WAITING, WAITING, WAITING, HELD]
-    played = Played(lambda send: reply if isinstance(reply := replies.pop(0), NoAnswer) else answer(send, reply))
+    played = Played(lambda send: reply if isinstance(reply := replies.pop(0), NoResponse) else answer(send, reply))
     played.takes = 2.0
     grant = played.open()
     assert grant.trusted_until == pytest.approx(played.sent[-1][0] + trusted)
@@ -272,7 +274,7 @@ def test_trust_counts_from_the_sending_of_the_try_that_was_answered() -> None:
 def test_calls_that_are_cut_at_once_do_not_come_all_the_time() -> None:
     def play(send: Send) -> Reply:
         if send.call.hold:
-            return NoAnswer(send.url, "reset", unsent=False)
+            return NoResponse(send.url, "reset", unsent=False)
         return answer(send, WAITING if played.now < back else HELD)
 
     for choice in ("deny", "allow"):
@@ -286,15 +288,15 @@ def test_calls_that_are_cut_at_once_do_not_come_all_the_time() -> None:
 def test_a_release_tells_of_a_lease_that_had_ended() -> None:
     for state, kept in (("released", True), ("cancelled", True), ("lapsed", False), ("recalled", False)):
         played = Played(lambda send, state=state: answer(send, {"id": "g.1", "state": state}))  # type: ignore
-        assert played.run(played.core.release("g.1", None, played.now + 10)) is kept
+        assert played.run(played.core.release(LEASE, Feedback(), played.now + 10)) is kept
 
 
 @pytest.mark.parametrize("caller_first", [True, False])
 def test_of_two_extensions_at_once_the_shorter_counts(caller_first: bool) -> None:
     played = Played(lambda send: answer(send, HELD))
-    request = _wire.acquire_request("r", 1, None, 5, None, None, None)
+    request = wire.acquire_request("r", 1, None, 5, None, None, None)
     view = LeaseView("g.1", "r", "held", 7, {}, 60, 0, 0, 0)
-    state = State(Runner(played.core), request, Grant(view, played.now + 50), threading.Event())
+    state = LeaseState(Runner(played.core), request, Grant(view, played.now + 50), threading.Event())
     beat, own = state.extend(), state.extend()
     asked = {flow: next(flow) for flow in (beat, own)}
     for flow, ms in ((own, 2000), (beat, 60_000))[:: 1 if caller_first else -1]:

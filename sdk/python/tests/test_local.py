@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import ratequeue
-from ratequeue._local import LocalLimiter
+from ratequeue._core.local import LocalLimiter
 
 
 def test_the_local_limiter_keeps_to_its_part() -> None:

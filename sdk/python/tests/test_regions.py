@@ -7,7 +7,7 @@ from pathlib import Path
 from cluster import Cluster
 
 import ratequeue
-from ratequeue import _retry
+from ratequeue._core import retry
 
 
 class Watched(ratequeue.Client):
@@ -19,7 +19,7 @@ class Watched(ratequeue.Client):
 
         send = self._runners.current()._send
 
-        def watched(effect: _retry.Send) -> _retry.Reply:
+        def watched(effect: retry.Send) -> retry.Reply:
             self.asked.append((effect.url, effect.call.path.rpartition("/")[2]))
             return send(effect)
 

@@ -9,9 +9,10 @@ from typing import Callable
 import pytest
 
 import ratequeue.aio as rq
-from ratequeue import _together, _wire
-from ratequeue._retry import Reply, Send
-from ratequeue._wire import Answer, NoAnswer
+from ratequeue._core import wire
+from ratequeue._core.retry import Reply, Send
+from ratequeue._core.wire import NoResponse, Response
+from ratequeue._runtime import batch
 from ratequeue.testing import Node
 
 Make = Callable[..., str]
@@ -21,16 +22,16 @@ Make = Callable[..., str]
 def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Paths of the requests that are made."""
     paths: list[str] = []
-    init = _together.Together.__init__
+    init = batch.Batcher.__init__
 
-    def watched(self: _together.Together, exchange: Callable[[Send], Awaitable[Reply]]) -> None:
+    def watched(self: batch.Batcher, exchange: Callable[[Send], Awaitable[Reply]]) -> None:
         def watch(send: Send) -> Awaitable[Reply]:
             paths.append(send.call.path)
             return exchange(send)
 
         init(self, watch)
 
-    monkeypatch.setattr(_together.Together, "__init__", watched)
+    monkeypatch.setattr(batch.Batcher, "__init__", watched)
     return paths
 
 
@@ -116,23 +117,23 @@ def test_a_call_is_not_repeated_while_its_request_is_under_way() -> None:
             begun.set()
             await asyncio.sleep(0.05)
             log.append("answered")
-            return NoAnswer(send.url, "reset", unsent=False)
+            return NoResponse(send.url, "reset", unsent=False)
 
-        together = _together.Together(exchange)
-        sends = [Send("http://a", _wire.acquire_request("r", 1, 0, 5, None, key, None).call(0), 1.0) for key in "ab"]
+        together = batch.Batcher(exchange)
+        sends = [Send("http://a", wire.acquire_request("r", 1, 0, 5, None, key, None).call(0), 1.0) for key in "ab"]
         both = [asyncio.create_task(together.send(send)) for send in sends]
         await begun.wait()
         both[0].cancel()
         await together.send(sends[0])
-        assert isinstance(await both[1], NoAnswer)
+        assert isinstance(await both[1], NoResponse)
         return log
 
     assert asyncio.run(run()) == ["asked", "answered"] * 2
 
 
 def test_what_is_no_answer_to_several_is_the_answer_to_each() -> None:
-    late = NoAnswer("http://a", "timeout", unsent=False, late=True)
-    assert _together._split(late, 2) == [late, late]
+    late = NoResponse("http://a", "timeout", unsent=False, late=True)
+    assert batch._split(late, 2) == [late, late]
     for status, content in [(503, b"{}"), (200, b"<html>"), (200, b'{"items":[]}'), (200, b'{"items":[1,2]}')]:
-        reply = Answer("http://a", status, {}, content, 0.0)
-        assert _together._split(reply, 2) == [reply, reply]
+        reply = Response("http://a", status, {}, content, 0.0)
+        assert batch._split(reply, 2) == [reply, reply]

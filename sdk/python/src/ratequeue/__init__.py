@@ -13,16 +13,24 @@ from __future__ import annotations
 
 import atexit
 
+from ._core.local import Local, local
+from ._core.resource import (
+    FeedbackSettings,
+    LeaseSettings,
+    LimitChanges,
+    LimitSettings,
+    QueueSettings,
+    ResourceChanges,
+    ResourceSettings,
+)
+from ._core.wire import Load
 from ._limited import current_lease
-from ._local import Local, local
-from ._resource import LeaseSettings, LimitChanges, LimitSettings, QueueSettings, ResourceChanges, ResourceSettings
-from ._signals import exit_on_signals
+from ._runtime.signals import exit_on_signals
 from ._sync.client import Client, Resources
 from ._sync.functions import acquire, limited, try_acquire
 from ._sync.functions import shared as _shared
 from ._sync.lease import Acquire, Lease
 from ._version import __version__
-from ._wire import Load
 from .errors import (
     AuthError,
     ConfigurationError,
@@ -43,6 +51,7 @@ __all__ = [
     "Client",
     "ConfigurationError",
     "Conflict",
+    "FeedbackSettings",
     "Lease",
     "LeaseLost",
     "LeaseSettings",

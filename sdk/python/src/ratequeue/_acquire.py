@@ -7,12 +7,14 @@ import itertools
 from collections.abc import Mapping
 from typing import Any, Callable, Generic, Optional, TypeVar
 
-from . import _http, _limited, _wire
-from ._flows import Attempt
+from . import _limited
+from ._core import wire
+from ._core.flows import Attempt
+from ._core.settings import OnUnavailable, OnWait, fallback
+from ._core.wire import AcquireRequest, Load
 from ._lease import BaseLease
-from ._runner import MakeFlow, Runner
-from ._settings import OnUnavailable, OnWait, fallback
-from ._wire import AcquireRequest, Load
+from ._runtime import transport
+from ._runtime.runner import MakeFlow, Runner
 from .errors import ConfigurationError, RateQueueError
 
 R = TypeVar("R")
@@ -43,7 +45,7 @@ class BaseAcquire(Generic[R, L]):
         self._refused = refused
         # Checked, and given a key, when it is used.
         self._make_request = functools.partial(
-            _wire.acquire_request, resource, load, timeout, priority, ttl, idempotency_key, metadata, patience
+            wire.acquire_request, resource, load, timeout, priority, ttl, idempotency_key, metadata, patience
         )
         self._on_unavailable = None if on_unavailable is None else fallback(on_unavailable)
         self._on_wait = on_wait
@@ -74,7 +76,7 @@ class BaseAcquire(Generic[R, L]):
 def owing(runner: Runner, request: AcquireRequest) -> tuple[Attempt, MakeFlow]:
     """Returns a new attempt and the flow that gives it up, which the runner owes until the attempt has ended."""
     # Before anything is owed: who is interrupted in this has sent nothing, and giving up would have no time for it.
-    _http.load(runner.core.settings)
+    transport.load(runner.core.settings)
     attempt = Attempt()
 
     def give_up() -> Any:

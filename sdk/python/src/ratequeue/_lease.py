@@ -8,17 +8,20 @@ from __future__ import annotations
 
 import logging
 import os
+import threading
 import warnings
 import weakref
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Generic, Optional, Protocol, TypeVar
 
-from . import _usage, _wire
-from ._flows import Core, Grant
-from ._retry import Flow
-from ._runner import MakeFlow, Runner, Timer
-from ._wire import AcquireRequest, Load
+from . import _usage
+from ._core import wire
+from ._core.feedback import Feedback, Outcome, checked
+from ._core.flows import Core, Grant
+from ._core.retry import Flow
+from ._core.wire import AcquireRequest, Load
+from ._runtime.runner import MakeFlow, Runner, Timer
 from .errors import LeaseLost, RateQueueError
 
 log = logging.getLogger("ratequeue")
@@ -40,7 +43,7 @@ class Event(Protocol):
 E = TypeVar("E", bound=Event)
 
 
-class State(Generic[E]):
+class LeaseState(Generic[E]):
     """State that the handle of a lease and its heart share."""
 
     def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: E) -> None:
@@ -51,7 +54,11 @@ class State(Generic[E]):
         self.lost = lost
         self.ttl_ms: Optional[int] = request.fields.get("ttl_ms")
         self.trusted_until = grant.trusted_until
-        self.used: Optional[Load] = None
+        self.final = Feedback()
+        """Feedback that is sent only with the release."""
+        self._queued = Feedback()
+        self._in_flight: Optional[Feedback] = None
+        self._lock = threading.RLock()
         self.released = False
         self.why = "its time to live ran out before it could be extended"
         self.pid = os.getpid()
@@ -66,7 +73,50 @@ class State(Generic[E]):
 
     def release(self) -> Flow[bool]:
         self.released = True
-        return self.core.release(self.id, self.used, self.trusted_until, self.lost.is_set())
+        with self._lock:
+            # A background report may lose the race against the release, so the release repeats it.
+            unacknowledged = (self._in_flight or Feedback()).merged(self._queued)
+            feedback = unacknowledged.without_refund(self.request.load).merged(self.final)
+        return self.core.release(self.grant.view, feedback, self.trusted_until, self.lost.is_set())
+
+    def add_feedback(self, feedback: Feedback, defer: bool) -> None:
+        """Records feedback, and unless it is deferred, starts to send it in the background."""
+        if not feedback or self.released or self.grant.degraded or self.pid != os.getpid():
+            return
+        with self._lock:
+            if defer:
+                self.final = self.final.merged(feedback)
+                return
+            self._queued = self._queued.merged(feedback)
+            if self._in_flight is not None:
+                return
+            self._in_flight = Feedback()
+        try:
+            self.runner.in_background(self._send_feedback)
+        except RuntimeError as error:
+            log.debug("feedback for lease %s is left to its release: %s", self.id, error)
+            self._in_flight = None
+
+    def _send_feedback(self) -> Flow[None]:
+        """Sends queued feedback, one request at a time. Feedback that fails is queued again."""
+        while True:
+            with self._lock:
+                if self.released or not self._queued:
+                    self._in_flight = None
+                    return
+                self._in_flight = sending = self._queued
+                self._queued = Feedback()
+            applied = False
+            try:
+                applied = yield from self.core.report(self.grant.view, sending)
+            finally:
+                with self._lock:
+                    if applied:
+                        self._in_flight = Feedback()
+                    else:
+                        self._in_flight, self._queued = None, sending.merged(self._queued)
+            if not applied:
+                return
 
     def ending(self) -> Optional[MakeFlow]:
         """Returns the flow that gives it back, if there is one, and the first time only."""
@@ -101,10 +151,10 @@ class BaseLease(Generic[E]):
     """The part of a held lease that threads and asyncio share."""
 
     def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: E) -> None:
-        self._state = State(runner, request, grant, lost)
-        self._heart = Heart(self._state)
+        self._state = LeaseState(runner, request, grant, lost)
+        self._renewer = LeaseRenewer(self._state)
         # Not at the end of the process, which gives back what is owed anyway.
-        self._dropped = weakref.finalize(self, _drop, self._state, self._heart)
+        self._dropped = weakref.finalize(self, _drop, self._state, self._renewer)
         self._dropped.atexit = False
 
     @property
@@ -145,7 +195,7 @@ class BaseLease(Generic[E]):
     @property
     def expires_in(self) -> float:
         """Seconds for which it may be relied on, if it is not extended; 0.0 when it is lost or released, 31 days when degraded."""
-        left = min(self._state.trusted_until - self._state.core.clock(), _wire.DURATION_MS_MAX / 1000)
+        left = min(self._state.trusted_until - self._state.core.clock(), wire.DURATION_MS_MAX / 1000)
         return 0.0 if self.lost.is_set() or self.released else max(0.0, left)
 
     @property
@@ -180,9 +230,42 @@ class BaseLease(Generic[E]):
         Less than the load is given back, more is charged. The last report counts. Raises
         :class:`~ratequeue.ConfigurationError` for what is no load, :class:`~ratequeue.LeaseLost`.
         """
-        used = _wire.check_load("used", used)
+        feedback = Feedback(wire.check_load("used", used))
+        # Recorded before the check: the server debits usage even for a lease that has expired.
+        self._state.add_feedback(feedback, defer=True)
         self.check()
-        self._state.used = used
+
+    def feedback(
+        self,
+        *,
+        outcome: Optional[Outcome] = None,
+        retry_after: Optional[float] = None,
+        observed: Optional[Mapping[str, int]] = None,
+        used: Optional[Load] = None,
+        defer: bool = False,
+    ) -> None:
+        """Reports how the provider responded. Returns at once, and may be called from any thread.
+
+        ``outcome``: ``"throttled"`` pauses the resource for all clients, for ``retry_after`` seconds if given; ``"failed"`` is
+        only counted. ``observed``: the units that the provider has left, by limit name. ``used``: the usage so far; any excess
+        over the load is debited.
+
+        The report is sent in the background. With ``defer`` it is sent with the release instead, and ``used`` is the final
+        usage, as in :meth:`report`. Has no effect on a released or degraded lease. Raises only
+        :class:`~ratequeue.ConfigurationError`, for an invalid argument.
+        """
+        self._state.add_feedback(checked(used, outcome, retry_after, observed), defer)
+
+    def throttled(self, retry_after: Optional[float] = None) -> None:
+        """Reports a 429 from the provider, which pauses the resource. See :meth:`feedback`."""
+        self.feedback(outcome="throttled", retry_after=retry_after)
+
+    def release_soon(self) -> None:
+        """Releases the lease in the background. Never blocks, so it is safe in any thread, callback or finalizer."""
+        state = self._state
+        if self._dropped.detach() is not None and state.pid == os.getpid():
+            state.released = True
+            state.runner.call_soon(partial(_let_go, state, self._renewer))
 
     def report_from(self, response: Any) -> Optional[Load]:
         """Reports the usage that an answer of OpenAI, Anthropic or LangChain carries, and returns it.
@@ -205,7 +288,7 @@ class BaseLease(Generic[E]):
     def _ending(self) -> Optional[MakeFlow]:
         """Returns the flow that releases it; None when there is nothing to do, or not by this process."""
         make = self._state.ending()
-        self._heart.stop()
+        self._renewer.stop()
         if make is None:
             self._dropped.detach()
         return make
@@ -220,15 +303,15 @@ class BaseLease(Generic[E]):
     def _extending(self, ttl: Optional[float]) -> Flow[None]:
         """Returns the flow that extends it once. Raises :class:`~ratequeue.LeaseLost`."""
         self.check()
-        return self._heart.extend(None if ttl is None else _wire.milliseconds("ttl", ttl, 1))
+        return self._renewer.extend(None if ttl is None else wire.milliseconds("ttl", ttl, 1))
 
 
-def _drop(state: State[Any], heart: Heart[Any]) -> None:
+def _drop(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
     """Releases the lease of a handle that was collected, since nobody else can any more."""
     if state.pid != os.getpid() or state not in state.runner.owed:
         return
     try:
-        state.runner.call_soon(partial(_let_go, state, heart))
+        state.runner.call_soon(partial(_let_go, state, renewer))
     finally:
         warnings.warn(
             f"the lease {state.id} of {state.grant.view.resource} was dropped, and is released now: use it in a with block, or "
@@ -238,18 +321,18 @@ def _drop(state: State[Any], heart: Heart[Any]) -> None:
         )
 
 
-def _let_go(state: State[Any], heart: Heart[Any]) -> None:
-    heart.stop()
+def _let_go(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
+    renewer.stop()
     make = state.ending()
     if make is not None:
         state.runner.in_background(make)
         state.runner.owed.pop(state, None)
 
 
-class Heart(Generic[E]):
+class LeaseRenewer(Generic[E]):
     """Extends a lease in the background, and marks it when it is lost."""
 
-    def __init__(self, state: State[E]) -> None:
+    def __init__(self, state: LeaseState[E]) -> None:
         self._state = state
         self._timers: list[Timer] = []
         self._stopped = state.grant.degraded

@@ -9,10 +9,10 @@ from collections.abc import Coroutine, Mapping
 from contextvars import ContextVar
 from typing import Any, Callable, Optional, TypedDict, Union
 
-from . import _wire
+from ._core import wire
+from ._core.settings import OnUnavailable, OnWait, Urls, fallback
+from ._core.wire import Load
 from ._lease import BaseLease
-from ._settings import OnUnavailable, OnWait, Urls, fallback
-from ._wire import Load
 from .errors import ConfigurationError
 
 SyncFunction = Callable[..., Any]
@@ -50,7 +50,7 @@ def checked(who: str, options: Mapping[str, Any], shared: bool = True) -> dict[s
             raise TypeError(f"{who} got an unexpected keyword argument {name!r}")
     given = [options.get(name) for name in ("ttl", "metadata", "patience")]
     ttl, metadata, patience = given
-    _wire.acquire_request("r", 1, options.get("timeout"), options.get("priority", 5), ttl, None, metadata, patience)
+    wire.acquire_request("r", 1, options.get("timeout"), options.get("priority", 5), ttl, None, metadata, patience)
     if options.get("on_unavailable") is not None:
         fallback(options["on_unavailable"])
     return dict(options)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Optional
 
-from ._wire import Load
+from ._core.wire import Load
 
 # The names under which a dimension of a load may mean the tokens that went in, came out, and both.
 _IN = ("input_tokens", "prompt_tokens", "input", "prompt")

@@ -21,10 +21,10 @@ from typing import Any, Callable, NoReturn, Optional, Union
 from celery.exceptions import Reject, Retry
 
 from . import _limited
+from ._core.wire import Load
 from ._sync.client import Client
 from ._sync.decorator import holding
 from ._sync.functions import acquire
-from ._wire import Load
 from .errors import QueueFull, RateQueueError, Rejected, Unavailable, WaitTimeout
 
 WAITS = "ratequeue-waits"

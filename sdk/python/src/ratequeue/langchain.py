@@ -15,9 +15,9 @@ from langchain_core.rate_limiters import BaseRateLimiter
 from . import _limited
 from ._async import functions as async_functions
 from ._async.client import AsyncClient
+from ._core.wire import Load
 from ._sync import functions
 from ._sync.client import Client
-from ._wire import Load
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

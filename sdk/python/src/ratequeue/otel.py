@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Callable, Optional
 
-from ._wire import AcquireRequest
+from ._core.wire import AcquireRequest
 from .errors import QueueFull, RateQueueError, Rejected, WaitTimeout
 
 Granted = Callable[[str, float, bool], None]

@@ -15,10 +15,10 @@ import requests
 from requests.adapters import HTTPAdapter
 
 from . import _limited
+from ._core.wire import Load
 from ._sync.client import Client
 from ._sync.functions import acquire
 from ._sync.lease import Acquire, Lease
-from ._wire import Load
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

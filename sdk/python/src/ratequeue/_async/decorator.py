@@ -6,8 +6,8 @@ import functools
 from typing import Any, Callable, TypeVar
 
 from .. import _limited
+from .._core.wire import Load
 from .._limited import AsyncFunction, LoadOf
-from .._wire import Load
 from .lease import Acquire, Lease
 
 F = TypeVar("F", bound=AsyncFunction)

@@ -8,10 +8,10 @@ from typing import Optional, TypeVar
 
 from .. import otel
 from .._acquire import BaseAcquire, owing
-from .._flows import Grant
+from .._core.flows import Grant
+from .._core.wire import AcquireRequest
 from .._lease import BaseLease
-from .._loops import AsyncRunners, InLoop
-from .._wire import AcquireRequest
+from .._runtime.loops import AsyncioRunner, AsyncRunners
 from ..errors import QueueFull, Rejected
 
 L = TypeVar("L")
@@ -24,7 +24,7 @@ class Lease(BaseLease[asyncio.Event]):
     :class:`~ratequeue.LeaseLost` once it may no longer be relied on, and after its release.
     """
 
-    def __init__(self, runner: InLoop, request: AcquireRequest, grant: Grant) -> None:
+    def __init__(self, runner: AsyncioRunner, request: AcquireRequest, grant: Grant) -> None:
         super().__init__(runner, request, grant, asyncio.Event())
         self._runner = runner
 
@@ -77,7 +77,7 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
                 grant = await runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
                 granted(grant.view.id, grant.view.waited, grant.degraded)
             lease = Lease(runner, request, grant)
-            lease._heart.start()
+            lease._renewer.start()
         except BaseException as error:
             # Interrupted by Ctrl-C, a cancellation, the caller's hook or a heartbeat that cannot start: the place in the queue
             # is given up, or the lease. When the server has decided, there is nothing to give up.

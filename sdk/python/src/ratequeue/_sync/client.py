@@ -3,19 +3,21 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional
 
-from .. import _admin, _answers, _limited
+from .. import _limited, _twins
 from .._acquire import none_if_refused, reraise
-from .._admin import Resource
-from .._flows import Core
+from .._core import admin, responses
+from .._core.admin import Resource
+from .._core.flows import Core
+from .._core.resource import ResourceChanges, ResourceSettings
+from .._core.settings import PATIENCE, TRY_PATIENCE, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
+from .._core.wire import Load, Request, Response, check_name
 from .._limited import LoadOf
-from .._resource import ResourceChanges, ResourceSettings
-from .._settings import PATIENCE, TRY_PATIENCE, CaFile, OnUnavailable, OnWait, Urls, settings
-from .._threads import SyncRunners
-from .._wire import Answer, Call, Load
+from .._runtime.threads import SyncRunners
 from .decorator import F, holding
 from .lease import Acquire, Lease
 
@@ -45,29 +47,29 @@ class Resources:
         ``if_version``: only if it is in this version. ``create_only``: only if it does not exist. Raises :class:`Conflict` when
         that does not hold, or it lives elsewhere; :class:`ConfigurationError` (``code`` says why: ``invalid-resource``, ...).
         """
-        return self._client._read(_admin.put(name, resource, if_version, create_only))
+        return self._client._read(admin.put(name, resource, if_version, create_only))
 
     def get(self, name: str) -> Resource:
         """Returns a resource. Raises :class:`NotFound`."""
-        return self._client._read(_admin.get(name))
+        return self._client._read(admin.get(name))
 
     def patch(self, name: str, changes: ResourceChanges, *, if_version: Optional[int] = None) -> Resource:
         """Changes the fields in ``changes`` (a JSON merge patch; None removes), and returns the resource as it is then.
 
         Raises :class:`NotFound`, and what :meth:`put` raises.
         """
-        return self._client._read(_admin.patch(name, changes, if_version))
+        return self._client._read(admin.patch(name, changes, if_version))
 
     def delete(self, name: str) -> None:
         """Deletes a resource. Callers that wait for it get an error; its held leases are forgotten.
 
         Raises :class:`NotFound`.
         """
-        self._client._read(_admin.delete(name))
+        self._client._read(admin.delete(name))
 
     def list(self) -> Iterator[Resource]:
         """Lists all resources in name order, read page by page."""
-        return self._client._pages(_admin.page)
+        return self._client._pages(admin.page)
 
 
 class Client:
@@ -86,6 +88,8 @@ class Client:
     Raises :class:`ConfigurationError`.
     """
 
+    _twin: Any
+
     def __init__(
         self,
         base_url: Urls = None,
@@ -98,8 +102,7 @@ class Client:
         proxy: Optional[str] = None,
         ca: CaFile = None,
     ) -> None:
-        self._core = Core(settings(base_url, api_key, patience, on_unavailable, verify, tracer, proxy, ca))
-        self._runners = SyncRunners(self._core)
+        self._setup(settings(base_url, api_key, patience, on_unavailable, verify, tracer, proxy, ca))
 
     def acquire(
         self,
@@ -174,7 +177,16 @@ class Client:
 
         They are those of the asked node, which may lag. Raises :class:`NotFound`.
         """
-        return self._read(_admin.stats(resource))
+        return self._read(admin.stats(resource))
+
+    def limits(self, resource: str) -> Optional[Mapping[str, Mapping[str, Any]]]:
+        """Returns the limits of a resource by name, or None if they cannot be read. Treat the result as read-only.
+
+        Works with an acquire-only key. The result is cached and refreshed in the background about once a minute, so only the
+        first call waits for the server, for at most a second.
+        """
+        runner = self._runners.current()
+        return runner.run(self._core.limits(check_name(resource)))
 
     def leases(self, resource: str, state: Optional[Literal["held", "waiting"]] = None) -> Iterator[dict[str, Any]]:
         """Lists the leases of a resource, those that are held, that wait, or both, read page by page.
@@ -182,7 +194,7 @@ class Client:
         First the held leases, then the queue in its order; each with ``id``, ``state``, ``load``, ``priority``, ... They are
         those of the asked node, which may lag. Raises :class:`NotFound`.
         """
-        return self._pages(functools.partial(_admin.leases, resource, state))
+        return self._pages(functools.partial(admin.leases, resource, state))
 
     def close(self) -> None:
         """Closes the connections (with asyncio those of the running loop), after the releases that are under way.
@@ -200,19 +212,31 @@ class Client:
     def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def _read(self, call: Call) -> dict[str, Any]:
-        answer = self._answer(call)
-        self._core.know_limits(answer)
-        return _answers.view(answer)
+    def _as_async(self) -> Any:
+        """Returns a client of the other kind, blocking or asyncio, with the same settings."""
+        if self._twin is None:
+            self._twin = _twins.other_kind(self)
+        return self._twin
 
-    def _pages(self, page: Callable[[Optional[str]], Call]) -> Iterator[dict[str, Any]]:
+    def _setup(self, settings: Settings) -> None:
+        self._core = Core(settings)
+        self._runners = SyncRunners(self._core)
+        self._twin = None
+
+    def _read(self, call: Request) -> dict[str, Any]:
+        answer = self._answer(call)
+        view = responses.view(answer)
+        self._core.known.store(copy.deepcopy(view))
+        return view
+
+    def _pages(self, page: Callable[[Optional[str]], Request]) -> Iterator[dict[str, Any]]:
         cursor: Optional[str] = None
         while True:
-            items, cursor = _answers.page(self._answer(page(cursor)))
+            items, cursor = responses.page(self._answer(page(cursor)))
             yield from items
             if cursor is None:
                 return
 
-    def _answer(self, call: Call) -> Answer:
+    def _answer(self, call: Request) -> Response:
         runner = self._runners.current()
         return runner.run(self._core.call(call))

@@ -7,8 +7,8 @@ import functools
 from typing import Any, Callable, TypeVar
 
 from .. import _limited
+from .._core.wire import Load
 from .._limited import LoadOf, SyncFunction
-from .._wire import Load
 from .lease import Acquire, Lease
 
 F = TypeVar("F", bound=SyncFunction)

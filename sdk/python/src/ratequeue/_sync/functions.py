@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Callable, Optional
 
 from .. import _limited
 from .._acquire import none_if_refused, reraise
-from .._defaults import Defaults
+from .._core.settings import TRY_PATIENCE, OnUnavailable, OnWait, Urls
+from .._core.wire import Load
 from .._limited import LoadOf
-from .._settings import TRY_PATIENCE, OnUnavailable, OnWait, Urls
-from .._wire import Load
+from .._runtime.shared import SharedClients
 from .client import Client
 from .decorator import F, holding
 from .lease import Acquire, Lease
@@ -19,7 +19,7 @@ from .lease import Acquire, Lease
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-shared: Defaults[Client] = Defaults(Client)
+shared: SharedClients[Client] = SharedClients(Client)
 
 
 def acquire(

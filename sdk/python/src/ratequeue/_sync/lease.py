@@ -9,10 +9,10 @@ from typing import Optional, TypeVar
 
 from .. import otel
 from .._acquire import BaseAcquire, owing
-from .._flows import Grant
+from .._core.flows import Grant
+from .._core.wire import AcquireRequest
 from .._lease import BaseLease
-from .._threads import Blocking, SyncRunners
-from .._wire import AcquireRequest
+from .._runtime.threads import SyncRunners, ThreadRunner
 from ..errors import QueueFull, Rejected
 
 L = TypeVar("L")
@@ -25,7 +25,7 @@ class Lease(BaseLease[threading.Event]):
     :class:`~ratequeue.LeaseLost` once it may no longer be relied on, and after its release.
     """
 
-    def __init__(self, runner: Blocking, request: AcquireRequest, grant: Grant) -> None:
+    def __init__(self, runner: ThreadRunner, request: AcquireRequest, grant: Grant) -> None:
         super().__init__(runner, request, grant, threading.Event())
         self._runner = runner
 
@@ -78,7 +78,7 @@ class Acquire(BaseAcquire[SyncRunners, L]):
                 grant = runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
                 granted(grant.view.id, grant.view.waited, grant.degraded)
             lease = Lease(runner, request, grant)
-            lease._heart.start()
+            lease._renewer.start()
         except BaseException as error:
             # Interrupted by Ctrl-C, a cancellation, the caller's hook or a heartbeat that cannot start: the place in the queue
             # is given up, or the lease. When the server has decided, there is nothing to give up.

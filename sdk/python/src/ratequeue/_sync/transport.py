@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Callable, Optional, Union
 import httpx
 
 from .. import _limited
-from .._wire import Load
+from .._core.wire import Load
 from .client import Client
 from .functions import acquire
 from .lease import Acquire, Lease

@@ -18,9 +18,9 @@ from __future__ import annotations
 from .._async.client import AsyncClient, Resources
 from .._async.functions import acquire, limited, try_acquire
 from .._async.lease import Acquire, Lease
+from .._core.local import Local, local
+from .._core.wire import Load
 from .._limited import current_lease
-from .._local import Local, local
-from .._wire import Load
 from ..errors import (
     AuthError,
     ConfigurationError,

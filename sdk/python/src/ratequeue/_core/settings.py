@@ -12,10 +12,10 @@ from typing import Any, Callable, Literal, Optional, Union
 
 import httpx
 
-from ._local import Local
-from ._version import __version__
-from ._wire import check_patience
-from .errors import ConfigurationError
+from .._version import __version__
+from ..errors import ConfigurationError
+from .local import Local
+from .wire import check_patience
 
 URL_DEFAULT = "http://127.0.0.1:7600"
 URLS_MAX = 64

@@ -12,9 +12,9 @@ import time
 import weakref
 from typing import Any, Callable, Optional, Protocol
 
-from ._flows import GIVE_UP_TIMEOUT, Core
-from ._retry import Flow
-from ._timers import new_thread
+from .._core.flows import GIVE_UP_TIMEOUT, Core
+from .._core.retry import Flow
+from .timers import new_thread
 
 MakeFlow = Callable[[], Flow[Any]]
 

@@ -17,10 +17,10 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any, Callable, Optional, TypeVar, Union
 
-from . import _answers
-from ._nodes import Nodes
-from ._wire import Answer, Call, NoAnswer
-from .errors import RateQueueError, Unavailable
+from ..errors import RateQueueError, Unavailable
+from . import responses
+from .nodes import Nodes
+from .wire import NoResponse, Request, Response
 
 PAUSE_MIN = 0.02
 PAUSE_MAX = 1.0
@@ -36,12 +36,12 @@ class Send:
     """Effect: send this call to this node. The result is an :class:`Answer` or a :class:`NoAnswer`."""
 
     url: str
-    call: Call
+    call: Request
     timeout: float
 
 
 @dataclass(frozen=True)
-class Pause:
+class Sleep:
     """Effect: wait so many seconds."""
 
     seconds: float
@@ -63,7 +63,7 @@ class Background:
     """Makes the flow. It is called again when the flow was broken off with its loop, and starts over."""
 
 
-class Cut(Exception):
+class PollInterrupted(Exception):
     """A call that was held open broke off after ``lived`` seconds: its connection ended, or a gateway answered for the node.
 
     It says nothing about the node: a load balancer that cuts idle calls does that. So the node stays where it is in the order, no
@@ -76,8 +76,8 @@ class Cut(Exception):
         self.lived = lived
 
 
-Effect = Union[Send, Pause, Progress, Background]
-Reply = Union[Answer, NoAnswer, None]
+Effect = Union[Send, Sleep, Progress, Background]
+Reply = Union[Response, NoResponse, None]
 T = TypeVar("T")
 Flow = Generator[Effect, Reply, T]
 
@@ -100,8 +100,13 @@ def try_timeout(left: float, hold: float, part: int = 2) -> float:
 
 
 def call(
-    nodes: Nodes, request: Call, budget: float, clock: Callable[[], float], until: float = float("inf"), part: int = 2
-) -> Flow[Answer]:
+    nodes: Nodes,
+    request: Request,
+    budget: float,
+    clock: Callable[[], float],
+    until: float = float("inf"),
+    part: int = 2,
+) -> Flow[Response]:
     """Makes one call, at one node after the other, until one decides it.
 
     ``budget`` is in seconds, and does not count the time for which the server holds the call open; ``until`` is a time by
@@ -134,23 +139,23 @@ def call(
             raise
 
         failure: RateQueueError
-        if isinstance(reply, Answer):
+        if isinstance(reply, Response):
             nodes.answered(url)
             nodes.prefer(request.subject, reply.leader, clock())
             if reply.status < 300:
                 return reply
-            failure = said = _answers.error(reply)
-            if not _answers.repeatable(failure):
+            failure = said = responses.error(reply)
+            if not responses.repeatable(failure) or failure.code in request.final_codes:
                 failure._unclear = not no_effect
                 raise failure
-            if request.hold and _answers.from_gateway(failure):
-                raise Cut(url, clock() - sent)
+            if request.hold and responses.from_gateway(failure):
+                raise PollInterrupted(url, clock() - sent)
             nothing_happened = isinstance(failure, Unavailable) and failure.no_effect
             nodes.move_on(request.subject, url)
         else:
-            assert isinstance(reply, NoAnswer)
+            assert isinstance(reply, NoResponse)
             if request.hold and not reply.unsent and not reply.late:
-                raise Cut(url, clock() - sent)
+                raise PollInterrupted(url, clock() - sent)
             failure = Unavailable(f"{url} did not answer: {reply.reason}", no_effect=reply.unsent)
             if reply.unsecured:
                 said = failure
@@ -160,12 +165,12 @@ def call(
                 request = request.again or request
 
         no_effect = no_effect and nothing_happened
-        had_no_time = isinstance(reply, NoAnswer) and reply.late and seconds <= request.hold + ANSWER_TIME_MIN
+        had_no_time = isinstance(reply, NoResponse) and reply.late and seconds <= request.hold + ANSWER_TIME_MIN
         if last is None or not had_no_time:
             last = failure
 
         # Where nothing happened, a node that was not asked yet is asked at once; but not one of those that have too much to do.
-        overloaded = failure.code == _answers.OVERLOADED
+        overloaded = failure.code == responses.OVERLOADED
         seconds = 0.0 if nothing_happened and untried and not overloaded else next(pause)
 
         # The time for which a call was held open does not count, and from the first failure on the budget runs.
@@ -177,11 +182,11 @@ def call(
         seconds = min(seconds, left - TRY_TIMEOUT_MIN)
         left -= seconds
         if seconds:
-            yield Pause(seconds)
+            yield Sleep(seconds)
 
 
 def gave_up(
-    nodes: Nodes, last: RateQueueError, said: RateQueueError, took: float, no_effect: bool, request: Call
+    nodes: Nodes, last: RateQueueError, said: RateQueueError, took: float, no_effect: bool, request: Request
 ) -> Unavailable:
     """Builds the error of a call that no node decided; ``said`` is the last failure that a node answered."""
     happened = "nothing happened" if no_effect else "it is not known whether the call took effect"

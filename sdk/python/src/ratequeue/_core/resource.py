@@ -20,6 +20,8 @@ class LimitSettings(_Limit, total=False):
     algorithm: Literal["sliding_window", "token_bucket"]
     burst: int
     """Units that a full token bucket holds."""
+    overdraft: bool
+    """Grants a load above ``burst`` (up to ``quota``) when the bucket is full, and leaves the bucket in debt."""
     cost: str
     """Cost of an acquire: ``"one"``, ``"load"``, or the name of a dimension of its load."""
     true_up: Literal["both", "debit_only", "none"]
@@ -47,6 +49,15 @@ class LeaseSettings(TypedDict, total=False):
     """Longest time to live; 900,000 unless it was set."""
 
 
+class FeedbackSettings(TypedDict, total=False):
+    """The reaction of a resource to provider feedback."""
+
+    max_pause_ms: int
+    """Longest pause that a ``throttled`` report causes (default 60,000); 0 ignores such reports."""
+    headroom_percent: int
+    """Share of a limit's quota that is kept free below an observed ``remaining``: 0 (default) to 50."""
+
+
 class _Resource(TypedDict):
     limits: Mapping[str, LimitSettings]
 
@@ -58,6 +69,7 @@ class ResourceSettings(_Resource, total=False):
     """Region that decides about it, or ``"global"``."""
     queue: QueueSettings
     lease: LeaseSettings
+    feedback: FeedbackSettings
 
 
 class LimitChanges(TypedDict, total=False):
@@ -68,6 +80,7 @@ class LimitChanges(TypedDict, total=False):
     window_ms: Optional[int]
     algorithm: Optional[Literal["sliding_window", "token_bucket"]]
     burst: Optional[int]
+    overdraft: Optional[bool]
     cost: Optional[str]
     true_up: Optional[Literal["both", "debit_only", "none"]]
 
@@ -78,3 +91,4 @@ class ResourceChanges(TypedDict, total=False):
     limits: Mapping[str, Optional[LimitChanges]]
     queue: Optional[QueueSettings]
     lease: Optional[LeaseSettings]
+    feedback: Optional[FeedbackSettings]

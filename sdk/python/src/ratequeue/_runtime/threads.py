@@ -12,27 +12,27 @@ from typing import Callable, Optional, TypeVar
 
 import httpx
 
-from . import _http
-from ._connections import Connections
-from ._defaults import after_fork
-from ._flows import GIVE_UP_TIMEOUT, Core
-from ._retry import Background, Flow, Pause, Reply, Send
-from ._runner import MakeFlow, Runner, Timer, next_owed
-from ._settings import OnWait
-from ._timers import Timers, in_thread
+from .._core.flows import GIVE_UP_TIMEOUT, Core
+from .._core.retry import Background, Flow, Reply, Send, Sleep
+from .._core.settings import OnWait
+from . import transport
+from .pool import ConnectionPool
+from .runner import MakeFlow, Runner, Timer, next_owed
+from .shared import after_fork
+from .timers import Timers, in_thread
 
 T = TypeVar("T")
 log = logging.getLogger("ratequeue")
 
 
-class Blocking(Runner):
+class ThreadRunner(Runner):
     """The connections and the threads of a client in one process. Safe for threads."""
 
     def __init__(self, core: Core) -> None:
         super().__init__(core)
         self._lock = threading.Lock()
-        make = functools.partial(_http.transport, core.settings, httpx.HTTPTransport)
-        self._connections = Connections(make, core.clock)
+        make = functools.partial(transport.transport, core.settings, httpx.HTTPTransport)
+        self._connections = ConnectionPool(make, core.clock)
         self._timers = Timers()
 
     def call_later(self, seconds: float, call: Callable[[], object]) -> Timer:
@@ -100,7 +100,7 @@ class Blocking(Runner):
                 reply = None
                 if isinstance(effect, Send):
                     reply = self._send(replace(effect, timeout=min(effect.timeout, left)))
-                elif isinstance(effect, Pause):
+                elif isinstance(effect, Sleep):
                     time.sleep(min(effect.seconds, left))
                 elif isinstance(effect, Background):
                     self.owed[object()] = effect.make
@@ -116,7 +116,7 @@ class Blocking(Runner):
             reply = None
             if isinstance(effect, Send):
                 reply = self._send(effect)
-            elif isinstance(effect, Pause):
+            elif isinstance(effect, Sleep):
                 time.sleep(effect.seconds)
             elif isinstance(effect, Background):
                 try:
@@ -135,16 +135,16 @@ class Blocking(Runner):
         over = [connection]
         interrupted = False
         try:
-            response = connection.handle_request(_http.request(send, self.core.settings))
+            response = connection.handle_request(transport.request(send, self.core.settings))
             try:
-                answer = _http.answer(send, response, response.read(), sent)
+                answer = transport.answer(send, response, response.read(), sent)
             finally:
                 response.close()
             with self._lock:
                 over = self._connections.give(send.url, connection)
             return answer
         except httpx.HTTPError as error:
-            return _http.no_answer(send, error)
+            return transport.no_answer(send, error)
         except BaseException as error:
             # A signal may interrupt httpx while it has its locks, and then nobody gets past them any more.
             interrupted = not isinstance(error, Exception)
@@ -159,7 +159,7 @@ class Blocking(Runner):
                     old.close()
 
 
-_of_the_parent: list[Blocking] = []
+_of_the_parent: list[ThreadRunner] = []
 
 
 class SyncRunners:
@@ -167,10 +167,10 @@ class SyncRunners:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._runner = Blocking(core)
+        self._runner = ThreadRunner(core)
         after_fork(self)
 
-    def current(self) -> Blocking:
+    def current(self) -> ThreadRunner:
         """Returns the runner of this process."""
         return self._runner
 
@@ -180,4 +180,4 @@ class SyncRunners:
     def _after_fork(self) -> None:
         self._runner.forget()
         self._core.after_fork()
-        self._runner = Blocking(self._core)
+        self._runner = ThreadRunner(self._core)

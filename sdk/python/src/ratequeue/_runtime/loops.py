@@ -14,17 +14,17 @@ from typing import Any, Callable, Optional, TypeVar
 
 import httpx
 
-from . import _http
-from ._connections import Connections
-from ._defaults import after_fork
-from ._flows import GIVE_UP_TIMEOUT, Core
-from ._retry import Background, Flow, Pause, Reply, Send
-from ._runner import MakeFlow, Runner, Timer
-from ._settings import OnWait
-from ._threads import Blocking
-from ._timers import in_thread
-from ._together import Together
-from .errors import ConfigurationError
+from .._core.flows import GIVE_UP_TIMEOUT, Core
+from .._core.retry import Background, Flow, Reply, Send, Sleep
+from .._core.settings import OnWait
+from ..errors import ConfigurationError
+from . import transport
+from .batch import Batcher
+from .pool import ConnectionPool
+from .runner import MakeFlow, Runner, Timer
+from .shared import after_fork
+from .threads import ThreadRunner
+from .timers import in_thread
 
 T = TypeVar("T")
 
@@ -36,17 +36,17 @@ def _is_running_here(loop: asyncio.AbstractEventLoop) -> bool:
         return False
 
 
-class InLoop(Runner):
+class AsyncioRunner(Runner):
     """The connections and background tasks of a client in one event loop."""
 
     def __init__(self, core: Core, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(core)
         # The runner must not keep its loop alive.
         self._loop = weakref.ref(loop)
-        make = functools.partial(_http.transport, core.settings, httpx.AsyncHTTPTransport)
-        self._connections = Connections(make, core.clock)
+        make = functools.partial(transport.transport, core.settings, httpx.AsyncHTTPTransport)
+        self._connections = ConnectionPool(make, core.clock)
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._together = Together(self._exchange)
+        self._together = Batcher(self._exchange)
         self._broken_off: list[MakeFlow] = []
         self.closed = False
         self._until_shutdown = self._open_until_shutdown()
@@ -107,7 +107,7 @@ class InLoop(Runner):
         self._join(until)
 
     def _give_back(self, owed: dict[object, MakeFlow], until: float) -> None:
-        blocking = Blocking(self.core)
+        blocking = ThreadRunner(self.core)
         blocking.owed = owed
         blocking.end(until)
         blocking.close()
@@ -154,7 +154,7 @@ class InLoop(Runner):
             reply = None
             if isinstance(effect, Send):
                 reply = await self._together.send(effect)
-            elif isinstance(effect, Pause):
+            elif isinstance(effect, Sleep):
                 await asyncio.sleep(effect.seconds)
             elif isinstance(effect, Background):
                 self.in_background(effect.make)
@@ -168,15 +168,15 @@ class InLoop(Runner):
         sent = self.core.clock()
         over = [connection]
         try:
-            response = await connection.handle_async_request(_http.request(send, self.core.settings))
+            response = await connection.handle_async_request(transport.request(send, self.core.settings))
             try:
-                answer = _http.answer(send, response, await response.aread(), sent)
+                answer = transport.answer(send, response, await response.aread(), sent)
             finally:
                 await response.aclose()
             over = self._connections.give(send.url, connection)
             return answer
         except httpx.HTTPError as error:
-            return _http.no_answer(send, error)
+            return transport.no_answer(send, error)
         finally:
             # Here and not in a task: at the end of the loop nobody would run one.
             for old in over:
@@ -199,11 +199,11 @@ class AsyncRunners:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._runners: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, InLoop] = weakref.WeakKeyDictionary()
+        self._runners: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, AsyncioRunner] = weakref.WeakKeyDictionary()
         self._lock = threading.Lock()
         after_fork(self)
 
-    async def current(self) -> InLoop:
+    async def current(self) -> AsyncioRunner:
         """Returns the runner of the running loop."""
         loop = _running_loop()
         with self._lock:
@@ -215,7 +215,7 @@ class AsyncRunners:
             for other in list(self._runners):
                 if other.is_closed():
                     self._runners.pop(other, None)
-            runner = self._runners[loop] = InLoop(self._core, loop)
+            runner = self._runners[loop] = AsyncioRunner(self._core, loop)
 
         await runner.open()
         return runner

@@ -7,7 +7,7 @@ import time
 from types import FrameType
 from typing import Optional
 
-from .errors import ConfigurationError
+from ..errors import ConfigurationError
 
 NAMES = ("SIGTERM", "SIGHUP")
 AGAIN_AFTER = 5.0

@@ -7,8 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Optional
 
-from ._wire import Answer, foreign, is_number
-from .errors import (
+from ..errors import (
     AuthError,
     ConfigurationError,
     Conflict,
@@ -21,6 +20,7 @@ from .errors import (
     Unavailable,
     WaitTimeout,
 )
+from .wire import Response, foreign, is_number
 
 # Codes of passing failures that had no effect.
 OVERLOADED = "too-many-requests"
@@ -56,7 +56,7 @@ class LeaseView:
     retry_after: float
 
 
-def lease(answer: Answer) -> LeaseView:
+def lease(answer: Response) -> LeaseView:
     """Reads a lease that waits or is held.
 
     Raises :class:`LeaseLost` when it has ended in any way, and :class:`RateQueueError` when the answer is no lease.
@@ -83,7 +83,7 @@ def lease(answer: Answer) -> LeaseView:
         raise foreign(answer) from error
 
 
-def release_state(answer: Answer) -> Optional[str]:
+def release_state(answer: Response) -> Optional[str]:
     """Reads the state in which a release found or left its lease; None when the answer does not contain it."""
     try:
         body = json.loads(answer.content)
@@ -96,7 +96,7 @@ def _text(value: Any) -> Optional[str]:
     return value if isinstance(value, str) else None
 
 
-def view(answer: Answer) -> dict[str, Any]:
+def view(answer: Response) -> dict[str, Any]:
     """Reads an object. Raises :class:`RateQueueError` when the answer is none."""
     body = answer.json()
     if body is None:
@@ -106,7 +106,7 @@ def view(answer: Answer) -> dict[str, Any]:
     return body
 
 
-def page(answer: Answer) -> tuple[list[dict[str, Any]], Optional[str]]:
+def page(answer: Response) -> tuple[list[dict[str, Any]], Optional[str]]:
     """Reads a page of a list, and the cursor of the next one. Raises :class:`RateQueueError` when the answer is no page."""
     body = view(answer)
     items, cursor = body.get("items"), body.get("next_cursor")
@@ -157,7 +157,7 @@ _KINDS: dict[str, type[RateQueueError]] = {
 }
 
 
-def error(answer: Answer) -> RateQueueError:
+def error(answer: Response) -> RateQueueError:
     """Builds the error of a failed call from its answer."""
     problem = _problem(answer)
     if problem is None:
@@ -223,7 +223,7 @@ def _is_gateway(status: int) -> bool:
     return status >= 500 or status == 408
 
 
-def _problem(answer: Answer) -> Optional[dict[str, Any]]:
+def _problem(answer: Response) -> Optional[dict[str, Any]]:
     try:
         problem = json.loads(answer.content)
     except ValueError:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Optional, Union
 from urllib.parse import quote
 
-from .errors import ConfigurationError, RateQueueError
+from ..errors import ConfigurationError, RateQueueError
 
 Load = Union[int, Mapping[str, int]]
 """Weight of an acquire: a whole number, or one for each dimension of the resource."""
@@ -25,6 +25,8 @@ HOLD_MS_WAY_OUT = 1_000
 """Time for which a call is held open where ``on_unavailable`` is not ``"deny"``, so that it applies soon after a node hangs."""
 HOLD_MS_MIN = 1_000
 """Shortest time for which a call is held open, also when the last one was cut sooner."""
+FEATURE_NOT_ENABLED = "feature-not-enabled"
+"""Error code for a field that the cluster does not accept until all its nodes are upgraded."""
 LOAD_MAX = 2**53
 DIMENSIONS_MAX = 16
 METADATA_MAX = 16
@@ -36,7 +38,7 @@ _KEY = re.compile(r"[!-~]{1,128}\Z")
 
 
 @dataclass(frozen=True)
-class Item:
+class BatchItem:
     """A call in the form in which it is one of several in a request."""
 
     path: str
@@ -45,7 +47,7 @@ class Item:
 
 
 @dataclass(frozen=True)
-class Call:
+class Request:
     """An HTTP call, as it is sent to each node that is tried."""
 
     method: str
@@ -54,16 +56,18 @@ class Call:
     headers: Mapping[str, str] = field(default_factory=dict)
     hold: float = 0.0
     """Seconds for which the server may hold the call open."""
-    again: Optional[Call] = None
+    again: Optional[Request] = None
     """The same call without being held open, for the tries after one that was not answered in time; None if it is not held open."""
     subject: Optional[str] = None
     """Subject of the call, as :func:`about_resource` and :func:`about_lease` name it; None if it has none."""
-    item: Optional[Item] = None
+    item: Optional[BatchItem] = None
     """The same call as one of several; None if it has to go alone."""
+    final_codes: tuple[str, ...] = ()
+    """Error codes that are normally retried, but that end this request at once."""
 
 
 @dataclass(frozen=True)
-class Answer:
+class Response:
     """An answer of a node. ``sent`` is the client's time right before the call was sent."""
 
     url: str
@@ -84,7 +88,7 @@ class Answer:
 
 
 @dataclass(frozen=True)
-class NoAnswer:
+class NoResponse:
     """The failure of a node to answer.
 
     ``unsent`` means that the call certainly never reached it; ``late`` that the connection stands, and the time was up;
@@ -112,9 +116,9 @@ class AcquireRequest:
     patience: Optional[float] = None
     """Seconds for which it goes on when no node decides it; None is as long as the client does."""
 
-    def call(self, hold_ms: int) -> Call:
+    def call(self, hold_ms: int) -> Request:
         item = {"resource": self.resource, "key": self.key, **self.fields}
-        return Call(
+        return Request(
             "POST",
             f"{resource_path(self.resource)}/acquire",
             json.dumps({**self.fields, "hold_ms": hold_ms}).encode(),
@@ -122,7 +126,7 @@ class AcquireRequest:
             hold_ms / 1000,
             self.call(0) if hold_ms else None,
             about_resource(self.resource),
-            None if hold_ms else Item("/v1/acquire:batch", json.dumps(item)),
+            None if hold_ms else BatchItem("/v1/acquire:batch", json.dumps(item)),
         )
 
     @property
@@ -198,7 +202,7 @@ def resource_path(resource: str) -> str:
 def check_load(what: str, load: Load) -> Load:
     """Checks a load, and copies it if it is a map. Raises :class:`ConfigurationError`."""
     if isinstance(load, Mapping):
-        checked = {name: _check_amount(f"{what}[{name!r}]", amount) for name, amount in load.items()}
+        checked = {name: check_amount(f"{what}[{name!r}]", amount) for name, amount in load.items()}
         for name in checked:
             if not isinstance(name, str) or not _DIMENSION.match(name) or name in _RESERVED:
                 raise ConfigurationError(
@@ -208,15 +212,19 @@ def check_load(what: str, load: Load) -> Load:
         if len(checked) > DIMENSIONS_MAX or sum(checked.values()) > LOAD_MAX:
             raise ConfigurationError(f"{what}: give at most {DIMENSIONS_MAX} dimensions, and at most 2**53 in all")
         return checked
-    return _check_amount(what, load)
+    return check_amount(what, load)
 
 
-def _check_amount(what: str, amount: int) -> int:
+def check_amount(what: str, amount: int) -> int:
     if not isinstance(amount, int) or isinstance(amount, bool) or not 0 <= amount <= LOAD_MAX:
         raise ConfigurationError(
             f"{what} is {amount!r}: give a whole number from 0 to 2**53, or a dict of such numbers"
         )
     return amount
+
+
+def total(load: Load) -> int:
+    return load if isinstance(load, int) else sum(load.values())
 
 
 def is_number(value: Any) -> bool:
@@ -242,23 +250,29 @@ def about_lease(lease_id: str) -> str:
     return f"group {lease_id.rpartition('.')[0]}"
 
 
-def release(lease_id: str, used: Optional[Load]) -> Call:
-    body = {} if used is None else {"used": used}
-    return Call(
+def release(lease_id: str, body: Mapping[str, Any]) -> Request:
+    return Request(
         "POST",
         f"/v1/leases/{lease_id}/release",
         json.dumps(body).encode(),
         subject=about_lease(lease_id),
-        item=Item("/v1/release:batch", json.dumps({"id": lease_id, **body})),
+        item=BatchItem("/v1/release:batch", json.dumps({"id": lease_id, **body})),
+        final_codes=(FEATURE_NOT_ENABLED,) if body else (),
     )
 
 
-def extend(lease_id: str, ttl_ms: Optional[int]) -> Call:
+def extend(lease_id: str, ttl_ms: Optional[int]) -> Request:
     body = {} if ttl_ms is None else {"ttl_ms": ttl_ms}
-    return Call("POST", f"/v1/leases/{lease_id}/extend", json.dumps(body).encode(), subject=about_lease(lease_id))
+    return Request("POST", f"/v1/leases/{lease_id}/extend", json.dumps(body).encode(), subject=about_lease(lease_id))
 
 
-def foreign(answer: Answer) -> RateQueueError:
+def report(lease_id: str, body: Mapping[str, Any]) -> Request:
+    """Builds an extend that carries only feedback, and therefore leaves the deadline unchanged."""
+    path, subject = f"/v1/leases/{lease_id}/extend", about_lease(lease_id)
+    return Request("POST", path, json.dumps(body).encode(), subject=subject, final_codes=(FEATURE_NOT_ENABLED,))
+
+
+def foreign(answer: Response) -> RateQueueError:
     return RateQueueError(
         f"{answer.url} does not answer like a RateQueue node (status {answer.status}): check base_url or RATEQUEUE_URL",
         status=answer.status,

@@ -9,17 +9,19 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Callable, Optional
 
-from . import _admin, _answers, _clock, _retry, _wire
-from ._answers import LeaseView
-from ._local import Local, LocalLimiter
-from ._nodes import Nodes
-from ._recent import Recent
-from ._retry import Background, Cut, Flow, Pause, Progress
-from ._settings import OnUnavailable, Settings
-from ._wire import AcquireRequest, Answer, Call, Load
-from .errors import LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout
-
-log = logging.getLogger("ratequeue")
+from ..errors import AuthError, LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout
+from . import admin, responses, retry, wire
+from .clock import now
+from .feedback import Feedback
+from .limits import FRESH_FOR, RETRY_AFTER, LimitsCache
+from .local import Local, LocalLimiter
+from .log import log, warn_once
+from .lru import LruMap
+from .nodes import Nodes
+from .responses import LeaseView
+from .retry import Background, Flow, PollInterrupted, Progress, Sleep
+from .settings import OnUnavailable, Settings
+from .wire import AcquireRequest, Request, Response
 
 TROUBLE = 5.0
 """Seconds for which an acquire goes on beyond its own wait, when nodes cannot be reached or answer late."""
@@ -35,12 +37,16 @@ CUT_TO = 0.75
 """Fraction of the lifetime of a call that was cut for which the next one is held open."""
 GIVE_UP_TIMEOUT = 2.0
 """Seconds that an interrupted acquire, the end of a loop and the end of the process wait for what they give back."""
-QUIET = logging.DEBUG
-"""Log level of what was logged before."""
-LIMITS_FOR = 60.0
-"""Seconds for which known limits are not read again."""
 LIMITS_MAX = 1024
 """Resources whose limits are remembered."""
+
+
+_NOT_RELEASED = "lease %s could not be released and will expire: %s"
+
+
+def _rejects_feedback(error: RateQueueError) -> bool:
+    """Returns True if the request might succeed with less feedback."""
+    return not isinstance(error, Unavailable) or error.code == wire.FEATURE_NOT_ENABLED
 
 
 def margin(ttl: float) -> float:
@@ -81,26 +87,27 @@ class Attempt:
 class Core:
     """State that the calls of one client share. Safe for threads."""
 
-    def __init__(self, settings: Settings, clock: Callable[[], float] = _clock.now) -> None:
+    def __init__(self, settings: Settings, clock: Callable[[], float] = now) -> None:
         self.settings = settings
         self.nodes = Nodes(settings.urls)
         self.clock = clock
-        self._down_until: Recent[float] = Recent(LIMITS_MAX)
-        self._limits: Recent[tuple[float, Mapping[str, Any]]] = Recent(LIMITS_MAX)
-        self._limiters: Recent[LocalLimiter] = Recent(LIMITS_MAX)
+        self._down_until: LruMap[float] = LruMap(LIMITS_MAX)
+        self.known = LimitsCache(clock)
+        self._limiters: LruMap[LocalLimiter] = LruMap(LIMITS_MAX)
         self._lock = threading.Lock()
 
     def after_fork(self) -> None:
         """Replaces the locks in a child process: what was locked at the fork would stay locked for ever."""
         self._lock = threading.Lock()
         self._limiters.clear()
+        self.known.after_fork()
         self.nodes = Nodes(self.settings.urls)
 
     def call(
-        self, call: Call, budget: Optional[float] = None, until: float = float("inf"), part: int = 2
-    ) -> Flow[Answer]:
+        self, call: Request, budget: Optional[float] = None, until: float = float("inf"), part: int = 2
+    ) -> Flow[Response]:
         budget = self.settings.patience if budget is None else budget
-        return (yield from _retry.call(self.nodes, call, budget, self.clock, until, part))
+        return (yield from retry.call(self.nodes, call, budget, self.clock, until, part))
 
     # Acquire
 
@@ -111,7 +118,7 @@ class Core:
         began = self.clock()
         try:
             if choice == "deny":
-                return (yield from self.acquire(request, attempt, began, patience, _wire.HOLD_MS_MAX))
+                return (yield from self.acquire(request, attempt, began, patience, wire.HOLD_MS_MAX))
             return (yield from self._open(request, attempt, began, choice, patience))
         except RateQueueError:
             yield from self._leave_behind(request, attempt)
@@ -133,13 +140,13 @@ class Core:
         while True:
             if self.clock() >= self.down_until(request.resource):
                 try:
-                    grant = yield from self.acquire(request, attempt, began, budget, _wire.HOLD_MS_WAY_OUT)
+                    grant = yield from self.acquire(request, attempt, began, budget, wire.HOLD_MS_WAY_OUT)
                 except Unavailable as unavailable:
                     why = unavailable
                     with self._lock:
                         self._down_until.keep(request.resource, self.clock() + DOWN_FOR)
                 else:
-                    if isinstance(choice, Local):
+                    if isinstance(choice, Local) and self.known.claim_refresh(request.resource):
                         # In the background, as the grant must not wait for it.
                         yield Background(functools.partial(self.learn_limits, request.resource))
                     return grant
@@ -164,14 +171,14 @@ class Core:
         """Acquires, and waits in the queue for as long as the caller wants to, across calls and nodes."""
         # The first call is not held open, so that a caller that must wait learns the lease's id and place at once.
         hold_ms = 0
-        cut: Optional[Cut] = None
+        cut: Optional[PollInterrupted] = None
         while True:
             attempt.sent = True
             until = min(began + request.wait + TROUBLE, self.clock() + hold_ms / 1000 + budget)
 
             try:
                 answer = yield from self.call(request.call(hold_ms), budget, until)
-            except Cut as broken:
+            except PollInterrupted as broken:
                 # At once, and without being held open: the lease may be granted by now, and its place is kept for a while.
                 cut, hold_ms = broken, 0
                 continue
@@ -180,14 +187,14 @@ class Core:
                 # A place in the queue is an effect, whatever the last tries came to.
                 if attempt.lease_id is not None and error.no_effect:
                     error.no_effect, error.code = False, None
-                if error.code == _answers.OVERLOADED and error.no_effect and request.wait <= 0:
+                if error.code == responses.OVERLOADED and error.no_effect and request.wait <= 0:
                     raise Rejected(
                         str(error), code=error.code, status=error.status, request_id=error.request_id
                     ) from error
                 raise
             except RateQueueError as error:
                 attempt.unclear = attempt.unclear or error._unclear
-                if error.code in _answers.ENDS or not attempt.leaves_behind:
+                if error.code in responses.ENDS or not attempt.leaves_behind:
                     attempt.decided()
                 raise
 
@@ -213,18 +220,18 @@ class Core:
             if cut is not None and cut.url == answer.url:
                 # The node is well, so that the call was cut on the way to it, and will be again after as long.
                 log.debug("%s: %s", request.resource, cut)
-                hold_ms_max = min(hold_ms_max, max(_wire.HOLD_MS_MIN, int(cut.lived * CUT_TO * 1000)))
-                if cut.lived < _wire.HOLD_MS_MIN / 1000:
-                    yield Pause(_wire.HOLD_MS_MIN / 1000 - cut.lived)
+                hold_ms_max = min(hold_ms_max, max(wire.HOLD_MS_MIN, int(cut.lived * CUT_TO * 1000)))
+                if cut.lived < wire.HOLD_MS_MIN / 1000:
+                    yield Sleep(wire.HOLD_MS_MIN / 1000 - cut.lived)
 
             cut = None
             hold_ms = hold_ms_max
 
-    def lease(self, request: AcquireRequest, answer: Answer) -> LeaseView:
+    def lease(self, request: AcquireRequest, answer: Response) -> LeaseView:
         """Reads the lease in an acquire's answer. Calls about its group go to the leader of its resource from now on."""
-        lease = _answers.lease(answer)
-        place = self.nodes.first(_wire.about_resource(request.resource))
-        self.nodes.prefer(_wire.about_lease(lease.id), place, self.clock())
+        lease = responses.lease(answer)
+        place = self.nodes.first(wire.about_resource(request.resource))
+        self.nodes.prefer(wire.about_lease(lease.id), place, self.clock())
         return lease
 
     def settle(self, request: AcquireRequest, lease: LeaseView, sent: float) -> Flow[Grant]:
@@ -237,10 +244,10 @@ class Core:
         until = sent + lease.expires_in - margin(lease.expires_in)
         left = until - self.clock()
         if left < lease.expires_in / 3:
-            again = _wire.extend(lease.id, request.fields.get("ttl_ms"))
+            again = wire.extend(lease.id, request.fields.get("ttl_ms"))
             try:
                 answer = yield from self.call(again, left / 2 if left > 0 else 1.0)
-                ttl = _answers.lease(answer).expires_in
+                ttl = responses.lease(answer).expires_in
                 until = answer.sent + ttl - margin(ttl)
             except Unavailable:
                 if left <= 0:
@@ -258,7 +265,7 @@ class Core:
                 # Its first call was never answered. The same key gives the lease that the server may have made.
                 answer = yield from self.call(request.call(0), budget)
                 attempt.lease_id = self.lease(request, answer).id
-            yield from self.call(_wire.release(attempt.lease_id, request.nothing_used), budget)
+            yield from self.call(wire.release(attempt.lease_id, {"used": request.nothing_used}), budget)
             attempt.decided()
         except RateQueueError as error:
             log.debug("nothing to give up for %s: %s", request.resource, error)
@@ -301,35 +308,40 @@ class Core:
             down_for = self.down_until(request.resource) - self.clock()
             if down_for <= 0:
                 return None
-            yield Pause(min(wait, left, down_for))
+            yield Sleep(min(wait, left, down_for))
 
     def stand_in(self, request: AcquireRequest, waited: float, free: Optional[Callable[[], None]]) -> Grant:
         view = LeaseView(f"degraded.{request.key}", request.resource, "held", 0, {}, float("inf"), waited, 0, 0.0)
         return Grant(view, float("inf"), degraded=True, free=free)
 
-    def learn_limits(self, resource: str) -> Flow[None]:
-        with self._lock:
-            known = self._limits.get(resource)
-        if known is not None and self.clock() - known[0] < LIMITS_FOR:
-            return
-        try:
-            answer = yield from self.call(_admin.get(resource), 1.0)
-            self.know_limits(answer)
-        except RateQueueError as error:
-            log.debug("the limits of %s could not be read: %s", resource, error)
+    def limits(self, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
+        """Returns the limits of a resource. Only the first use waits for the server."""
+        if resource not in self.known:
+            yield from self.learn_limits(resource)
+        elif self.known.claim_refresh(resource):
+            yield Background(functools.partial(self.learn_limits, resource))
+        view = self.known.get(resource)
+        return None if view is None else view["limits"]
 
-    def know_limits(self, answer: Answer) -> None:
-        """Remembers the limits in a node's view of a resource."""
-        body = answer.json()
-        if isinstance(body, dict) and "limits" in body and "name" in body:
-            with self._lock:
-                self._limits.keep(body["name"], (self.clock(), body))
+    def learn_limits(self, resource: str) -> Flow[None]:
+        """Reads a resource into the cache. Failures are logged, not raised."""
+        try:
+            view = responses.view((yield from self.call(admin.get(resource), 1.0)))
+        except AuthError as error:
+            self.known.expire_in(resource, FRESH_FOR)
+            message = "cannot read the limits of %s, which local() and rate-limit headers need: %s"
+            warn_once(("limits", resource), message, resource, error)
+        except RateQueueError as error:
+            self.known.expire_in(resource, RETRY_AFTER)
+            log.debug("cannot read the limits of %s: %s", resource, error)
+        else:
+            self.known.expire_in(resource, FRESH_FOR)
+            self.known.store(view)
 
     def _limiter(self, resource: str, choice: Local) -> tuple[Optional[LocalLimiter], float]:
         """Returns the limiter of a resource (None while its limits are not known), and the longest wait in seconds."""
         with self._lock:
-            known = self._limits.get(resource)
-            view: Optional[Mapping[str, Any]] = None if known is None else known[1]
+            view = self.known.get(resource)
             if view is None and choice.limits is not None:
                 view = {"limits": choice.limits}
             if view is None:
@@ -342,51 +354,81 @@ class Core:
 
     # The end of a lease
 
-    def release(self, lease_id: str, used: Optional[Load], trusted_until: float, lost: bool = False) -> Flow[bool]:
-        """Releases a lease. Returns False when it had been lost; ``lost`` says whether that was logged before.
+    def release(self, lease: LeaseView, feedback: Feedback, trusted_until: float, lost: bool = False) -> Flow[bool]:
+        """Releases a lease, and returns False if it had already been lost. ``lost`` means that this was already logged.
 
-        Never raises: the work is done. When no node answers, the lease ends by itself soon, so it does not try for longer.
+        Never raises, because the work is done. Retries end when the lease expires, unless there is feedback, which the
+        server still applies to an expired lease.
         """
-        budget = min(self.settings.patience, max(1.0, trusted_until - self.clock() + 1.0))
+        budget = self.settings.patience
+        if not feedback:
+            budget = min(budget, max(1.0, trusted_until - self.clock() + 1.0))
         try:
-            return (yield from self._release(lease_id, used, min(budget, RELEASE_FOR), lost))
+            return (yield from self._release(lease, feedback, min(budget, RELEASE_FOR), lost))
         except Unavailable as error:
             if budget > RELEASE_FOR:
-                yield Background(functools.partial(self._release_later, lease_id, used, budget - RELEASE_FOR))
-            elif lost:
-                return False
-            else:
-                log.warning("lease %s could not be released, it ends by itself: %s", lease_id, error)
-        return True
+                yield Background(functools.partial(self._release_later, lease, feedback, budget - RELEASE_FOR, lost))
+            elif not lost:
+                log.warning(_NOT_RELEASED, lease.id, error)
+        return not lost
 
-    def _release(self, lease_id: str, used: Optional[Load], seconds: float, lost: bool = False) -> Flow[bool]:
-        """Releases a lease. Raises :class:`Unavailable` when no node answered within these seconds."""
-        try:
-            answer = yield from self.call(_wire.release(lease_id, used), seconds, self.clock() + seconds)
-            state = _answers.release_state(answer)
-            if state not in (None, "released", "cancelled"):
-                log.log(QUIET if lost else logging.WARNING, "lease %s ended before its work did (%s)", lease_id, state)
+    def _release(self, lease: LeaseView, feedback: Feedback, seconds: float, lost: bool) -> Flow[bool]:
+        """Releases a lease, dropping any feedback that the server rejects. Raises :class:`Unavailable` after ``seconds``."""
+        until = self.clock() + seconds
+        level = logging.DEBUG if lost else logging.WARNING
+        while True:
+            try:
+                response = yield from self.call(wire.release(lease.id, feedback.fields()), seconds, until)
+            except LeaseLost as error:
+                if error.code == "lease-not-found":
+                    return True
+                log.log(level, "lease %s ended before its work did: %s", lease.id, error)
                 return False
-        except LeaseLost as error:
-            if error.code == "lease-not-found":
+            except RateQueueError as error:
+                if feedback and _rejects_feedback(error):
+                    feedback = self._reduce(lease, feedback, error)
+                    continue
+                if isinstance(error, Unavailable):
+                    raise
+                log.warning(_NOT_RELEASED, lease.id, error)
                 return True
-            log.log(QUIET if lost else logging.WARNING, "lease %s ended before its work did: %s", lease_id, error)
-            return False
-        except Unavailable:
-            raise
-        except RateQueueError as error:
-            if used is not None:
-                # What it holds is given back in any case.
-                log.warning("what was reported for lease %s was refused, its load stays charged: %s", lease_id, error)
-                return (yield from self._release(lease_id, None, seconds, lost))
-            log.warning("lease %s could not be released, it ends by itself: %s", lease_id, error)
-        return True
 
-    def _release_later(self, lease_id: str, used: Optional[Load], seconds: float) -> Flow[None]:
+            state = responses.release_state(response)
+            if state in (None, "released", "cancelled"):
+                return True
+            log.log(level, "lease %s ended before its work did (%s)", lease.id, state)
+            return False
+
+    def _release_later(self, lease: LeaseView, feedback: Feedback, seconds: float, lost: bool) -> Flow[None]:
         try:
-            yield from self._release(lease_id, used, seconds)
+            yield from self._release(lease, feedback, seconds, lost)
         except Unavailable as error:
-            log.warning("lease %s could not be released, it ends by itself: %s", lease_id, error)
+            log.log(logging.DEBUG if lost else logging.WARNING, _NOT_RELEASED, lease.id, error)
+
+    def report(self, lease: LeaseView, feedback: Feedback) -> Flow[bool]:
+        """Sends feedback about a held lease. Returns False if it was not applied and should go with the release."""
+        while feedback:
+            try:
+                yield from self.call(wire.report(lease.id, feedback.fields()), min(self.settings.patience, RELEASE_FOR))
+                return True
+            except RateQueueError as error:
+                if isinstance(error, LeaseLost) or not _rejects_feedback(error):
+                    log.debug("feedback for lease %s is left to its release: %s", lease.id, error)
+                    return False
+                feedback = self._reduce(lease, feedback, error)
+        # An older server accepts usage only with a release.
+        return False
+
+    def _reduce(self, lease: LeaseView, feedback: Feedback, error: RateQueueError) -> Feedback:
+        """Returns rejected feedback without its most likely cause, and logs what was dropped."""
+        rest = feedback.reduced()
+        dropped = " and ".join(name for name in feedback.fields() if name not in rest.fields())
+        if feedback.observed and error.code != wire.FEATURE_NOT_ENABLED:
+            # The report may name a limit that was removed.
+            self.known.expire_in(lease.resource, 0.0)
+        message = "the server rejected the feedback for %s; continuing without %s: %s"
+        warn_once(("feedback", lease.resource, dropped), message, lease.resource, dropped, error)
+        return rest
 
     def extend(self, lease_id: str, ttl_ms: Optional[int], trusted_until: float) -> Flow[float]:
         """Extends a lease once; returns the time until which it may be trusted from now on.
@@ -395,6 +437,6 @@ class Core:
         """
         budget = max(0.0, trusted_until - self.clock())
         # A third of what is left, so that of three nodes two may hang.
-        answer = yield from self.call(_wire.extend(lease_id, ttl_ms), budget, part=3)
-        ttl = _answers.lease(answer).expires_in
+        answer = yield from self.call(wire.extend(lease_id, ttl_ms), budget, part=3)
+        ttl = responses.lease(answer).expires_in
         return answer.sent + ttl - margin(ttl)

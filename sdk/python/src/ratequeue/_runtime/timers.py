@@ -18,7 +18,7 @@ CANCELLED_MIN = 64
 """Cancelled timers that may stay in the heap; of a larger heap, half of it."""
 
 
-class Entry:
+class TimerEntry:
     """One timer."""
 
     def __init__(self, due: float, call: Callable[[], object], cancelled: Callable[[], None]) -> None:
@@ -37,7 +37,7 @@ class Timers:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._due: list[tuple[float, int, Entry]] = []
+        self._due: list[tuple[float, int, TimerEntry]] = []
         self._cancelled = 0
         self._order = itertools.count()
         # What is called at once. None only wakes the thread, which waits here.
@@ -48,8 +48,8 @@ class Timers:
     def __len__(self) -> int:
         return len(self._due)
 
-    def call_later(self, seconds: float, call: Callable[[], object]) -> Entry:
-        entry = Entry(time.monotonic() + seconds, call, self._note_cancelled)
+    def call_later(self, seconds: float, call: Callable[[], object]) -> TimerEntry:
+        entry = TimerEntry(time.monotonic() + seconds, call, self._note_cancelled)
         with self._lock:
             first = not self._due or entry.due < self._due[0][0]
             if self._thread is None and not self._closed:

@@ -13,8 +13,8 @@ import json
 from collections.abc import Awaitable, Iterator
 from typing import Callable, Optional
 
-from ._retry import Reply, Send
-from ._wire import Answer, Call, Item, NoAnswer
+from .._core.retry import Reply, Send
+from .._core.wire import BatchItem, NoResponse, Request, Response
 
 ITEMS_MAX = 256
 """Calls that a node takes in one."""
@@ -31,7 +31,7 @@ Shared = Optional[tuple["asyncio.Task[list[Reply]]", int]]
 Begun = tuple[Send, "asyncio.Future[Shared]"]
 
 
-class Together:
+class Batcher:
     """Sends the calls of one event loop; ``exchange`` makes one request."""
 
     def __init__(self, exchange: Callable[[Send], Awaitable[Reply]]) -> None:
@@ -57,10 +57,10 @@ class Together:
         # Others in it may have more time than this call.
         done, _ = await asyncio.wait({request}, timeout=send.timeout + LATE)
         if not done or request.cancelled():
-            return NoAnswer(send.url, "it took too long, or was broken off", unsent=False, late=not done)
+            return NoResponse(send.url, "it took too long, or was broken off", unsent=False, late=not done)
         return request.result()[place]
 
-    def _end_of_turn(self, send: Send, item: Item) -> asyncio.Future[Shared]:
+    def _end_of_turn(self, send: Send, item: BatchItem) -> asyncio.Future[Shared]:
         loop = asyncio.get_running_loop()
         alike = (send.url, item.path, send.call.subject)
         if alike not in self._begun:
@@ -94,7 +94,7 @@ class Together:
         """Sends several calls as one request; returns the reply to each."""
         url, path, _ = alike
         items = ",".join(send.call.item.text for send in sends if send.call.item is not None)
-        call = Call("POST", path, f'{{"items":[{items}]}}'.encode())
+        call = Request("POST", path, f'{{"items":[{items}]}}'.encode())
         reply = await self._exchange(Send(url, call, max(send.timeout for send in sends)))
         return _split(reply, len(sends))
 
@@ -117,7 +117,7 @@ def _parts(begun: list[Begun]) -> Iterator[list[Begun]]:
 
 def _split(reply: Reply, count: int) -> list[Reply]:
     """Returns the replies to the calls of a request. What is no answer to a batch is the answer to each of them."""
-    if not isinstance(reply, Answer) or reply.status != 200:
+    if not isinstance(reply, Response) or reply.status != 200:
         return [reply] * count
     try:
         items = [(item["status"], json.dumps(item).encode()) for item in json.loads(reply.content)["items"]]
@@ -125,4 +125,4 @@ def _split(reply: Reply, count: int) -> list[Reply]:
         items = []
     if len(items) != count:
         return [reply] * count
-    return [Answer(reply.url, status, reply.headers, content, reply.sent) for status, content in items]
+    return [Response(reply.url, status, reply.headers, content, reply.sent) for status, content in items]

@@ -7,11 +7,11 @@ from typing import Callable, TypeVar
 
 import httpx
 
-from ._connections import IDLE_FOR
-from ._retry import Send
-from ._settings import Settings
-from ._wire import Answer, NoAnswer
-from .errors import ConfigurationError
+from .._core.retry import Send
+from .._core.settings import Settings
+from .._core.wire import NoResponse, Response
+from ..errors import ConfigurationError
+from .pool import IDLE_FOR
 
 CONNECT_TIMEOUT = 2.0
 T = TypeVar("T")
@@ -56,15 +56,15 @@ def request(send: Send, settings: Settings) -> httpx.Request:
     )
 
 
-def answer(send: Send, response: httpx.Response, content: bytes, sent: float) -> Answer:
-    return Answer(send.url, response.status_code, response.headers, content, sent)
+def answer(send: Send, response: httpx.Response, content: bytes, sent: float) -> Response:
+    return Response(send.url, response.status_code, response.headers, content, sent)
 
 
-def no_answer(send: Send, error: httpx.HTTPError) -> NoAnswer:
+def no_answer(send: Send, error: httpx.HTTPError) -> NoResponse:
     if isinstance(error, (httpx.LocalProtocolError, httpx.UnsupportedProtocol)):
         raise ConfigurationError(f"{send.url} cannot be asked: {error}. Check base_url and api_key.") from error
     unsent = isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
     late = isinstance(error, httpx.TimeoutException)
     said = str(error) or type(error).__name__
     advice = next((advice for sign, advice in _ADVICE.items() if sign in said), None)
-    return NoAnswer(send.url, f"{said}. {advice}" if advice else said, unsent, late, unsecured=advice is not None)
+    return NoResponse(send.url, f"{said}. {advice}" if advice else said, unsent, late, unsecured=advice is not None)

@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any, Optional, Union
 
-from ._resource import LimitSettings
-from ._wire import Load, is_number
-from .errors import ConfigurationError
+from ..errors import ConfigurationError
+from .resource import LimitSettings
+from .wire import Load, is_number
 
 DENOMINATOR_MAX = 10**9
 POLL = 0.05

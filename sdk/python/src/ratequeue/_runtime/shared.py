@@ -8,7 +8,7 @@ import weakref
 from collections import OrderedDict
 from typing import Any, Callable, Generic, Optional, Protocol, TypeVar
 
-from ._settings import Urls, urls
+from .._core.settings import Urls, urls
 
 DEFAULTS_MAX = 64
 """Shared clients that are kept at most; beyond it the least recently used one is forgotten."""
@@ -27,7 +27,7 @@ def after_fork(thing: Forks) -> None:
     _forking.add(thing)
 
 
-class Defaults(Generic[C]):
+class SharedClients(Generic[C]):
     """One shared client for each set of arguments and environment."""
 
     def __init__(self, make: Callable[..., C]) -> None:

@@ -8,7 +8,7 @@ from typing import TypeVar
 V = TypeVar("V")
 
 
-class Recent(OrderedDict[str, V]):
+class LruMap(OrderedDict[str, V]):
     """A map of at most ``most`` keys, which forgets those that were set least recently. Takes no lock."""
 
     def __init__(self, most: int) -> None:

@@ -15,7 +15,7 @@ IDLE_FOR = 60.0
 """Seconds for which an idle connection is kept; the server closes it after 75."""
 
 
-class Connections(Generic[C]):
+class ConnectionPool(Generic[C]):
     """Connections that are made when needed. Takes no lock: the caller does, if there are threads."""
 
     def __init__(self, make: Callable[[], C], clock: Callable[[], float]) -> None:

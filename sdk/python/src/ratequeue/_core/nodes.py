@@ -6,7 +6,7 @@ import threading
 from collections.abc import Sequence
 from typing import Optional
 
-from ._recent import Recent
+from .lru import LruMap
 
 SUSPECT_FOR = 2.0
 """Seconds for which a node that did not answer is not taken for a leader."""
@@ -30,7 +30,7 @@ class Nodes:
         self._places = {_place(url): url for url in self.urls}
         self._lock = threading.Lock()
         self._works = self.urls[0]
-        self._leaders: Recent[str] = Recent(SUBJECTS_MAX)
+        self._leaders: LruMap[str] = LruMap(SUBJECTS_MAX)
         self._suspect: dict[str, float] = {}
 
     def first(self, subject: Optional[str]) -> str:

@@ -1,0 +1,58 @@
+"""A cache of resource definitions, for the local fallback and for matching rate-limit headers to limits."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping
+from typing import Any, Callable, Optional
+
+from .lru import LruMap
+
+RESOURCES_MAX = 1024
+FRESH_FOR = 60.0
+"""Seconds before a resource is read again, also after the server denied access to it."""
+RETRY_AFTER = 5.0
+"""Seconds before a read that failed for another reason is retried."""
+
+View = Mapping[str, Any]
+
+
+class LimitsCache:
+    """The last known definition of each resource. Thread-safe."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._entries: LruMap[tuple[float, Optional[View]]] = LruMap(RESOURCES_MAX)
+        self._lock = threading.Lock()
+
+    def after_fork(self) -> None:
+        self._lock = threading.Lock()
+
+    def __contains__(self, resource: str) -> bool:
+        """Returns True if the resource was read before, successfully or not."""
+        with self._lock:
+            return resource in self._entries
+
+    def get(self, resource: str) -> Optional[View]:
+        with self._lock:
+            return self._entries.get(resource, (0.0, None))[1]
+
+    def store(self, view: View) -> None:
+        """Caches a response if it is a resource, and ignores it otherwise."""
+        if isinstance(view.get("name"), str) and isinstance(view.get("limits"), dict):
+            with self._lock:
+                self._entries.keep(view["name"], (self._clock() + FRESH_FOR, view))
+
+    def expire_in(self, resource: str, seconds: float) -> None:
+        """Sets when the resource is read again, and keeps its last known definition."""
+        with self._lock:
+            self._entries.keep(resource, (self._clock() + seconds, self._entries.get(resource, (0.0, None))[1]))
+
+    def claim_refresh(self, resource: str) -> bool:
+        """Returns True to exactly one caller when the resource is unknown or stale."""
+        with self._lock:
+            expires, view = self._entries.get(resource, (float("-inf"), None))
+            if self._clock() < expires:
+                return False
+            self._entries.keep(resource, (self._clock() + RETRY_AFTER, view))
+            return True
