@@ -13,7 +13,8 @@ use crate::model::outcome::{
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::estimate::estimate_ms;
-use crate::state::lease::{LeaseRecord, LeaseStage};
+use crate::state::indexes::Remembered;
+use crate::state::lease::{LeaseRecord, LeaseStage, Presence};
 use crate::state::resource::Resource;
 
 impl State {
@@ -127,6 +128,18 @@ impl State {
     #[must_use]
     pub fn is_waiting(&self, id: LeaseId) -> bool {
         self.lease_record(id).is_some_and(LeaseRecord::is_waiting)
+    }
+
+    /// Returns true if an acquire with this request id would be a retry. O(1) on average.
+    #[must_use]
+    pub fn has_lease_for(&self, request: &RequestId) -> bool {
+        matches!(self.find_request(request), Some(Remembered::Lease(_)))
+    }
+
+    /// Returns true if the lease is waiting and its client has disconnected. O(log n).
+    #[must_use]
+    pub fn is_detached(&self, id: LeaseId) -> bool {
+        self.lease_record(id).is_some_and(|lease| lease.caller.presence != Presence::Attached)
     }
 
     /// How long a lease has been in the queue, or held, at log time `at`, in milliseconds; `None`
