@@ -25,7 +25,7 @@ mod key;
 mod lease;
 mod man;
 mod messages;
-mod output;
+pub mod output;
 mod resource;
 mod server;
 mod stats;

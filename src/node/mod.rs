@@ -23,7 +23,7 @@ pub mod changes;
 pub mod descriptors;
 mod error;
 pub mod event_calls;
-mod member;
+pub mod member;
 mod options;
 pub mod peer_calls;
 pub mod regions;

@@ -57,7 +57,7 @@ impl Service {
         let AdoptRequest { cluster_id, founding, reach, .. } = request;
         let node = Arc::clone(&self.node);
         let adopting = tokio::spawn(async move {
-            cluster::founding::adopt(&node, &cluster_id, founding.as_ref()).await
+            cluster::bootstrap::adopt(&node, &cluster_id, founding.as_ref()).await
         });
         let cluster_id = adopting.await.map_err(|_ended| Cause::ShuttingDown)??;
 

@@ -18,7 +18,7 @@ mod acquire;
 mod batch;
 mod cluster;
 mod disconnect;
-mod error;
+pub mod error;
 mod events;
 mod keys;
 mod leases;

@@ -16,7 +16,7 @@ use crate::consensus::state_machine::Raft;
 use crate::group::handle::Group;
 use crate::group::inner::Inner;
 use crate::group::tick::{self, OwnCommands};
-use crate::group::{raise, room};
+use crate::group::{disk_pressure, raise};
 use crate::health::{Health, fail};
 use crate::propose::proposal::Submitted;
 use crate::propose::proposer::Proposer;
