@@ -85,6 +85,17 @@ class Run:
             self._is_refused(3)
         self.load.stop()
         checks.is_held(cluster, self._leases)
+        self._run_old_cli()
+
+    def _run_old_cli(self) -> None:
+        """The CLI of the earlier version works against the upgraded cluster."""
+        name = f"load-{REGION}"
+        for command in (["resource", "list"], ["resource", "get", name], ["stats"], ["lease", "list", name],
+                        ["cluster", "status"], ["acquire", name, "--wait", "30s", "--", "true"]):
+            done = subprocess.run([self._old, *command], env={**os.environ, "RATEQUEUE_URL": f"http://{self._cluster.place(1)}"},
+                                  capture_output=True, text=True, timeout=60)
+            if done.returncode != 0:
+                raise Breach(f"the earlier `{' '.join(command)}` exited with {done.returncode}: {done.stderr}")
 
     def _take(self, version: Path, *nodes: int, stops: bool = True) -> None:
         for node in nodes:

@@ -1,0 +1,28 @@
+import json
+import tarfile
+
+import pytest
+
+from node import BINARY, RELEASES, serve
+
+
+class Release:
+    def __init__(self, name, directory):
+        with tarfile.open(RELEASES / f"{name}.tar.gz") as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)
+            archive.extractall(directory)
+        self.directory = directory
+        self.facts = json.loads((directory / "facts.json").read_text())
+        self.openapi = json.loads((directory / "openapi.json").read_text())
+
+
+@pytest.fixture
+def release(request, tmp_path_factory):
+    """A fresh copy of what record.py saved of a release: the latest, unless the test names one."""
+    return Release(getattr(request, "param", "082aae7"), tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture
+def node(tmp_path):
+    with serve(BINARY, tmp_path / "data") as node:
+        yield node

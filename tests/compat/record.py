@@ -1,0 +1,83 @@
+#!/usr/bin/env python3
+"""Records the data and the public surface of a release in tests/compat/releases/NAME.tar.gz.
+
+    tests/compat/record.py NAME BINARY SOURCE_TREE
+
+Run it once per release, with the binary and the source tree of that release, and commit the result.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+import tarfile
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+import state
+import surface
+
+from node import RELEASES, Node, run, serve
+
+
+def create_keys(node: Node) -> dict[str, str]:
+    secrets = {}
+    for name, actions in {"admin": ["acquire", "read", "resources", "cluster"], "revoked": ["read"]}.items():
+        key = node.ok("POST", "/v1/keys", {"name": name, "scopes": [{"action": action} for action in actions]})
+        secrets[name] = key["key"]
+    node.ok("DELETE", f"/v1/keys/{key['id']}")
+    return secrets
+
+
+def record_data(binary: Path, out: Path, has_keys: bool) -> dict[str, Any]:
+    """Writes a data directory with a checkpoint and a log behind it, and a backup if the release has them."""
+    data = out / "data"
+    with serve(binary, data, "dev", "--checkpoint-interval", "1s") as node:
+        # A new cluster of 082aae7 reports ready before it has raised its feature level.
+        time.sleep(1)
+        state.populate(node)
+        secrets = create_keys(node) if has_keys else {}
+        time.sleep(3)
+    with serve(binary, data) as node:
+        state.populate(node, {"in-the-log": "local"})
+        expected = state.read(node, has_keys)
+        time.sleep(1.5)
+        metrics = sorted(set(surface.metrics(node.ok("GET", "/metrics"))))
+    if has_keys:
+        # From a copy, since a backup makes the node write a checkpoint.
+        with (
+            tempfile.TemporaryDirectory() as scratch,
+            serve(binary, shutil.copytree(data, Path(scratch, "data"))) as node,
+        ):
+            run(binary, "backup", "--url", node.url, "--to", out / "backup").check_returncode()
+    return {"state": expected, "secrets": secrets, "metrics": metrics}
+
+
+def main() -> None:
+    name, binary, tree = sys.argv[1], Path(sys.argv[2]).resolve(), Path(sys.argv[3])
+    document = json.loads(run(binary, "openapi").stdout)
+    page = tree / "docs/metrics.md"
+    with tempfile.TemporaryDirectory() as directory:
+        out = Path(directory)
+        facts = record_data(binary, out, has_keys="/v1/keys" in document["paths"])
+        facts["cli"] = sorted(set(surface.cli(binary)))
+        facts["documented_metrics"] = sorted(surface.documented_metrics(page.read_text())) if page.exists() else []
+        (out / "facts.json").write_text(json.dumps(facts, indent=1))
+        (out / "openapi.json").write_text(json.dumps(document))
+
+        def clean(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+            member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+            return None if "__pycache__" in member.name else member
+
+        RELEASES.mkdir(exist_ok=True)
+        with tarfile.open(RELEASES / f"{name}.tar.gz", "w:gz") as archive:
+            for path in sorted(out.iterdir()):
+                archive.add(path, path.name, filter=clean)
+            archive.add(tree / "sdk/python/src", "python", filter=clean)
+
+
+if __name__ == "__main__":
+    main()
