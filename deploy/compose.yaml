@@ -1,7 +1,6 @@
 # Three nodes on one machine, for trying out: any one of them may die. They form their cluster by themselves.
 #
-#   make dist
-#   docker build -f deploy/Containerfile -t ratequeue:0.2.0 target/dist/image
+#   docker build -f deploy/Containerfile -t ratequeue:0.2.0 .
 #   docker compose -f deploy/compose.yaml up
 #
 # The dashboard and the API of each are on http://127.0.0.1:7601 to 7603. More in docs/containers.md.

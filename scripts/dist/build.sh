@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Makes what is released, in target/dist: scripts/dist/build.sh [--quick | --binary FILE]
 #
-#   out/    ratequeue-VERSION-linux-MACHINE.tar.gz, ratequeue_VERSION_ARCH.deb, SHA256SUMS
+#   out/    ratequeue-VERSION-linux-MACHINE.tar.gz, ratequeue_VERSION_ARCH.deb, the wheels
+#           ratequeue and ratequeue_server, the npm package, SHA256SUMS
 #   image/  the files that deploy/Containerfile copies
 #
 # Builds the static program (program.sh), unless --binary names one; with --quick that of the tests, hardly compressed. The same program and
@@ -11,7 +12,6 @@ cd "$(dirname "$0")/../.."
 umask 022
 
 dist=target/dist
-target=$(uname -m)-unknown-linux-gnu
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -34,10 +34,11 @@ mkdir "$work/man" "$work/completions"
 "$program" completions bash >"$work/completions/ratequeue"
 "$program" completions zsh >"$work/completions/_ratequeue"
 "$program" completions fish >"$work/completions/ratequeue.fish"
-scripts/dist/licences.py "$target" >"$work/THIRD-PARTY.txt"
 
 rm -rf "$dist/out" "$dist/image"
-mkdir -p "$dist/out" "$dist/image/licences" "$dist/image/data"
+mkdir -p "$dist/out"
+scripts/dist/image.sh "$program" "$dist/image"
+cp "$dist/image/licences/THIRD-PARTY.txt" "$work"
 
 tarball() {
   local name=ratequeue-$version-linux-$(uname -m)
@@ -76,13 +77,30 @@ deb() {
   dpkg-deb --root-owner-group -Zxz -z"$level" --build "$root" "$dist/out/ratequeue_${version/-/\~}_$arch.deb" >/dev/null
 }
 
-image() {
-  install "$program" "$dist/image/"
-  install -m 644 -t "$dist/image/licences" LICENSE "$work/THIRD-PARTY.txt"
-  install -m 644 -t "$dist/image" /etc/ssl/certs/ca-certificates.crt
+# The static binary runs with any libc, so one wheel carries both platform tags.
+server_wheel() {
+  local root=$work/wheel name=ratequeue_server-$version machine
+  machine=$(uname -m)
+  install -D -t "$root/$name.data/scripts" "$program"
+  install -D -m 644 -t "$root/$name.dist-info/licenses" LICENSE "$work/THIRD-PARTY.txt"
+  sed "s/@VERSION@/$version/" packaging/wheel/METADATA >"$root/$name.dist-info/METADATA"
+  sed "s/@MACHINE@/$machine/" packaging/wheel/WHEEL >"$root/$name.dist-info/WHEEL"
+  "$python" -m wheel pack --dest-dir "$dist/out" "$root" >/dev/null
 }
 
+clients() {
+  "$python" -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$dist/out" sdk/python
+  # In a copy, because npm writes to the package directory.
+  mkdir "$work/npm"
+  git ls-files -z sdk/typescript sdk/conformance | xargs -0 cp --parents -t "$work/npm"
+  (cd "$work/npm/sdk/typescript" && npm ci --no-audit --no-fund --loglevel=error && npm pack --silent) >/dev/null
+  mv "$work"/npm/sdk/typescript/*.tgz "$dist/out"
+}
+
+scripts/venv.sh
+python=target/tools/python/bin/python
 tarball
 deb
-image
+server_wheel
+clients
 (cd "$dist/out" && sha256sum -- * >"$work/sums" && mv "$work/sums" SHA256SUMS && cat SHA256SUMS)

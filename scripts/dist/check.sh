@@ -106,16 +106,16 @@ image() {
     case ${words[0]:-} in
       COPY)
         owner=0:0
-        [[ ${words[1]} != --chown=* ]] || owner=${words[1]#*=}
+        [[ ${words[2]} != --chown=* ]] || owner=${words[2]#*=}
         mkdir -p "$(dirname "$root${words[-1]}")"
-        cp -r "$dist/image/${words[-2]}" "$root${words[-1]}"
+        cp -r "$dist${words[-2]}" "$root${words[-1]}"
         chown -R "$owner" "$root${words[-1]}"
         ;;
       ENV) settings+=("${words[1]}") ;;
       USER) user=${words[1]} ;;
       ENTRYPOINT) program=$(tr -d '[]"' <<<"${words[1]}") ;;
     esac
-  done <deploy/Containerfile
+  done < <(sed -n '/^FROM scratch/,$p' deploy/Containerfile)
   same "the user" 65532:65532 "$user"
 
   cp -a "$root/data" "$work/volume"

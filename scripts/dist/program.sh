@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds the static program, and prints where it is: scripts/dist/program.sh [--quick]
+# Builds the static binary and prints its path: scripts/dist/program.sh [--quick | --plain]
 #
-# What is released is compiled twice: the first program notes what it does often while it is called, and the second is laid out for that. With
-# --quick it is that of the tests.
+# A release uses profile-guided optimization, so it is compiled twice. --plain is an ordinary release
+# build, and --quick links the debug build of the tests.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -18,6 +18,12 @@ if [ "${1:-}" = --quick ]; then
   # `rustc`: the libraries are those of every other build, and the program alone is linked anew.
   ${CARGO:-cargo} rustc "${program[@]}" -- "${static[@]}" >&2
   echo target/debug/ratequeue
+  exit
+fi
+
+if [ "${1:-}" = --plain ]; then
+  ${CARGO:-cargo} rustc --release "${program[@]}" -- "${static[@]}" >&2
+  echo target/release/ratequeue
   exit
 fi
 
