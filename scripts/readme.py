@@ -15,6 +15,7 @@ Ends with 0 when all was as the pages say, and 1 at the first thing that was not
 from __future__ import annotations
 
 import argparse
+import atexit
 import os
 import re
 import shutil
@@ -221,7 +222,7 @@ def fetch_wheels() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         subprocess.run([sys.executable, "-m", "venv", scratch], check=True)
         pip = [f"{scratch}/bin/python", "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
-        subprocess.run([*pip, "--dest", str(WHEELS), "-c", str(constraints), "httpx", "hatchling"], check=True)
+        subprocess.run([*pip, "--dest", str(WHEELS), "-c", str(constraints), "httpx", "hatchling", "openai"], check=True)
     done.write_text(wanted)
 
 
@@ -233,7 +234,7 @@ def copy(binary: Path, where: Path) -> None:
         if (ROOT / name).exists():
             (where / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, where / name, follow_symlinks=False)
-    program = where / "target" / "release" / "ratequeue"
+    program = where / "target" / "quick" / "ratequeue"
     program.parent.mkdir(parents=True)
     shutil.copy2(binary, program)
 
@@ -265,6 +266,10 @@ def main() -> int:
     settings = {name: value for name, value in os.environ.items() if not name.startswith(("RATEQUEUE_", "PIP_"))}
     env = {**settings, "CARGO": "true", "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(WHEELS), "PIP_CONFIG_FILE": os.devnull}
     env.pop("MAKEFLAGS", None)
+    # The OpenAI example talks to the mock provider.
+    provider = subprocess.Popen([sys.executable, ROOT / "sdk/conformance/mock_provider.py"], stdout=subprocess.PIPE, text=True)
+    atexit.register(provider.terminate)
+    env |= {"OPENAI_BASE_URL": f"{provider.stdout.readline().strip()}/readme/v1", "OPENAI_API_KEY": "test"}
     for page in PAGES:
         with tempfile.TemporaryDirectory(prefix="readme-") as scratch:
             where = Path(scratch) / "ratequeue"
