@@ -1,4 +1,4 @@
-# The verbs of this repository. They do the same here and in CI.
+# `make help` lists the targets. They do the same locally and in CI.
 
 MAKEFLAGS += --no-print-directory
 
@@ -7,162 +7,193 @@ HTTP ?= 127.0.0.1:7600
 DATA ?= ratequeue-data
 CONFIG ?= cluster-configs/one-region.toml
 
-.PHONY: help setup setup-test setup-sdk run cluster check inspections test program from-outside venv static-program page packages test-programs fuzzers examples faults patient readme full-disk kills fuzz members chaos chaos-night sim sim-night sdk dashboard screenshots dist lint fix golden bench bench-full
+PYTEST = target/tools/python/bin/python -B -m pytest -q -p no:cacheprovider
 
-help: ## Shows the verbs
+.PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
+
+help: ## List the targets
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
 
-setup: ## Makes sure that what a build needs is there
+setup: ## Check the prerequisites of a build
 	@scripts/setup.sh build
 
-setup-test: ## Makes sure that what the tests need is there
+setup-test: ## Check the prerequisites of lint and test
 	@scripts/setup.sh test
 
-setup-sdk: ## Makes sure that what the Python package needs is there
-	@scripts/setup.sh sdk
+setup-system: ## Install the prerequisites of test-system (needs root)
+	@scripts/setup.sh system
 
-run: setup ## Builds and starts one node on HTTP=127.0.0.1:7600 with its state in DATA=ratequeue-data
-	@$(CARGO) build --release --locked
-	@exec target/release/ratequeue dev --http $(HTTP) --data $(DATA)
+setup-sdk: setup-test
 
-cluster: setup ## Builds and starts three nodes on this machine: CONFIG=cluster-configs/one-region.toml
+run: setup ## Build and start one node: HTTP=127.0.0.1:7600 DATA=ratequeue-data
+	@$(CARGO) build --profile quick --locked
+	@exec target/quick/ratequeue dev --http $(HTTP) --data $(DATA)
+
+cluster: setup ## Build and start three local nodes: CONFIG=cluster-configs/one-region.toml
 	@scripts/local-cluster.sh $(CONFIG)
 
-lint: setup-test ## The part of check that takes seconds: format, layering, rooms, prose, links, mutants, manifests
-	$(CARGO) fmt --all --check
-	scripts/check/layering.sh
-	scripts/check/rooms.sh
-	scripts/check/circles.py
-	scripts/check/prose.py
-	scripts/check/links.py
-	scripts/check/mutants.sh
-	scripts/check/deploy.py
-
-# What is compiled for the tests is linted, and documented, on the way.
-check: export RUSTC_WORKSPACE_WRAPPER = $(CURDIR)/scripts/check/rustc.sh
-check: export RUSTDOC = $(CURDIR)/scripts/check/rustdoc.sh
-# What would make a second build fast costs the first one minutes and gigabytes.
-check: export CARGO_INCREMENTAL = 0
-check: lint ## Writes nothing: lints, generated files, docs, the page, tests
-	scripts/meanwhile.sh inspections $(MAKE) program
-	$(MAKE) test
-
-inspections:
-	scripts/check/deny.sh
-	scripts/check/prometheus.py
-	dashboard/check.sh
-
-test: program ## Runs every test, those of the Python package too
-	scripts/meanwhile.sh test-programs $(MAKE) from-outside
-	scripts/test.sh fuzzers examples patient
-	$(MAKE) --jobs 2 --output-sync page packages
-
-program: setup-test
+debug-build: setup-test
 	$(CARGO) build --workspace --locked
 
-# What needs nothing but the program. The callers of chaos come by the clock, however slow its nodes are: so one thing runs beside it, not all.
-from-outside:
-	$(MAKE) --jobs 2 --output-sync faults full-disk readme kills venv
-	sdk/python/check.sh
+release-build: setup
+	$(CARGO) build --release --locked
 
-venv:
-	sdk/python/install.sh
+# Tier 1: no privileges, no long waits.
 
-# It takes the place of the program: nobody may copy that meanwhile.
-static-program:
-	scripts/dist/program.sh --quick
+lint: setup-test ## Run the formatters, linters and type checkers, and check imports, links and mutants
+	$(CARGO) fmt --all --check
+	scripts/check/layering.sh
+	scripts/check/modules.sh
+	scripts/check/circles.py
+	scripts/check/links.py
+	scripts/check/mutants.sh
+	scripts/check/python.sh
+	sdk/python/check.sh lint
+	sdk/typescript/check.sh lint
+	dashboard/check.sh lint
+	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
-page: static-program
-	dashboard/e2e.sh
+test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility tests
+	scripts/test.sh quick
+	$(MAKE) --jobs 2 --output-sync test-python test-typescript test-compat test-doc test-dashboard
 
-packages: static-program
-	scripts/dist/build.sh --quick
-	scripts/dist/check.sh
+test-python:
+	sdk/python/check.sh test
 
-test-programs:
-	$(CARGO) build --workspace --all-targets --locked
+test-typescript:
+	sdk/typescript/check.sh test
 
-fuzzers:
-	scripts/fuzz.sh 0
+test-compat:
+	scripts/venv.sh
+	$(PYTEST) tests/compat
 
-examples:
+test-doc:
 	$(CARGO) test --workspace --locked --doc --quiet
 
-# These wait for half of their time.
-faults:
+test-dashboard:
+	dashboard/check.sh test
+
+# Tier 2: slow tests, and those that need root or system packages.
+
+test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, packages, chaos
+	$(MAKE) debug-build
+	scripts/test.sh system
+	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim lint-extra
+	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
+	$(MAKE) --jobs 2 --output-sync test-browser test-packages
+
+test-chaos:
 	scripts/chaos/run --short --seed 1 --seconds 12 --binary target/debug/ratequeue
 
-readme:
-	scripts/readme.py
-
-full-disk:
+test-full-disk:
 	scripts/full-disk.sh
 
-kills:
-	scripts/members/kill.py --points 24 --seed 1
+test-readme:
+	scripts/readme.py
 
-# What gives the same however slow the machine is: it takes what the others leave.
-patient:
+test-sim:
 	scripts/chaos/checker/selftest.py
-	scripts/fuzz.sh 3
 	scripts/sim/selftest.py
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 
-fuzz: setup-test ## Feeds every decoder of outside bytes with what a fuzzer makes up, each for SECONDS=600
+lint-extra:
+	scripts/check/deny.sh
+	scripts/check/prometheus.py
+	scripts/check/deploy.py
+	scripts/check/workflows.sh
+
+test-python-slow:
+	sdk/python/check.sh slow
+
+test-typescript-slow:
+	sdk/typescript/check.sh slow
+
+# This replaces target/debug/ratequeue, so no other test may be starting nodes meanwhile.
+static-build:
+	scripts/dist/program.sh --quick
+
+test-browser: static-build
+	dashboard/e2e.sh
+
+test-packages: static-build
+	scripts/dist/build.sh --quick
+	scripts/dist/check.sh
+	scripts/dist/check-wheels.sh
+
+check: ## Run everything that CI runs: lint, test and test-system
+	$(MAKE) lint
+	$(MAKE) test
+	$(MAKE) test-system
+
+# Tier 3: long runs.
+
+nightly: setup-system ## Run the long suites: upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
+	$(MAKE) --keep-going lint-docs test-install test-upgrade sim fuzz members chaos-night mutants
+
+lint-docs:
+	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --locked --no-deps --document-private-items
+
+test-install:
+	scripts/dist/check-git-install.sh
+
+test-upgrade: debug-build
+	scripts/members/upgrade.py --from 082aae7
+
+mutants: setup-system ## Check that the tests catch each deliberate bug
+	scripts/chaos/mutants --all
+
+fuzz: setup-test ## Fuzz every decoder of outside input, each for SECONDS=600
 	scripts/fuzz.sh $(or $(SECONDS),600)
 
-members: setup-test ## Kills at every step of changes of members, and while regions come and go; an hour and more
-	$(CARGO) build --locked
+members: debug-build ## Kill nodes at every step of membership changes (over an hour)
 	scripts/members/kill.py
 	scripts/members/grow.py
 
-chaos: setup-test ## Clusters of release binaries under faults, judged by a checker: SEED=n; three minutes
-	$(CARGO) build --release --locked
+chaos: setup-system release-build ## Run clusters under faults and check their histories: SEED=n
 	scripts/chaos/run --short $(if $(SEED),--seed $(SEED)) --seconds 15
 
-chaos-night: setup-test ## The same with every scenario, again and again, for MINUTES=60
-	$(CARGO) build --release --locked
+chaos-night: setup-system release-build ## Repeat every chaos scenario for MINUTES=60
 	scripts/powercut.sh 3
 	scripts/chaos/run $(if $(SEED),--seed $(SEED)) --seconds 30 --minutes $(or $(MINUTES),60)
 
-sim: setup-test ## Plays SEEDS=200 runs of whole clusters on a simulated machine, where a seed decides all: some minutes
-	$(CARGO) build --release --locked
+sim: setup-test release-build ## Run SEEDS=200 deterministic simulations of whole clusters
 	scripts/sim/run --seeds $(or $(SEEDS),200) --seed $(or $(SEED),1)
 
-sim-night: setup-test ## The same with new seeds for MINUTES=480
-	$(CARGO) build --release --locked
+sim-night: setup-test release-build ## Simulate new seeds for MINUTES=480
 	scripts/sim/run --steer --minutes $(or $(MINUTES),480) --seed $(or $(SEED),1)
 
-sdk: setup-sdk ## Checks the Python package against real nodes
-	$(CARGO) build --locked
+# Single components and generated files.
+
+sdk: debug-build ## Lint and test the Python package against real nodes
 	sdk/python/check.sh
 
-dashboard: setup-test ## Builds the page into dashboard/dist, which is committed, and drives it in a browser
+dashboard: ## Rebuild dashboard/dist, which is committed, and test it in a browser
+	@scripts/setup.sh browser
 	cd dashboard && ./install.sh && npm run --silent fix && npm run --silent build -- --logLevel warn
 	$(CARGO) build --locked
 	dashboard/check.sh
 	dashboard/e2e.sh
 
-dist: setup-test ## Makes and tests what is released, in target/dist: a static program, a Debian package, an image
-	scripts/dist/build.sh
-	scripts/dist/check.sh
-
-screenshots: setup-test ## Takes the pictures of docs/images
-	$(CARGO) build --locked
+screenshots: debug-build ## Retake the screenshots in docs/images
 	dashboard/e2e.sh -c screenshots.config.ts
 
-fix: ## Formats, and regenerates what is generated
-	$(CARGO) fmt --all
-	$(CARGO) run --quiet -- openapi > docs/openapi.json
-	UPDATE_GOLDENFILES=1 $(CARGO) test --quiet --lib the_page_of_the_metrics
+dist: setup-system ## Build and test the release files in target/dist: tarball, Debian package, wheels
+	scripts/dist/build.sh
+	scripts/dist/check.sh
+	scripts/dist/check-wheels.sh
 
-golden: ## Runs the golden scripts and rewrites what they expect
+fix: ## Format the code and regenerate docs/openapi.json and docs/metrics.md
+	$(CARGO) fmt --all
+	scripts/check/python.sh --fix
+	$(CARGO) run --quiet -- openapi > docs/openapi.json
+	UPDATE_GOLDENFILES=1 $(CARGO) test --quiet --lib telemetry::metrics
+
+golden: ## Rewrite the expected output of the golden scripts
 	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test golden
 
-bench: ## Measures every target of speed and memory with a release build; five to seven minutes, once that is built
-	$(CARGO) build --release --locked
+bench: release-build ## Measure speed and memory beside etcd and a null server (about six minutes)
 	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2
 
-bench-full: ## The same with what is released, every kind of call, and Redis, into docs/benchmarks.md; half an hour and more
+bench-full: ## Measure the release binary, Redis too, and write docs/benchmarks.md (over half an hour)
 	program=$$(scripts/dist/program.sh) && scripts/bench/run.sh --binary "$$program" --write docs/benchmarks.md

@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 file=${1:-cluster-configs/one-region.toml}
-# Each file has its own: the nodes of another cluster would be refused.
+# One directory per cluster file, since a node rejects the data of another cluster.
 data=${2:-ratequeue-cluster/$(basename "$file" .toml)}
-"${CARGO:-cargo}" build --release --locked
-exec target/release/ratequeue cluster up --cluster "$file" --data "$data"
+"${CARGO:-cargo}" build --profile quick --locked
+exec target/quick/ratequeue cluster up --cluster "$file" --data "$data"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes sure that what is needed is there: scripts/setup.sh build | test | sdk | bench
-# Says what is missing and how to get it; installs Debian packages only where it may.
+# Checks prerequisites: scripts/setup.sh build | test | system | browser | sdk | bench
+# As root on Debian or Ubuntu it installs what is missing. Elsewhere it names the package and fails.
 set -euo pipefail
 
 say() { printf 'setup: %s\n' "$*" >&2; }
@@ -19,6 +19,15 @@ install() {
     say "$1 is missing: install the package $2 (apt-get install $2)"
     exit 1
   fi
+}
+
+# Keeps packages from starting their services while this script runs, unless the machine has a policy.
+no_services() {
+  local policy=/usr/sbin/policy-rc.d
+  [ ! -e "$policy" ] && [ "$(id -u)" = 0 ] || return 0
+  trap "rm -f $policy" EXIT
+  printf '#!/bin/sh\nexit 101\n' >"$policy"
+  chmod +x "$policy"
 }
 
 need_faketime() {
@@ -102,13 +111,8 @@ need_peers() {
   if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     say "installing redis-server, etcd and wrk"
     apt-get update -qq
-    # Where a machine has no policy of its own for starting services, none is started for the moment.
-    local policy=/usr/sbin/policy-rc.d package
-    if [ ! -e "$policy" ]; then
-      trap "rm -f $policy" EXIT
-      printf '#!/bin/sh\nexit 101\n' >"$policy"
-      chmod +x "$policy"
-    fi
+    no_services
+    local package
     for package in redis-server etcd-server etcd-client wrk; do
       apt-get install -y -qq --no-install-recommends "$package" >/dev/null 2>&1 || say "$package cannot be installed"
     done
@@ -126,10 +130,30 @@ need_plots() {
   "$tools/bin/python" -m pip install --quiet --disable-pip-version-check "matplotlib==$version"
 }
 
+# The Celery tests start their own broker.
+need_redis() {
+  command -v redis-server >/dev/null || { no_services; install redis-server redis-server; }
+}
+
+need_root() {
+  [ "$(id -u)" = 0 ] && return
+  say "these tests need root, for network namespaces, mounts and system packages. \`make test\` does not."
+  exit 1
+}
+
+need_system() {
+  need_root
+  say "installs these Debian packages if they are missing: libfaketime iproute2 nftables e2fsprogs curl"
+  say "chromium redis-server kubernetes-client binutils systemd, and promtool from prometheus"
+  need_faketime; need_ip; need_regions; need_mount; need_disks; need_curl; need_promtool
+  need_browser; need_packaging; need_redis
+}
+
 case "${1:-}" in
   build) need_cargo ;;
-  test) need_cargo; need_faketime; need_ip; need_regions; need_mount; need_disks; need_python; need_curl; need_promtool; need_node; need_browser; need_packaging ;;
-  sdk) need_cargo; need_python; need_node ;;
+  test | sdk) need_cargo; need_python; need_node ;;
+  browser) need_cargo; need_node; need_browser ;;
+  system) need_system; need_cargo; need_python; need_node ;;
   bench) need_cargo; need_peers; need_plots ;;
-  *) say "usage: scripts/setup.sh build|test|sdk|bench"; exit 2 ;;
+  *) say "usage: scripts/setup.sh build|test|system|browser|sdk|bench"; exit 2 ;;
 esac

@@ -405,7 +405,7 @@ class Stage:
         """Has the node run as a process whose wall clock can be set. Its monotonic clock stays right."""
         found = sorted(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
         if not found:
-            raise Failed("libfaketime is missing: run scripts/setup.sh test")
+            raise Failed("libfaketime is missing: run scripts/setup.sh system")
         self.set_wall_clock(number, 0, 1)
         self.kill(number)
         self.start(number, LD_PRELOAD=str(found[0]), FAKETIME_TIMESTAMP_FILE=str(self.folder / f"wall-{number}"),

@@ -17,6 +17,7 @@ allowed storage codec
 allowed api limiter
 allowed tls
 allowed link tls
+allowed proxy api
 allowed raft codec limiter link storage
 
 # only_in CRATE FOLDER: a third-party crate that one folder alone may name.

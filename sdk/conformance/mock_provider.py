@@ -26,7 +26,7 @@ import random
 import time
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Any, Optional, Union
+from typing import Any
 from urllib.parse import urlsplit
 
 Json = dict[str, Any]
@@ -41,9 +41,9 @@ STREAM_CHUNKS = 4
 
 @dataclass
 class Settings:
-    limits: Optional[dict[str, int]] = None
+    limits: dict[str, int] | None = None
     """Quotas of "requests", "tokens", "input" and "output". Default: DEFAULT_LIMITS of the first request's API."""
-    algorithm: Optional[str] = None
+    algorithm: str | None = None
     """Either "window" (sliding) or "bucket". Default: a bucket for Anthropic, otherwise a window."""
     window_s: float = 60
     other: float = 0
@@ -52,7 +52,7 @@ class Settings:
     """Start token buckets empty, as after a long saturation."""
     keeps: bool = False
     """Keep max_tokens charged instead of correcting it to the usage."""
-    output: Optional[int] = None
+    output: int | None = None
     """Output tokens of every response. Default: 100 to max_tokens, or for streams log-normal with a mean of 400."""
     bytes_per_token: float = 4
     latency_s: float = 0.3
@@ -128,13 +128,13 @@ class Account:
         self.settings = settings
         self.random = random.Random(1)
         self.counts: Json = {"requests": 0, "rejected": 0, "proxied": 0, "active": 0, "charges": [], "last": None}
-        self._limits: dict[str, Union[Window, Bucket]] = {}
-        self.started: Optional[float] = None
+        self._limits: dict[str, Window | Bucket] = {}
+        self.started: float | None = None
 
     def now(self) -> float:
         return 0 if self.started is None else time.monotonic() - self.started
 
-    def limits(self, api: str) -> dict[str, Union[Window, Bucket]]:
+    def limits(self, api: str) -> dict[str, Window | Bucket]:
         if not self._limits:
             algorithm = self.settings.algorithm or ("bucket" if api == "anthropic" else "window")
             for name, quota in (self.settings.limits or DEFAULT_LIMITS[api]).items():
