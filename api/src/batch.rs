@@ -18,6 +18,14 @@ pub struct Batch<T> {
     pub items: Vec<T>,
 }
 
+/// The response to a batch. Unlike [`Batch`], it tolerates unknown fields.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct BatchResponse<T> {
+    /// One result for each request, in the same order.
+    pub items: Vec<T>,
+}
+
 /// One acquire of a batch. The call is not held open: what has to wait is answered with its place.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -25,3 +25,5 @@ pub const KEY_LIFETIME_MS_MIN: u64 = 1_000;
 pub const KEY_LIFETIME_MS_MAX: u64 = 315_576_000_000;
 /// How long a secret counts beside its successor when nobody says, in milliseconds: an hour.
 pub const KEY_OVERLAP_MS_DEFAULT: u64 = 3_600_000;
+/// Maximum `feedback.headroom_percent`.
+pub const HEADROOM_PERCENT_MAX: u64 = 50;

@@ -9,6 +9,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
+use crate::lenient;
 pub use report::{DiskView, FilesView, GroupReport, NodeReport, NodeStanding, NodesView, RoomView};
 
 /// The cluster as the asked node sees it.
@@ -25,11 +26,11 @@ pub struct ClusterView {
     /// The groups that the asked node is in, by name: that of its region, and `global`.
     pub groups: BTreeMap<String, GroupView>,
     /// The changes of members that are under way, as the asked node knows.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "lenient::list")]
     pub changes: Vec<ChangeView>,
     /// The nodes that the asked node founds the cluster with; `null` once the cluster is formed,
     /// and on nodes that join one.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "lenient::optional")]
     pub founding: Option<Founding>,
     /// Whether callers of the asked node need an API key.
     #[serde(default)]
@@ -39,7 +40,7 @@ pub struct ClusterView {
     #[serde(default)]
     pub round_trip_ms: u64,
     /// The ports of the asked node that take plain text from other machines, as `--insecure` allows.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "lenient::list")]
     pub insecure: Vec<Port>,
 }
 
@@ -122,10 +123,16 @@ pub enum Role {
     Stopped,
 }
 
+/// A node in an unknown role is not counted on to lead or vote.
+impl lenient::Fallback for Role {
+    const FALLBACK: Self = Self::Learner;
+}
+
 /// A group, as the asked node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupView {
     /// What the asked node is in it.
+    #[serde(deserialize_with = "lenient::variant")]
     pub role: Role,
     /// The node that leads it, when one is known.
     pub leader: Option<u64>,

@@ -1,6 +1,7 @@
 //! Every error that the API answers, in one enum, and the body that carries it (RFC 9457).
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 macro_rules! error_codes {
@@ -118,7 +119,7 @@ error_codes! {
 }
 
 /// The body of an error: `application/problem+json`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, ToSchema)]
 pub struct Problem {
     /// `/problems/` and the code.
     #[serde(rename = "type")]
@@ -132,23 +133,48 @@ pub struct Problem {
     /// What a person should read: what is wrong here, and what to do.
     pub detail: String,
     /// The resource it concerns.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub resource: Option<String>,
     /// The idempotency key of the call, its own or the one the server made up.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub request_id: Option<String>,
     /// The limits that stand in the way; `queue` when only the queue does.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub violated: Option<Vec<String>>,
     /// When it may be worth to try again: an estimate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub retry_after_ms: Option<u64>,
     /// The state that the lease is in.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "crate::lenient::optional")]
     pub state: Option<crate::LeaseState>,
 }
 
 impl Problem {
+    /// The code of the 429 that a paused resource returns. [`ErrorCode`] cannot gain a variant, so
+    /// compare it with [`Problem::code_name`].
+    pub const PAUSED: &str = "paused";
+
+    /// Builds the problem for an acquire that does not wait for a paused resource.
+    #[must_use]
+    pub fn paused(detail: impl Into<String>) -> Self {
+        Self {
+            kind: format!("/problems/{}", Self::PAUSED),
+            title: "Resource paused".to_owned(),
+            status: 429,
+            ..Self::new(ErrorCode::Unknown, detail)
+        }
+    }
+
+    /// Returns the code as it is on the wire, including one that reads as [`ErrorCode::Unknown`].
+    #[must_use]
+    pub fn code_name(&self) -> &str {
+        if self.code == ErrorCode::Unknown {
+            self.kind.rsplit('/').next().unwrap_or_default()
+        } else {
+            self.code.as_str()
+        }
+    }
+
     /// A problem with a text for this occurrence.
     #[must_use]
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
@@ -176,9 +202,28 @@ impl Problem {
 
 impl std::fmt::Display for Problem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Also a code that is not known is said.
-        let code = self.kind.rsplit('/').next().unwrap_or_default();
-        write!(f, "{} ({code}): {}", self.title, self.detail)
+        write!(f, "{} ({}): {}", self.title, self.code_name(), self.detail)
+    }
+}
+
+// Not derived, because `code` is written from `code_name`.
+impl Serialize for Problem {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("type", &self.kind)?;
+        map.serialize_entry("title", &self.title)?;
+        map.serialize_entry("status", &self.status)?;
+        map.serialize_entry("code", self.code_name())?;
+        map.serialize_entry("detail", &self.detail)?;
+        macro_rules! optional {
+            ($($field:ident),*) => {$(
+                if let Some(value) = &self.$field {
+                    map.serialize_entry(stringify!($field), value)?;
+                }
+            )*};
+        }
+        optional!(resource, request_id, violated, retry_after_ms, state);
+        map.end()
     }
 }
 
@@ -212,6 +257,7 @@ mod tests {
                 "{status}"
             );
             assert_eq!(problem.to_string(), "Made up (made-up): d");
+            assert_eq!(serde_json::to_value(&problem).unwrap()["code"], "made-up");
         }
     }
 

@@ -9,77 +9,103 @@ use utoipa::ToSchema;
 
 use crate::error::ErrorCode;
 
-macro_rules! event_kinds {
-    ($($(#[$doc:meta])* $variant:ident => $name:literal;)*) => {
-        /// What happened.
+/// Declares an enum of event kinds with their wire names.
+macro_rules! kinds {
+    ($(#[$meta:meta])* $kind:ident { $($(#[$doc:meta])* $variant:ident => $name:tt;)* }) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
-        pub enum EventKind {
+        $(#[$meta])*
+        pub enum $kind {
             $($(#[$doc])* #[serde(rename = $name)] $variant,)*
         }
 
-        impl EventKind {
+        impl $kind {
             /// Every kind.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// Its name in the API.
+            /// Returns the name that the API uses.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $name),* }
             }
         }
+
+        impl FromStr for $kind {
+            type Err = UnknownKind;
+            fn from_str(text: &str) -> Result<Self, UnknownKind> {
+                match text {
+                    $($name => Ok(Self::$variant),)*
+                    _ => Err(UnknownKind { found: text.to_owned(), known: &[$($name),*] }),
+                }
+            }
+        }
+
+        impl fmt::Display for $kind {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.as_str())
+            }
+        }
     };
 }
 
-// A new kind stands at the end: its place is its number between nodes.
-event_kinds! {
-    /// A lease joined the queue.
-    Queued => "queued";
-    /// A lease was granted.
-    Granted => "granted";
-    /// A held lease was given back.
-    Released => "released";
-    /// A held lease was not given back before its deadline.
-    Expired => "expired";
-    /// A lease was granted while its caller was away, and not claimed in time.
-    Lapsed => "lapsed";
-    /// A waiting lease was given up.
-    Cancelled => "cancelled";
-    /// A waiting lease was not granted within its time to wait.
-    TimedOut => "timed_out";
-    /// An acquire was refused, or a waiting lease ended by the server.
-    Rejected => "rejected";
-    /// The limits, the queue's bounds or the leases' times were changed.
-    LimitChanged => "limit_changed";
-    /// The resource was deleted.
-    Deleted => "deleted";
-    /// A group has a new leader.
-    LeaderChanged => "leader_changed";
+macro_rules! event_kinds {
+    (original { $($original:tt)* } added { $($added:tt)* }) => {
+        kinds! {
+            /// The event kinds of version 0.1. [`EventType`] has all of them.
+            EventKind { $($original)* }
+        }
+        kinds! {
+            /// The kind of an event.
+            #[schema(as = EventKind)]
+            #[non_exhaustive]
+            EventType { $($original)* $($added)* }
+        }
+    };
 }
 
-/// A text that is no kind of event.
+// Append new kinds at the end: nodes exchange a kind as its index.
+event_kinds! {
+    original {
+        /// A lease joined the queue.
+        Queued => "queued";
+        /// A lease was granted.
+        Granted => "granted";
+        /// A held lease was released.
+        Released => "released";
+        /// A held lease reached its deadline.
+        Expired => "expired";
+        /// A grant was never delivered to its client.
+        Lapsed => "lapsed";
+        /// A waiting lease was cancelled.
+        Cancelled => "cancelled";
+        /// A waiting lease was not granted within its `wait_ms`.
+        TimedOut => "timed_out";
+        /// An acquire was rejected, or the server ended a waiting lease.
+        Rejected => "rejected";
+        /// The definition of the resource changed.
+        LimitChanged => "limit_changed";
+        /// The resource was deleted.
+        Deleted => "deleted";
+        /// A group elected a new leader.
+        LeaderChanged => "leader_changed";
+    }
+    added {
+        /// The resource was paused, or its pause changed.
+        Paused => "paused";
+        /// The pause ended.
+        Resumed => "resumed";
+        /// A client reported a provider's 429.
+        Throttled => "throttled";
+        /// A `load` or `used` map matched no limit.
+        UsageWarning => "usage_warning";
+    }
+}
+
+/// The error for a string that names no event kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("there is no kind of event {found:?}: it must be one of {}", names())]
+#[error("unknown event kind {found:?}: it must be one of {}", known.join(", "))]
 pub struct UnknownKind {
     found: String,
-}
-
-fn names() -> String {
-    let names: Vec<_> = EventKind::ALL.iter().map(|kind| kind.as_str()).collect();
-    names.join(", ")
-}
-
-impl FromStr for EventKind {
-    type Err = UnknownKind;
-    fn from_str(text: &str) -> Result<Self, UnknownKind> {
-        let found = Self::ALL.iter().find(|kind| kind.as_str() == text);
-        found.copied().ok_or_else(|| UnknownKind { found: text.to_owned() })
-    }
-}
-
-impl fmt::Display for EventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
+    known: &'static [&'static str],
 }
 
 /// Something that happened. It stands at one place in the log of its group.
@@ -162,7 +188,7 @@ mod tests {
 
     #[test]
     fn kinds_are_read_as_they_are_written() {
-        for kind in EventKind::ALL {
+        for kind in EventType::ALL {
             assert_eq!(kind.as_str().parse(), Ok(*kind));
             assert_eq!(serde_json::to_value(kind).ok(), Some(kind.as_str().into()));
         }

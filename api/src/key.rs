@@ -111,6 +111,7 @@ pub struct KeyView {
     /// What people call it.
     pub name: String,
     /// What it allows.
+    #[serde(deserialize_with = "crate::lenient::list")]
     pub scopes: Vec<KeyScope>,
     /// Calls a second that each node takes with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::caps::{HOLD_MS_DEFAULT, HOLD_MS_MAX};
+use crate::lenient;
 use crate::number::{bounded, optional};
 use crate::object::unique;
 
@@ -183,6 +184,11 @@ pub enum LeaseState {
     Lapsed,
 }
 
+/// A client must not rely on a lease in a state that it does not know.
+impl lenient::Fallback for LeaseState {
+    const FALLBACK: Self = Self::Rejected;
+}
+
 /// A lease. Which fields it has depends on its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lease {
@@ -191,6 +197,7 @@ pub struct Lease {
     /// Its resource.
     pub resource: String,
     /// Where in its life it is.
+    #[serde(deserialize_with = "lenient::variant")]
     pub state: LeaseState,
     /// Held, or ended after it was held: higher than that of every earlier grant of the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -240,6 +247,7 @@ pub struct Released {
     /// Which lease.
     pub id: String,
     /// `released`, or `cancelled` when it was still in the queue.
+    #[serde(deserialize_with = "lenient::variant")]
     pub state: LeaseState,
     /// Given back to each limit, without zeros.
     pub refunded: BTreeMap<String, u64>,

@@ -1,40 +1,36 @@
-//! The wire types of RateQueue's HTTP API, version 1: bodies, paths, headers, error codes.
+//! Wire types of RateQueue's HTTP API, shared by the server, the CLI and the Rust client (feature
+//! `client`).
 //!
-//! # Model
-//! What crosses the wire is defined here once, for the server, the CLI and the Rust client. Reading
-//! is strict: an unknown field, a wrong type or a number out of its range is an error that names
-//! what is allowed. From the limiter this crate takes names and bounds only; turning these types
-//! into commands, and outcomes into these types, is the server's part.
+//! Requests are parsed strictly: an unknown field, a wrong type or an out-of-range number is an
+//! error that names the allowed values. Responses are parsed leniently, so that a client keeps
+//! working against a newer server.
 //!
-//! ```text
-//!   resource.rs  what a resource is, and how it is changed
-//!   lease.rs     acquire, wait, release, extend
-//!   batch.rs     several calls in one
-//!   watch.rs     stats
-//!   series.rs    stats over time
-//!   event.rs     what happens
-//!   cluster.rs   the cluster view, forming a cluster, its members
-//!   key.rs       API keys
-//!   secret.rs    texts that cannot print themselves
-//!   error.rs     every error code, with its status and whether a retry helps
-//!   number.rs    numbers with bounds
-//!   object.rs    objects that are no arrays
-//!   client/      the Rust client (feature `client`)
-//! ```
+//! The types of version 0.1 are exhaustive, so adding a field or a variant would break programs
+//! that use them. They are frozen, and each one that the API has outgrown has a
+//! `#[non_exhaustive]` successor. Build a successor with `default()` or `new()` and set its fields.
 //!
-//! # What it leaves out
-//! Sockets and handlers (the server's), the rules of limits (the limiter's).
+//! | Frozen | Successor |
+//! |---|---|
+//! | [`Resource`], [`ResourcePatch`] | [`ResourceConfig`], [`ResourceUpdate`] |
+//! | [`ReleaseRequest`], [`ExtendRequest`] | [`ReleaseOptions`], [`ExtendOptions`] |
+//! | [`ResourceView`], [`Lease`], [`Released`], stats, series, events | The types in [`detail`] |
+//! | [`event::EventKind`] | [`event::EventType`] |
+//! | [`ErrorCode`] | [`Problem::code_name`] |
 
 pub mod batch;
 pub mod caps;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod cluster;
+pub mod config;
+pub mod detail;
 pub mod error;
 pub mod event;
+pub mod feedback;
 pub mod header;
 pub mod key;
 pub mod lease;
+mod lenient;
 mod number;
 pub mod object;
 pub mod path;
@@ -43,7 +39,10 @@ mod secret;
 pub mod series;
 pub mod watch;
 
+pub use config::{LimitConfig, ResourceConfig, ResourceUpdate};
+pub use detail::{LeaseDetail, ReleasedDetail, ResourceDetail};
 pub use error::{ErrorCode, Problem};
+pub use feedback::{ExtendOptions, Pause, PauseRequest, ReleaseOptions, RequestOutcome};
 pub use lease::{AcquireRequest, ExtendRequest, Lease, LeaseState, Load, ReleaseRequest, Released};
 pub use resource::{Limit, List, Queue, Resource, ResourcePatch, ResourceView};
 pub use secret::Secret;

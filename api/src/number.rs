@@ -12,6 +12,13 @@ pub(crate) fn bounded<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>
     d.deserialize_any(Bounded::<MIN, MAX>)
 }
 
+/// Reads an integer from `MIN` to `MAX` into a field that may be absent but not `null`.
+pub(crate) fn set<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
+    d: D,
+) -> Result<Option<u64>, D::Error> {
+    bounded::<D, MIN, MAX>(d).map(Some)
+}
+
 /// Reads such a number, or `null` for none.
 pub(crate) fn optional<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
     d: D,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use crate::number::{bounded, optional, patched};
-use crate::object;
+use crate::{lenient, object};
 
 /// A resource as its user writes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -159,11 +159,15 @@ pub struct ResourceView {
     pub name: String,
     /// Where it lives.
     pub placement: String,
-    /// Its limits, with every default filled in.
+    /// Limits by name. A limit with a kind, algorithm or true-up that this version does not know
+    /// is omitted.
+    #[serde(deserialize_with = "lenient::map")]
     pub limits: BTreeMap<String, Limit>,
     /// The bounds of its queue.
+    #[serde(deserialize_with = "lenient::object")]
     pub queue: Queue,
     /// The times of its leases.
+    #[serde(deserialize_with = "lenient::object")]
     pub lease: LeaseTimes,
     /// 1, 2, ... in the order of its changes.
     pub version: u64,
@@ -284,7 +288,7 @@ pub struct LeaseTimesPatch {
 }
 
 /// Tells a field that is `null` from one that is absent.
-fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d: D,
 ) -> Result<Option<Option<T>>, D::Error> {
     Option::deserialize(d).map(Some)

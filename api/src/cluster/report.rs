@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::GroupView;
+use crate::lenient;
 
 /// All nodes of the cluster, and what each says of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -76,6 +77,7 @@ pub struct DiskView {
     /// Free bytes that are kept for the log and the next checkpoint.
     pub reserve_bytes: u64,
     /// How much room is left.
+    #[serde(deserialize_with = "lenient::variant")]
     pub room: RoomView,
 }
 
@@ -91,6 +93,11 @@ pub enum RoomView {
     Low,
     /// Everything.
     Enough,
+}
+
+/// An unknown level of disk pressure is worth a warning.
+impl lenient::Fallback for RoomView {
+    const FALLBACK: Self = Self::Low;
 }
 
 /// A group, as one of its nodes sees it.

@@ -1,0 +1,290 @@
+//! Request bodies that create and change a resource, with every setting of this version.
+//!
+//! A field that is not set is not sent, so an older server accepts any body that uses only the
+//! settings it knows.
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::caps::{CLAIM_MS_MAX, DURATION_MS_MAX, LOAD_MAX, MAX_WAITING_MAX};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::caps::HEADROOM_PERCENT_MAX;
+use crate::number::{bounded, optional, patched, set};
+use crate::object;
+use crate::resource::{Algorithm, Kind, LeaseTimesPatch, QueuePatch, TrueUp, present};
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The definition of a resource.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Resource)]
+#[non_exhaustive]
+pub struct ResourceConfig {
+    /// The region that owns the resource, or `global`. Defaults to the region of the node that
+    /// receives the request. Cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<String>,
+    /// 1 to 16 limits by name: `[a-z][a-z0-9_]{0,31}`. The names `one`, `load`, `line` and `queue`
+    /// are reserved.
+    #[serde(deserialize_with = "object::map")]
+    pub limits: BTreeMap<String, LimitConfig>,
+    /// Queue settings.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
+    pub queue: QueueConfig,
+    /// Lease settings.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
+    pub lease: LeaseConfig,
+    /// Settings for feedback from the provider.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
+    pub feedback: FeedbackConfig,
+}
+
+/// One limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Limit)]
+#[non_exhaustive]
+pub struct LimitConfig {
+    /// The kind of limit.
+    pub kind: Kind,
+    /// Rate limits only. Defaults to `sliding_window`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub algorithm: Option<Algorithm>,
+    /// Units per window, or units held at once.
+    #[serde(deserialize_with = "bounded::<_, 1, LOAD_MAX>")]
+    #[schema(minimum = 1, maximum = 9007199254740992u64)]
+    pub quota: u64,
+    /// Rate limits only, and required for them: the window in milliseconds, at most 31 days.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "optional::<_, 1, DURATION_MS_MAX>"
+    )]
+    #[schema(minimum = 1, maximum = 2678400000u64)]
+    pub window_ms: Option<u64>,
+    /// Token buckets only: the size of the bucket. Defaults to the quota.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "optional::<_, 1, LOAD_MAX>"
+    )]
+    #[schema(minimum = 1, maximum = 9007199254740992u64)]
+    pub burst: Option<u64>,
+    /// The cost of an acquire: `one`, `load`, or the name of a dimension. Defaults to `load` for a
+    /// rate limit and `one` for a concurrency limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost: Option<String>,
+    /// Rate limits only: the corrections that `used` may make. Defaults to `both`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub true_up: Option<TrueUp>,
+    /// Token buckets only: grants a load between `burst` and `quota` when the bucket is full, and
+    /// leaves the bucket in debt. Defaults to false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdraft: Option<bool>,
+}
+
+impl LimitConfig {
+    /// Builds a limit with no optional field set.
+    #[must_use]
+    pub fn new(kind: Kind, quota: u64) -> Self {
+        Self {
+            kind,
+            algorithm: None,
+            quota,
+            window_ms: None,
+            burst: None,
+            cost: None,
+            true_up: None,
+            overdraft: None,
+        }
+    }
+}
+
+/// Queue settings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct QueueConfig {
+    /// Maximum number of waiting leases. Defaults to 10000.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "set::<_, 0, { MAX_WAITING_MAX as u64 }>"
+    )]
+    #[schema(nullable = false, minimum = 0, maximum = 1000000)]
+    pub max_waiting: Option<u64>,
+    /// Maximum wait in milliseconds. Defaults to 60000.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "set::<_, 0, DURATION_MS_MAX>"
+    )]
+    #[schema(nullable = false, minimum = 0, maximum = 2678400000u64)]
+    pub max_wait_ms: Option<u64>,
+    /// Milliseconds that a disconnected client has to claim its grant. With 0, the queue skips a
+    /// waiter while its client is disconnected. Defaults to 5000.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "set::<_, 0, CLAIM_MS_MAX>"
+    )]
+    #[schema(nullable = false, minimum = 0, maximum = 60000)]
+    pub claim_ms: Option<u64>,
+}
+
+/// Lease settings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct LeaseConfig {
+    /// Time to live of a lease without `ttl_ms`, in milliseconds. Defaults to 60000.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "set::<_, 1, DURATION_MS_MAX>"
+    )]
+    #[schema(nullable = false, minimum = 1, maximum = 2678400000u64)]
+    pub default_ttl_ms: Option<u64>,
+    /// Maximum time to live in milliseconds. Defaults to 900000.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "set::<_, 1, DURATION_MS_MAX>"
+    )]
+    #[schema(nullable = false, minimum = 1, maximum = 2678400000u64)]
+    pub max_ttl_ms: Option<u64>,
+}
+
+/// Settings for feedback from the provider.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct FeedbackConfig {
+    /// Longest pause that a `throttled` report can cause, in milliseconds. 0 ignores such reports.
+    /// Defaults to 60000.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "set::<_, 0, DURATION_MS_MAX>"
+    )]
+    #[schema(nullable = false, minimum = 0, maximum = 2678400000u64)]
+    pub max_pause_ms: Option<u64>,
+    /// Percentage of a limit's quota to keep free below an observed `remaining`. Defaults to 0.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "set::<_, 0, HEADROOM_PERCENT_MAX>"
+    )]
+    #[schema(nullable = false, minimum = 0, maximum = 50)]
+    pub headroom_percent: Option<u64>,
+}
+
+/// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the
+/// default, and a `null` limit is removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(as = ResourcePatch)]
+#[non_exhaustive]
+pub struct ResourceUpdate {
+    /// Must equal the current placement, which cannot be changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<String>,
+    /// Limits to change, add, or remove with `null`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "object::patched_map")]
+    #[schema(value_type = BTreeMap<String, LimitUpdate>)]
+    pub limits: BTreeMap<String, Option<LimitUpdate>>,
+    /// Queue settings.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+    #[schema(value_type = Option<QueuePatch>)]
+    pub queue: Option<Option<QueuePatch>>,
+    /// Lease settings.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+    #[schema(value_type = Option<LeaseTimesPatch>)]
+    pub lease: Option<Option<LeaseTimesPatch>>,
+    /// Settings for feedback from the provider.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+    #[schema(value_type = Option<FeedbackPatch>)]
+    pub feedback: Option<Option<FeedbackPatch>>,
+}
+
+/// A merge patch of one limit. The fields have the same meaning as in a limit.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(as = LimitPatch)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the fields are those of LimitConfig")]
+pub struct LimitUpdate {
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<Kind>)]
+    pub kind: Option<Option<Kind>>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<Algorithm>)]
+    pub algorithm: Option<Option<Algorithm>>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "patched::<_, 1, LOAD_MAX>"
+    )]
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 9007199254740992u64)]
+    pub quota: Option<Option<u64>>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "patched::<_, 1, DURATION_MS_MAX>"
+    )]
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 2678400000u64)]
+    pub window_ms: Option<Option<u64>>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "patched::<_, 1, LOAD_MAX>"
+    )]
+    #[schema(value_type = Option<u64>, minimum = 1, maximum = 9007199254740992u64)]
+    pub burst: Option<Option<u64>>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<String>)]
+    pub cost: Option<Option<String>>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<TrueUp>)]
+    pub true_up: Option<Option<TrueUp>>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<bool>)]
+    pub overdraft: Option<Option<bool>>,
+}
+
+/// A merge patch of the feedback settings.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the fields are those of FeedbackConfig")]
+pub struct FeedbackPatch {
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "patched::<_, 0, DURATION_MS_MAX>"
+    )]
+    #[schema(value_type = Option<u64>, minimum = 0, maximum = 2678400000u64)]
+    pub max_pause_ms: Option<Option<u64>>,
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "patched::<_, 0, HEADROOM_PERCENT_MAX>"
+    )]
+    #[schema(value_type = Option<u64>, minimum = 0, maximum = 50)]
+    pub headroom_percent: Option<Option<u64>>,
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use serde_json::{from_value, json, to_value};
+
+    use super::*;
+
+    #[test]
+    fn only_the_fields_that_were_set_are_sent() {
+        let limits = json!({"slots": {"kind": "concurrency", "quota": 1}});
+        for body in
+            [json!({"limits": limits}), json!({"limits": limits, "queue": {"max_waiting": 1}})]
+        {
+            assert_eq!(
+                to_value(from_value::<ResourceConfig>(body.clone()).unwrap()).unwrap(),
+                body
+            );
+        }
+        let patch = json!({"feedback": {"max_pause_ms": null}});
+        assert_eq!(to_value(from_value::<ResourceUpdate>(patch.clone()).unwrap()).unwrap(), patch);
+    }
+}

@@ -1,0 +1,284 @@
+//! Response bodies with every field of this version.
+//!
+//! Each type is a superset of an earlier type that cannot gain fields. Where it wraps that type, it
+//! also dereferences to it. Enum values that a newer server may extend are kept as strings.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::config::is_default;
+use crate::feedback::Pause;
+use crate::lease::{Lease, Released};
+use crate::lenient;
+use crate::resource::{LeaseTimes, Queue};
+use crate::series::ResourceSeries;
+use crate::watch::{QueueHead, ResourceStats};
+
+/// Declares a struct that adds optional fields to the JSON object of `$base`.
+macro_rules! extends {
+    (
+        $(#[$meta:meta])* $name:ident: $base:ident {
+            $($(#[$field_meta:meta])* pub $field:ident: ($($kind:tt)+),)*
+        }
+    ) => {
+        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+        $(#[$meta])*
+        #[schema(as = $base)]
+        #[non_exhaustive]
+        pub struct $name {
+            /// The fields that version 0.1 also has.
+            #[serde(flatten)]
+            #[schema(inline)]
+            pub base: $base,
+            $($(#[$field_meta])* #[serde(default)] pub $field: $($kind)+,)*
+        }
+
+        impl From<$base> for $name {
+            fn from(base: $base) -> Self {
+                Self { base, $($field: Default::default()),* }
+            }
+        }
+
+        impl Deref for $name {
+            type Target = $base;
+            fn deref(&self) -> &$base {
+                &self.base
+            }
+        }
+
+        impl DerefMut for $name {
+            fn deref_mut(&mut self) -> &mut $base {
+                &mut self.base
+            }
+        }
+    };
+}
+
+extends! {
+    /// A lease. Its state determines which fields are present.
+    #[derive(Eq)]
+    LeaseDetail: Lease {
+        /// Held: milliseconds since the grant, which is when the rate limits were charged.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub granted_ago_ms: (Option<u64>),
+        /// Waiting, in a list: the queue skips this lease while its client is disconnected.
+        #[serde(skip_serializing_if = "is_default")]
+        pub skipped: (bool),
+        /// Likely mistakes in the request, such as a dimension that no limit counts.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: (Vec<String>),
+    }
+}
+
+extends! {
+    /// The response to a release.
+    #[derive(Eq)]
+    ReleasedDetail: Released {
+        /// Likely mistakes in the request, such as a dimension that no limit counts.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: (Vec<String>),
+    }
+}
+
+extends! {
+    /// The current state of a resource and its activity in the last 10 s.
+    StatsDetail: ResourceStats {
+        /// The active pause, if any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub paused: (Option<Pause>),
+        /// Waiters that are skipped while their clients are disconnected. They count against
+        /// `max_waiting` but are not included in `queue_depth`.
+        pub skipped: (u64),
+        /// Totals for the last 10 s.
+        pub recent: (RecentCounts),
+    }
+}
+
+extends! {
+    /// The time series of a resource. A bucket without data is `null`.
+    #[derive(Default)]
+    ResourceSeriesDetail: ResourceSeries {
+        /// Waiters that timed out in each bucket. `rejected` includes them.
+        pub timed_out: (Vec<Option<u32>>),
+        /// Provider 429s that clients reported in each bucket.
+        pub throttled: (Vec<Option<u32>>),
+        /// Requests in each bucket whose `load` or `used` map matched no limit.
+        pub usage_warnings: (Vec<Option<u32>>),
+        /// Total load of the leases that were released or expired in each bucket.
+        pub load_reserved: (Vec<Option<u64>>),
+        /// Total usage of the same leases. A lease that reported none counts with its load.
+        pub load_used: (Vec<Option<u64>>),
+        /// The pause that is active now, if any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub paused: (Option<Pause>),
+    }
+}
+
+/// Totals for the last 10 s.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RecentCounts {
+    /// Waiters that timed out.
+    pub timed_out: u64,
+    /// Provider 429s that clients reported.
+    pub throttled: u64,
+    /// Requests whose `load` or `used` map matched no limit.
+    pub usage_warnings: u64,
+    /// Total load of the leases that were released or expired.
+    pub load_reserved: u64,
+    /// Total usage of the same leases. A lease that reported none counts with its load.
+    pub load_used: u64,
+}
+
+/// Time series over one range. Every series has the same number of buckets, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = StatsSeries)]
+#[non_exhaustive]
+pub struct SeriesDetail {
+    /// Length of a bucket in milliseconds.
+    pub step_ms: u64,
+    /// End of the last bucket in Unix milliseconds, based on the node's clock at its start.
+    pub end_ms: u64,
+    /// Start of the node's history in Unix milliseconds. Earlier buckets are `null`.
+    pub since_ms: u64,
+    /// The node's applied log index for each group.
+    pub index: BTreeMap<String, u64>,
+    /// Series by resource name.
+    pub resources: BTreeMap<String, ResourceSeriesDetail>,
+    /// The sum over all resources of these groups. `queue_depth` and `held` cover only the
+    /// resources that have their own series.
+    pub total: ResourceSeriesDetail,
+    /// The first waiter of each resource that was requested by name and has one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub heads: BTreeMap<String, QueueHead>,
+}
+
+/// A resource, with all defaults filled in.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = ResourceView)]
+#[non_exhaustive]
+pub struct ResourceDetail {
+    /// The resource name.
+    pub name: String,
+    /// The region that owns the resource, or `global`.
+    pub placement: String,
+    /// Limits by name.
+    #[schema(value_type = BTreeMap<String, crate::config::LimitConfig>)]
+    pub limits: BTreeMap<String, LimitDetail>,
+    /// Queue settings.
+    #[serde(deserialize_with = "lenient::object")]
+    pub queue: Queue,
+    /// Lease settings.
+    #[serde(deserialize_with = "lenient::object")]
+    pub lease: LeaseTimes,
+    /// Settings for feedback from the provider. Absent in responses of version 0.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feedback: Option<FeedbackSettings>,
+    /// The active pause, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Pause>,
+    /// Starts at 1 and increases with every change of the definition.
+    pub version: u64,
+    /// The log index at which this version took effect.
+    pub effective_index: u64,
+    /// Likely mistakes in the request, such as a limit named `rpm` without a `cost`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// A limit in a response.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the fields are those of LimitConfig")]
+pub struct LimitDetail {
+    pub kind: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub algorithm: Option<String>,
+    pub quota: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub true_up: Option<String>,
+    // Omitted at its default, because clients of version 0.1 reject unknown fields in a limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub overdraft: bool,
+}
+
+/// The feedback settings in effect.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct FeedbackSettings {
+    /// Longest pause that a `throttled` report can cause, in milliseconds.
+    pub max_pause_ms: u64,
+    /// Percentage of a limit's quota that is kept free below an observed `remaining`.
+    pub headroom_percent: u64,
+}
+
+/// An event, identified by its position in the log of its group.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Event)]
+#[non_exhaustive]
+pub struct EventDetail {
+    /// The kind of event.
+    #[schema(value_type = crate::event::EventType)]
+    pub kind: String,
+    /// The group whose log contains the event.
+    pub group: String,
+    /// The log entry that caused the event.
+    pub log_index: u64,
+    /// Its position among the events of that entry, from 1.
+    pub ordinal: u32,
+    /// Approximate time in Unix milliseconds, by the clock of the reporting node.
+    pub at_ms: u64,
+    /// The resource. Absent for `leader_changed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource: Option<String>,
+    /// The lease id, for an event about a lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The load of the lease or acquire, summed over its dimensions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<u64>,
+    /// `released` and `expired`: the reported usage, summed over its dimensions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<u64>,
+    /// The priority of the lease or acquire.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
+    /// `granted`: the fencing token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fencing_token: Option<u64>,
+    /// `granted`: milliseconds spent in the queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waited_ms: Option<u64>,
+    /// `rejected`: the error code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::ErrorCode>)]
+    pub reason: Option<String>,
+    /// `paused`: the pause that is now in effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Pause>,
+    /// `limit_changed`: the new version of the resource.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// `leader_changed`: the new leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<u64>,
+    /// `leader_changed`: the new term.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub term: Option<u64>,
+    /// Waiting leases after the event. Absent once the resource is deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue_depth: Option<u64>,
+    /// Held leases after the event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<u64>,
+}

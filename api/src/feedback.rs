@@ -1,0 +1,188 @@
+//! Usage reports, provider feedback, and pausing a resource.
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::caps::{DURATION_MS_MAX, LOAD_MAX};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::batch::ReleaseItem;
+use crate::lease::{ExtendRequest, Load, ReleaseRequest};
+use crate::number::{bounded, optional};
+use crate::object;
+
+/// The result of the provider request that a lease covered.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RequestOutcome {
+    /// The request succeeded.
+    #[default]
+    Ok,
+    /// The request failed for a reason other than rate limiting.
+    Failed,
+    /// The provider rejected the request with a retryable 429. This pauses the resource.
+    Throttled,
+}
+
+/// The state of one rate limit, as reported by the provider.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Observation {
+    /// Units that the provider has left. The limit then has at most this many free.
+    #[serde(deserialize_with = "bounded::<_, 0, LOAD_MAX>")]
+    #[schema(minimum = 0, maximum = 9007199254740992u64)]
+    pub remaining: u64,
+}
+
+impl Observation {
+    /// Reports that the provider has `remaining` units left.
+    #[must_use]
+    pub fn new(remaining: u64) -> Self {
+        Self { remaining }
+    }
+}
+
+/// Declares a request body that ends with the usage and feedback fields. `serde(flatten)` cannot
+/// share them, because it does not work with `deny_unknown_fields`.
+macro_rules! with_feedback {
+    ($(#[$meta:meta])* $name:ident { $($fields:tt)* }) => {
+        #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+        $(#[$meta])*
+        #[serde(deny_unknown_fields)]
+        #[non_exhaustive]
+        pub struct $name {
+            $($fields)*
+            /// Total usage so far. Usage above the charge is debited; a release also refunds the
+            /// unused part. A dimension that is missing from a map keeps its charge.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub used: Option<Load>,
+            /// The result of the provider request. Defaults to `ok`.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub outcome: Option<RequestOutcome>,
+            /// With `throttled`: the delay that the provider asked for, in milliseconds.
+            #[serde(
+                default,
+                skip_serializing_if = "Option::is_none",
+                deserialize_with = "optional::<_, 0, DURATION_MS_MAX>"
+            )]
+            #[schema(minimum = 0, maximum = 2678400000u64)]
+            pub retry_after_ms: Option<u64>,
+            /// The provider's remaining quota, by the name of a rate limit.
+            #[serde(
+                default,
+                skip_serializing_if = "BTreeMap::is_empty",
+                deserialize_with = "object::map"
+            )]
+            pub observed: BTreeMap<String, Observation>,
+        }
+    };
+}
+
+with_feedback! {
+    /// Releases a lease. An empty body keeps its charge.
+    #[schema(as = ReleaseRequest)]
+    ReleaseOptions {}
+}
+
+with_feedback! {
+    /// Extends a held lease, reports its usage so far, or both.
+    #[schema(as = ExtendRequest)]
+    ExtendOptions {
+        /// New time to live from now, in milliseconds, capped at the resource's `max_ttl_ms`. When
+        /// absent, a request with `used`, `outcome` or `observed` keeps the deadline, and any other
+        /// request gets the resource's default.
+        #[serde(
+            default,
+            skip_serializing_if = "Option::is_none",
+            deserialize_with = "optional::<_, 1, DURATION_MS_MAX>"
+        )]
+        #[schema(minimum = 1, maximum = 2678400000u64)]
+        pub ttl_ms: Option<u64>,
+    }
+}
+
+with_feedback! {
+    /// One release in a batch.
+    #[schema(as = ReleaseItem)]
+    ReleaseItemOptions {
+        /// The lease id.
+        pub id: String,
+    }
+}
+
+impl ReleaseItemOptions {
+    /// Builds the batch item that is equivalent to a single release.
+    #[must_use]
+    pub fn new(id: String, options: ReleaseOptions) -> Self {
+        let ReleaseOptions { used, outcome, retry_after_ms, observed } = options;
+        Self { id, used, outcome, retry_after_ms, observed }
+    }
+
+    /// Splits the item into the lease id and the body of the equivalent single release.
+    #[must_use]
+    pub fn into_parts(self) -> (String, ReleaseOptions) {
+        let Self { id, used, outcome, retry_after_ms, observed } = self;
+        (id, ReleaseOptions { used, outcome, retry_after_ms, observed })
+    }
+}
+
+impl ExtendOptions {
+    /// Splits the request into `ttl_ms` and the fields that it shares with a release.
+    #[must_use]
+    pub fn into_parts(self) -> (Option<u64>, ReleaseOptions) {
+        let Self { ttl_ms, used, outcome, retry_after_ms, observed } = self;
+        (ttl_ms, ReleaseOptions { used, outcome, retry_after_ms, observed })
+    }
+}
+
+impl From<ReleaseRequest> for ReleaseOptions {
+    fn from(ReleaseRequest { used }: ReleaseRequest) -> Self {
+        Self { used, ..Self::default() }
+    }
+}
+
+impl From<ExtendRequest> for ExtendOptions {
+    fn from(ExtendRequest { ttl_ms }: ExtendRequest) -> Self {
+        Self { ttl_ms, ..Self::default() }
+    }
+}
+
+impl From<ReleaseItem> for ReleaseItemOptions {
+    fn from(ReleaseItem { id, used }: ReleaseItem) -> Self {
+        Self { id, used, ..Self::default() }
+    }
+}
+
+/// Pauses a resource: nothing is granted until the pause ends.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[non_exhaustive]
+pub struct PauseRequest {
+    /// Length of the pause in milliseconds. When absent, it lasts until the resource is resumed.
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "optional::<_, 1, DURATION_MS_MAX>"
+    )]
+    #[schema(minimum = 1, maximum = 2678400000u64)]
+    pub for_ms: Option<u64>,
+    /// A note for operators, shown with the pause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// An active pause.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Pause {
+    /// Milliseconds until the pause ends. Absent when it lasts until the resource is resumed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining_ms: Option<u64>,
+    /// The note that was given with the pause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// `manual`, or `throttled` when a client reported a provider's 429.
+    #[serde(default)]
+    pub cause: String,
+}
