@@ -1,70 +1,65 @@
-//! Who calls, and what it may do.
-
-use std::sync::Arc;
+//! The identity behind a request, and its permissions.
 
 use ratequeue_limiter::caps::REQUEST_ID_LEN_MAX;
 use ratequeue_limiter::{Action, KeyId, NamePattern, RequestId, ResourceName};
 
-use crate::auth::keyring::{FoundKey, NotAdmitted, sha256};
-use crate::service::error::{Cause, ServiceError};
+use super::secret::sha256;
+use super::{Denied, ValidKey};
 
-/// Stands between the id of an API key and what its caller named a request.
-const OF: &str = ":";
-
-/// Why a caller is denied what it asks for. Nothing happened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
-    /// The call shows no API key that counts.
-    #[error("no API key that counts")]
-    Unauthenticated,
-    /// Its API key does not allow this.
-    #[error("the API key lacks the scope {0:?}")]
-    Forbidden(Action),
-    /// Its API key calls more than it may.
-    #[error(transparent)]
-    NotAdmitted(#[from] NotAdmitted),
-    /// The request was carried out before, and what it came to was told then: this key has a secret
-    /// that nobody can tell again.
-    #[error("the secret of key {0} was told before")]
-    KeyToldBefore(KeyId),
+/// The authenticated client of a request.
+#[derive(Debug, Clone)]
+pub enum Caller {
+    /// Any client of a node that requires no keys or has not joined a cluster.
+    ///
+    /// The id is that of a valid key that the client presented anyway. It scopes the client's
+    /// idempotency keys, so that a retry on a node that requires keys finds the same lease.
+    Unrestricted(Option<KeyId>),
+    /// A client of a cluster that has no keys yet. It may only bootstrap the cluster and create
+    /// the first key.
+    Bootstrap,
+    /// A client with a valid key.
+    Key(ValidKey),
 }
 
-/// Who calls.
-#[derive(Debug, Clone, Default)]
-pub enum Caller {
-    /// Whoever it is: this node asks for no keys, or is part of no cluster yet.
-    #[default]
-    Anybody,
-    /// Somebody without a key, in a cluster that has none yet. The first key is made by such a one.
-    FirstComer,
-    /// Somebody with this key.
-    Key(Arc<FoundKey>),
+impl Default for Caller {
+    fn default() -> Self {
+        Self::Unrestricted(None)
+    }
 }
 
 impl Caller {
-    /// Checks that the caller may do something with a resource, whether there is one or not.
-    ///
-    /// # Errors
-    /// Which scope it lacks.
-    pub fn check(&self, action: Action, resource: &ResourceName) -> Result<(), ServiceError> {
-        let may = match self {
-            Self::Anybody => true,
-            Self::FirstComer => false,
-            Self::Key(key) => key.allows(action, resource),
-        };
-        if may { Ok(()) } else { Err(Cause::from(Denied::Forbidden(action)).into()) }
+    /// Returns true if no permission checks apply.
+    pub fn is_unrestricted(&self) -> bool {
+        matches!(self, Self::Unrestricted(_))
     }
 
-    /// Whether it may see a resource.
+    /// Returns the key whose scopes and quotas apply.
+    pub fn key(&self) -> Option<&ValidKey> {
+        if let Self::Key(key) = self { Some(key) } else { None }
+    }
+
+    /// Returns the id of the valid key that the client presented, even if none was required.
+    pub fn key_id(&self) -> Option<KeyId> {
+        if let Self::Unrestricted(id) = self { *id } else { self.key().map(|key| key.id) }
+    }
+
+    /// Checks that `action` is allowed on a resource, whether or not the resource exists.
+    pub fn check(&self, action: Action, resource: &ResourceName) -> Result<(), Denied> {
+        let allowed =
+            self.is_unrestricted() || self.key().is_some_and(|key| key.allows(action, resource));
+        if allowed { Ok(()) } else { Err(Denied::Forbidden(action)) }
+    }
+
+    /// Returns true if the caller has the `read` scope on a resource.
     pub fn may_read(&self, resource: &ResourceName) -> bool {
         self.check(Action::Read, resource).is_ok()
     }
 
-    /// The names that it may see; `None` when it may see all.
+    /// Returns the patterns of the resources that the caller may read, or `None` for all.
     pub fn readable(&self) -> Option<Vec<NamePattern>> {
         match self {
-            Self::Anybody => None,
-            Self::FirstComer => Some(Vec::new()),
+            Self::Unrestricted(_) => None,
+            Self::Bootstrap => Some(Vec::new()),
             Self::Key(key) if key.allows_on_all(Action::Read) => None,
             Self::Key(key) => {
                 let scopes = key.scopes.iter().filter(|scope| scope.action == Action::Read);
@@ -73,62 +68,52 @@ impl Caller {
         }
     }
 
-    /// The id of a request in the state. Each API key has names of its own for its requests: so no
-    /// caller gets the lease of another one, and a lease says whose it is.
+    /// Prefixes an idempotency key with the id of the API key. This stops one client from
+    /// retrieving another's lease, and records the owner in the lease.
     pub fn name_request(&self, request: &RequestId) -> RequestId {
-        let Self::Key(key) = self else { return request.clone() };
-        let text = [key.id_text.as_str(), OF, request.as_str()].concat();
-        let short = || {
-            let digits: String =
+        let Some(id) = self.key_id() else { return request.clone() };
+        let mut text = format!("{id}:{}", request.as_str());
+        if text.len() > REQUEST_ID_LEN_MAX {
+            let hash: String =
                 sha256(request.as_str()).iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("{}{OF}{digits}", key.id_text)
-        };
-        let text = if text.len() > REQUEST_ID_LEN_MAX { short() } else { text };
-        // Both forms are of visible characters, and no longer than an id may be.
+            text = format!("{id}:{hash}");
+        }
+        // Both forms are visible ASCII and within the length limit.
         RequestId::new(&text).unwrap_or_else(|_| request.clone())
     }
 
-    /// Whether a lease is its own: it has acquired it. One from before there were keys is of whoever
-    /// may acquire.
-    pub fn owns(&self, request: &RequestId, resource: &ResourceName) -> bool {
-        let Self::Key(key) = self else { return matches!(self, Self::Anybody) };
-        match owner(request) {
-            Some(owner) => owner == key.id_text,
-            None => key.allows(Action::Acquire, resource),
-        }
+    /// Returns the API key that [`Self::name_request`] recorded in a request id.
+    pub fn owner(request: &RequestId) -> Option<KeyId> {
+        request.as_str().split_once(':')?.0.parse().ok()
     }
-}
 
-/// The id of the API key that named a request, if one did.
-fn owner(request: &RequestId) -> Option<&str> {
-    let (id, _) = request.as_str().split_once(OF)?;
-    id.parse::<KeyId>().ok().map(|_| id)
+    /// Returns true if the caller acquired the lease with this request id. A lease that was
+    /// acquired without a key belongs to every key that may acquire its resource.
+    pub fn owns(&self, request: &RequestId, resource: &ResourceName) -> bool {
+        let Some(key) = self.key() else { return self.is_unrestricted() };
+        Self::owner(request)
+            .map_or_else(|| key.allows(Action::Acquire, resource), |id| id == key.id)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use ratequeue_limiter::{ApiKey, KeyName, Scope, SecretDigest};
+    use std::sync::Arc;
 
+    use ratequeue_limiter::{ApiKey, Scope};
+
+    use super::super::keyring::test_key;
     use super::*;
 
     fn caller(id: u64, action: Action, pattern: &str) -> Caller {
         let scope = Scope { action, resources: vec![NamePattern::new(pattern).unwrap()] };
-        let key = ApiKey {
-            id: KeyId(id),
-            name: KeyName::new("k").unwrap(),
-            scopes: [scope].into(),
-            requests_per_s: None,
-            secret: SecretDigest([0; 32]),
-            previous: Vec::new(),
-            created_at_ms: 0,
-            expires_at_ms: None,
-        };
-        Caller::Key(Arc::new(FoundKey::new(key, None)))
+        let key = ApiKey { scopes: [scope].into(), ..test_key(id) };
+        Caller::Key(ValidKey { key: Arc::new(key), secret: None })
     }
 
     #[test]
-    fn a_lease_is_of_the_key_that_acquired_it() {
+    fn a_lease_belongs_to_the_key_that_acquired_it() {
         let (one, other) = (caller(1, Action::Acquire, "a*"), caller(2, Action::Acquire, "*"));
         let steward = caller(3, Action::Resources, "a*");
         let name = |text: &str| ResourceName::new(text).unwrap();
@@ -141,7 +126,7 @@ mod tests {
 
             let owns = |caller: &Caller| caller.owns(&named, &name("api"));
             assert!(owns(&one) && !owns(&other) && !owns(&steward));
-            assert!(owns(&Caller::Anybody) && !owns(&Caller::FirstComer));
+            assert!(owns(&Caller::default()) && !owns(&Caller::Bootstrap));
             let owned_before = |caller: &Caller, resource| caller.owns(&request, &name(resource));
             assert!(owned_before(&one, "api") && !owned_before(&one, "b"));
             assert!(!owned_before(&steward, "api"));
@@ -149,8 +134,8 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_read_is_what_its_patterns_cover() {
-        assert_eq!(Caller::Anybody.readable(), None);
+    fn read_scopes_decide_what_is_visible() {
+        assert_eq!(Caller::default().readable(), None);
         assert_eq!(caller(1, Action::Read, "*").readable(), None);
         assert_eq!(caller(1, Action::Read, "a*").readable().unwrap()[0].as_str(), "a*");
         assert_eq!(caller(1, Action::Acquire, "*").readable(), Some(Vec::new()));

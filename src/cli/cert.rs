@@ -1,4 +1,4 @@
-//! `ratequeue cert`: certificates for a cluster, and for its clients.
+//! `ratequeue cert`: generate certificates for a cluster and its clients.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,9 +14,9 @@ use ratequeue_tls::issue::{Authority, Issued, Place, authority};
 use crate::cli::output::{PRIVATE, PUBLIC, print};
 use crate::config::{ClusterFile, NodeConfig};
 use crate::exit::{Exit, Failed};
-use crate::server::tls::in_folder;
+use crate::server::tls::node_files;
 
-/// Makes certificates: a CA for a cluster, and what it signs for nodes and clients
+/// Generate TLS certificates
 #[derive(Debug, Subcommand)]
 pub enum Cert {
     Ca(Ca),
@@ -24,61 +24,61 @@ pub enum Cert {
     Client(Client),
 }
 
-/// Makes the CA of a cluster: ca.crt, which all need, and ca.key, which signs the others
+/// Generate a cluster's certificate authority: ca.crt and ca.key
 #[derive(Debug, Args)]
 pub struct Ca {
     #[command(flatten)]
-    folder: Folder,
-    /// The file that describes the cluster
+    output: Directory,
+    /// Cluster file
     #[arg(long, env = "RATEQUEUE_CLUSTER", value_name = "FILE", required_unless_present = "name")]
     cluster: Option<PathBuf>,
-    /// The name of the cluster, instead of the file. That of `ratequeue dev` is dev
+    /// Cluster name, instead of --cluster. `ratequeue dev` uses "dev"
     #[arg(long)]
     name: Option<String>,
-    /// For how many days it is valid
+    /// Validity in days
     #[arg(long, default_value = "3650", value_parser = value_parser!(u32).range(1..=36_500))]
     days: u32,
 }
 
-/// Makes the certificates of the nodes of a cluster, or of one of them
+/// Generate certificates for all nodes of a cluster, or for one
 #[derive(Debug, Args)]
 pub struct Node {
     #[command(flatten)]
-    folder: Folder,
-    /// The file that describes the cluster, which says where its nodes are found
+    output: Directory,
+    /// Cluster file, which provides the node ids and host names
     #[arg(long, env = "RATEQUEUE_CLUSTER", value_name = "FILE", required_unless_present = "id")]
     cluster: Option<PathBuf>,
-    /// The one node that is meant
+    /// Generate only this node's certificate
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     id: Option<u64>,
-    /// Further names and addresses under which they are called, separated by commas
+    /// Additional host names and IP addresses, separated by commas
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     host: Vec<Host>,
-    /// For how many days they are valid
+    /// Validity in days
     #[arg(long, default_value = "365", value_parser = value_parser!(u32).range(1..=36_500))]
     days: u32,
 }
 
-/// Makes the certificate of a client, which names it to the nodes
+/// Generate a client certificate
 #[derive(Debug, Args)]
 pub struct Client {
     #[command(flatten)]
-    folder: Folder,
-    /// The name of the client
+    output: Directory,
+    /// Client name. With the id of an API key, the certificate authenticates as that key
     #[arg(long)]
     name: String,
-    /// For how many days it is valid
+    /// Validity in days
     #[arg(long, default_value = "365", value_parser = value_parser!(u32).range(1..=36_500))]
     days: u32,
 }
 
-/// Where the certificates are.
+/// The certificate directory.
 #[derive(Debug, Args)]
-struct Folder {
-    /// The folder of the certificates; made if it does not exist
+struct Directory {
+    /// Certificate directory, created if missing
     #[arg(long, default_value = "certs", value_name = "DIR")]
     dir: PathBuf,
-    /// Puts new ones in the place of those that are there
+    /// Overwrite existing files
     #[arg(long)]
     force: bool,
 }
@@ -100,18 +100,20 @@ impl Ca {
         let name = match (self.name, &self.cluster) {
             (Some(name), _) => name,
             (None, Some(file)) => ClusterFile::read(file)?.name,
-            (None, None) => return Err(Failed::new(Exit::Usage, "give --cluster or --name")),
+            (None, None) => {
+                return Err(Failed::new(Exit::Usage, "--cluster or --name is required"));
+            }
         };
-        let issued = authority(&name, self.days).map_err(wrong)?;
+        let issued = authority(&name, self.days).map_err(usage)?;
 
-        let dir = &self.folder.dir;
+        let dir = &self.output.dir;
         let files = (dir.join("ca.crt"), dir.join("ca.key"));
-        self.folder.write(&[(files.clone(), issued)])?;
+        self.output.write(&[(files.clone(), issued)])?;
 
         let file = self.cluster.map(|file| format!(" --cluster {}", file.display()));
         Ok(format!(
-            "Made the CA of cluster {name}: {} and {}.\nKeep ca.key away from the nodes: who has it can be any of them. Next, \
-             certificates for the nodes:\n\n  ratequeue cert node --dir {}{}\n",
+            "Created the CA of cluster {name}: {} and {}.\nKeep ca.key off the nodes: its holder can impersonate any of them.\n\
+             Next, generate the node certificates:\n\n  ratequeue cert node --dir {}{}\n",
             files.0.display(),
             files.1.display(),
             dir.display(),
@@ -122,33 +124,36 @@ impl Ca {
 
 impl Node {
     fn run(self) -> Result<String, Failed> {
-        let authority = self.folder.authority()?;
-        let dir = &self.folder.dir;
+        let authority = self.output.authority()?;
+        let dir = &self.output.dir;
         let mut made = Vec::new();
         for (id, hosts) in self.nodes(&authority)? {
-            let places: Vec<Place> = hosts.into_iter().map(place).collect();
-            made.push((in_folder(dir, id), authority.node(id, &places, self.days).map_err(wrong)?));
+            let places: Vec<Place> = hosts.into_iter().map(host_name).collect();
+            made.push((
+                node_files(dir, id),
+                authority.node(id, &places, self.days).map_err(usage)?,
+            ));
         }
-        self.folder.write(&made)?;
+        self.output.write(&made)?;
 
         let names: Vec<String> =
             made.iter().map(|((cert, _), _)| cert.display().to_string()).collect();
         Ok(format!(
-            "Made {}, each with its key.\nGive node N ca.crt, node-N.crt and node-N.key, and start it with --certs DIR. Callers need \
+            "Created {}, each with its key.\nCopy ca.crt, node-N.crt and node-N.key to node N and start it with --certs DIR.\nClients need \
              ca.crt:\n\n  export RATEQUEUE_CA={}\n",
             names.join(", "),
             dir.join("ca.crt").display(),
         ))
     }
 
-    /// The nodes that are meant, and under which hosts each is called.
+    /// Returns the selected nodes and the host names of each.
     fn nodes(&self, authority: &Authority) -> Result<Vec<(u64, BTreeSet<Host>)>, Failed> {
         let file = self.cluster.as_deref().map(ClusterFile::read).transpose()?;
         if let Some(file) = file.as_ref().filter(|file| file.name != authority.cluster) {
             let text = format!(
-                "the file describes cluster {}, and the CA in {} is that of cluster {}",
+                "the file describes cluster {}, but the CA in {} belongs to cluster {}",
                 file.name,
-                self.folder.dir.display(),
+                self.output.dir.display(),
                 authority.cluster
             );
             return Err(Failed::new(Exit::Usage, text));
@@ -157,7 +162,8 @@ impl Node {
         let of_file = |id: u64| file.as_ref().and_then(|file| Some(file.node(id)?.1));
         let ids = match (self.id, &file) {
             (Some(id), Some(file)) if of_file(id).is_none() => {
-                let text = format!("the file has no node {id}: it has {:?}", file.ids());
+                let text =
+                    format!("the cluster file has no node {id}; its nodes are {:?}", file.ids());
                 return Err(Failed::new(Exit::Usage, text));
             }
             (Some(id), _) => vec![id],
@@ -180,21 +186,22 @@ impl Node {
 
 impl Client {
     fn run(self) -> Result<String, Failed> {
-        let issued = self.folder.authority()?.client(&self.name, self.days).map_err(wrong)?;
-        let at = |ending| self.folder.dir.join(format!("client-{}.{ending}", self.name));
+        let issued = self.output.authority()?.client(&self.name, self.days).map_err(usage)?;
+        let at = |ending| self.output.dir.join(format!("client-{}.{ending}", self.name));
         let (cert, key) = (at("crt"), at("key"));
-        self.folder.write(&[((cert.clone(), key.clone()), issued)])?;
-        Ok(format!("Made {} and {}.\n", cert.display(), key.display()))
+        self.output.write(&[((cert.clone(), key.clone()), issued)])?;
+        Ok(format!("Created {} and {}.\n", cert.display(), key.display()))
     }
 }
 
-impl Folder {
-    /// The CA in it.
+impl Directory {
+    /// Loads the CA from the directory.
     fn authority(&self) -> Result<Authority, Failed> {
         let read = |name: &str| {
             let path = self.dir.join(name);
             fs::read_to_string(&path).map_err(|error| {
-                let text = format!("{}: {error}. `ratequeue cert ca` makes a CA", path.display());
+                let text =
+                    format!("{}: {error}. Create a CA with `ratequeue cert ca`", path.display());
                 Failed::new(Exit::Usage, text)
             })
         };
@@ -204,13 +211,13 @@ impl Folder {
         })
     }
 
-    /// Writes certificates with their keys: all of them, or none when one is there already.
+    /// Writes certificates and their keys. Without `--force`, writes nothing if any file exists.
     fn write(&self, made: &[((PathBuf, PathBuf), Issued)]) -> Result<(), Failed> {
         let mut files = made.iter().flat_map(|((cert, key), _)| [cert, key]);
-        if let Some(there) = files.find(|file| !self.force && file.exists()) {
+        if let Some(existing) = files.find(|file| !self.force && file.exists()) {
             let text = format!(
-                "{} is there already, and nothing was written: --force makes a new one in its place",
-                there.display()
+                "{} already exists, so nothing was written. Use --force to overwrite it",
+                existing.display()
             );
             return Err(Failed::new(Exit::Failed, text));
         }
@@ -227,13 +234,13 @@ impl Folder {
     }
 }
 
-fn place(host: Host) -> Place {
+fn host_name(host: Host) -> Place {
     match host {
         Host::Ip(ip) => Place::Ip(ip),
         Host::Name(name) => Place::Name(name.to_string()),
     }
 }
 
-fn wrong(error: ratequeue_tls::issue::IssueError) -> Failed {
+fn usage(error: ratequeue_tls::issue::IssueError) -> Failed {
     Failed::new(Exit::Usage, error.to_string())
 }

@@ -1,4 +1,4 @@
-//! `ratequeue key`: API keys, who may do what.
+//! `ratequeue key`: manage API keys.
 
 use std::str::FromStr;
 
@@ -9,12 +9,13 @@ use ratequeue_api::key::{
 
 use super::output::{Failures, cell, json, print, table};
 use super::{Server, duration, failed};
+use crate::auth::secret;
 use crate::exit::{Exit, Failed};
 
-/// Items on the pages that a list is read in.
+/// The page size for listing keys.
 const PAGE_ITEMS: u64 = 500;
 
-/// API keys: create, list, show, rotate, revoke
+/// Manage API keys
 #[derive(Debug, Subcommand)]
 pub enum Key {
     Create(Create),
@@ -24,91 +25,90 @@ pub enum Key {
     Revoke(Revoke),
 }
 
-/// Makes an API key and prints it, this once
+/// Create an API key and print it once
 ///
-/// Scopes: `acquire` acquires, and releases and extends what it acquired; `read` sees resources and
-/// what happens; `resources` changes resources and ends the leases of others; `cluster` changes the
+/// Scopes: `acquire` acquires leases and extends or releases its own; `read` views resources,
+/// statistics and events; `resources` changes resources and expires any lease; `cluster` changes the
 /// cluster and its keys.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example: ratequeue key create workers --scope 'acquire:openai-*' --scope read"
 )]
 pub struct Create {
-    /// What people call it
+    /// A descriptive name
     name: String,
-    /// What it allows: ACTION, or ACTION:PATTERN,PATTERN for resources of these names. May be given
-    /// again
+    /// Scope to grant: ACTION, or ACTION:PATTERN,... to limit it to matching resources (repeatable)
     #[arg(long, value_name = "SCOPE", required_unless_present = "admin")]
     scope: Vec<Scope>,
-    /// Allows everything
+    /// Grant every scope
     #[arg(long, conflicts_with = "scope")]
     admin: bool,
-    /// How long it lives, as 90d; for ever when absent
+    /// Lifetime, such as 90d [default: no expiry]
     #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime)]
     expires: Option<u64>,
-    /// Calls a second that each node takes with it
+    /// Limit the key to this many requests per second on each node
     #[arg(long, value_name = "N")]
     requests_per_s: Option<u64>,
-    /// As JSON, with all that is known of it
+    /// Print the key and its settings as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// Lists the API keys, without their secrets
+/// List API keys, without their secrets
 #[derive(Debug, Args)]
 pub struct List {
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// Shows what the API key allows that is given with --api-key or RATEQUEUE_API_KEY
+/// Show the key given by --api-key or RATEQUEUE_API_KEY
 #[derive(Debug, Args)]
 pub struct Show {
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// Gives an API key a new secret and prints it, this once; the old one counts for a while longer
+/// Replace the secret of an API key and print the new key once
 #[derive(Debug, Args)]
 pub struct Rotate {
-    /// Its id
+    /// Key id, or the whole key
     id: String,
-    /// How long the present secret counts beside the new one; 0 ends it at once
+    /// How long the old secret stays valid; 0 invalidates it immediately
     #[arg(long, default_value = "1h", value_name = "TIME", value_parser = duration::parse)]
     overlap: std::time::Duration,
-    /// As JSON, with all that is known of it
+    /// Print the key and its settings as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// Ends API keys
+/// Revoke API keys
 #[derive(Debug, Args)]
 pub struct Revoke {
-    /// Their ids
+    /// Key ids, or whole keys
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
     #[command(flatten)]
     server: Server,
 }
 
-/// A scope as people write it.
+/// A scope in its command-line form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Scope(KeyScope);
 
-/// The text is no scope.
+/// The text is not a scope.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "give acquire, read, resources or cluster, and after a colon names of resources: acquire:openai-*,azure"
+    "expected acquire, read, resources or cluster, optionally followed by resource patterns, as in acquire:openai-*,azure"
 )]
 struct BadScope;
 
@@ -154,20 +154,23 @@ impl Create {
             expires_in_ms: self.expires,
             requests_per_s: self.requests_per_s,
         };
-        let made = self.server.client()?.create_key(&request).await.map_err(failed)?;
-        tell(&made, self.json);
+        let created = self.server.client()?.create_key(&request).await.map_err(failed)?;
+        print_key(&created, self.json);
         Ok(Exit::Done)
     }
 }
 
-/// Prints the key alone on standard output, so that a script can take it.
-fn tell(made: &NewKey, as_json: bool) {
+/// Prints only the key on standard output, so that scripts can capture it.
+fn print_key(created: &NewKey, as_json: bool) {
     if as_json {
-        return print(&json(made));
+        return print(&json(created));
     }
-    print(&format!("{}\n", made.key.expose()));
-    let KeyView { id, name, scopes, .. } = &made.view;
-    eprintln!("ratequeue: key {id} ({name}) allows {}. It is shown this once", shown(scopes));
+    print(&format!("{}\n", created.key.expose()));
+    let KeyView { id, name, scopes, .. } = &created.view;
+    eprintln!(
+        "ratequeue: key {id} ({name}) has the scopes {}. It is shown only once",
+        format_scopes(scopes)
+    );
 }
 
 impl List {
@@ -198,8 +201,9 @@ impl Show {
 impl Rotate {
     async fn run(self) -> Result<Exit, Failed> {
         let request = RotateKeyRequest { overlap_ms: duration::ms(self.overlap) };
-        let rotated = self.server.client()?.rotate_key(&self.id, &request).await.map_err(failed)?;
-        tell(&rotated, self.json);
+        let rotated =
+            self.server.client()?.rotate_key(key_id(&self.id), &request).await.map_err(failed)?;
+        print_key(&rotated, self.json);
         Ok(Exit::Done)
     }
 }
@@ -207,7 +211,7 @@ impl Rotate {
 impl Revoke {
     async fn run(self) -> Result<Exit, Failed> {
         let (client, mut failures) = (self.server.client()?, Failures::default());
-        for id in &self.ids {
+        for id in self.ids.iter().map(|text| key_id(text)) {
             match client.revoke_key(id).await {
                 Ok(()) => print(&format!("{id} revoked\n")),
                 Err(error) => failures.say(id, &failed(error)),
@@ -217,19 +221,25 @@ impl Revoke {
     }
 }
 
+/// Extracts the id from a whole or truncated key, so that the secret is neither sent nor printed.
+fn key_id(text: &str) -> &str {
+    let text = text.trim();
+    text.strip_prefix(secret::PREFIX).and_then(|rest| rest.split('_').next()).unwrap_or(text)
+}
+
 fn rows(keys: &[KeyView]) -> String {
     let rows: Vec<_> = keys
         .iter()
         .map(|key| {
-            let ends = key.expires_at_ms.map(duration::date);
+            let expires = key.expires_at_ms.map(duration::date);
             let per_s = key.requests_per_s;
-            let made = duration::date(key.created_at_ms);
+            let created = duration::date(key.created_at_ms);
             vec![
                 key.id.clone(),
                 key.name.clone(),
-                shown(&key.scopes),
-                made,
-                cell(ends),
+                format_scopes(&key.scopes),
+                created,
+                cell(expires),
                 cell(per_s),
             ]
         })
@@ -237,8 +247,8 @@ fn rows(keys: &[KeyView]) -> String {
     table(&["ID", "NAME", "SCOPES", "CREATED", "EXPIRES", "REQUESTS/S"], &rows)
 }
 
-/// Scopes as [`Scope`] reads them.
-fn shown(scopes: &[KeyScope]) -> String {
+/// Formats scopes in their command-line form.
+fn format_scopes(scopes: &[KeyScope]) -> String {
     let scopes = scopes.iter().map(|scope| {
         let action = scope.action.as_str();
         let is_on_all = scope.resources == ["*"];
@@ -260,7 +270,7 @@ mod tests {
     fn scopes_are_read_as_they_are_shown() {
         for text in ["read", "acquire:openai-*,azure", "cluster"] {
             let Scope(scope) = text.parse().unwrap();
-            assert_eq!(shown(&[scope]), text);
+            assert_eq!(format_scopes(&[scope]), text);
         }
         for bad in ["", "write", "read:", "read:a,,b", "Read"] {
             assert!(bad.parse::<Scope>().is_err(), "{bad}");

@@ -1,174 +1,119 @@
-//! `ratequeue dev` and `ratequeue node`: the server.
+//! `ratequeue dev` and `ratequeue node`.
 
+use std::io::{self, IsTerminal};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::BoolishValueParser;
+use ipnet::IpNet;
 use ratequeue_limiter::{LEVEL_MAX, ResourceName};
 use ratequeue_link::{HostPort, ListenAddress};
 use ratequeue_tls::Subject;
 use tokio::runtime::Handle;
 
 use super::cluster::bootstrap::Forming;
-use super::duration;
-use super::duration::InvalidDuration;
+use super::duration::{self, InvalidDuration};
+use super::output::print;
 use super::this_node::{Described, ThisNode};
 use crate::exit::{Exit, Failed};
 use crate::http::conn::server;
-use crate::server::addresses::{Addresses, Advertised, from_here};
-use crate::server::auth::Callers;
-use crate::server::listeners;
-use crate::server::logging;
-use crate::server::memory;
-use crate::server::parent;
+use crate::server::addresses::{Addresses, Advertised, local_address};
+use crate::server::auth::AuthArgs;
 use crate::server::run::{
     BasePath, CheckpointPolicy, Descriptors, Listening, NodeOptions, OpenError, Origin, Pinned,
-    Running, consensus_runtime,
+    Running, WebOptions, consensus_runtime,
 };
-use crate::server::signals::Signals;
-use crate::server::tls::{PeerCertificates, Security, ServerTls};
+use crate::server::signals::ServerSignals;
+use crate::server::tls::{PeerTlsArgs, Security, TlsArgs};
+use crate::server::{logging, process};
 
-/// Runs one node for trying out: one region, its state in a folder
+/// Run a single node for development, without a cluster file
 #[derive(Debug, Args)]
 pub struct Dev {
-    /// Where to listen: HOST:PORT, or :PORT for every interface
+    /// Listen address: HOST:PORT, or :PORT for every interface
     #[arg(long, env = "RATEQUEUE_HTTP", default_value = "127.0.0.1:7600", value_name = "ADDRESS")]
     http: ListenAddress,
-    /// The host under which callers reach it, and the port, when they differ from where it listens
+    /// Address to advertise to clients [default: the listen address]
     #[arg(long, env = "RATEQUEUE_ADVERTISE", value_name = "HOST[:PORT]")]
     advertise: Option<Advertised>,
-    /// The folder for its state; made if it does not exist
+    /// Data directory, created if missing
     #[arg(long, env = "RATEQUEUE_DATA", default_value = "ratequeue-data", value_name = "DIR")]
     data: PathBuf,
     #[command(flatten)]
-    callers: Callers,
+    common: CommonArgs,
     #[command(flatten)]
-    tls: ServerTls,
-    #[command(flatten)]
-    checkpoints: Checkpoints,
-    #[command(flatten)]
-    metrics: Metrics,
-    #[command(flatten)]
-    web: Web,
+    tls: TlsArgs,
 }
 
-/// Runs a node of a cluster: the same line for the first start, a restart, and after a crash
+/// Run a cluster node
+///
+/// The same command serves for the first start, a restart and recovery from a crash.
 #[derive(Debug, Args)]
 pub struct NodeArgs {
     #[command(flatten)]
     this: ThisNode,
-    /// The folder for its state; made if it does not exist
+    /// Data directory, created if missing
     #[arg(long, env = "RATEQUEUE_DATA", value_name = "DIR")]
     data: PathBuf,
-    /// Forms the cluster without `ratequeue cluster init`, as soon as all nodes of the file answer:
-    /// the one with the lowest id does, the others leave it to that one. The first API key is put
-    /// into admin-key in its data folder
+    /// Bootstrap the cluster once all nodes are up, without `ratequeue cluster init`. The node with
+    /// the lowest id writes the first API key to admin-key in its data directory
     #[arg(long, env = "RATEQUEUE_FORM", value_parser = BoolishValueParser::new())]
     form: bool,
+    /// On SIGTERM, keep serving for this long while /readyz returns 503
+    #[arg(long, env = "RATEQUEUE_DRAIN", default_value = "2s", value_parser = duration::parse, value_name = "TIME")]
+    drain: Duration,
+    /// Highest feature level to enable. Keeping the previous release's level allows a rollback
+    #[arg(long, env = "RATEQUEUE_FEATURE_LEVEL_MAX", default_value_t = LEVEL_MAX, value_parser = clap::value_parser!(u32).range(1..=i64::from(LEVEL_MAX)), value_name = "LEVEL")]
+    feature_level_max: u32,
+    /// Exit when this parent process does; used by `cluster up`
+    #[arg(long, hide = true, value_name = "PID")]
+    parent: Option<u32>,
+    #[command(flatten)]
+    common: CommonArgs,
     #[command(flatten)]
     addresses: Addresses,
     #[command(flatten)]
-    callers: Callers,
+    tls: TlsArgs,
     #[command(flatten)]
-    tls: ServerTls,
-    #[command(flatten)]
-    peer_tls: PeerCertificates,
-    /// At SIGTERM, how long /readyz says 503 while calls are still taken, before the node stops
-    #[arg(long, env = "RATEQUEUE_DRAIN", default_value = "2s", value_parser = duration::parse, value_name = "TIME")]
-    drain: Duration,
-    /// The highest feature level that the node follows. With less than it can, an upgraded group
-    /// stays as it was, and the way back stays open: see docs/upgrade.md
-    #[arg(long, env = "RATEQUEUE_FEATURE_LEVEL_MAX", default_value_t = LEVEL_MAX, value_parser = clap::value_parser!(u32).range(1..=i64::from(LEVEL_MAX)), value_name = "LEVEL")]
-    feature_level_max: u32,
-    #[command(flatten)]
-    checkpoints: Checkpoints,
-    #[command(flatten)]
-    metrics: Metrics,
-    #[command(flatten)]
-    web: Web,
-    /// The process that started it, with which it ends: for `cluster up`
-    #[arg(long, hide = true, value_name = "PID")]
-    parent: Option<u32>,
+    peer_tls: PeerTlsArgs,
 }
 
-/// When the state is written as a whole.
+/// Flags of both `dev` and `node`.
 #[derive(Debug, Args)]
-struct Checkpoints {
-    /// The longest time between two checkpoints: 1s to 1h. A shorter one is written to the disk
-    /// more often and leaves less of the log to read at a start
+struct CommonArgs {
+    /// Maximum time between checkpoints, 1s to 1h. A shorter interval writes more and restarts
+    /// faster
     #[arg(long, env = "RATEQUEUE_CHECKPOINT_INTERVAL", default_value = "5m", value_parser = checkpoint_interval, value_name = "TIME")]
     checkpoint_interval: Duration,
-}
-
-impl Checkpoints {
-    fn policy(&self) -> CheckpointPolicy {
-        CheckpointPolicy { interval: self.checkpoint_interval, ..CheckpointPolicy::default() }
-    }
-}
-
-/// How proxies and web pages reach it.
-#[derive(Debug, Args)]
-struct Web {
-    /// The path under which a proxy shows the node, like /ratequeue: it answers there, and at the
-    /// root
-    #[arg(
-        long,
-        env = "RATEQUEUE_BASE_PATH",
-        default_value = "",
-        hide_default_value = true,
-        value_name = "PATH"
-    )]
-    base_path: BasePath,
-    /// Whose web pages may call it beside its own, like `https://admin.example`; repeated or
-    /// separated by commas
-    #[arg(
-        long = "cors-origin",
-        env = "RATEQUEUE_CORS_ORIGIN",
-        value_delimiter = ',',
-        value_name = "ORIGIN"
-    )]
-    origins: Vec<Origin>,
-}
-
-/// What the metrics show.
-#[derive(Debug, Args)]
-struct Metrics {
-    /// A resource that the metrics always list, also when 1,000 others are busier; up to 100,
-    /// repeated or separated by commas
+    /// Always export metrics for this resource, even if it is not among the 1,000 busiest
+    /// (repeatable, up to 100)
     #[arg(long = "metrics-pin", env = "RATEQUEUE_METRICS_PIN", value_delimiter = ',', value_parser = ResourceName::new, value_name = "NAME")]
     pinned: Vec<ResourceName>,
+    #[command(flatten)]
+    auth: AuthArgs,
+    #[command(flatten)]
+    web: WebArgs,
 }
 
-impl Metrics {
-    fn pinned(self) -> Result<Pinned, Failed> {
-        let pinned = Pinned::new(self.pinned);
-        pinned.map_err(|error| Failed::new(Exit::Usage, format!("--metrics-pin: {error}")))
-    }
-}
-
-impl Dev {
-    pub fn run(self) -> Result<Exit, Failed> {
-        // Before its certificates are read: one that ends soon is warned of.
-        logging::install()?;
-        let data = self.data.clone();
-        let (checkpoint, pinned) = (self.checkpoints.policy(), self.metrics.pinned()?);
-        let ca = self.tls.ca();
-        let security = self.tls.read(&Subject::node("dev", 1), 1, &self.http, None)?;
-        let (scheme, callers, web) = (security.scheme(), self.callers, self.web);
-
-        let (http, drain) = (self.http, Duration::ZERO);
-        let start =
-            Start { http, data: self.data, nodes: 1, drain, security, callers, web, forming: None };
-        serve(start, |listens, consensus| {
-            let text = welcome(&scheme.url(&listens), &data, ca.as_deref());
-            let told = self
-                .advertise
-                .map_or_else(|| listens.clone(), |advertised| advertised.or(listens.clone()));
-            let options = NodeOptions::alone(&told, scheme, consensus);
-            (NodeOptions { checkpoint, pinned, ..options }, text)
-        })
-    }
+/// Flags for reverse proxies and browsers.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Reverse proxies and browsers")]
+struct WebArgs {
+    /// Also serve under this path prefix, such as /ratequeue
+    #[arg(long, env = "RATEQUEUE_BASE_PATH", value_name = "PATH")]
+    base_path: Option<BasePath>,
+    /// Origin at which clients reach this node through a proxy, such as
+    /// `https://ratequeue.example` (repeatable)
+    #[arg(long, env = "RATEQUEUE_PUBLIC_ORIGIN", value_delimiter = ',', value_name = "ORIGIN")]
+    public_origin: Vec<Origin>,
+    /// Allow web pages of this origin to call the API, such as `https://admin.example` (repeatable)
+    #[arg(long, env = "RATEQUEUE_CORS_ORIGIN", value_delimiter = ',', value_name = "ORIGIN")]
+    cors_origin: Vec<Origin>,
+    /// Trust X-Forwarded-For from this address or network in the audit log (repeatable)
+    #[arg(long, env = "RATEQUEUE_TRUSTED_PROXY", value_delimiter = ',', value_parser = network, value_name = "CIDR")]
+    trusted_proxy: Vec<IpNet>,
 }
 
 fn checkpoint_interval(text: &str) -> Result<Duration, InvalidDuration> {
@@ -177,149 +122,189 @@ fn checkpoint_interval(text: &str) -> Result<Duration, InvalidDuration> {
     if bounds.contains(&interval) { Ok(interval) } else { Err(InvalidDuration::Range("1s", "1h")) }
 }
 
+fn network(text: &str) -> Result<IpNet, &'static str> {
+    let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+    network.map_err(|_| "expected an IP address, or a network such as 10.0.0.0/8")
+}
+
+impl Dev {
+    pub fn run(self) -> Result<Exit, Failed> {
+        // Before the certificates are loaded, which may log a warning.
+        logging::install()?;
+        let (ca, data) = (self.tls.ca_for_clients(), self.data.clone());
+        let security = self.tls.load(&Subject::node("dev", 1), 1, &self.http, None)?;
+        let scheme = security.scheme();
+        let start = Start {
+            http: self.http,
+            data: self.data,
+            peers: 0,
+            drain: Duration::ZERO,
+            has_parent: false,
+            security,
+            common: self.common,
+            forming: None,
+        };
+        serve(start, |local, consensus| {
+            let text = welcome(&scheme.url(&local), &data, ca.as_deref());
+            let advertised =
+                self.advertise.map_or_else(|| local.clone(), |to| to.or(local.clone()));
+            (NodeOptions::alone(&advertised, scheme, consensus), text)
+        })
+    }
+}
+
+/// The start-up text of `dev`. Scripts read the URL between "listens on" and the comma.
 fn welcome(url: &str, data: &Path, ca: Option<&Path>) -> String {
-    let curl = ca.map_or_else(|| "curl".to_owned(), |ca| format!("curl --cacert {}", ca.display()));
-    let limit = r#"{"limits":{"rpm":{"kind":"rate","quota":60,"window_ms":60000}}}"#;
+    let (export_ca, curl_ca) = ca.map_or((String::new(), ""), |ca| {
+        let quoted = ca.display().to_string().replace('\'', r"'\''");
+        (format!(" RATEQUEUE_CA='{quoted}'"), r#" --cacert "$RATEQUEUE_CA""#)
+    });
     format!(
-        "RateQueue listens on {url}, its state is in {}. Try:\n\n  \
-         {curl} -X PUT {url}/v1/resources/demo --json '{limit}'\n  \
-         {curl} {url}/v1/resources/demo/acquire --json '{{\"load\":1,\"wait_ms\":5000}}'\n  \
-         {curl} {url}/v1/resources/demo/stats\n\nCtrl-C stops it.\n",
-        data.display(),
+        r#"RateQueue listens on {url}, with its data in {data}. In another terminal, try:
+
+  export RATEQUEUE_URL='{url}'{export_ca}
+  ratequeue resource create demo --preset openai --rpm 500 --tpm 90000
+  curl{curl_ca} "$RATEQUEUE_URL/v1/resources/demo/acquire" --json '{{"load":1200,"wait_ms":5000}}'
+  ratequeue stats demo
+
+The dashboard is at the same URL. Ctrl-C stops it.
+"#,
+        data = data.display(),
     )
 }
 
 impl NodeArgs {
     pub fn run(self) -> Result<Exit, Failed> {
-        self.parent.map_or(Ok(()), parent::end_with)?;
+        self.parent.map_or(Ok(()), process::exit_with_parent)?;
         logging::install()?;
         let Described { file, id, region, node } = self.this.read()?;
 
-        let places = self.addresses.of(&node);
-        let (nodes, ca) = (file.ids().len(), self.tls.ca_of_callers());
-        // A node that is alone listens for no other.
-        let peer = (nodes > 1).then_some((&places.listen_peer, self.peer_tls));
+        let endpoints = self.addresses.resolve(&node);
+        let (peers, ca) = (file.ids().len() - 1, self.tls.ca_for_clients());
+        // A single node has no peer port.
+        let peer = (peers > 0).then_some((&endpoints.listen_peer, self.peer_tls));
         let subject = Subject::node(&file.name, id);
-        let security = self.tls.read(&subject, id, &places.listen_http, peer)?;
+        let security = self.tls.load(&subject, id, &endpoints.listen_http, peer)?;
         let scheme = security.scheme();
 
         let file = file.at(scheme);
-        let own = file.view(id, &region, &places.http, &places.peer);
-        let (checkpoint, pinned) = (self.checkpoints.policy(), self.metrics.pinned()?);
         let forms = self.form && file.ids().first() == Some(&id);
-        let forming = Some((Forming::new(file.clone(), ca, &self.data), forms));
-        let (http, data, drain, callers, web) =
-            (places.listen_http, self.data, self.drain, self.callers, self.web);
-        let start = Start { http, data, nodes, drain, security, callers, web, forming };
-        serve(start, |listens, consensus| {
+        let start = Start {
+            http: endpoints.listen_http,
+            forming: Some((Forming::new(file.clone(), ca, &self.data), forms)),
+            data: self.data,
+            peers,
+            drain: self.drain,
+            has_parent: self.parent.is_some(),
+            security,
+            common: self.common,
+        };
+        serve(start, |local, consensus| {
             let options = NodeOptions {
+                own: file.view(id, &region, &endpoints.http, &endpoints.peer),
                 cluster: file,
                 region,
                 id,
-                own,
-                peer: places.listen_peer,
-                tls: None,
-                insecure: Vec::new(),
+                peer: endpoints.listen_peer,
                 level_max: self.feature_level_max,
-                checkpoint,
-                requires_keys: false,
-                opens_metrics: false,
-                origins: Vec::new(),
-                connections: u32::MAX,
-                pinned,
-                consensus,
+                ..NodeOptions::alone(&local, scheme, consensus)
             };
-            let url = scheme.url(&listens);
-            (options, format!("RateQueue node {id} listens on {url}.\n"))
+            (options, format!("RateQueue node {id} listens on {}.\n", scheme.url(&local)))
         })
     }
 }
 
-/// A node, as it is started.
+/// The settings that [`serve`] needs.
 struct Start {
     http: ListenAddress,
     data: PathBuf,
-    /// How many the cluster has.
-    nodes: usize,
+    /// The number of other nodes in the cluster.
+    peers: usize,
     drain: Duration,
+    has_parent: bool,
     security: Security,
-    callers: Callers,
-    web: Web,
-    /// For a node that can form its cluster; true when it does so by itself.
+    common: CommonArgs,
+    /// The means to bootstrap the cluster, and whether to do so without being asked.
     forming: Option<(Forming, bool)>,
 }
 
-/// Runs a node until it is told to stop. `describe` is given where it is found from this machine,
-/// which port 0 leaves open.
+/// Runs a node until it stops. `describe` returns the node's options and start-up text for its
+/// local address, which is known only after binding if the port is 0.
 fn serve(
     start: Start,
     describe: impl FnOnce(HostPort, Handle) -> (NodeOptions, String),
 ) -> Result<Exit, Failed> {
-    let Start { http, data, nodes, drain, security, callers, web, forming } = start;
-    memory::forbid_core_dumps();
-    memory::forbid_huge_pages();
-    let descriptors = Descriptors::acquire(nodes.saturating_sub(1));
-    let descriptors = descriptors.map_err(|error| Failed::new(Exit::Usage, error.to_string()))?;
-    tracing::info!(
-        open_files = descriptors.limit,
-        connections = descriptors.connections,
-        "the most there may be"
-    );
-    let cannot_start_threads =
-        |error: std::io::Error| Failed::new(Exit::Failed, format!("cannot start: {error}"));
-    let consensus = consensus_runtime().map_err(cannot_start_threads)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(cannot_start_threads)?;
+    let Start { http, data, peers, drain, has_parent, security, common, forming } = start;
+    let CommonArgs { checkpoint_interval: interval, pinned, auth, web } = common;
+    let pinned = Pinned::new(pinned);
+    let pinned =
+        pinned.map_err(|error| Failed::new(Exit::Usage, format!("--metrics-pin: {error}")))?;
+    let admin_key = auth.admin_key()?;
+    let descriptors = prepare_process(peers)?;
+    let cannot_start = |error| Failed::new(Exit::Failed, format!("cannot start threads: {error}"));
+    let consensus = consensus_runtime().map_err(cannot_start)?;
+    let runtime = tokio::runtime::Runtime::new().map_err(cannot_start)?;
 
-    let ended = runtime.block_on(async {
-        let mut signals = Signals::install()?;
+    let result = runtime.block_on(async {
+        let is_interactive = has_parent || io::stdout().is_terminal() || io::stderr().is_terminal();
+        let mut signals = ServerSignals::install(is_interactive, security.certificates())?;
         let listeners = tokio::select! {
-            bound = server::bind(&http) => bound.map_err(|error| Failed::new(Exit::Failed, error.to_string()))?,
+            bound = server::bind(&http) => bound.map_err(failed)?,
             _ = signals.next() => return Ok(Exit::Done),
         };
-        let address = listeners.address();
-        if !callers.need_keys(address.ip()) {
-            listeners::warn_if_open(&http, address.ip());
-        }
-        listeners::warn_if_plain(&security.insecure);
-        let listens = from_here(&http, address);
-        let listens = listens.map_err(|error| Failed::new(Exit::Failed, error.to_string()))?;
-        let (options, text) = describe(listens.clone(), consensus.handle().clone());
-        let Security { http: tls, peer, insecure } = security;
+        let local = local_address(&http, listeners.address()).map_err(failed)?;
+        let (options, text) = describe(local.clone(), consensus.handle().clone());
         let options = NodeOptions {
-            tls: peer,
-            insecure,
-            requires_keys: callers.need_keys(address.ip()),
-            opens_metrics: callers.open_metrics,
-            origins: web.origins,
+            tls: security.peer,
+            insecure: security.insecure,
+            checkpoint: CheckpointPolicy { interval, ..CheckpointPolicy::default() },
+            is_exposed: !http.is_loopback(),
+            requires_keys: auth.requires_keys(&http),
+            opens_metrics: auth.open_metrics,
+            admin_key,
+            web: WebOptions {
+                public_origins: web.public_origin,
+                cors_origins: web.cors_origin,
+                trusted_proxies: web.trusted_proxy,
+            },
             connections: descriptors.connections,
+            pinned,
             ..options
         };
-        let (told, data_shown) = (&options.own.http, data.display());
-        tracing::info!(address = %listens, told, data = %data_shown, "listening, and opening the data folder");
+        let advertised = &options.own.http;
+        tracing::info!(address = %local, advertised, data = %data.display(), "opening the data directory");
 
-        let listening = Listening::start(options.id, listeners, descriptors, tls, web.base_path);
+        let base_path = web.base_path.unwrap_or_default();
+        let listening = Listening::start(options.id, listeners, descriptors, security.http, base_path);
         let mut node = tokio::select! {
             opened = listening.open(options, data) => opened.map_err(|error| cannot_open(&error))?,
             _ = signals.next() => return Ok(Exit::Done),
         };
-        // Who reads it calls at once.
-        super::print(&text);
-        form(forming, &mut node);
-        callers.tell_keys(&mut node);
+        // Printed only now, because scripts send requests as soon as they read it.
+        print(&text);
+        bootstrap(forming, &mut node);
+        auth.print_keys(&mut node);
         run(node, signals, drain).await
     });
-    // What is left when it ended early, like a folder that is being opened, ends with the process.
+    // Unfinished work, such as opening the data directory, ends with the process.
     runtime.shutdown_background();
-    // Last: what the calls wait for is there as long as they are.
+    // Consensus stops last, because requests depend on it.
     consensus.shutdown_background();
-    ended
+    result
 }
 
-/// Has a node form its cluster: by itself, or once it is asked to.
-fn form(forming: Option<(Forming, bool)>, node: &mut Running) {
+fn prepare_process(peers: usize) -> Result<Descriptors, Failed> {
+    process::disable_core_dumps();
+    process::disable_huge_pages();
+    let descriptors = Descriptors::acquire(peers);
+    let descriptors = descriptors.map_err(|error| Failed::new(Exit::Usage, error.to_string()))?;
+    let Descriptors { limit: open_files, connections } = descriptors;
+    tracing::info!(open_files, connections, "resource limits");
+    Ok(descriptors)
+}
+
+/// Bootstraps the cluster in the background, immediately or on request.
+fn bootstrap(forming: Option<(Forming, bool)>, node: &mut Running) {
     match forming {
         Some((forming, true)) => {
             let first_key = node.first_key.take();
@@ -332,36 +317,33 @@ fn form(forming: Option<(Forming, bool)>, node: &mut Running) {
     }
 }
 
+fn failed(error: impl std::error::Error) -> Failed {
+    Failed::new(Exit::Failed, error.to_string())
+}
+
 fn cannot_open(error: &OpenError) -> Failed {
     let is_about_data = matches!(error, OpenError::Start(error) if error.is_about_data());
     Failed::new(if is_about_data { Exit::Data } else { Exit::Failed }, error.to_string())
 }
 
-/// Runs a node until it is told to stop, or cannot go on.
-async fn run(node: Running, mut signals: Signals, drain: Duration) -> Result<Exit, Failed> {
-    let failed = tokio::select! {
-        _ = signals.next() => None,
-        ended = node.failed() => Some(ended),
-    };
-    if let Some(ended) = failed {
-        node.give_up();
-        let exit = if ended.is_outdated { Exit::Data } else { Exit::Failed };
-        return Err(Failed::new(exit, ended.why));
+/// Waits for a signal or a fatal error, then stops the node.
+async fn run(node: Running, mut signals: ServerSignals, drain: Duration) -> Result<Exit, Failed> {
+    tokio::select! {
+        _ = signals.next() => {}
+        ended = node.failed() => {
+            node.abort();
+            let exit = if ended.is_outdated { Exit::Data } else { Exit::Failed };
+            return Err(Failed::new(exit, ended.why));
+        }
     }
-
-    tokio::spawn(end_at_once(signals));
+    // A second signal skips the graceful shutdown, like a crash.
+    tokio::spawn(async move {
+        let signal = signals.next().await;
+        eprintln!("ratequeue: forced exit. Acknowledged writes will be recovered from the log");
+        std::process::exit(signal.code().into());
+    });
     let stopped = node.stop(drain).await;
-    stopped.map_err(|error| {
-        Failed::new(Exit::Failed, format!("the state could not be saved: {error}"))
-    })?;
+    stopped
+        .map_err(|error| Failed::new(Exit::Failed, format!("cannot save the state: {error}")))?;
     Ok(Exit::Done)
-}
-
-/// Ends the process at the next signal, as a crash would: somebody does not want to wait.
-async fn end_at_once(mut signals: Signals) {
-    let ending = signals.next().await;
-    eprintln!(
-        "ratequeue: ended at once. Nothing that was acknowledged is lost: the next start reads it from the log"
-    );
-    std::process::exit(ending.code().into());
 }

@@ -1,83 +1,84 @@
-//! Access: which API key each route needs, and the layer that asks for it before any handler runs.
+//! The middleware that authenticates, admits and authorizes each request before its handler runs.
 //!
-//! ```text
-//!   Authorization: Bearer rq_... ──> Caller ──> ROUTES: may it call this route, and what it names?
-//!                                                 ──> the handler, with the Caller in its extensions
-//! ```
-//! What is not in [`ROUTES`] needs the most. What a handler shows of several
-//! resources it leaves to the [`Caller`] to choose from.
-
-use std::net::SocketAddr;
+//! [`ROUTES`] states what each route requires; a route that is missing there is rejected. Handlers
+//! find the [`Caller`] in the request extensions and use it to filter lists and check leases.
 
 use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
-use axum::http::{Method, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::{ErrorCode, header as names};
 use ratequeue_limiter::Action;
 use ratequeue_tls::Role;
-use serde::Serialize;
 
+use super::audit::AuditRecord;
 use super::conn::tls::ClientCertificate;
-use super::extract::ResourcePath;
+use super::extract::{LeasePath, ResourcePath};
 use super::origin;
 use super::problem::Failure;
 use super::relayed::{CALLER_KEY, Relayed};
-use crate::auth::quotas::KeyQuota;
+use crate::auth::{Caller, Credentials, Denied, Permit, Traffic, secret};
 use crate::node::NotJoined;
-use crate::service::{Caller, Credentials, Denied, Service, ServiceError};
+use crate::service::{Service, ServiceError};
 
-/// What a call needs.
+/// An alternative to `Authorization`, for clients behind a proxy that uses that header itself.
+pub const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
+
+/// The permission that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
-    /// Nothing: it is open to all.
     Nothing,
-    /// A key, whatever it allows.
+    /// Any valid key.
     AnyKey,
-    /// A key that allows this on the resource that is named.
+    /// This scope on the resource in the path.
     Named(Action),
-    /// A key that allows this on some resource: the answer speaks of those only.
-    Some(Action),
-    /// A key. Each call of the batch needs by itself what it would need alone.
-    EachItem,
-    /// The key that acquired the lease, or one that allows this on its resource.
+    /// `read` or `acquire` on the resource in the path. Workers read the limits to fall back on.
+    ReadOrAcquire,
+    /// This scope on at least one resource. The handler omits the other resources.
+    Filtered(Action),
+    /// Any valid key. The handler checks each item like a single acquire.
+    AcquireBatch,
+    /// Any valid key. The handler checks each item like a single release.
+    ReleaseBatch,
+    /// The key that acquired the lease, or this scope on its resource. The handler checks it.
     Lease(Action),
-    /// A key that allows to read all resources, unless the node is told to show this to everybody.
+    /// `read` on all resources, unless the node runs with `--open-metrics`.
     Metrics,
-    /// A key that may change the cluster.
+    /// The `cluster` scope.
     Cluster,
-    /// The same. While there is no key in the cluster: nothing.
-    Founding,
+    /// The `cluster` scope, or nothing while the cluster has no keys.
+    Bootstrap,
 }
 
-/// Every route, and what it needs.
+/// Every route and the permission that it requires.
 pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST", "/v1/resources/{name}/acquire", Needs::Named(Action::Acquire)),
     ("POST", "/v1/leases/{id}/release", Needs::Lease(Action::Resources)),
     ("POST", "/v1/leases/{id}/extend", Needs::Lease(Action::Resources)),
     ("GET", "/v1/leases/{id}", Needs::Lease(Action::Read)),
-    ("POST", "/v1/acquire:batch", Needs::EachItem),
-    ("POST", "/v1/release:batch", Needs::EachItem),
-    ("GET", "/v1/resources", Needs::Some(Action::Read)),
-    ("GET", "/v1/resources/{name}", Needs::Named(Action::Read)),
+    ("POST", "/v1/acquire:batch", Needs::AcquireBatch),
+    ("POST", "/v1/release:batch", Needs::ReleaseBatch),
+    ("GET", "/v1/resources", Needs::Filtered(Action::Read)),
+    ("GET", "/v1/resources/{name}", Needs::ReadOrAcquire),
     ("PUT", "/v1/resources/{name}", Needs::Named(Action::Resources)),
     ("PATCH", "/v1/resources/{name}", Needs::Named(Action::Resources)),
     ("DELETE", "/v1/resources/{name}", Needs::Named(Action::Resources)),
+    ("POST", "/v1/resources/{name}/pause", Needs::Named(Action::Resources)),
+    ("POST", "/v1/resources/{name}/resume", Needs::Named(Action::Resources)),
     ("GET", "/v1/resources/{name}/leases", Needs::Named(Action::Read)),
     ("GET", "/v1/resources/{name}/stats", Needs::Named(Action::Read)),
-    ("GET", "/v1/stats", Needs::Some(Action::Read)),
-    ("GET", "/v1/events", Needs::Some(Action::Read)),
+    ("GET", "/v1/stats", Needs::Filtered(Action::Read)),
+    ("GET", "/v1/events", Needs::Filtered(Action::Read)),
     ("GET", "/metrics", Needs::Metrics),
     ("GET", "/v1/cluster", Needs::AnyKey),
-    ("GET", "/v1/cluster/nodes", Needs::Some(Action::Read)),
+    ("GET", "/v1/cluster/nodes", Needs::Filtered(Action::Read)),
     ("GET", "/v1/cluster/groups/{group}/copy", Needs::Cluster),
-    ("POST", "/v1/cluster/form", Needs::Founding),
-    ("POST", "/v1/cluster/adopt", Needs::Founding),
+    ("POST", "/v1/cluster/form", Needs::Bootstrap),
+    ("POST", "/v1/cluster/adopt", Needs::Bootstrap),
     ("POST", "/v1/cluster/changes", Needs::Cluster),
     ("POST", "/v1/cluster/transfer-leader", Needs::Cluster),
     ("GET", "/v1/keys", Needs::Cluster),
-    ("POST", "/v1/keys", Needs::Founding),
+    ("POST", "/v1/keys", Needs::Bootstrap),
     ("GET", "/v1/keys/self", Needs::AnyKey),
     ("DELETE", "/v1/keys/{id}", Needs::Cluster),
     ("POST", "/v1/keys/{id}/rotate", Needs::Cluster),
@@ -90,124 +91,159 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
 ];
 
 impl Needs {
-    /// Of a route, as it is matched.
     fn of(method: &Method, path: &str) -> Option<Self> {
         let method = if method == Method::HEAD { &Method::GET } else { method };
-        let mut routes = ROUTES.iter();
-        let found = routes.find(|(known, at, _)| *at == path && *known == method.as_str());
-        found.map(|(_, _, needs)| *needs)
+        let route = ROUTES.iter().find(|route| route.1 == path && route.0 == method.as_str());
+        route.map(|route| route.2)
     }
 
-    /// Whether calls of it that change something are written down.
+    /// Returns true if writes to the route belong in the audit log.
     fn is_administrative(self) -> bool {
-        matches!(self, Self::Named(Action::Resources) | Self::Cluster | Self::Founding)
+        matches!(self, Self::Named(Action::Resources) | Self::Cluster | Self::Bootstrap)
     }
 
-    /// Checks a caller, and what the path names.
     async fn check(self, caller: &Caller, parts: &mut Parts) -> Result<(), Failure> {
         let key = match caller {
-            Caller::Anybody => return Ok(()),
-            Caller::FirstComer => None,
-            Caller::Key(key) => Some(key),
+            Caller::Unrestricted(_) => return Ok(()),
+            Caller::Bootstrap if matches!(self, Self::Bootstrap | Self::AnyKey) => return Ok(()),
+            Caller::Bootstrap => return Err(Denied::Unauthenticated.into()),
+            Caller::Key(key) => key,
         };
-        let Some(key) = key else {
-            let is_open = matches!(self, Self::Founding | Self::AnyKey);
-            return if is_open { Ok(()) } else { Err(Denied::Unauthenticated.into()) };
-        };
-
-        let (may, action) = match self {
-            Self::Nothing | Self::AnyKey | Self::EachItem | Self::Lease(_) => return Ok(()),
+        let (allowed, action) = match self {
+            Self::Nothing
+            | Self::AnyKey
+            | Self::AcquireBatch
+            | Self::ReleaseBatch
+            | Self::Lease(_) => return Ok(()),
             Self::Named(action) => {
                 let ResourcePath(name) = ResourcePath::from_request_parts(parts, &()).await?;
                 (key.allows(action, &name), action)
             }
-            Self::Some(action) => (key.allows_on_some(action), action),
+            Self::ReadOrAcquire => {
+                let ResourcePath(name) = ResourcePath::from_request_parts(parts, &()).await?;
+                (
+                    key.allows(Action::Read, &name) || key.allows(Action::Acquire, &name),
+                    Action::Read,
+                )
+            }
+            Self::Filtered(action) => (key.allows_on_some(action), action),
             Self::Metrics => (key.allows_on_all(Action::Read), Action::Read),
-            Self::Cluster | Self::Founding => {
+            Self::Cluster | Self::Bootstrap => {
                 (key.allows_on_some(Action::Cluster), Action::Cluster)
             }
         };
-        if may { Ok(()) } else { Err(Denied::Forbidden(action).into()) }
+        if allowed { Ok(()) } else { Err(Denied::Forbidden(action).into()) }
+    }
+
+    /// Selects the per-key quotas that a request counts against.
+    async fn traffic(self, service: &Service, caller: &Caller, parts: &mut Parts) -> Traffic {
+        let Self::Lease(action) = self else {
+            return if self == Self::ReleaseBatch {
+                Traffic::LeaseUpdate
+            } else {
+                Traffic::General
+            };
+        };
+        let lease = LeasePath::from_request_parts(parts, &()).await;
+        let is_own = lease.is_ok_and(|lease| service.is_own_lease(caller, &lease.group, lease.id));
+        match (action == Action::Read, is_own) {
+            (true, true) => Traffic::OwnLeaseRead,
+            (true, false) => Traffic::General,
+            (false, true) => Traffic::OwnLeaseUpdate,
+            (false, false) => Traffic::LeaseUpdate,
+        }
     }
 }
 
-const FOREIGN: &str = "A web page of another origin may not call this node. Open the dashboard at the address of the node, or start the node with --cors-origin.";
-/// What is written down of a path, in characters.
-const PATH_SHOWN_MAX: usize = 300;
-
-/// Lets those calls through whose API key allows them, and writes down what they administer.
+/// Runs the handler if the request is allowed, and audits administrative writes.
 pub async fn guard(service: &Service, request: Request, next: Next) -> Response {
-    let path = request.extensions().get::<MatchedPath>().cloned();
-    // What is no route needs no key to be told so.
-    let Some(path) = path else { return next.run(request).await };
-    let needs = Needs::of(request.method(), path.as_str()).unwrap_or(Needs::Cluster);
-    if needs == Needs::Nothing || needs == Needs::Metrics && service.opens_metrics() {
+    // An unknown path gets its 404 without a key.
+    let Some(path) = request.extensions().get::<MatchedPath>() else {
+        return next.run(request).await;
+    };
+    let Some(needs) = Needs::of(request.method(), path.as_str()) else {
+        return super::method_not_allowed(request).await.into_response();
+    };
+    if needs == Needs::Nothing {
         return next.run(request).await;
     }
 
-    let is_relayed = request.extensions().get::<Relayed>().is_some();
-    let administers = needs.is_administrative() && !is_relayed && request.method() != Method::GET;
     let (mut parts, body) = request.into_parts();
-    let caller = authenticate(service, &parts, is_relayed).await;
-    // Until the response is made, the call counts as one with its key.
-    let (caller, _share) = match caller {
-        Ok((caller, share)) => (Ok(caller), share),
-        Err(failure) => (Err(failure), None),
-    };
-    let record = administers.then(|| Record::of(service, caller.as_ref().ok(), &parts));
-
-    let response = match admit(service, caller, needs, &mut parts).await {
-        Ok(()) => next.run(Request::from_parts(parts, body)).await,
-        Err(failure) => failure.into_response(),
+    let is_audited = needs.is_administrative() && !parts.method.is_safe() && !is_relayed(&parts);
+    let mut record = is_audited.then(|| AuditRecord::new(service, &parts));
+    let (response, is_denied) = match authorize(service, needs, &mut parts, &mut record).await {
+        Ok(_permit) => (next.run(Request::from_parts(parts, body)).await, false),
+        Err(failure) => (failure.into_response(), true),
     };
     if let Some(record) = record {
-        record.finish(&response);
+        record.finish(&response, is_denied);
     }
     response
 }
 
-/// Checks a caller, and tells the handlers who it is.
-async fn admit(
+/// Checks a request and stores its [`Caller`] in the extensions. The permit must be held until
+/// the response is ready.
+async fn authorize(
     service: &Service,
-    caller: Result<Caller, Failure>,
     needs: Needs,
     parts: &mut Parts,
-) -> Result<(), Failure> {
-    let caller = caller?;
-    let checked = needs.check(&caller, parts).await;
-    // A key that counts will count again once the cluster is there.
-    let waits = matches!(caller, Caller::FirstComer) && service.waits_for_nodes();
-    checked.map_err(|denied| if waits { ServiceError::from(NotJoined).into() } else { denied })?;
-    let origin = parts.headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
-    let is_allowed = origin.is_some_and(|origin| service.allows_origin(origin));
-    let is_foreign = origin::is_foreign(&parts.headers)
-        || !service.requires_keys() && origin::is_rebound(&parts.headers, from(parts));
-    if is_foreign && !is_allowed {
-        return Err(Failure::new(ErrorCode::Forbidden, FOREIGN));
+    record: &mut Option<AuditRecord>,
+) -> Result<Option<Permit>, Failure> {
+    // The node that received a relayed request has checked its origin and counted it.
+    let is_relayed = is_relayed(parts);
+    if !is_relayed {
+        origin::check(service.options(), parts)?;
+    }
+    if needs == Needs::Metrics && service.options().opens_metrics {
+        return Ok(None);
     }
 
+    promote_api_key_header(&mut parts.headers);
+    let caller = service.authenticate(credentials(parts, is_relayed)).await?;
+    if let Some(record) = record {
+        record.set_key(caller.key_id());
+    }
+    let mut permit = None;
+    if !is_relayed && caller.key().is_some() {
+        permit = service.admit_as(&caller, needs.traffic(service, &caller, parts).await)?;
+    }
+    if let Err(denied) = needs.check(&caller, parts).await {
+        // The key may be valid once the restore completes, so the client should retry.
+        let is_restoring = matches!(caller, Caller::Bootstrap) && service.awaits_restored_nodes();
+        return Err(if is_restoring { ServiceError::from(NotJoined).into() } else { denied });
+    }
     parts.extensions.insert(caller);
-    Ok(())
+    Ok(permit)
 }
 
-async fn authenticate(
-    service: &Service,
-    parts: &Parts,
-    is_relayed: bool,
-) -> Result<(Caller, Option<KeyQuota>), Failure> {
-    Ok(service.authenticate(shown(parts, is_relayed), is_relayed).await?)
+fn is_relayed(parts: &Parts) -> bool {
+    parts.extensions.get::<Relayed>().is_some()
 }
 
-/// What a call shows of who makes it: an API key, or a certificate that stands for one.
-fn shown(parts: &Parts, is_relayed: bool) -> Credentials<'_> {
-    if let Some(value) = parts.headers.get(header::AUTHORIZATION) {
-        let bearer = value.to_str().ok().and_then(|text| text.split_once(' '));
-        let key = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        // What cannot be read is a key that does not count.
-        return Credentials::Key(key.map_or("", |(_, key)| key.trim()));
+/// Moves a key from `X-API-Key` to `Authorization`, which is relayed to other regions. A gateway
+/// may use either header for its own credentials, so only a RateQueue key counts.
+fn promote_api_key_header(headers: &mut HeaderMap) {
+    let is_key = |text: &&str| text.starts_with(secret::PREFIX);
+    let key = headers.get(X_API_KEY).and_then(|value| value.to_str().ok()).filter(is_key);
+    if let Some(key) = key
+        && bearer(headers).filter(is_key).is_none()
+        && let Ok(value) = HeaderValue::from_str(&format!("Bearer {key}"))
+    {
+        headers.insert(header::AUTHORIZATION, value);
     }
+}
 
-    let named = if is_relayed {
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+fn credentials(parts: &Parts, is_relayed: bool) -> Credentials<'_> {
+    if parts.headers.contains_key(header::AUTHORIZATION) {
+        // Any other scheme counts as an invalid key.
+        return Credentials::Key(bearer(&parts.headers).unwrap_or_default());
+    }
+    let name = if is_relayed {
         parts.headers.get(CALLER_KEY).and_then(|id| id.to_str().ok())
     } else {
         match parts.extensions.get() {
@@ -215,95 +251,7 @@ fn shown(parts: &Parts, is_relayed: bool) -> Credentials<'_> {
             Some(ClientCertificate(Role::Authority | Role::Node(_))) | None => None,
         }
     };
-    let id = named.and_then(|name| name.parse().ok());
-    id.map_or(Credentials::Nothing, Credentials::Certificate)
-}
-
-fn from(parts: &Parts) -> Option<SocketAddr> {
-    parts.extensions.get().copied()
-}
-
-/// The id of what a call has made, in the extensions of its response.
-#[derive(Debug, Clone)]
-pub struct Made(pub String);
-
-/// A call that administers something, as it is written into the log of the process: one JSON
-/// object, also when its caller has gone before the answer.
-#[derive(Debug, Serialize)]
-struct Record {
-    /// The id of its API key.
-    key: Option<String>,
-    from: Option<SocketAddr>,
-    method: String,
-    path: String,
-    /// `None` when nobody was there to be answered.
-    status: Option<u16>,
-    /// The log index at which it took effect, when a group decided it.
-    index: Option<u64>,
-    /// The id of what it has made.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    made: Option<String>,
-    #[serde(skip)]
-    service: Service,
-}
-
-impl Record {
-    fn of(service: &Service, caller: Option<&Caller>, parts: &Parts) -> Self {
-        let key = if let Some(Caller::Key(key)) = caller { Some(key.id.to_string()) } else { None };
-        Self {
-            key,
-            from: from(parts),
-            method: parts.method.to_string(),
-            path: parts.uri.path().chars().take(PATH_SHOWN_MAX).collect(),
-            status: None,
-            index: None,
-            made: None,
-            service: service.clone(),
-        }
-    }
-
-    fn finish(mut self, response: &Response) {
-        let index = response.headers().get(names::LOG_INDEX);
-        self.status = Some(response.status().as_u16());
-        self.index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-        self.made = response.extensions().get().map(|Made(id)| id.clone());
-    }
-}
-
-impl Drop for Record {
-    fn drop(&mut self) {
-        let is_denied = self.status == Some(ErrorCode::Unauthenticated.status());
-        if !is_denied || self.service.tells_denial() {
-            tracing::info!(target: "audit", "{}", serde_json::to_string(self).unwrap_or_default());
-        }
-    }
-}
-
-/// The table of [`ROUTES`], as `docs/api.md` has it.
-#[cfg(test)]
-fn as_markdown() -> String {
-    let mut text = "| call | needs |\n|---|---|\n".to_owned();
-    for (method, path, needs) in ROUTES {
-        let name = |action: Action| super::convert::key_action(action).as_str();
-
-        let needs = match needs {
-            Needs::Nothing => "nothing".to_owned(),
-            Needs::AnyKey => "any key".to_owned(),
-            Needs::Named(action) => format!("`{}` on the resource", name(*action)),
-            Needs::Some(action) => {
-                format!("`{}` on some resource; it speaks of those", name(*action))
-            }
-            Needs::Metrics => format!("`{}` on `*`", name(Action::Read)),
-            Needs::Lease(action) => {
-                format!("the key that acquired it, or `{}` on its resource", name(*action))
-            }
-            Needs::EachItem => "any key; each item what its call needs alone".to_owned(),
-            Needs::Cluster => "`cluster`".to_owned(),
-            Needs::Founding => "`cluster`; nothing while there is no key".to_owned(),
-        };
-        text += &format!("| `{method} {path}` | {needs} |\n");
-    }
-    text
+    name.and_then(|name| name.parse().ok()).map_or(Credentials::None, Credentials::Certificate)
 }
 
 #[cfg(test)]
@@ -315,26 +263,54 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_another_node_says_for_which_key_a_certificate_stands() {
-        let (mut parts, ()) = axum::http::Request::new(()).into_parts();
-        let id = KeyId(7).to_string();
-        parts.headers.insert(CALLER_KEY, id.parse().unwrap());
-        assert_eq!(shown(&parts, false), Credentials::Nothing);
-        assert_eq!(shown(&parts, true), Credentials::Certificate(KeyId(7)));
-
-        parts.extensions.insert(ClientCertificate(Role::Client(KeyId(8).to_string())));
-        assert_eq!(shown(&parts, false), Credentials::Certificate(KeyId(8)));
-        parts.extensions.insert(ClientCertificate(Role::Node(1)));
-        assert_eq!(shown(&parts, false), Credentials::Nothing);
-        parts.headers.insert(header::AUTHORIZATION, "bearer  k".parse().unwrap());
-        assert_eq!(shown(&parts, false), Credentials::Key("k"));
-        parts.headers.insert(header::AUTHORIZATION, "Basic k".parse().unwrap());
-        assert_eq!(shown(&parts, true), Credentials::Key(""));
+    /// Renders [`ROUTES`] as the table in `docs/api.md`.
+    fn as_markdown() -> String {
+        let name = |action: Action| super::super::convert::key_action(action).as_str();
+        let mut text = "| Request | Requires |\n|---|---|\n".to_owned();
+        for &(method, path, needs) in ROUTES {
+            let needs = match needs {
+                Needs::Nothing => "nothing".to_owned(),
+                Needs::AnyKey => "any key".to_owned(),
+                Needs::Named(action) => format!("`{}` on the resource", name(action)),
+                Needs::ReadOrAcquire => "`read` or `acquire` on the resource".to_owned(),
+                Needs::Filtered(action) => {
+                    format!("`{}` on any resource; others are omitted", name(action))
+                }
+                Needs::Metrics => "`read` on `*`".to_owned(),
+                Needs::Lease(action) => {
+                    format!("the key that acquired it, or `{}` on its resource", name(action))
+                }
+                Needs::AcquireBatch | Needs::ReleaseBatch => {
+                    "any key; each item is checked separately".to_owned()
+                }
+                Needs::Cluster => "`cluster`".to_owned(),
+                Needs::Bootstrap => "`cluster`; nothing while there is no key".to_owned(),
+            };
+            text += &format!("| `{method} {path}` | {needs} |\n");
+        }
+        text
     }
 
     #[test]
-    fn every_route_says_what_it_needs() {
+    fn only_a_peer_may_vouch_for_a_certificate() {
+        let (mut parts, ()) = axum::http::Request::new(()).into_parts();
+        let id = KeyId(7).to_string();
+        parts.headers.insert(CALLER_KEY, id.parse().unwrap());
+        assert_eq!(credentials(&parts, false), Credentials::None);
+        assert_eq!(credentials(&parts, true), Credentials::Certificate(KeyId(7)));
+
+        parts.extensions.insert(ClientCertificate(Role::Client(KeyId(8).to_string())));
+        assert_eq!(credentials(&parts, false), Credentials::Certificate(KeyId(8)));
+        parts.extensions.insert(ClientCertificate(Role::Node(1)));
+        assert_eq!(credentials(&parts, false), Credentials::None);
+        parts.headers.insert(header::AUTHORIZATION, "bearer  k".parse().unwrap());
+        assert_eq!(credentials(&parts, false), Credentials::Key("k"));
+        parts.headers.insert(header::AUTHORIZATION, "Basic k".parse().unwrap());
+        assert_eq!(credentials(&parts, true), Credentials::Key(""));
+    }
+
+    #[test]
+    fn every_route_has_a_requirement() {
         let (_, api) = super::super::openapi::routes().split_for_parts();
         let mut routes = BTreeSet::new();
         for (path, item) in &api.paths.paths {
@@ -348,13 +324,13 @@ mod tests {
                 operation.as_ref().map(|_| routes.insert((method, path.as_str())));
             }
         }
-        let said: BTreeSet<_> = ROUTES.iter().map(|(method, path, _)| (*method, *path)).collect();
-        assert_eq!(said, routes);
-        assert_eq!(said.len(), ROUTES.len(), "each once");
+        let listed: BTreeSet<_> = ROUTES.iter().map(|(method, path, _)| (*method, *path)).collect();
+        assert_eq!(listed, routes);
+        assert_eq!(listed.len(), ROUTES.len(), "each once");
     }
 
     #[test]
-    fn the_documentation_says_the_same() {
+    fn the_documentation_matches_the_table() {
         let table = as_markdown();
         let api = include_str!("../../docs/api.md");
         assert!(api.contains(&table), "docs/api.md has to have this table:\n{table}");

@@ -249,10 +249,10 @@ impl BufferedRequest {
         key.parse().ok().map(|key| headers.insert(names::IDEMPOTENCY_KEY, key));
         // What a caller says there counts for nothing.
         headers.remove(relayed::CALLER_KEY);
-        if let Some(Caller::Key(key)) = self.parts.extensions.get()
+        if let Some(id) = self.caller().key_id()
             && !headers.contains_key(header::AUTHORIZATION)
         {
-            let id = key.id.to_string().parse().ok();
+            let id = id.to_string().parse().ok();
             id.map(|id| headers.insert(relayed::CALLER_KEY, id));
         }
         relayed::call(&self.parts.method, path, &headers, body)
@@ -284,7 +284,7 @@ async fn read(service: &Service, parts: &Parts, body: Body) -> Result<Bytes, Fai
         None => {
             let late = tokio::time::timeout(BODY_TIMEOUT, collecting).await;
             // Who holds its end back must not act as what he was when he began.
-            if !service.counts(&caller(parts)) {
+            if !service.is_valid(&caller(parts)) {
                 return Err(Denied::Unauthenticated.into());
             }
             late.map_err(|_| Failure::bad_request("The body did not arrive within 10 s."))?

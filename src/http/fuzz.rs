@@ -58,7 +58,7 @@ pub fn texts(bytes: &[u8]) {
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let _ = (text.parse::<LeaseId>(), text.parse::<KeyId>(), events::resource_names(Some(text)));
-    crate::auth::keyring::parse(text);
+    crate::auth::secret::parse(text);
     let Some((pattern, name)) = text.split_once(' ') else { return };
     if let (Ok(pattern), Ok(name)) = (NamePattern::new(pattern), ResourceName::new(name)) {
         let _ = pattern.covers(name.as_str());

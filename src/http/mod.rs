@@ -1,16 +1,10 @@
-//! HTTP: handlers that translate. They take a call apart, call the service, and put the answer
-//! together; they decide nothing.
+//! The HTTP API. Handlers translate requests into service calls and results into responses; they
+//! decide nothing.
 //!
-//! ```text
-//!   openapi.rs   the routes                 extract.rs   what is taken from a request
-//!   acquire.rs leases.rs batch.rs resources.rs watch.rs events.rs cluster.rs keys.rs   the handlers
-//!   dashboard.rs   the files of the dashboard
-//!   access.rs    which API key each route needs, and the layer that asks for it; origin.rs: web pages of elsewhere
-//!   convert.rs   between wire and core      respond.rs problem.rs denied.rs   answers and errors of the service
-//!   relayed.rs   calls and replies that cross to another region
-//!   server.rs    connections: seats.rs http2.rs head.rs secure.rs explain.rs idle.rs linger.rs stall.rs
-//! ```
+//! A request passes through `conn` (connections), `auth` (authentication and authorization) and one
+//! of the `handlers`. Errors become responses in `problem`.
 
+mod audit;
 mod auth;
 pub mod conn;
 mod convert;
@@ -43,25 +37,25 @@ use extract::RequestKey;
 use problem::Failure;
 use response::{DecidedBy, NamedLeader};
 
-/// The body of a healthy node.
+/// The response body of a successful health check.
 const ALIVE: &str = "alive\n";
 
-/// All paths of a node.
+/// Builds the router with all routes of a node.
 pub fn router(service: Service) -> Router {
     let (router, _) = openapi::routes().split_for_parts();
     let router = router
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(middleware::from_fn_with_state(service.clone(), annotate));
-    let router = match service.origins() {
+    let router = match service.options().web.cors_origins.as_slice() {
         [] => router,
-        origins => router.layer(origin::allow(origins)),
+        origins => router.layer(origin::cors(origins)),
     };
     router.with_state(service)
 }
 
-/// Annotates every call with its key, has it guarded, and annotates every answer with who served it
-/// and who leads; renders failures as problems.
+/// Assigns the request id, runs the guard and the handler, renders failures as problems, and adds
+/// the headers that name this node and the leader.
 async fn annotate(State(service): State<Service>, mut request: Request, next: Next) -> Response {
     let (request_id, mut response) = match RequestKey::of(request.headers()) {
         Ok(key) => {
@@ -69,13 +63,13 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
             request.extensions_mut().insert(key);
             (request_id, auth::guard(&service, request, next).await)
         }
-        // A key that is refused names no request: the problem is found by a name of its own.
+        // An invalid idempotency key cannot serve as the request id.
         Err(failure) => (RequestKey::random_text(), failure.into_response()),
     };
     problem::render(&mut response, request_id);
 
     if response.headers().contains_key(names::SERVED_BY) {
-        // Another node has answered, and has said so.
+        // The response was relayed from another node, which set the headers.
         return response;
     }
 
@@ -94,7 +88,7 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
     response
 }
 
-/// Builds the error response for a request that is refused before routing.
+/// Builds the error response for a request that is rejected before routing.
 fn refusal(node: NodeId, headers: &HeaderMap, failure: Failure) -> Response {
     let (request_id, failure) = match RequestKey::of(headers) {
         Ok(key) => (key.0.as_str().to_owned(), failure),
@@ -111,15 +105,15 @@ fn refusal(node: NodeId, headers: &HeaderMap, failure: Failure) -> Response {
 async fn not_found(request: Request) -> Failure {
     let path = request.uri().path();
     let slash = if path.starts_with("/v1/resources/") {
-        " In the name of a resource, / is written %2F."
+        " Encode / in a resource name as %2F, and check that no proxy decodes the path."
     } else {
         ""
     };
-    let detail = format!("There is no {path}.{slash} The API is described at /openapi.json.");
+    let detail = format!("No route matches {path}.{slash} The API is described at /openapi.json.");
     Failure::new(ErrorCode::NotFound, detail)
 }
 
 async fn method_not_allowed(request: Request) -> Failure {
-    let detail = format!("{} has no {}.", request.uri().path(), request.method());
+    let detail = format!("{} does not support {}.", request.uri().path(), request.method());
     Failure::new(ErrorCode::MethodNotAllowed, detail)
 }

@@ -1,115 +1,115 @@
-//! Calls that a web page of elsewhere makes, through the browser of somebody who may call.
+//! Protection against requests that a foreign web page sends through a user's browser.
 //!
-//! A browser says by itself from where the page is: `Sec-Fetch-Site` (W3C, "Fetch Metadata Request
-//! Headers"), and `Origin` where that is missing. No page can change either.
+//! Browsers report the origin of a page in `Sec-Fetch-Site` and `Origin`, which the page cannot
+//! change. A page that points its own DNS name at this node (DNS rebinding) looks same-origin, and
+//! only `Host` gives it away. Such a page has no API key, so `Host` matters only without keys.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderName, Method, header};
-use ratequeue_api::header as names;
+use axum::http::request::Parts;
+use axum::http::{HeaderName, Method, header};
+use ratequeue_api::{ErrorCode, header as names};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
-use super::handlers::events::LAST_EVENT_ID;
-use crate::node::Origin;
+use super::auth::X_API_KEY;
+use super::problem::Failure;
+use crate::node::{NodeOptions, Origin};
 
-/// How long a browser may remember that it may call.
-const REMEMBERED: Duration = Duration::from_secs(600);
+/// How long a browser may cache a preflight response.
+const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Whether a page of elsewhere calls.
-pub fn is_foreign(headers: &HeaderMap) -> bool {
-    let text = |name: &HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let Some(origin) = text(&header::ORIGIN) else { return false };
-    if let Some(site) = text(&SEC_FETCH_SITE) {
-        return !matches!(site, "same-origin" | "none");
+const CROSS_ORIGIN: &str = "Cross-origin request rejected. If the dashboard is behind a proxy, \
+    start the node with --public-origin set to the URL that browsers use. To allow another web \
+    application, use --cors-origin.";
+const UNKNOWN_HOST: &str = "Unknown Host header. A node without API keys accepts only IP \
+    addresses, local names and configured names, to prevent DNS rebinding. Start the node with \
+    --public-origin (RATEQUEUE_PUBLIC_ORIGIN) set to the URL that clients use, such as \
+    https://ratequeue.example, or enable API keys with --auth.";
+
+/// Rejects a request that may come from a foreign web page.
+pub fn check(options: &NodeOptions, parts: &Parts) -> Result<(), Failure> {
+    let text = |name| parts.headers.get(name).map(|value| value.to_str().unwrap_or("?.?"));
+    let origin = text(header::ORIGIN);
+    // HTTP/2 carries the host in the URI.
+    let host = text(header::HOST).or_else(|| Some(parts.uri.authority()?.as_str()));
+
+    if origin.is_some_and(|origin| options.web.origins().any(|known| known.as_str() == origin)) {
+        return Ok(());
     }
-    authority(origin) != text(&header::HOST)
+    let is_cross_origin = match text(SEC_FETCH_SITE) {
+        Some(site) => !matches!(site, "same-origin" | "none"),
+        None => origin.is_some_and(|origin| authority(origin) != host),
+    };
+    if is_cross_origin {
+        return Err(Failure::new(ErrorCode::Forbidden, CROSS_ORIGIN));
+    }
+
+    // An exposed node has names that it does not know, so only local browsers are checked there.
+    let peer = parts.extensions.get::<SocketAddr>();
+    let is_local = peer.is_some_and(|peer| peer.ip().to_canonical().is_loopback());
+    let names =
+        [origin.and_then(authority).filter(|_| is_local), host.filter(|_| !options.is_exposed)];
+    if options.requires_keys || names.into_iter().flatten().all(|name| is_own_name(options, name)) {
+        return Ok(());
+    }
+    Err(Failure::new(ErrorCode::Forbidden, UNKNOWN_HOST))
 }
 
-/// Whether a page may have given its own name our address: the browser is on this machine and calls
-/// by a name that is not of this machine. A node that asks for no key is open to such a page.
-pub fn is_rebound(headers: &HeaderMap, from: Option<SocketAddr>) -> bool {
-    let is_here = from.is_some_and(|from| from.ip().to_canonical().is_loopback());
-    let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
-    let Some(authority) = origin.and_then(authority).filter(|_| is_here) else { return false };
-
-    let host = authority.rsplit_once(':').map_or(authority, |(host, port)| {
-        if port.bytes().all(|c| c.is_ascii_digit()) { host } else { authority }
-    });
-    let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    !is_address && host != "localhost" && !host.ends_with(".localhost")
+/// Returns true if `authority` is a configured name, or one that no public DNS zone controls.
+fn is_own_name(options: &NodeOptions, authority_text: &str) -> bool {
+    let name = host_of(authority_text);
+    let is_local = !name.contains('.')
+        || name.parse::<IpAddr>().is_ok()
+        || name.rsplit('.').next().is_some_and(|tld| tld.eq_ignore_ascii_case("localhost"));
+    let is_in = |url: &str| host_of(authority(url).unwrap_or(url)).eq_ignore_ascii_case(name);
+    is_local
+        || options.web.origins().any(|origin| is_in(origin.as_str()))
+        || is_in(&options.own.http)
+        || options.cluster.views().any(|node| is_in(&node.http))
 }
 
-/// Tells browsers that pages of these origins may call, and read what they are answered (WHATWG
-/// Fetch, "CORS protocol").
-pub fn allow(origins: &[Origin]) -> CorsLayer {
-    let origins = origins.iter().filter_map(|origin| origin.as_str().parse().ok());
-    let asked = [
-        header::ACCEPT,
-        header::AUTHORIZATION,
-        header::CONTENT_TYPE,
-        header::IF_MATCH,
-        header::IF_NONE_MATCH,
-        LAST_EVENT_ID,
-        HeaderName::from_static(names::IDEMPOTENCY_KEY),
-    ];
-    let told = [
-        names::LOG_INDEX,
-        names::LEADER,
-        names::SERVED_BY,
-        names::RATE_LIMIT,
-        names::RATE_LIMIT_POLICY,
-    ];
-    let told = told.map(HeaderName::from_static).into_iter();
-
-    CorsLayer::new()
-        .allow_origin(AllowOrigin::list(origins))
-        .allow_methods([Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
-        .allow_headers(asked)
-        .expose_headers(told.chain([header::ETAG, header::RETRY_AFTER]).collect::<Vec<_>>())
-        .max_age(REMEMBERED)
+/// Strips the port, IPv6 brackets and a trailing dot.
+fn host_of(authority: &str) -> &str {
+    let host = match authority.strip_prefix('[') {
+        Some(rest) => rest.split(']').next(),
+        None => authority.split(':').next(),
+    };
+    host.unwrap_or_default().trim_end_matches('.')
 }
 
 fn authority(origin: &str) -> Option<&str> {
     origin.split_once("://").map(|(_, authority)| authority)
 }
 
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    fn headers(given: &[(HeaderName, &str)]) -> HeaderMap {
-        given.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect()
-    }
-
-    #[test]
-    fn a_page_of_elsewhere_is_known_by_what_its_browser_says() {
-        let (host, origin) = (header::HOST, header::ORIGIN);
-        let call = |from: &str| headers(&[(host.clone(), "a:1"), (origin.clone(), from)]);
-        assert!(!is_foreign(&headers(&[(host.clone(), "a:1")])));
-        assert!(!is_foreign(&call("http://a:1")));
-        assert!(is_foreign(&call("http://a:2")) && is_foreign(&call("null")));
-
-        for (site, expected) in [("same-origin", false), ("same-site", true), ("cross-site", true)]
-        {
-            let mut headers = call("https://proxy");
-            headers.insert(SEC_FETCH_SITE, site.parse().unwrap());
-            assert_eq!(is_foreign(&headers), expected, "{site}");
-        }
-    }
-
-    #[test]
-    fn a_name_that_is_not_of_this_machine_is_rebound() {
-        let (here, away) = ("127.0.0.1:5".parse().unwrap(), "10.0.0.1:5".parse().unwrap());
-        let is = |origin: &str, from| is_rebound(&headers(&[(header::ORIGIN, origin)]), Some(from));
-        for own in
-            ["http://127.0.0.1:7600", "http://localhost:7600", "http://[::1]:7600", "http://[::1]"]
-        {
-            assert!(!is(own, here), "{own}");
-        }
-        assert!(is("http://evil.example:7600", here) && is("http://evil.example", here));
-        assert!(!is("http://nodes.example", away) && !is_rebound(&HeaderMap::new(), Some(here)));
-    }
+/// Builds the CORS layer that lets pages of these origins send requests and read the responses.
+pub fn cors(origins: &[Origin]) -> CorsLayer {
+    let origins = origins.iter().filter_map(|origin| origin.as_str().parse().ok());
+    let allowed = [
+        header::ACCEPT,
+        header::AUTHORIZATION,
+        header::CONTENT_TYPE,
+        header::IF_MATCH,
+        header::IF_NONE_MATCH,
+        X_API_KEY,
+        HeaderName::from_static("last-event-id"),
+        HeaderName::from_static(names::IDEMPOTENCY_KEY),
+    ];
+    let exposed = [
+        header::ETAG,
+        header::LOCATION,
+        header::RETRY_AFTER,
+        HeaderName::from_static(names::LOG_INDEX),
+        HeaderName::from_static(names::LEADER),
+        HeaderName::from_static(names::SERVED_BY),
+        HeaderName::from_static(names::RATE_LIMIT),
+        HeaderName::from_static(names::RATE_LIMIT_POLICY),
+    ];
+    CorsLayer::new()
+        .allow_origin(AllowOrigin::list(origins))
+        .allow_methods([Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
+        .allow_headers(allowed)
+        .expose_headers(exposed)
+        .max_age(PREFLIGHT_MAX_AGE)
 }

@@ -1,54 +1,48 @@
-//! File descriptors: how many the process may have, and how many of them are for connections.
+//! The file descriptor budget of the process.
 //!
-//! ```text
-//!  limit  =  files of the node  +  links to other nodes  +  surplus for health  +  connections
-//!            FILES                 LINKS_PER_NODE each       SURPLUS               the rest, up to CONNECTIONS_MAX
-//! ```
-//! Connections are what callers decide about. They get what is left, so that the log always finds a
-//! descriptor for its next file.
+//! Descriptors for the node's files, its peer links and health checks are reserved first. Client
+//! connections get the rest, so that clients cannot stop the log from opening its next file.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Connections of callers that are open at once.
+/// The maximum number of client connections.
 const CONNECTIONS_MAX: u64 = 20_000;
-/// Fewer connections are not worth a node.
+/// A node does not start with fewer client connections than this.
 const CONNECTIONS_MIN: u64 = 16;
-/// Connections beyond the bound, which are answered and closed: health, and that there are too
-/// many. One more is being accepted.
+/// Extra connections that serve only health checks and the 429 for too many connections. One more
+/// descriptor is reserved for the connection being accepted.
 pub const SURPLUS: u32 = 16;
-/// What a node needs for itself: the files of two logs and of the checkpoints, and what the runtime
-/// takes.
+/// Descriptors for the two logs, the checkpoints and the runtime.
 const FILES: u64 = 80;
-/// Connections with each other node: five lanes in each direction.
+/// Connections per peer: five lanes in each direction.
 const LINKS_PER_NODE: u64 = 10;
-/// Connections to the peer address that have not said yet who they are.
+/// Incoming peer connections that have not identified themselves yet.
 const LINKS_UNKNOWN: u64 = 64;
 
-/// The process may open too few files for a node.
+/// The open file limit is too low for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this process may open {limit} files, and a node needs {needed}: raise the limit (`ulimit -n`, or LimitNOFILE of its unit), best to 65536"
+    "this process may open {limit} files, but a node needs {needed}. Raise the limit with `ulimit -n` or systemd's LimitNOFILE; 65536 is recommended"
 )]
 pub struct TooFewFiles {
     limit: u64,
     needed: u64,
 }
 
-/// How the descriptors of the process are shared out.
+/// The division of the process's descriptors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Descriptors {
-    /// What the system allows; `None` when it does not limit them.
+    /// The open file limit, or `None` if unlimited.
     pub limit: Option<u64>,
-    /// Connections of callers that may be open at once.
+    /// The maximum number of client connections.
     pub connections: u32,
 }
 
 impl Descriptors {
-    /// Raises the limit of the process as far as it may, and shares it out for a node that has so
-    /// many others.
+    /// Raises the open file limit as far as possible and divides it for a node with `others` peers.
     ///
     /// # Errors
-    /// When the limit is too low for one.
+    /// If the limit is too low.
     pub fn acquire(others: usize) -> Result<Self, TooFewFiles> {
         Self::share(raise(), others)
     }
@@ -71,19 +65,18 @@ impl Descriptors {
             return Err(TooFewFiles { limit: limit.unwrap_or_default(), needed });
         }
 
-        // It is at most CONNECTIONS_MAX.
         Ok(Self { limit, connections: u32::try_from(connections).unwrap_or(u32::MAX) })
     }
 }
 
-/// Raises the soft limit to the hard one; gives the limit that counts now.
+/// Raises the soft limit to the hard limit and returns the limit in effect.
 fn raise() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     match setrlimit(Resource::Nofile, raised) {
         Ok(()) => limit.maximum,
         Err(error) => {
-            tracing::warn!(%error, limit = limit.current, "the limit of open files could not be raised");
+            tracing::warn!(%error, limit = limit.current, "cannot raise the open file limit");
             limit.current
         }
     }

@@ -48,7 +48,7 @@ use tokio_util::context::TokioContext;
 
 pub use error::{Ended, ShutdownError, StartError};
 pub use member::{Member, NoRegion};
-pub use options::{NodeOptions, Origin};
+pub use options::{NodeOptions, Origin, WebOptions};
 pub use voters::global_voters;
 
 use crate::auth::keyring::Keyring;

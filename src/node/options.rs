@@ -1,7 +1,9 @@
-//! What a node needs to open.
+//! The options of a node.
 
 use std::str::FromStr;
 
+use ipnet::IpNet;
+use ratequeue_api::Secret;
 use ratequeue_api::cluster::{NodeView, Port};
 use ratequeue_limiter::LEVEL_MAX;
 use ratequeue_link::{Host, HostPort, ListenAddress};
@@ -12,17 +14,19 @@ use tokio::runtime::Handle;
 use crate::config::{ClusterFile, Scheme};
 use crate::telemetry::stats::Pinned;
 
-/// Where a web page is from (RFC 6454): `https://admin.example`, as its browser says it.
+/// A web origin (RFC 6454) such as `https://admin.example`, normalized as browsers send it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin(String);
 
-/// The text is no origin.
+/// The text is not an origin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("an origin is like https://admin.example or http://localhost:5173, without a path")]
+#[error(
+    "expected an origin without a path, such as https://admin.example or http://localhost:5173"
+)]
 pub struct BadOrigin;
 
 impl Origin {
-    /// As a browser writes it.
+    /// Returns the origin as it appears in an `Origin` header.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -34,7 +38,7 @@ impl FromStr for Origin {
     fn from_str(text: &str) -> Result<Self, BadOrigin> {
         let text = text.trim_end_matches('/').to_ascii_lowercase();
         let (scheme, place) = text.split_once("://").ok_or(BadOrigin)?;
-        // Browsers leave out the port that a scheme has by itself.
+        // Browsers omit the default port.
         let place = match scheme {
             "https" => place.strip_suffix(":443").unwrap_or(place),
             "http" => place.strip_suffix(":80").unwrap_or(place),
@@ -45,62 +49,84 @@ impl FromStr for Origin {
     }
 }
 
-/// Required options of a node.
+/// Settings for reverse proxies and browsers.
+#[derive(Debug, Clone, Default)]
+pub struct WebOptions {
+    /// The origins at which clients reach this node through a proxy.
+    pub public_origins: Vec<Origin>,
+    /// Other origins whose pages may call the API.
+    pub cors_origins: Vec<Origin>,
+    /// The proxies whose `X-Forwarded-For` header is trusted.
+    pub trusted_proxies: Vec<IpNet>,
+}
+
+impl WebOptions {
+    /// Returns every origin whose pages may call the API.
+    pub fn origins(&self) -> impl Iterator<Item = &Origin> {
+        self.public_origins.iter().chain(&self.cors_origins)
+    }
+}
+
+/// The options of a node.
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// The cluster that it is meant for.
+    /// The cluster file.
     pub cluster: ClusterFile,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// What it tells of itself: where others reach it.
+    /// The addresses that the node advertises.
     pub own: NodeView,
-    /// Where it listens for the other nodes.
+    /// The listen address of the peer link.
     pub peer: ListenAddress,
-    /// How its connections to the other nodes are secured.
+    /// The TLS configuration of the peer link.
     pub tls: Option<PortTls>,
-    /// Its ports that take plain text from other machines.
+    /// The ports that accept plain text from other machines.
     pub insecure: Vec<Port>,
-    /// The highest feature level that its groups follow: 1 to [`LEVEL_MAX`].
+    /// The highest feature level to enable, from 1 to [`LEVEL_MAX`].
     pub level_max: u32,
-    /// When its groups make checkpoints.
+    /// The checkpoint policy of both groups.
     pub checkpoint: CheckpointPolicy,
-    /// Callers need an API key.
+    /// Other machines may reach the HTTP port, according to [`ListenAddress::is_loopback`].
+    pub is_exposed: bool,
+    /// Clients need an API key.
     pub requires_keys: bool,
-    /// The metrics are shown to callers without one too.
+    /// `/metrics` needs no API key.
     pub opens_metrics: bool,
-    /// The web pages of elsewhere that may call.
-    pub origins: Vec<Origin>,
-    /// Connections that callers may have.
+    /// The first administrator key, if the operator supplies it.
+    pub admin_key: Option<Secret>,
+    /// Settings for reverse proxies and browsers.
+    pub web: WebOptions,
+    /// The maximum number of client connections.
     pub connections: u32,
-    /// The resources that its metrics always list.
+    /// The resources that always have metrics.
     pub pinned: Pinned,
-    /// Where its groups and its peer link run: threads that nothing else may occupy. It has to
-    /// outlive the node.
+    /// The runtime reserved for the Raft groups and the peer link. It must outlive the node.
     pub consensus: Handle,
 }
 
 impl NodeOptions {
-    /// The options of a node that is alone in a cluster of its own, as `ratequeue dev` runs it;
-    /// `told` is where it says that it is found, and `scheme` how it is called.
+    /// Returns the options of a single-node cluster, as `ratequeue dev` runs it.
     #[must_use]
-    pub fn alone(told: &HostPort, scheme: Scheme, consensus: Handle) -> Self {
-        let cluster = ClusterFile::alone("dev", "local", told).at(scheme);
+    pub fn alone(advertised: &HostPort, scheme: Scheme, consensus: Handle) -> Self {
+        let cluster = ClusterFile::alone("dev", "local", advertised).at(scheme);
         Self {
-            own: cluster.view(1, "local", told, told),
+            own: cluster.view(1, "local", advertised, advertised),
             cluster,
             region: "local".to_owned(),
             id: 1,
-            // It listens for no other node.
-            peer: told.clone().into(),
+            // Unused: a single node has no peer port.
+            peer: advertised.clone().into(),
             tls: None,
             insecure: Vec::new(),
             level_max: LEVEL_MAX,
             checkpoint: CheckpointPolicy::default(),
+            is_exposed: false,
             requires_keys: false,
             opens_metrics: false,
-            origins: Vec::new(),
+            admin_key: None,
+            web: WebOptions::default(),
             connections: u32::MAX,
             pinned: Pinned::default(),
             consensus,

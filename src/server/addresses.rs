@@ -1,12 +1,7 @@
-//! Where a node listens, and what it tells others of where it is: one rule, the same for HTTP and
-//! for the peer link.
+//! The listen addresses and advertised addresses of a node.
 //!
-//! ```text
-//!   listens at     --http, --peer                                       else RATEQUEUE_HTTP, _PEER     else the file
-//!   tells others   --advertise-http, -peer, then --advertise            else RATEQUEUE_ADVERTISE...    else the file
-//! ```
-//! Which node of the file a machine is, its name tells, unless `--id` does. `ratequeue dev` has no
-//! file: it tells where it listens. What stands for every interface is never told.
+//! For HTTP and for the peer link alike, a flag overrides its environment variable, which overrides
+//! the cluster file. A wildcard address is never advertised.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZero;
@@ -17,39 +12,37 @@ use ratequeue_link::{Host, HostPort, InvalidHost, ListenAddress};
 
 use crate::config::{ClusterFile, NodeConfig};
 
-/// Where to listen and what to tell, when it differs from the file
+/// Address flags.
 #[derive(Debug, Args)]
+#[command(next_help_heading = "Addresses (default: from the cluster file)")]
 pub struct Addresses {
-    /// Where to listen for callers, when it differs from the address in the file: HOST:PORT, or
-    /// :PORT for every interface
+    /// Listen address for clients: HOST:PORT, or :PORT for every interface
     #[arg(long, env = "RATEQUEUE_HTTP", value_name = "ADDRESS")]
     http: Option<ListenAddress>,
-    /// Where to listen for the other nodes, when it differs from the address in the file:
-    /// HOST:PORT, or :PORT
+    /// Listen address for peers: HOST:PORT, or :PORT for every interface
     #[arg(long, env = "RATEQUEUE_PEER", value_name = "ADDRESS")]
     peer: Option<ListenAddress>,
-    /// The host under which others reach this node, when it differs from the one in the file; a
-    /// port is that of HTTP
+    /// Host to advertise to clients and peers. A port applies to HTTP only
     #[arg(long, env = "RATEQUEUE_ADVERTISE", value_name = "HOST[:PORT]")]
     advertise: Option<Advertised>,
-    /// Where callers reach this node, when it differs from the address in the file
+    /// Address to advertise to clients; overrides --advertise
     #[arg(long, env = "RATEQUEUE_ADVERTISE_HTTP", value_name = "HOST:PORT")]
     advertise_http: Option<HostPort>,
-    /// Where the other nodes reach this one, when it differs from the address in the file
+    /// Address to advertise to peers; overrides --advertise
     #[arg(long, env = "RATEQUEUE_ADVERTISE_PEER", value_name = "HOST:PORT")]
     advertise_peer: Option<HostPort>,
 }
 
-/// Where a node listens, and what it tells.
+/// The listen addresses and advertised addresses in effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Places {
+pub struct Endpoints {
     pub listen_http: ListenAddress,
     pub listen_peer: ListenAddress,
     pub http: HostPort,
     pub peer: HostPort,
 }
 
-/// A host that others are told, and perhaps the port for HTTP.
+/// An advertised host, with an optional HTTP port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advertised {
     host: Host,
@@ -57,8 +50,8 @@ pub struct Advertised {
 }
 
 impl Addresses {
-    /// The addresses of a node that the file describes so.
-    pub fn of(self, node: &NodeConfig) -> Places {
+    /// Applies the flags to the node's entry in the cluster file.
+    pub fn resolve(self, node: &NodeConfig) -> Endpoints {
         let host = |of_file: &HostPort| {
             let host = self.advertise.as_ref().map(|advertised| advertised.host.clone());
             HostPort { host: host.unwrap_or_else(|| of_file.host.clone()), port: of_file.port }
@@ -66,7 +59,7 @@ impl Addresses {
         let http = self.advertise.as_ref().and_then(|advertised| advertised.port);
         let http = HostPort { port: http.unwrap_or(node.http.port), ..host(&node.http) };
         let peer = host(&node.peer);
-        Places {
+        Endpoints {
             listen_http: self.http.unwrap_or_else(|| node.http.clone().into()),
             listen_peer: self.peer.unwrap_or_else(|| node.peer.clone().into()),
             http: self.advertise_http.unwrap_or(http),
@@ -76,7 +69,7 @@ impl Addresses {
 }
 
 impl Advertised {
-    /// The advertised address; `listens` when none is given.
+    /// Returns the advertised address, with the port of `listens` by default.
     pub fn or(self, listens: HostPort) -> HostPort {
         HostPort { host: self.host, port: self.port.unwrap_or(listens.port) }
     }
@@ -88,7 +81,7 @@ impl FromStr for Advertised {
     fn from_str(text: &str) -> Result<Self, InvalidHost> {
         match text.parse::<HostPort>() {
             Ok(HostPort { host, port }) => Ok(Self { host, port: Some(port) }),
-            // Without a port it is a host alone; whatever else is wrong is wrong with both.
+            // Parse it as a bare host. Any other error would apply to both forms.
             Err(InvalidHost::NoPort(_) | InvalidHost::Brackets(_)) => {
                 Ok(Self { host: text.parse()?, port: None })
             }
@@ -97,8 +90,8 @@ impl FromStr for Advertised {
     }
 }
 
-/// The nodes whose callers find them at this host: by its whole name, else by the first label of it,
-/// which is what a machine often knows of its own name.
+/// Returns the nodes whose HTTP address has this host name. Falls back to comparing the first
+/// label, because machines often know only their short name.
 pub fn ids_at(file: &ClusterFile, host: &str) -> Vec<u64> {
     let at = |is: &dyn Fn(&str) -> bool| -> Vec<u64> {
         let nodes = file.regions.values().flat_map(|region| &region.nodes);
@@ -113,12 +106,11 @@ pub fn ids_at(file: &ClusterFile, host: &str) -> Vec<u64> {
     at(&|name| name.parse::<IpAddr>().is_err() && label(name) == label(host))
 }
 
-/// Where a node that listens is found from this machine: at the loopback, when it listens on every
-/// interface.
+/// Returns the address at which this machine reaches a listener: loopback for a wildcard.
 ///
 /// # Errors
-/// When the system gave it no port.
-pub fn from_here(listen: &ListenAddress, bound: SocketAddr) -> Result<HostPort, InvalidHost> {
+/// If the bound port is 0.
+pub fn local_address(listen: &ListenAddress, bound: SocketAddr) -> Result<HostPort, InvalidHost> {
     let loopback = match bound.ip() {
         IpAddr::V4(_) => SocketAddr::from(([127, 0, 0, 1], bound.port())),
         IpAddr::V6(_) => SocketAddr::from(([0, 0, 0, 0, 0, 0, 0, 1], bound.port())),
@@ -149,7 +141,7 @@ mod tests {
             addresses: Addresses,
         }
         let line = <Line as clap::Parser>::try_parse_from([&["node"], args].concat()).unwrap();
-        let places = line.addresses.of(&node());
+        let places = line.addresses.resolve(&node());
         [
             places.listen_http.to_string(),
             places.listen_peer.to_string(),
@@ -225,7 +217,7 @@ mod tests {
             ("[::]:0", "[::]:7600", "[::1]:7600"),
             ("10.0.0.7:0", "10.0.0.7:7600", "10.0.0.7:7600"),
         ] {
-            let at = from_here(&listen.parse().unwrap(), bound.parse().unwrap()).unwrap();
+            let at = local_address(&listen.parse().unwrap(), bound.parse().unwrap()).unwrap();
             assert_eq!(at.to_string(), found, "{listen}");
         }
     }

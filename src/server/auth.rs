@@ -1,69 +1,107 @@
-//! Who may call a server: flags, and the API keys that it makes by itself.
+//! The authentication flags of a server, and the administrator keys that it creates.
 
-use std::net::IpAddr;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 use ratequeue_api::Secret;
+use ratequeue_link::ListenAddress;
 
-use crate::cli::output::print;
-use crate::server::run::Running;
+use super::run::Running;
+use crate::auth::secret;
+use crate::exit::{Exit, Failed};
 
-/// Who may call.
+/// Bytes that are read from `--admin-key-file`. A key has 84.
+const KEY_FILE_BYTES_MAX: u64 = 1024;
+
+/// Authentication flags.
 #[derive(Debug, Args)]
-pub struct Callers {
-    /// Whether callers need an API key: on or off. On, unless it listens on a loopback address only
+#[command(next_help_heading = "Authentication")]
+pub struct AuthArgs {
+    /// Require API keys [default: on, or off if --http is a loopback address]
     #[arg(
-        long, env = "RATEQUEUE_AUTH", value_enum, value_name = "WHETHER",
+        long, env = "RATEQUEUE_AUTH", value_enum, value_name = "MODE",
         num_args = 0..=1, require_equals = true, default_missing_value = "on"
     )]
-    auth: Option<Auth>,
-    /// Shows /metrics to callers without an API key too
+    auth: Option<Mode>,
+    /// Serve /metrics without an API key
     #[arg(long, env = "RATEQUEUE_OPEN_METRICS", value_parser = BoolishValueParser::new())]
     pub open_metrics: bool,
-    /// Makes another API key that allows everything, and prints it: for who has lost the last one
+    /// Read the first administrator key from a file instead of generating it. Has no effect once
+    /// the cluster has keys
+    #[arg(long, env = "RATEQUEUE_ADMIN_KEY_FILE", hide_env_values = true, value_name = "FILE")]
+    admin_key_file: Option<PathBuf>,
+    /// Create and print another administrator key, to recover from a lost one
     #[arg(long)]
     new_admin_key: bool,
 }
 
-/// Whether callers need an API key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Auth {
+enum Mode {
     On,
     Off,
 }
 
-impl Callers {
-    /// Whether they need a key where the server listens at this address.
-    pub fn need_keys(&self, ip: IpAddr) -> bool {
-        self.auth.map_or_else(|| !ip.to_canonical().is_loopback(), |auth| auth == Auth::On)
+impl AuthArgs {
+    /// Decides whether a node at this address requires keys, and warns if it is exposed without.
+    pub fn requires_keys(&self, http: &ListenAddress) -> bool {
+        if self.auth == Some(Mode::Off) && !http.is_loopback() {
+            tracing::warn!(
+                "{http} is open: --auth=off requires no API keys, so any client that reaches it \
+                 has full access. Restrict access with a firewall or a private network"
+            );
+        }
+        self.auth.map_or(!http.is_loopback(), |mode| mode == Mode::On)
     }
 
-    /// Prints the API keys that a node makes for who runs it, each this once: the first one of a node
-    /// that is alone, and another that is asked for, once the cluster decides.
-    pub fn tell_keys(&self, node: &mut Running) {
+    /// Reads and validates `--admin-key-file`. No error contains any of its content.
+    pub fn admin_key(&self) -> Result<Option<Secret>, Failed> {
+        let Some(path) = &self.admin_key_file else { return Ok(None) };
+        let invalid = |why: &str| {
+            // The flag may have been given the key itself.
+            let text = format!("--admin-key-file {}: {why}", path.display());
+            Failed::new(Exit::Usage, secret::redact(&text))
+        };
+        let mut text = String::new();
+        File::open(path)
+            .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text))
+            .map_err(|error| invalid(&error.to_string()))?;
+        if secret::parse(text.trim()).is_none() {
+            return Err(invalid(
+                "expected rq_, 16 hex digits, _ and 64 hex digits. Generate a key with: \
+                 echo \"rq_$(openssl rand -hex 8)_$(openssl rand -hex 32)\"",
+            ));
+        }
+        Ok(Some(Secret::new(text.trim().to_owned())))
+    }
+
+    /// Prints the first key of a single-node cluster, and the key of `--new-admin-key` as soon as
+    /// the cluster has created it.
+    pub fn print_keys(&self, node: &mut Running) {
+        let print = |key: &Secret| drop(io::stdout().write_all(administrator_key(key).as_bytes()));
         if let Some(key) = node.first_key.take() {
-            print(&administrator_key(&key));
+            print(&key);
         }
-        if !self.new_admin_key {
-            return;
+        if self.new_admin_key {
+            let creating = node.another_key();
+            tokio::spawn(async move {
+                match creating.await {
+                    Ok(key) => print(&key),
+                    Err(error) => eprintln!("ratequeue: cannot create an API key: {error}"),
+                }
+            });
         }
-        let making = node.another_key();
-        tokio::spawn(async move {
-            match making.await {
-                Ok(key) => print(&administrator_key(&key)),
-                Err(error) => eprintln!("ratequeue: no API key can be made: {error}"),
-            }
-        });
     }
 }
 
-/// An API key that allows everything, as it is told.
+/// Formats the message that shows a new administrator key.
 pub fn administrator_key(key: &Secret) -> String {
     format!(
-        "The API key of the administrator, shown this once:\n\n  export RATEQUEUE_API_KEY={}\n\n\
-         Commands take it from there; curl needs -H \"Authorization: Bearer $RATEQUEUE_API_KEY\". `ratequeue key create` makes \
-         others, which allow less.\n",
+        "Administrator API key (shown only once):\n\n  export RATEQUEUE_API_KEY={}\n\n\
+         The CLI reads this variable; curl needs -H \"Authorization: Bearer $RATEQUEUE_API_KEY\".\n\
+         Create keys with fewer scopes with `ratequeue key create`.\n",
         key.expose()
     )
 }

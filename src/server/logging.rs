@@ -1,44 +1,59 @@
-//! What a server logs, and where.
+//! The server's log: its filter, and redaction of API keys.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
+use crate::auth::secret;
 use crate::exit::{Exit, Failed};
 
-/// What is logged unless `RATEQUEUE_LOG` says otherwise. openraft would warn of each heartbeat to a
-/// node that is down, and call the end of its own core an error; what ends a group is logged by us.
+/// The default of `RATEQUEUE_LOG`. openraft is off because it warns about every heartbeat to a node
+/// that is down and logs its own shutdown as an error. RateQueue logs group failures itself.
 const DEFAULT: &str = "warn,openraft=off,audit=info,ratequeue=info,ratequeue_link=info,ratequeue_raft=info,ratequeue_storage=info";
 
-/// A text that does not say what is logged.
+/// An invalid value of `RATEQUEUE_LOG`.
 #[derive(Debug, thiserror::Error)]
 enum InvalidFilter {
     #[error(
-        "{0} is no level. Give one of error, warn, info, debug, trace and off, or TARGET=LEVEL, several separated by commas"
+        "{0} is not a log level. Use error, warn, info, debug, trace, off or TARGET=LEVEL, separated by commas"
     )]
     Level(String),
     #[error(transparent)]
     Filter(#[from] tracing_subscriber::filter::ParseError),
 }
 
-/// Begins to log to standard error, what `RATEQUEUE_LOG` says.
+/// Starts logging to standard error with the filter in `RATEQUEUE_LOG`.
 pub fn install() -> Result<(), Failed> {
     let filter = std::env::var("RATEQUEUE_LOG").unwrap_or_else(|_| DEFAULT.to_owned());
     let filter = parse(&filter)
         .map_err(|why| Failed::new(Exit::Usage, format!("RATEQUEUE_LOG is {filter:?}: {why}")))?;
-    let ansi = std::io::stderr().is_terminal();
+    let ansi = io::stderr().is_terminal();
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(|| Redacted)
         .with_ansi(ansi)
         .init();
     Ok(())
 }
 
+/// Standard error, with the secrets of API keys removed. Each write is one whole log line.
+struct Redacted;
+
+impl Write for Redacted {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        io::stderr().write_all(secret::redact(&String::from_utf8_lossy(line)).as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
 fn parse(text: &str) -> Result<EnvFilter, InvalidFilter> {
-    // The filter takes a lone word that is no level for the name of a target: a level with a typing
-    // error would log nothing.
+    // `EnvFilter` treats a bare word as a target, so a misspelled level would silence the log. Only
+    // known targets may stand alone.
     let is_word = |part: &&str| {
         !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == ':')
     };
@@ -46,6 +61,7 @@ fn parse(text: &str) -> Result<EnvFilter, InvalidFilter> {
         .split(',')
         .map(str::trim)
         .filter(is_word)
+        .filter(|word| !["ratequeue", "audit", "openraft"].iter().any(|t| word.starts_with(t)))
         .find(|word| word.parse::<LevelFilter>().is_err())
     {
         return Err(InvalidFilter::Level(word.to_owned()));
@@ -65,18 +81,14 @@ mod tests {
             "WARN",
             "off",
             "ratequeue=debug",
+            "ratequeue",
             DEFAULT,
             "warn,[acquire{resource=a}]=debug",
         ] {
             assert!(parse(good).is_ok(), "{good}");
         }
 
-        for (bad, word) in [
-            ("inof", "inof"),
-            ("warn,foo", "foo"),
-            ("ratequeue", "ratequeue"),
-            ("ratequeue=inof", ""),
-        ] {
+        for (bad, word) in [("inof", "inof"), ("warn,foo", "foo"), ("ratequeue=inof", "")] {
             let error = parse(bad).map(|_| ()).unwrap_err().to_string();
             assert!(error.contains(word), "{bad}: {error}");
         }

@@ -1,13 +1,7 @@
-//! A node at work: its folder, its groups, and the server in front of them, from the first
-//! connection to a clean stop. There is no command line and no signal in it, so a test can run one
-//! in its own process.
+//! The life cycle of a server, from the first connection to a clean shutdown. It involves no
+//! command line and no signals, so tests can run a node in-process.
 //!
-//! ```text
-//!   Listening::start   the address is taken: it answers for its health, and refuses the rest
-//!          .open       the folder is open, the groups are at work, everything is answered
-//!   Running::failed    a group cannot go on
-//!          .stop       leads nothing, answers who waits, closes, saves its state
-//! ```
+//! [`Listening`] serves health checks while the data directory is opened, and becomes [`Running`].
 
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -32,26 +26,26 @@ use crate::service::{Service, ServiceError, peer_handler};
 pub use crate::config::Scheme;
 pub use crate::http::conn::base_path::BasePath;
 pub use crate::node::descriptors::{Descriptors, TooFewFiles};
-pub use crate::node::{Ended, NodeOptions, Origin, ShutdownError, StartError};
+pub use crate::node::{Ended, NodeOptions, Origin, ShutdownError, StartError, WebOptions};
 pub use crate::telemetry::stats::{Pinned, TooManyPinned};
 
-/// Threads of consensus, one a core: two at least, so that a long entry holds up no heartbeat ...
+/// Consensus gets one thread per core, but at least two, so that a slow entry delays no heartbeat.
 const CONSENSUS_THREADS_MIN: usize = 2;
-/// ... and no more than two groups and their links can make use of.
+/// Two groups and their links cannot use more threads than this.
 const CONSENSUS_THREADS_MAX: usize = 8;
 
-/// How long a node that is alone may take to make its first API key.
-const FIRST_KEY_WITHIN: Duration = Duration::from_secs(10);
-/// How long a cluster may take to make another: its other nodes may still have to start.
-const ANOTHER_KEY_WITHIN: Duration = Duration::from_secs(600);
-/// Pause between two looks whether a cluster is formed.
-const FORMED_PAUSE: Duration = Duration::from_millis(20);
+/// The time that a single node may take to create its first API key.
+const FIRST_KEY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that a cluster may take to create a key. Its other nodes may not have started yet.
+const ANOTHER_KEY_TIMEOUT: Duration = Duration::from_secs(600);
+/// The polling interval while the cluster is bootstrapped.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The threads of the groups and the peer link. Nothing else runs on them, so that no call, however
-/// long, holds up a heartbeat, a vote or an entry.
+/// Builds the runtime of the Raft groups and the peer link. Nothing else runs on it, so a slow
+/// request cannot delay a heartbeat, a vote or an entry.
 ///
 /// # Errors
-/// When the system gives no threads.
+/// If the threads cannot be started.
 pub fn consensus_runtime() -> std::io::Result<Runtime> {
     let cores = std::thread::available_parallelism().map_or(CONSENSUS_THREADS_MIN, NonZero::get);
     let threads = cores.clamp(CONSENSUS_THREADS_MIN, CONSENSUS_THREADS_MAX);
@@ -62,17 +56,17 @@ pub fn consensus_runtime() -> std::io::Result<Runtime> {
         .build()
 }
 
-/// Why a node was not opened.
+/// A failure to open a node.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// What is wrong with it.
+    /// The node did not start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// It panicked.
+    /// Start-up panicked.
     #[error("cannot open: {0}")]
     Panicked(JoinError),
-    /// It is alone, and its first API key cannot be made.
-    #[error("no API key can be made: {0}")]
+    /// A single node could not create its first API key.
+    #[error("cannot create the first API key: {0}")]
     NoKey(#[from] ServiceError),
 }
 
@@ -84,7 +78,7 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// Serves a node's callers from now on; without `tls` in plain text.
+    /// Starts accepting connections, in plain text if `tls` is `None`.
     #[must_use]
     pub fn start(
         node: NodeId,
@@ -98,14 +92,15 @@ impl Listening {
         Self { server, serving }
     }
 
-    /// Opens the node, which may take long, and answers everything.
+    /// Opens the node, which may take a long time, and starts serving all routes.
     ///
     /// # Errors
-    /// [`OpenError`] says what is wrong and what to do.
+    /// [`OpenError`] names the cause and the remedy.
     pub async fn open(self, options: NodeOptions, data: PathBuf) -> Result<Running, OpenError> {
         let runtime = Handle::current();
-        let makes_key = options.requires_keys && options.cluster.ids().len() == 1;
-        // On a thread of its own: it reads the disk, and the server answers meanwhile.
+        let creates_key = (options.requires_keys || options.admin_key.is_some())
+            && options.cluster.ids().len() == 1;
+        // Opening blocks on the disk, and health checks must be served meanwhile.
         let opening =
             tokio::task::spawn_blocking(move || runtime.block_on(Node::open(options, &data)));
         let node = Arc::new(opening.await.map_err(OpenError::Panicked)??);
@@ -122,6 +117,7 @@ impl Listening {
                     node.count(),
                     node.answer(relay),
                     node.watch_regions(),
+                    install_admin_key(&node),
                     async { node.joined().await.sweep().await },
                     cluster::drive(&node),
                     cluster::tell_address(&node)
@@ -131,121 +127,135 @@ impl Listening {
         let working = working.abort_handle();
 
         let Self { server, serving } = self;
-        // As `cluster init` does for others, and before anybody can ask for it.
-        let first_key =
-            if makes_key { service.administrator_key(true, FIRST_KEY_WITHIN).await? } else { None };
+        // Before the routes open, so that no client can claim the first key.
+        let first_key = if creates_key {
+            service.administrator_key(true, FIRST_KEY_TIMEOUT).await?
+        } else {
+            None
+        };
         server.open(router);
         Ok(Running { node, server, serving, working, first_key, _relay: relay })
     }
 }
 
-/// A node at work.
+/// Installs the key of `--admin-key-file` once the node has joined a cluster that has no keys.
+async fn install_admin_key(node: &Arc<Node>) {
+    if node.options.admin_key.is_none() {
+        return;
+    }
+    node.joined().await;
+    let service = Service::new(Arc::clone(node));
+    while let Err(error) = service.administrator_key(true, ANOTHER_KEY_TIMEOUT).await {
+        tracing::debug!(%error, "the key of --admin-key-file is not installed yet");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// A running node.
 pub struct Running {
     node: Arc<Node>,
     server: Arc<Server>,
     serving: JoinHandle<()>,
     working: tokio::task::AbortHandle,
-    /// The API key that it has made for who runs it.
+    /// The first API key, if this start generated it.
     pub first_key: Option<Secret>,
-    /// The node answers what others pass on for as long as it is there.
+    /// Keeps the handler of relayed requests alive.
     _relay: Arc<dyn Calls>,
 }
 
 impl Running {
-    /// Makes another API key that allows everything, for whoever has lost the last one. The cluster
-    /// may take a while until it decides.
+    /// Creates another administrator key, waiting for a quorum if necessary.
     pub fn another_key(&self) -> impl Future<Output = Result<Secret, ServiceError>> + Send + use<> {
         let service = Service::new(Arc::clone(&self.node));
         async move {
-            let key = service.administrator_key(false, ANOTHER_KEY_WITHIN).await?;
+            let key = service.administrator_key(false, ANOTHER_KEY_TIMEOUT).await?;
             key.ok_or_else(ServiceError::contradiction)
         }
     }
 
-    /// The same node, for who forms its cluster.
+    /// Returns a handle for bootstrapping the cluster.
     pub fn founder(&self) -> Founder {
         Founder { node: Arc::clone(&self.node) }
     }
 
-    /// Resolves when a group has failed and the process has to end; says why.
+    /// Resolves with the cause when a group has failed and the process must exit.
     pub async fn failed(&self) -> Ended {
         self.node.failed().await
     }
 
-    /// Answers nothing more: what a node whose disk failed would say is worth nothing.
-    pub fn give_up(&self) {
+    /// Stops serving immediately. Responses of a node whose disk has failed cannot be trusted.
+    pub fn abort(&self) {
         self.node.stop();
     }
 
-    /// Stops it cleanly. For as long as `drain` it says that it is not ready, and still takes calls.
+    /// Shuts down gracefully. During `drain` the node reports unready but still serves requests.
     ///
     /// # Errors
-    /// When the state could not be saved; the next start reads it from the log.
+    /// If the state could not be saved. The next start recovers it from the log.
     pub async fn stop(self, drain: Duration) -> Result<(), ShutdownError> {
         self.node.leave();
         tokio::join!(self.node.hand_over(), tokio::time::sleep(drain));
         self.node.stop();
         self.server.close();
-        // It ends by itself, in bounded time, now that the node is stopping.
+        // The server finishes in bounded time once the node is stopping.
         let _ = self.serving.await;
         self.working.abort();
         self.node.shutdown().await
     }
 }
 
-/// A node that forms its cluster by itself.
+/// A handle for bootstrapping the cluster of a running node.
 pub struct Founder {
     node: Arc<Node>,
 }
 
-/// What has come of the first API key of a cluster.
+/// The result of [`Founder::first_key`].
 #[derive(Debug)]
 pub enum FirstKey {
-    /// This node asks for none.
+    /// The node requires no keys, or the operator has supplied the first one.
     NotNeeded,
-    /// There was none, and this is it.
+    /// A newly generated key.
     Made(Secret),
-    /// There are keys.
+    /// The cluster already has keys.
     Exists,
 }
 
 impl Founder {
-    /// Whether there is a cluster already, as far as the node knows.
+    /// Returns true if this node knows the cluster to be bootstrapped.
     pub fn is_formed(&self) -> bool {
         self.node.member().is_some() && self.node.founds().is_none()
     }
 
-    /// Resolves once somebody asks this node to form it.
+    /// Resolves when a client asks this node to bootstrap the cluster.
     pub async fn asked(&self) {
         self.node.forming.asked().await;
     }
 
-    /// Says to whoever asks what it waits for.
+    /// Publishes the reason why the bootstrap has not finished.
     pub fn waits_for(&self, what: &str) {
         self.node.forming.waits_for(what);
     }
 
-    /// Resolves when there is one.
+    /// Resolves when the cluster is bootstrapped.
     pub async fn formed(&self) {
         while !self.is_formed() {
-            tokio::time::sleep(FORMED_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Makes the first API key, which allows everything, unless there is one. Waits for as long as the
-    /// cluster decides nothing.
+    /// Creates the first administrator key unless the cluster has keys. Waits for a quorum.
     pub async fn first_key(&self) -> FirstKey {
         let service = Service::new(Arc::clone(&self.node));
-        if !service.requires_keys() {
+        if !service.options().requires_keys || service.options().admin_key.is_some() {
             return FirstKey::NotNeeded;
         }
         while !service.has_keys() {
-            match service.administrator_key(true, ANOTHER_KEY_WITHIN).await {
+            match service.administrator_key(true, ANOTHER_KEY_TIMEOUT).await {
                 Ok(Some(key)) => return FirstKey::Made(key),
                 Ok(None) => break,
-                Err(error) => tracing::debug!(%error, "the first API key is not made yet"),
+                Err(error) => tracing::debug!(%error, "the first API key is not created yet"),
             }
-            tokio::time::sleep(FORMED_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         FirstKey::Exists
     }

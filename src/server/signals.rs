@@ -1,15 +1,18 @@
-//! The signals that end a command.
+//! Signal handling for the server and for long-running commands.
 
+use std::sync::Arc;
+
+use ratequeue_tls::Certificates;
 use rustix::process::{Pid, Signal as Number, kill_process};
 use tokio::process::Child;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::{Exit, Failed};
 
-/// A signal that asks the program to end.
+/// A signal that requests termination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// SIGHUP: the terminal or the connection is gone.
+    /// SIGHUP: the terminal or the SSH connection has closed.
     Hangup,
     /// SIGINT, from Ctrl-C.
     Interrupt,
@@ -18,7 +21,7 @@ pub enum Ending {
 }
 
 impl Ending {
-    /// 128 and the signal's number, as shells say it.
+    /// Returns 128 plus the signal number, as shells do.
     pub fn code(self) -> u8 {
         match self {
             Self::Hangup => 129,
@@ -27,12 +30,12 @@ impl Ending {
         }
     }
 
-    /// The end of a command that was interrupted.
+    /// Returns the exit status of a command that this signal interrupted.
     pub fn exit(self) -> Exit {
         Exit::Code(self.code())
     }
 
-    /// Passes the signal on to a process that we started.
+    /// Forwards the signal to a child process.
     pub fn pass_on(self, child: &Child) {
         let number = match self {
             Self::Hangup => Number::HUP,
@@ -43,35 +46,40 @@ impl Ending {
         let sent =
             i32::try_from(id).ok().and_then(Pid::from_raw).map(|pid| kill_process(pid, number));
         if let Some(Err(error)) = sent {
-            eprintln!("ratequeue: the signal could not be passed on to process {id}: {error}");
+            eprintln!("ratequeue: cannot forward the signal to process {id}: {error}");
         }
     }
 }
 
-/// The handlers of SIGHUP, SIGINT and SIGTERM. From when they are installed on, none ends the
-/// program by itself.
+/// Handlers for SIGHUP, SIGINT and SIGTERM. Once installed, these signals no longer kill the
+/// process.
 #[derive(Debug)]
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
-    /// None under `nohup`: the program is to outlive its terminal.
+    /// `None` under `nohup`, where the process should outlive its terminal.
     hangup: Option<Signal>,
 }
 
 impl Signals {
     /// Installs the handlers.
     pub fn install() -> Result<Self, Failed> {
+        Self::with_hangup(!is_hangup_ignored())
+    }
+
+    fn with_hangup(handles_hangup: bool) -> Result<Self, Failed> {
         let install = |kind| {
-            signal(kind)
-                .map_err(|error| Failed::new(Exit::Failed, format!("no signal handler: {error}")))
+            signal(kind).map_err(|error| {
+                Failed::new(Exit::Failed, format!("cannot install a signal handler: {error}"))
+            })
         };
-        let hangup = if is_hangup_ignored() { None } else { Some(install(SignalKind::hangup())?) };
+        let hangup = handles_hangup.then(|| install(SignalKind::hangup())).transpose()?;
         let interrupt = install(SignalKind::interrupt())?;
         let terminate = install(SignalKind::terminate())?;
         Ok(Self { interrupt, terminate, hangup })
     }
 
-    /// Waits for the next signal. Nothing is lost if the future is dropped.
+    /// Waits for the next signal. Cancel safe.
     pub async fn next(&mut self) -> Ending {
         let hangup = async {
             match &mut self.hangup {
@@ -86,18 +94,54 @@ impl Signals {
         }
     }
 
-    /// A signal that has come already.
+    /// Returns a signal that has already arrived.
     pub async fn pending(&mut self) -> Option<Ending> {
         tokio::select! {
             biased;
             ending = self.next() => Some(ending),
-            // Lets the runtime look at what the operating system has for it.
+            // Lets the runtime poll for signals once.
             () = tokio::task::yield_now() => None,
         }
     }
 }
 
-/// Whether SIGHUP was ignored when the program began. A handler would undo that.
+/// The signals of a server. SIGHUP reloads the certificates, as renewal hooks expect, unless the
+/// server is interactive: it then stops with its terminal.
+#[derive(Debug)]
+pub struct ServerSignals {
+    signals: Signals,
+    stops_on_hangup: bool,
+    certificates: Vec<Arc<Certificates>>,
+}
+
+impl ServerSignals {
+    pub fn install(
+        is_interactive: bool,
+        certificates: Vec<Arc<Certificates>>,
+    ) -> Result<Self, Failed> {
+        let stops_on_hangup = is_interactive && !is_hangup_ignored();
+        Ok(Self { signals: Signals::with_hangup(true)?, stops_on_hangup, certificates })
+    }
+
+    /// Waits for a signal that stops the server.
+    pub async fn next(&mut self) -> Ending {
+        loop {
+            let signal = self.signals.next().await;
+            if signal != Ending::Hangup || self.stops_on_hangup {
+                return signal;
+            }
+            tracing::info!(
+                certificates = self.certificates.len(),
+                "SIGHUP: reloading certificates"
+            );
+            for certificates in &self.certificates {
+                certificates.reload().await;
+            }
+        }
+    }
+}
+
+/// Returns true if the process started with SIGHUP ignored. A handler would override that.
 fn is_hangup_ignored() -> bool {
     const HANGUP: u64 = 1;
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -1,11 +1,5 @@
-//! The certificates of a server, and where it may do without.
-//!
-//! ```text
-//!                     for callers                    for the other nodes
-//!   certificate       --tls-cert, --tls-key          --peer-cert, --peer-key     else --certs: node-N.crt, node-N.key
-//!   CA of the others  --certs: ca.crt, if any        --peer-ca                   else --certs: ca.crt
-//! ```
-//! A port that other machines reach needs certificates, or `--insecure`.
+//! The TLS flags of a server. A port that other machines can reach needs certificates or
+//! `--insecure`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,64 +13,83 @@ use ratequeue_tls::{CertificateError, Certificates, Clients, Files, PortTls, Sub
 use crate::config::Scheme;
 use crate::exit::{Exit, Failed};
 
-/// The certificates of a server
+/// TLS flags of both `dev` and `node`.
 #[derive(Debug, Args)]
-pub struct ServerTls {
-    /// A folder with ca.crt, node-N.crt and node-N.key, as `ratequeue cert` makes it. N is the id of
-    /// the node. They serve callers and the other nodes
+#[command(next_help_heading = "TLS")]
+pub struct TlsArgs {
+    /// Directory with ca.crt, node-N.crt and node-N.key from `ratequeue cert`, where N is the node
+    /// id. Used for clients and peers
     #[arg(long, env = "RATEQUEUE_CERTS", value_name = "DIR")]
     certs: Option<PathBuf>,
-    /// The certificate for callers, when it is not the one in --certs
+    /// Certificate chain to present to clients; overrides --certs
     #[arg(long, env = "RATEQUEUE_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
-    /// Its private key
-    #[arg(long, env = "RATEQUEUE_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
+    /// Private key of --tls-cert
+    #[arg(
+        long,
+        env = "RATEQUEUE_TLS_KEY",
+        hide_env_values = true,
+        value_name = "FILE",
+        requires = "tls_cert"
+    )]
     tls_key: Option<PathBuf>,
-    /// Takes plain text from other machines. Beside certificates, a port takes both: for switching a
-    /// running cluster over
+    /// Accept plain text from other machines. With certificates, accept both plain text and TLS, to
+    /// migrate a running cluster
     #[arg(long, env = "RATEQUEUE_INSECURE", value_parser = BoolishValueParser::new())]
     insecure: bool,
 }
 
-/// The certificates for the other nodes, when they are not those in --certs
+/// TLS flags for the peer link.
 #[derive(Debug, Default, Args)]
-pub struct PeerCertificates {
-    /// The certificate for the other nodes, when it is not the one in --certs
+#[command(next_help_heading = "TLS")]
+pub struct PeerTlsArgs {
+    /// Certificate chain to present to peers; overrides --certs
     #[arg(long, env = "RATEQUEUE_PEER_CERT", value_name = "FILE", requires = "peer_key")]
     peer_cert: Option<PathBuf>,
-    /// Its private key
-    #[arg(long, env = "RATEQUEUE_PEER_KEY", value_name = "FILE", requires = "peer_cert")]
+    /// Private key of --peer-cert
+    #[arg(
+        long,
+        env = "RATEQUEUE_PEER_KEY",
+        hide_env_values = true,
+        value_name = "FILE",
+        requires = "peer_cert"
+    )]
     peer_key: Option<PathBuf>,
-    /// The CA of the cluster, when it is not the one in --certs
+    /// CA that signs the certificates of peers; overrides --certs
     #[arg(long, env = "RATEQUEUE_PEER_CA", value_name = "FILE")]
     peer_ca: Option<PathBuf>,
 }
 
-/// How the ports of a node are secured.
+/// The TLS configuration of a node's ports.
 #[derive(Debug)]
 pub struct Security {
     pub http: Option<PortTls>,
     pub peer: Option<PortTls>,
-    /// Those that take plain text from other machines.
+    /// The ports that accept plain text from other machines.
     pub insecure: Vec<Port>,
 }
 
 impl Security {
-    /// How the node is called.
+    /// Returns the URL scheme of the HTTP port.
     pub fn scheme(&self) -> Scheme {
         if self.http.is_some() { Scheme::Https } else { Scheme::Http }
     }
+
+    /// Returns the certificates of all ports.
+    pub fn certificates(&self) -> Vec<Arc<Certificates>> {
+        self.http.iter().chain(&self.peer).map(|port| Arc::clone(&port.certificates)).collect()
+    }
 }
 
-impl ServerTls {
-    /// Reads the certificates of a node of this cluster, and refuses what would be in plain text by
-    /// mistake. `peer` is where it listens for other nodes, if there are any.
-    pub fn read(
+impl TlsArgs {
+    /// Loads the node's certificates, and rejects an exposed port that would use plain text by
+    /// accident. `peer` is `None` for a single node.
+    pub fn load(
         self,
         node: &Subject,
         id: u64,
         http: &ListenAddress,
-        peer: Option<(&ListenAddress, PeerCertificates)>,
+        peer: Option<(&ListenAddress, PeerTlsArgs)>,
     ) -> Result<Security, Failed> {
         let port = |certificates| PortTls {
             certificates: Arc::new(certificates),
@@ -84,9 +97,9 @@ impl ServerTls {
             is_plain_allowed: self.insecure,
         };
 
-        let for_callers = self.for_callers(node, id);
-        let for_callers = for_callers.map(|(files, owner)| Certificates::read(files, owner));
-        let secured_http = for_callers.transpose().map_err(unusable)?.map(port);
+        let for_clients = self.for_clients(node, id);
+        let for_clients = for_clients.map(|(files, owner)| Certificates::read(files, owner));
+        let secured_http = for_clients.transpose().map_err(unusable)?.map(port);
         let (mut secured_peer, mut listens) =
             (None, vec![(Port::Http, http, secured_http.is_some())]);
         if let Some((address, given)) = peer {
@@ -104,38 +117,39 @@ impl ServerTls {
             if !self.insecure {
                 return Err(plain(port, address));
             }
+            warn_of_plain_text(port);
             insecure.push(port);
         }
         Ok(Security { http: secured_http, peer: secured_peer, insecure })
     }
 
-    /// The CA of the cluster, which callers need.
-    pub fn ca(&self) -> Option<PathBuf> {
+    /// Returns the path of the cluster's CA.
+    fn ca(&self) -> Option<PathBuf> {
         self.certs.as_ref().map(|certs| certs.join("ca.crt"))
     }
 
-    /// The CA that callers need for the certificate that they see, when it is that of the cluster.
-    pub fn ca_of_callers(&self) -> Option<PathBuf> {
+    /// Returns the cluster's CA if it signs the certificate that clients see.
+    pub fn ca_for_clients(&self) -> Option<PathBuf> {
         self.ca().filter(|_| self.tls_cert.is_none())
     }
 
-    /// The files for callers, and whose certificate it must be: any will do that is not the one of
-    /// the node in `--certs`.
-    fn for_callers(&self, node: &Subject, id: u64) -> Option<(Files, Option<Subject>)> {
+    /// Returns the files of the HTTP port and the subject that its certificate must have.
+    /// `--tls-cert` may have any subject.
+    fn for_clients(&self, node: &Subject, id: u64) -> Option<(Files, Option<Subject>)> {
         let clients = self.ca().map_or(Clients::Unknown, Clients::Optional);
         if let Some((cert, key)) = self.tls_cert.clone().zip(self.tls_key.clone()) {
             return Some((Files { cert, key, clients }, None));
         }
-        let (cert, key) = in_folder(self.certs.as_deref()?, id);
+        let (cert, key) = node_files(self.certs.as_deref()?, id);
         Some((Files { cert, key, clients }, Some(node.clone())))
     }
 }
 
-impl PeerCertificates {
+impl PeerTlsArgs {
     fn files(self, certs: Option<&Path>, id: u64) -> Result<Option<Files>, Failed> {
         let authority = self.peer_ca.or_else(|| Some(certs?.join("ca.crt")));
         let given = self.peer_cert.zip(self.peer_key);
-        match (given.or_else(|| Some(in_folder(certs?, id))), authority) {
+        match (given.or_else(|| Some(node_files(certs?, id))), authority) {
             (Some((cert, key)), Some(authority)) => {
                 Ok(Some(Files { cert, key, clients: Clients::Required(authority) }))
             }
@@ -148,8 +162,8 @@ impl PeerCertificates {
     }
 }
 
-/// The certificate of a node and its key, in a folder that `ratequeue cert` made.
-pub fn in_folder(certs: &Path, id: u64) -> (PathBuf, PathBuf) {
+/// Returns the paths of a node's certificate and key in a directory from `ratequeue cert`.
+pub fn node_files(certs: &Path, id: u64) -> (PathBuf, PathBuf) {
     (certs.join(format!("node-{id}.crt")), certs.join(format!("node-{id}.key")))
 }
 
@@ -158,19 +172,28 @@ fn usage(text: impl Into<String>) -> Failed {
 }
 
 fn unusable(error: CertificateError) -> Failed {
-    let text = format!("{error}. `ratequeue cert` makes certificates for a cluster");
+    let text = format!("{error}. `ratequeue cert` generates certificates for a cluster");
     usage(text)
 }
 
 fn plain(port: Port, address: &ListenAddress) -> Failed {
-    let (flag, who) = match port {
-        Port::Http => ("--http", "callers"),
-        Port::Peer => ("--peer", "nodes"),
-    };
+    let flag = if port == Port::Http { "--http" } else { "--peer" };
     usage(format!(
-        "{flag} {address} is reached from other machines, and {who} would talk there in plain text. Give the node certificates \
-         (--certs DIR; `ratequeue cert` makes them), or allow it with --insecure (RATEQUEUE_INSECURE=true)"
+        "{flag} {address} is reachable from other machines and would use plain text. Provide \
+         certificates with --certs DIR (see `ratequeue cert`), or allow plain text with --insecure \
+         (RATEQUEUE_INSECURE=true)"
     ))
+}
+
+fn warn_of_plain_text(port: Port) {
+    match port {
+        Port::Http => tracing::warn!(
+            "--insecure: clients may use plain text, which anyone on the network can read and modify"
+        ),
+        Port::Peer => tracing::warn!(
+            "--insecure: anyone who reaches the peer port is trusted as a node and has full access"
+        ),
+    }
 }
 
 #[cfg(test)]
@@ -184,16 +207,16 @@ mod tests {
         #[derive(clap::Parser)]
         struct Line {
             #[command(flatten)]
-            tls: ServerTls,
+            tls: TlsArgs,
             #[command(flatten)]
-            peer: PeerCertificates,
+            peer: PeerTlsArgs,
         }
         let line = <Line as clap::Parser>::try_parse_from([&["node"], args].concat());
         let line = line.map_err(|error| error.to_string())?;
         let peer: Option<ListenAddress> = peer.map(|peer| peer.parse().unwrap());
         let peer = peer.as_ref().map(|address| (address, line.peer));
         let node = Subject::node("demo", 1);
-        line.tls.read(&node, 1, &http.parse().unwrap(), peer).map_err(|failed| failed.text)
+        line.tls.load(&node, 1, &http.parse().unwrap(), peer).map_err(|failed| failed.text)
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::disconnect::DisconnectGuard;
 use super::error::{Cause, ServiceError};
 use super::router::{CallKind, Handled, Router, decided};
 use super::{Answered, Incoming, Service};
-use crate::auth::caller::Denied;
+use crate::auth::Denied;
 use crate::node::Node;
 
 /// How long a granted call waits for this node to catch up with the leader, to tell what is left.
@@ -97,7 +97,7 @@ impl Service {
         unanswered: DisconnectGuard,
         call: &Incoming,
     ) -> Result<DisconnectGuard, ServiceError> {
-        if self.counts(&call.caller) {
+        if self.is_valid(&call.caller) {
             return Ok(unanswered);
         }
         unanswered.given_up();

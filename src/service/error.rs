@@ -4,7 +4,7 @@ use ratequeue_api::cluster::NodeView;
 use ratequeue_limiter::{BadName, Refusal, ResourceName};
 use ratequeue_raft::{ChangeError, CheckpointSkipped, Group, NotCopied, SubmitError};
 
-use crate::auth::caller::Denied;
+use crate::auth::Denied;
 use crate::cluster::Refused;
 use crate::config::InvalidNode;
 use crate::node::slow_reads::NotRead;
@@ -160,7 +160,7 @@ impl ServiceError {
             | Cause::Change(_)
             | Cause::InvalidNode { .. }
             | Cause::Denied(
-                Denied::Unauthenticated | Denied::Forbidden(_) | Denied::KeyToldBefore(_),
+                Denied::Unauthenticated | Denied::Forbidden(_) | Denied::SecretAlreadyReturned(_),
             )
             | Cause::NotForThisNode(_) => true,
             Cause::Unavailable(_)

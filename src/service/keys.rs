@@ -1,12 +1,12 @@
-//! API keys: who calls, and making, rotating and revoking keys.
+//! Authentication of requests, and creation, rotation and revocation of API keys.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ratequeue_api::Secret;
 use ratequeue_limiter::{
-    Action, ApiKey, ChangeKey, Command, KeyChange, KeyId, KeyName, NamePattern, Refusal, Reply,
-    RequestId, Scope,
+    Action, ApiKey, ChangeKey, Command, KeyChange, KeyId, KeyName, LeaseId, NamePattern, Refusal,
+    Reply, RequestId, Scope, SecretDigest,
 };
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, sleep};
@@ -14,148 +14,175 @@ use tokio::time::{Instant, sleep};
 use super::error::{Cause, ServiceError};
 use super::router::decided;
 use super::{Decided, Service};
-use crate::auth::caller::{Caller, Denied};
-use crate::auth::keyring::{new_secret, unix_ms};
-use crate::auth::quotas::KeyQuota;
-use crate::node::{Member, Origin};
+use crate::auth::keyring::unix_ms;
+use crate::auth::{Caller, Credentials, Denied, Permit, Traffic, secret};
+use crate::node::NodeOptions;
 
-/// Pause between two tries to make a key in a cluster that does not decide yet.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The delay between attempts to create a key while the cluster is starting.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often a long-running request checks that its key is still valid.
+const VALIDITY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a call shows of who makes it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Credentials<'a> {
-    Nothing,
-    /// An API key, as its caller has written it.
-    Key(&'a str),
-    /// A certificate that stands for this API key.
-    Certificate(KeyId),
-}
-
-/// What a new API key shall be.
+/// The settings of a new API key.
 #[derive(Debug, Clone)]
 pub struct KeyDraft {
     pub name: KeyName,
     pub scopes: Arc<[Scope]>,
     pub requests_per_s: Option<u32>,
-    pub lives: Option<Duration>,
+    pub lifetime: Option<Duration>,
 }
 
 impl KeyDraft {
-    /// A key that allows everything.
-    pub fn administrator() -> Option<Self> {
+    /// Returns a key with every scope and no expiry.
+    fn administrator() -> Option<Self> {
         let actions = [Action::Acquire, Action::Read, Action::Resources, Action::Cluster];
         let all = NamePattern::new("*").ok()?;
         let scopes = actions.map(|action| Scope { action, resources: vec![all.clone()] });
         let name = KeyName::new("administrator").ok()?;
-        Some(Self { name, scopes: scopes.into(), requests_per_s: None, lives: None })
+        Some(Self { name, scopes: scopes.into(), requests_per_s: None, lifetime: None })
+    }
+
+    fn into_key(self, id: KeyId, secret: SecretDigest) -> Arc<ApiKey> {
+        let now_ms = unix_ms();
+        Arc::new(ApiKey {
+            id,
+            name: self.name,
+            scopes: self.scopes,
+            requests_per_s: self.requests_per_s,
+            secret,
+            previous: Vec::new(),
+            created_at_ms: now_ms,
+            expires_at_ms: self.lifetime.map(|lifetime| after(now_ms, lifetime)),
+        })
+    }
+}
+
+impl From<Denied> for ServiceError {
+    fn from(denied: Denied) -> Self {
+        Cause::Denied(denied).into()
     }
 }
 
 impl Service {
-    /// Whether callers need an API key here.
-    pub fn requires_keys(&self) -> bool {
-        self.node.options.requires_keys
+    /// Returns the options that the node was started with.
+    pub fn options(&self) -> &NodeOptions {
+        &self.node.options
     }
 
-    /// Whether the metrics are shown to callers without one.
-    pub fn opens_metrics(&self) -> bool {
-        self.node.options.opens_metrics
-    }
-
-    /// Whether the web pages of this origin may call, wherever they are from.
-    pub fn allows_origin(&self, origin: &str) -> bool {
-        self.origins().iter().any(|allowed| allowed.as_str() == origin)
-    }
-
-    /// The origins whose web pages may call.
-    pub fn origins(&self) -> &[Origin] {
-        &self.node.options.origins
-    }
-
-    /// Who calls, by what the call shows; and its admission, which lasts until it is
-    /// dropped.
+    /// Identifies the client of a request.
     ///
     /// # Errors
-    /// When there is none, or it does not count; and when it calls too often.
-    pub async fn authenticate(
+    /// If a key is required and is missing or invalid, or cannot be verified without a quorum.
+    pub async fn authenticate(&self, credentials: Credentials<'_>) -> Result<Caller, ServiceError> {
+        let Some(global) = self.key_store() else {
+            let key = self.global().and_then(|global| credentials.verify_locally(global));
+            return Ok(Caller::Unrestricted(key.map(|key| key.id)));
+        };
+        if self.awaits_restored_nodes() {
+            // Only the bootstrap routes work in this state.
+            return Ok(Caller::Bootstrap);
+        }
+        match self.node.keyring.verify(global, credentials).await? {
+            Some(key) => Ok(Caller::Key(key)),
+            None if self.has_keys() => Err(Denied::Unauthenticated.into()),
+            // A key, if one was presented, belongs to another cluster.
+            None => Ok(Caller::Bootstrap),
+        }
+    }
+
+    /// Returns false once the caller's key is revoked or expired, or once a caller without a key
+    /// needs one.
+    pub fn is_valid(&self, caller: &Caller) -> bool {
+        let Some(global) = self.key_store() else { return true };
+        match caller {
+            Caller::Unrestricted(_) => false,
+            Caller::Bootstrap => !self.has_keys() || self.awaits_restored_nodes(),
+            Caller::Key(key) => key.is_still_valid(global),
+        }
+    }
+
+    /// Returns false if keys are enforced and the key with this id is revoked or expired.
+    pub fn is_key_valid(&self, id: KeyId) -> bool {
+        let is_valid = |global| Credentials::Certificate(id).verify_locally(global).is_some();
+        self.key_store().is_none_or(is_valid)
+    }
+
+    /// Resolves within [`VALIDITY_INTERVAL`] after [`Self::is_valid`] becomes false.
+    pub async fn invalidated(&self, caller: &Caller) {
+        if !self.options().requires_keys {
+            return std::future::pending().await;
+        }
+        while self.is_valid(caller) {
+            sleep(VALIDITY_INTERVAL).await;
+        }
+    }
+
+    /// Counts a request against the quotas of its key until the permit is dropped.
+    pub fn admit(&self, caller: &Caller) -> Result<Option<Permit>, ServiceError> {
+        self.admit_as(caller, Traffic::General)
+    }
+
+    /// Like [`Self::admit`], for a request of the given class.
+    pub fn admit_as(
         &self,
-        shown: Credentials<'_>,
-        is_relayed: bool,
-    ) -> Result<(Caller, Option<KeyQuota>), ServiceError> {
-        let Some(member) = self.protected() else { return Ok((Caller::Anybody, None)) };
-        if self.waits_for_nodes() {
-            // It waits for its nodes, and there is nothing to call but what brings them.
-            return Ok((Caller::FirstComer, None));
-        }
-        let (keyring, global) = (&self.node.keyring, &member.global);
-        let known = match shown {
-            Credentials::Key(text) => keyring.find(global, text).await?,
-            Credentials::Certificate(id) => keyring.find_by_id(global, id).await?,
-            Credentials::Nothing => None,
-        };
-        let key = match known {
-            Some(key) => key,
-            None if has_keys(global) => {
-                return Err(Cause::from(Denied::Unauthenticated).into());
-            }
-            // What he shows is of another cluster.
-            None => return Ok((Caller::FirstComer, None)),
-        };
-
-        let caller = Caller::Key(key);
-        // A relayed call has its place at the node to which it came.
-        let admitted = if is_relayed { None } else { self.admit(&caller)? };
-        Ok((caller, admitted))
+        caller: &Caller,
+        traffic: Traffic,
+    ) -> Result<Option<Permit>, ServiceError> {
+        let Some(key) = caller.key() else { return Ok(None) };
+        Ok(self.node.keyring.quotas.admit(key, traffic).map_err(Denied::from)?)
     }
 
-    /// Admits one more call of a caller, until what is given is dropped.
-    ///
-    /// # Errors
-    /// When its API key calls too often, or has too many calls under way.
-    pub fn admit(&self, caller: &Caller) -> Result<Option<KeyQuota>, ServiceError> {
-        let Caller::Key(key) = caller else { return Ok(None) };
-        let admitted = self.node.keyring.admit(key);
-        admitted.map(Some).map_err(|not| Cause::from(Denied::from(not)).into())
+    /// Like [`Self::admit`], for an extend or a release.
+    pub fn admit_lease_update(
+        &self,
+        caller: &Caller,
+        group: &str,
+        lease: LeaseId,
+    ) -> Result<Option<Permit>, ServiceError> {
+        let is_own = self.is_own_lease(caller, group, lease);
+        self.admit_as(caller, if is_own { Traffic::OwnLeaseUpdate } else { Traffic::LeaseUpdate })
     }
 
-    /// Whether a caller is still what it was found to be. A key may have been revoked since, and
-    /// the node have become part of a cluster.
-    pub fn counts(&self, caller: &Caller) -> bool {
-        match (caller, self.protected()) {
-            (Caller::Anybody, protected) => protected.is_none(),
-            (Caller::FirstComer | Caller::Key(_), None) => true,
-            (Caller::FirstComer, Some(member)) => !self.is_keyed(&member.global),
-            (Caller::Key(key), Some(member)) => self.node.keyring.counts(&member.global, key),
-        }
+    /// Counts an event stream against the share of its key until the permit is dropped.
+    pub fn admit_stream(&self, caller: &Caller) -> Result<Option<Permit>, ServiceError> {
+        let permit = caller.key().map(|key| self.node.keyring.quotas.admit_stream(key.id));
+        Ok(permit.transpose().map_err(Denied::from)?)
     }
 
-    /// Whether one more call without a key that counts may be written down.
-    pub fn tells_denial(&self) -> bool {
-        self.node.keyring.tells_denial()
+    /// Returns true if the lease is in a group of this node and belongs to the caller's key.
+    pub fn is_own_lease(&self, caller: &Caller, group: &str, lease: LeaseId) -> bool {
+        let group = caller.key().and_then(|_| self.node.member()?.group_of(group));
+        let request = group.and_then(|group| group.read(|state| state.lease_request(lease)));
+        request.is_some_and(|(request, resource)| caller.owns(&request, &resource))
     }
 
-    /// Whether the cluster begins with a backup, and some of its nodes have not come yet.
-    pub fn waits_for_nodes(&self) -> bool {
+    /// Returns true if one more denied request may be written to the audit log.
+    pub fn may_log_denial(&self) -> bool {
+        self.node.keyring.quotas.may_log_denial()
+    }
+
+    /// Returns true while a cluster that is being restored from a backup lacks some of its nodes.
+    pub fn awaits_restored_nodes(&self) -> bool {
         self.node.member().is_some() && self.node.joined_member().is_err()
     }
 
-    /// Whether who has no key is refused. While a restored cluster waits for its nodes, there is
-    /// nothing to call but what brings them.
-    fn is_keyed(&self, global: &Group) -> bool {
-        has_keys(global) && !self.waits_for_nodes()
+    /// Returns true if this node has applied the creation of any key.
+    pub fn has_keys(&self) -> bool {
+        self.global().is_some_and(|global| global.read(|state| state.has_api_keys()))
     }
 
-    /// What keys protect here. A node that is part of no cluster has nothing that could be.
-    fn protected(&self) -> Option<&Member> {
-        self.node.member().filter(|_| self.requires_keys())
+    fn global(&self) -> Option<&Group> {
+        self.node.member().map(|member| &member.global)
     }
 
-    /// Makes an API key, and its secret, which is kept nowhere. `is_first`: only if there is no
-    /// other.
-    ///
-    /// # Errors
-    /// When there are too many, or the global group cannot be asked.
+    /// Returns the group that stores the keys, if they are enforced. A node that has not joined a
+    /// cluster has nothing to protect.
+    fn key_store(&self) -> Option<&Group> {
+        self.global().filter(|_| self.options().requires_keys)
+    }
+
+    /// Creates an API key and returns its secret, which is not stored. With `is_first`, fails if
+    /// the cluster already has a key.
     pub async fn create_key(
         &self,
         request: RequestId,
@@ -163,55 +190,26 @@ impl Service {
         is_first: bool,
     ) -> Result<Decided<(Arc<ApiKey>, Secret)>, ServiceError> {
         let id = KeyId(rand::random());
-        let (secret, digest) = new_secret(id);
-        let now_ms = unix_ms();
-        let lives_ms =
-            draft.lives.map(|lives| u64::try_from(lives.as_millis()).unwrap_or(u64::MAX));
-        let key = Arc::new(ApiKey {
-            id,
-            name: draft.name,
-            scopes: draft.scopes,
-            requests_per_s: draft.requests_per_s,
-            secret: digest,
-            previous: Vec::new(),
-            created_at_ms: now_ms,
-            expires_at_ms: lives_ms.map(|lives_ms| now_ms.saturating_add(lives_ms)),
-        });
-
-        let made = self.change_key(request, KeyChange::Create { key, is_first }).await?;
-        if made.value.secret != digest {
-            return Err(Cause::from(Denied::KeyToldBefore(made.value.id)).into());
-        }
-        Ok(made.map(|key| (key, secret)))
+        let (secret, digest) = secret::generate(id);
+        let change = KeyChange::Create { key: draft.into_key(id, digest), is_first };
+        with_secret(self.change_key(request, change).await?, secret, digest)
     }
 
-    /// Gives an API key a new secret; the present one counts for a while longer.
-    ///
-    /// # Errors
-    /// When there is no such key, or the global group cannot be asked.
+    /// Gives an API key a new secret. The current one stays valid for `overlap`.
     pub async fn rotate_key(
         &self,
         request: RequestId,
         id: KeyId,
         overlap: Duration,
     ) -> Result<Decided<(Arc<ApiKey>, Secret)>, ServiceError> {
-        let (secret, digest) = new_secret(id);
-        let overlap_ms = u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX);
+        let (secret, digest) = secret::generate(id);
         let now_ms = unix_ms();
-        let previous_until_ms = now_ms.saturating_add(overlap_ms);
+        let previous_until_ms = after(now_ms, overlap);
         let change = KeyChange::Rotate { id, secret: digest, now_ms, previous_until_ms };
-
-        let rotated = self.change_key(request, change).await?;
-        if rotated.value.secret != digest {
-            return Err(Cause::from(Denied::KeyToldBefore(id)).into());
-        }
-        Ok(rotated.map(|key| (key, secret)))
+        with_secret(self.change_key(request, change).await?, secret, digest)
     }
 
-    /// Ends an API key: no call with it succeeds where this is applied.
-    ///
-    /// # Errors
-    /// When there is no such key, or the global group cannot be asked.
+    /// Revokes an API key. Each node rejects it from the moment it applies the entry.
     pub async fn revoke_key(
         &self,
         request: RequestId,
@@ -220,10 +218,7 @@ impl Service {
         self.change_key(request, KeyChange::Revoke(id)).await
     }
 
-    /// Up to `max` API keys in the order of their ids, read linearizably.
-    ///
-    /// # Errors
-    /// When the global group cannot be asked.
+    /// Lists up to `max` API keys in order of id. The read is linearizable.
     pub async fn api_keys(
         &self,
         after: Option<KeyId>,
@@ -234,56 +229,55 @@ impl Service {
         Ok(global.read(|state| state.api_keys(after, max)))
     }
 
-    /// Makes an API key that allows everything, for whoever runs this process. `is_first`: only if
-    /// there is no key, and nothing when there is one.
+    /// Creates a key with every scope for the operator of this process, retrying for up to
+    /// `timeout` while the cluster starts.
     ///
-    /// # Errors
-    /// When the cluster does not come to decide `within` this time.
+    /// With `is_first`, does nothing if the cluster already has a key, and prefers the key of
+    /// `--admin-key-file`. Returns the key only if it was generated here.
     pub async fn administrator_key(
         &self,
         is_first: bool,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Option<Secret>, ServiceError> {
-        let until = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         let request = RequestId::new(&format!("admin-{:032x}", rand::random::<u128>()))
             .map_err(|_| ServiceError::contradiction())?;
         let draft = KeyDraft::administrator().ok_or_else(ServiceError::contradiction)?;
+        let supplied = self.options().admin_key.clone().filter(|_| is_first);
+        let is_generated = supplied.is_none();
+        let text = supplied.unwrap_or_else(|| secret::generate(KeyId(rand::random())).0);
+        let (id, digest) = secret::parse(text.expose()).ok_or_else(ServiceError::contradiction)?;
+        let key = draft.into_key(id, digest);
 
         loop {
-            // A disk that is full takes no command, and a node with a key needs none.
-            if is_first && self.knows_keys().await {
+            // Read first, so that a node with keys can start on a disk too full for a command.
+            if is_first && self.has_keys_linearizable().await {
                 return Ok(None);
             }
-            let error = match self.create_key(request.clone(), draft.clone(), is_first).await {
-                Ok(made) => return Ok(Some(made.value.1)),
-                Err(error) => error,
+            let change = KeyChange::Create { key: Arc::clone(&key), is_first };
+            let Err(error) = self.change_key(request.clone(), change).await else {
+                return Ok(is_generated.then_some(text));
             };
             if matches!(&*error.cause, Cause::Refused(Refusal::KeysExist)) {
                 return Ok(None);
             }
-
-            let is_early = matches!(
+            let is_starting = matches!(
                 &*error.cause,
                 Cause::NotJoined
                     | Cause::Unavailable(
                         SubmitError::FeatureNotEnabled { .. } | SubmitError::NoQuorum
                     )
             );
-            if !is_early || Instant::now() >= until {
+            if !is_starting || Instant::now() >= deadline {
                 return Err(error);
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Whether the cluster has API keys, as far as this node knows.
-    pub fn has_keys(&self) -> bool {
-        self.node.member().is_some_and(|member| has_keys(&member.global))
-    }
-
-    async fn knows_keys(&self) -> bool {
-        let Some(member) = self.node.member() else { return false };
-        member.global.read_barrier().await.is_ok() && self.has_keys()
+    async fn has_keys_linearizable(&self) -> bool {
+        let Some(global) = self.global() else { return false };
+        global.read_barrier().await.is_ok() && self.has_keys()
     }
 
     async fn change_key(
@@ -291,7 +285,7 @@ impl Service {
         request: RequestId,
         change: KeyChange,
     ) -> Result<Decided<Arc<ApiKey>>, ServiceError> {
-        let Member { global, .. } = self.node.joined_member()?;
+        let global = &self.node.joined_member()?.global;
         let command = Command::ChangeKey(ChangeKey { request, change });
         let (reply, index) = decided(global.submit(command).await?)?;
         let Reply::Key(key) = reply else { return Err(ServiceError::contradiction()) };
@@ -299,6 +293,19 @@ impl Service {
     }
 }
 
-fn has_keys(global: &Group) -> bool {
-    global.read(|state| state.has_api_keys())
+/// Pairs a changed key with its new secret. Fails if the change was a retry, whose stored result
+/// has the secret of the first attempt.
+fn with_secret(
+    changed: Decided<Arc<ApiKey>>,
+    secret: Secret,
+    digest: SecretDigest,
+) -> Result<Decided<(Arc<ApiKey>, Secret)>, ServiceError> {
+    if changed.value.secret != digest {
+        return Err(Denied::SecretAlreadyReturned(changed.value.id).into());
+    }
+    Ok(changed.map(|key| (key, secret)))
+}
+
+fn after(now_ms: u64, duration: Duration) -> u64 {
+    now_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }

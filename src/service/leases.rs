@@ -12,7 +12,7 @@ use super::disconnect::DisconnectGuard;
 use super::error::ServiceError;
 use super::router::{CallKind, Router, decided};
 use super::{Answered, Incoming, Service};
-use crate::auth::caller::Caller;
+use crate::auth::Caller;
 use crate::node::Node;
 use crate::node::slow_reads::PIECE;
 
@@ -203,7 +203,7 @@ pub(super) fn check_known(
     caller: &Caller,
     action: Action,
 ) -> Option<Result<bool, ServiceError>> {
-    if matches!(caller, Caller::Anybody) {
+    if caller.is_unrestricted() {
         return Some(Ok(true));
     }
     let (request, resource) = group.read(|state| state.lease_request(lease))?;

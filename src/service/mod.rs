@@ -34,11 +34,11 @@ use std::sync::Arc;
 
 use ratequeue_raft::{Group, NodeId};
 
-pub use crate::auth::caller::{Caller, Denied};
+pub use crate::auth::{Caller, Denied};
 pub use acquire::{Acquired, PendingResponse};
 pub use error::{Cause, ServiceError};
 pub use events::{EventCursor, EventQuery, EventStream, StreamItem};
-pub use keys::{Credentials, KeyDraft};
+pub use keys::KeyDraft;
 pub use leases::{LeaseCursor, LeasePage, LeaseQuery, ListState, ListedLease};
 pub use peers::{ApiHandler, peer_handler};
 pub use resources::{ResourcePage, ResourceQuery};

@@ -89,10 +89,13 @@ fn refusal(needs: &str, caller: &Caller) -> Option<u16> {
         caller.scopes.iter().any(|(a, pattern)| *a == action && patterns.contains(pattern))
     };
     let may = match (action, on) {
-        ("any key" | "any key; each item what its call needs alone", _) => true,
+        ("any key" | "any key; each item is checked separately", _) => true,
         (_, " on the resource") => has(&["a*", "*"]),
+        (_, " or `acquire` on the resource") => {
+            has(&["a*", "*"]) || caller.scopes.contains(&("acquire", "a*"))
+        }
         (_, " on `*`") => has(&["*"]),
-        (_, " on some resource; it speaks of those") => has(&["a*", "b*", "*"]),
+        (_, " on any resource; others are omitted") => has(&["a*", "b*", "*"]),
         ("cluster", _) => has(&["*"]),
         _ => panic!("nobody knows what {needs:?} means"),
     };
@@ -106,7 +109,7 @@ async fn every_route_asks_every_caller_for_what_it_needs() {
     admin.create("a1", json!({"slots": {"kind": "concurrency", "quota": 1000}})).await;
     let callers = callers(admin).await;
 
-    let (_, table) = API.split_once("| call | needs |\n|---|---|\n").unwrap();
+    let (_, table) = API.split_once("| Request | Requires |\n|---|---|\n").unwrap();
     let rows = table.lines().take_while(|line| !line.is_empty()).map(|line| {
         let (call, needs) = line.strip_prefix("| `").unwrap().split_once("` | ").unwrap();
         let (method, path) = call.split_once(' ').unwrap();
@@ -291,4 +294,67 @@ async fn metrics_can_be_open_to_all() {
     let nobody = Client::new(node.url());
     nobody.get("/metrics").await.is(200);
     nobody.get("/v1/resources").await.problem(401, "unauthenticated");
+}
+
+#[tokio::test]
+async fn a_throttled_key_keeps_and_releases_its_leases() {
+    let node = NodeInside::with_keys().await;
+    node.client.create("r", json!({"slots": {"kind": "concurrency", "quota": 100}})).await;
+    let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 1});
+    let worker = node.client.with_key(node.client.post("/v1/keys", body).await.str("key"));
+    let lease = worker.granted("r", json!({})).await.id();
+    eventually("acquires are throttled", async || {
+        (worker.acquire("r", json!({})).await.status == 429).then_some(())
+    })
+    .await;
+    for _ in 0..5 {
+        worker.extend(&lease, json!({})).await.is(200);
+        worker.lease(&lease).await.is(200);
+    }
+    worker.release(&lease).await.is(200);
+    eventually("requests about other leases are throttled", async || {
+        (worker.release("local.0").await.status == 429).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_unsupported_method_is_405_for_any_key() {
+    let node = NodeInside::with_keys().await;
+    let worker =
+        node.client.with_key(create(&node.client, &[("acquire", "*")], None).await.str("key"));
+    let response = worker.get("/v1/resources/r/acquire").await;
+    assert_eq!(response.problem(405, "method-not-allowed").header("allow"), Some("POST"));
+}
+
+#[tokio::test]
+async fn the_stream_limit_of_a_key_is_named() {
+    let node = NodeInside::with_keys().await;
+    let made = create(&node.client, &[("read", "*")], None).await;
+    let (http, mut streams) = (bare_client(), Vec::new());
+    for _ in 0..192 {
+        let request = http.get(format!("{}/v1/events", node.url())).bearer_auth(made.str("key"));
+        streams.push(request.send().await.unwrap().error_for_status().unwrap());
+    }
+    let rejected = node.client.with_key(made.str("key")).get("/v1/events").await;
+    rejected.problem(429, "too-many-requests").says(&["API key has 192 event streams"]);
+}
+
+#[tokio::test]
+async fn a_key_may_come_in_x_api_key() {
+    let node = NodeInside::with_keys().await;
+    let made = create(&node.client, &[("read", "*")], None).await;
+    let (client, key) = (Client::new(node.url()), made.str("key"));
+    let bearer = format!("Bearer {key}");
+    for headers in [
+        &[("X-API-Key", key)][..],
+        &[("X-API-Key", key), ("Authorization", "Basic dTpw")],
+        &[("X-API-Key", key), ("Authorization", "Bearer token-of-a-gateway")],
+        &[("X-API-Key", "key-of-a-gateway"), ("Authorization", &bearer)],
+    ] {
+        let own = client.call(Method::GET, "/v1/keys/self", headers, None).await;
+        assert_eq!(own.is(200).str("id"), made.str("id"));
+    }
+    let truncated = [("X-API-Key", &key[..60])];
+    client.call(Method::GET, "/v1/keys/self", &truncated, None).await.is(401);
 }

@@ -143,10 +143,10 @@ async fn bash_completes_commands_flags_and_names_of_resources() {
 async fn a_log_filter_with_a_typing_error_is_refused() {
     let tree = Tree::new();
     let data = tree.path().join("data");
-    for filter in ["inof", "foo", "warn,ratequeue"] {
+    for filter in ["inof", "foo", "warn,bar"] {
         let args = ["dev", "--http", "127.0.0.1:0", "--data", data.to_str().unwrap()];
         let output = run(&args, &[("RATEQUEUE_LOG", filter)]).await;
-        said(&output, 2, &["RATEQUEUE_LOG", filter, "is no level", "TARGET=LEVEL"]);
+        said(&output, 2, &["RATEQUEUE_LOG", filter, "is not a log level", "TARGET=LEVEL"]);
     }
 }
 

@@ -72,7 +72,7 @@ async fn idle_and_unread_connections_leave_room_for_callers() {
     }
 
     assert!(node.open_files() < FILES, "the log has descriptors left");
-    assert!(!node.stderr().contains("no connection can be accepted"), "{}", node.stderr());
+    assert!(!node.stderr().contains("cannot accept connections"), "{}", node.stderr());
     drop((unread, idle));
 }
 
@@ -184,7 +184,7 @@ async fn a_node_outlives_a_lack_of_descriptors() {
     let refused = newcomer(&node);
     let waiting = tokio::spawn(async move { refused.get("/healthz").await.status });
     eventually("it is out of descriptors", || async {
-        node.stderr().contains("no connection can be accepted").then_some(())
+        node.stderr().contains("cannot accept connections").then_some(())
     })
     .await;
     for _ in 0..20 {
@@ -195,7 +195,7 @@ async fn a_node_outlives_a_lack_of_descriptors() {
     prlimit(pid, Resource::Nofile, before).unwrap();
     assert_eq!(timeout(PROMPT, waiting).await.expect("it is accepted").unwrap(), 200);
     assert_eq!(
-        node.stderr().matches("no connection can be accepted").count(),
+        node.stderr().matches("cannot accept connections").count(),
         1,
         "it is said once"
     );

@@ -156,7 +156,7 @@ async fn what_is_no_name_is_told_why() {
     let node = node().await;
     let limits = json!({"limits": concurrency(1)});
     for (path, status, code, words) in [
-        ("azure/gpt-4.1", 404, "not-found", "/ is written %2F"),
+        ("azure/gpt-4.1", 404, "not-found", "as %2F"),
         ("azure%252Fgpt-4.1", 400, "bad-request", "encoded twice"),
         ("a%20b", 400, "bad-request", "it has ' '"),
         ("%C3%A9", 400, "bad-request", "it has 'é'"),

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
-use crate::harness::{Client, Start, concurrency, eventually, key_in, url_in};
+use crate::harness::{Client, Start, Tree, concurrency, eventually, key_in, run, url_in};
 
 fn files(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
@@ -64,6 +64,16 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
     let basic = format!("Basic {key}");
     nobody.call(Method::GET, "/v1/keys", &[("Authorization", &basic)], None).await.is(401);
     nobody.call(Method::GET, "/v1/keys", &[("Api-Key", &key)], None).await.is(401);
+    admin
+        .delete(&format!("/v1/keys/{other}"))
+        .await
+        .problem(404, "not-found")
+        .says(&["only its id"]);
+    let revoked =
+        run(&["key", "revoke", &other, "--url", &admin.url(), "--api-key", &key], &[]).await;
+    let expected = format!("{} revoked\n", made.str("id"));
+    assert_eq!(String::from_utf8_lossy(&revoked.stdout), expected, "{revoked:?}");
+    admin.with_key(&other).get("/v1/keys/self").await.is(401);
 
     let limits = fs::read_to_string(format!("/proc/{}/limits", node.id().unwrap())).unwrap();
     let core = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
@@ -79,4 +89,70 @@ async fn an_api_key_is_in_no_log_metric_file_or_error() {
             assert!(!text.contains(secret), "an API key in {}", path.display());
         }
     }
+}
+
+#[tokio::test]
+async fn forbidden_requests_cannot_flood_the_audit_log() {
+    let start = Start::with(&["dev", "--auth=on"]);
+    let (mut node, url, key) = started(&start).await;
+    let admin = Client::new(url).with_key(&key);
+    let made = admin.post("/v1/keys", json!({"name": "k", "scopes": [{"action": "read"}]})).await;
+    let reader = admin.with_key(made.str("key"));
+
+    let began = std::time::Instant::now();
+    for _ in 0..100 {
+        reader.delete("/v1/resources/r").await.is(403);
+        reader.delete("/v1/resources/bad%20name").await.is(400);
+    }
+    let allowed = 10 * (usize::try_from(began.elapsed().as_secs()).unwrap() + 2);
+    let logged = start.stderr().matches(r#""method":"DELETE""#).count();
+    assert!((10..=allowed).contains(&logged), "{logged} lines");
+    node.kill().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_retry_finds_its_lease_after_keys_are_enabled() {
+    let mut node = Start::dev().run().await;
+    node.client.create("r", concurrency(5)).await;
+    let scopes = json!([{"action": "acquire"}, {"action": "cluster"}]);
+    let made = node.client.post("/v1/keys", json!({"name": "k", "scopes": scopes})).await;
+    let acquire = async |url| {
+        let client = Client::new(url).with_key(made.str("key"));
+        client.keyed("/v1/resources/r/acquire", "job-1", json!({})).await.is(200).id()
+    };
+    let first = acquire(node.url()).await;
+    node.stop().await;
+
+    let (_node, url, _) =
+        started(&Start::with(&["dev", "--auth=on", "--new-admin-key"]).data(node.data())).await;
+    assert_eq!(acquire(url).await, first);
+}
+
+#[tokio::test]
+async fn the_first_key_may_come_from_a_file() {
+    let tree = Tree::new();
+    let [key, later] = ['a', 'b'].map(|digit| {
+        format!("rq_{}_{}", digit.to_string().repeat(16), digit.to_string().repeat(64))
+    });
+    let file = tree.file("admin-key", "");
+    let start = Start::with(&["dev", "--auth=on", "--admin-key-file", file.to_str().unwrap()]);
+
+    fs::write(&file, &key[..70]).unwrap();
+    assert_eq!(start.process().wait().await.unwrap().code(), Some(2));
+    assert!(start.stderr().contains("64 hex digits"), "{}", start.stderr());
+
+    // Once the cluster has a key, the file is ignored.
+    for content in [&key, &later] {
+        fs::write(&file, format!("{content}\n")).unwrap();
+        let mut node = start.process();
+        let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
+        let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
+        client.with_key(&key).get("/v1/keys").await.is(200);
+        client.with_key(&later).get("/v1/keys").await.is(401);
+        node.kill().await.unwrap();
+        while let Some(line) = lines.next_line().await.unwrap() {
+            assert!(!line.contains("rq_"), "{line}");
+        }
+    }
+    assert!(!start.stderr().contains(&key[20..60]), "{}", start.stderr());
 }

@@ -4,11 +4,12 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::harness::{Client, Node, Start, concurrency, eventually};
+use crate::harness::{Client, Node, Start, Tree, concurrency, eventually, program, url_in};
 use reqwest::Method;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 use tokio::time::timeout;
 
@@ -54,7 +55,7 @@ async fn opening() -> Opening {
 
 /// The address in a line of the log that says where a node listens.
 fn address(line: &str) -> Option<String> {
-    let (_, rest) = line.split_once("listening, and opening the data folder address=")?;
+    let (_, rest) = line.split_once("opening the data directory address=")?;
     Some(rest.split(' ').next()?.to_owned())
 }
 
@@ -64,7 +65,7 @@ async fn health_is_answered_while_the_folder_is_opened() {
     client.get("/healthz").await.is(200);
     for path in ["/readyz", "/startupz", "/v1/resources", "/v1/cluster", "/metrics", "/none"] {
         let answer = client.get(path).await;
-        answer.problem(503, "no-quorum").says(&["opening its data folder"]);
+        answer.problem(503, "no-quorum").says(&["opening its data directory"]);
         assert_eq!(answer.header("ratequeue-served-by"), Some("1"), "{path}");
     }
     let refused = client.keyed("/v1/resources/r/acquire", "mine", json!({})).await;
@@ -191,4 +192,20 @@ async fn a_node_begins_with_little_memory() {
     node.client.create("r", concurrency(1)).await;
     let memory = node.memory_mib();
     assert!(memory < 25, "{memory} MiB");
+}
+
+/// A name other than `localhost` may resolve to any address, so it counts as exposed.
+#[tokio::test]
+async fn a_node_that_listens_on_a_name_requires_keys() {
+    let tree = Tree::new();
+    // The resolver maps this name to 127.0.0.1 on every machine.
+    let name = "0x7f000001";
+    let mut command = program();
+    command.args(["dev", "--insecure", "--http", &format!("{name}:0"), "--data"]);
+    command.arg(tree.path().join("data")).stdout(std::process::Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let line = timeout(PROMPT, lines.next_line()).await.unwrap().unwrap().unwrap();
+    Client::new(url_in(&line).unwrap()).get("/v1/keys").await.problem(401, "unauthenticated");
+    child.kill().await.unwrap();
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use ratequeue_tls::issue::{Authority, Place};
 use reqwest::Method;
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -171,5 +172,43 @@ async fn plain_text_is_told_to_come_over_tls() {
         let output = run(&["resource", "list", "--url", &url], ca.as_slice()).await;
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!output.status.success() && said.contains(words), "{words}: {said}");
+    }
+}
+
+#[tokio::test]
+async fn sighup_reloads_the_certificates_and_the_node_keeps_running() {
+    let tree = Tree::new();
+    let certs = certify(&tree, false).await;
+    let node = start(&certs).await;
+
+    // The files are unchanged, so only the signal can cause this.
+    node.signal(Signal::HUP);
+    eventually("a reload", async || node.stderr().contains("reloaded certificates").then_some(()))
+        .await;
+    Client::trusting(node.url(), &certs.join("ca.crt")).get("/readyz").await.is(200);
+}
+
+#[tokio::test]
+async fn errors_never_quote_a_private_key() {
+    let tree = Tree::new();
+    let certs = certify(&tree, false).await;
+    let key = std::fs::read_to_string(certs.join("node-1.key")).unwrap();
+    let path = |path: PathBuf| path.display().to_string();
+    let (cert, good) = (path(certs.join("node-1.crt")), path(certs.join("node-1.key")));
+    let one_line = path(tree.file("one-line", &key.replace('\n', " ")));
+    let truncated = path(tree.file("truncated", &key[..150]));
+    let data = path(tree.path().join("data"));
+
+    for (cert, key_file, cause) in [
+        (&cert, &one_line, "no private key found: the file has no line breaks"),
+        (&one_line, &good, "no certificate found: the file has no line breaks"),
+        (&cert, &truncated, "malformed or truncated"),
+        (&cert, &key, "PEM text given instead of a file name"),
+    ] {
+        let env = [("RATEQUEUE_TLS_CERT", cert.as_str()), ("RATEQUEUE_TLS_KEY", key_file)];
+        let output = run(&["dev", "--http", "127.0.0.1:0", "--data", &data], &env).await;
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains(cause), "{error}");
+        assert!(!error.contains(&key[30..50]) && !error.contains('['), "{error}");
     }
 }

@@ -1,11 +1,14 @@
 //! How proxies, web pages and other protocols reach a node.
 
+use std::time::Duration;
+
 use axum::http::{Method, Request};
 use bytes::Bytes;
 use h2::client::SendRequest;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::harness::{Client, Start, concurrency, rate};
 
@@ -107,10 +110,10 @@ async fn a_proxy_may_show_it_below_a_path() {
     node.client.get("/v1/resources/r").await.is(200);
 
     let url = format!("{}/Rate/queue", node.client.url());
-    let wrong = ratequeue_api::client::Client::new(&url, None, std::time::Duration::from_secs(5));
+    let wrong = ratequeue_api::client::Client::new(&url, None, Duration::from_secs(5));
     assert!(wrong.unwrap().cluster().await.is_err(), "paths are told apart by case");
     let url = format!("{}/rate/queue", node.client.url());
-    let client = ratequeue_api::client::Client::new(&url, None, std::time::Duration::from_secs(5));
+    let client = ratequeue_api::client::Client::new(&url, None, Duration::from_secs(5));
     assert_eq!(client.unwrap().cluster().await.unwrap().name, "dev");
 }
 
@@ -127,7 +130,66 @@ async fn only_web_pages_that_are_named_may_call() {
     let body = || Some(json!({"limits": concurrency(1)}));
     let put = node.client.call(Method::PUT, "/v1/resources/r", &from(origin), body()).await;
     assert_eq!(put.is(201).header(allowed), Some(origin));
+    assert!(put.header("access-control-expose-headers").unwrap().contains("location"));
     let other = from("https://evil.example");
     let refused = node.client.call(Method::PUT, "/v1/resources/r", &other, body()).await;
     assert_eq!(refused.problem(403, "forbidden").header(allowed), None);
+}
+
+#[tokio::test]
+async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
+    let node = Start::with(&["dev", "--open-metrics", "--advertise", "box.example"]).run().await;
+    let get = async |path, header| node.client.call(Method::GET, path, &[header], None).await;
+    for path in ["/v1/resources", "/v1/cluster/groups/local/copy", "/metrics", "/v1/events"] {
+        let rebound = get(path, ("host", "page.example:7600")).await;
+        rebound.problem(403, "forbidden").says(&["Host", "--public-origin"]);
+        get(path, ("sec-fetch-site", "cross-site")).await.problem(403, "forbidden");
+    }
+    for host in ["127.0.0.1", "[::1]:1", "localhost:1", "rq.localhost", "rq", "Box.example:7600"] {
+        get("/v1/resources", ("host", host)).await.is(200);
+    }
+    get("/v1/resources", ("host", "localhost.page.example")).await.is(403);
+    get("/v1/resources", ("sec-fetch-site", "same-origin")).await.is(200);
+    get("/readyz", ("host", "page.example")).await.is(200);
+}
+
+#[tokio::test]
+async fn the_public_origin_counts_as_the_nodes_own() {
+    let public = "https://rq.example";
+    let node = Start::with(&["dev", "--public-origin", public]).run().await;
+    node.client.create("r", concurrency(1)).await;
+    let patch = async |headers: &[(&str, &str)]| {
+        let body = json!({"limits": concurrency(2)});
+        node.client.call(Method::PATCH, "/v1/resources/r", headers, Some(body)).await
+    };
+    // A proxy may preserve Host or rewrite it.
+    patch(&[("origin", public), ("host", "rq.example")]).await.is(200);
+    patch(&[("origin", public)]).await.is(200);
+    patch(&[("host", "rq.example")]).await.is(200);
+    let foreign = patch(&[("origin", "https://other.example"), ("host", "rq.example")]).await;
+    foreign.problem(403, "forbidden").says(&["--public-origin", "--cors-origin"]);
+}
+
+#[tokio::test]
+async fn the_audit_log_shows_the_client_behind_a_trusted_proxy_only() {
+    for (trusted, is_logged) in [("127.0.0.1", true), ("10.0.0.0/8", false)] {
+        let node = Start::with(&["dev", "--trusted-proxy", trusted]).run().await;
+        let headers = [("x-forwarded-for", "192.0.2.7")];
+        node.client.call(Method::DELETE, "/v1/resources/r", &headers, None).await;
+        let log = node.stderr();
+        assert_eq!(log.contains(r#""from":"192.0.2.7","via":"127.0.0.1:"#), is_logged, "{log}");
+        assert_eq!(log.contains(r#""from":"127.0.0.1:"#), !is_logged, "{log}");
+    }
+}
+
+#[tokio::test]
+async fn slow_an_idle_http_2_connection_is_closed() {
+    let node = Start::dev().run().await;
+    let host = node.client.address();
+    let stream = TcpStream::connect(&host).await.unwrap();
+    let (connection, driving) = h2::client::handshake(stream).await.unwrap();
+    let mut driving = tokio::spawn(driving);
+    assert_eq!(call(connection.clone(), &host, Method::GET, "/v1/cluster", json!({})).await.0, 200);
+    assert!(timeout(Duration::from_secs(70), &mut driving).await.is_err(), "closed too early");
+    assert!(timeout(Duration::from_secs(25), driving).await.is_ok(), "still open");
 }

@@ -1,4 +1,4 @@
-//! The certificates of a port: read from files, and read again when these change.
+//! The certificates of a port, loaded from files and reloaded when the files change.
 
 use std::fmt;
 use std::io;
@@ -8,75 +8,75 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::{CertificateError as Refusal, ClientConfig, Error, RootCertStore, ServerConfig};
+use rustls::{CertificateError as Rejection, ClientConfig, Error, RootCertStore, ServerConfig};
 use time::OffsetDateTime;
 
 use crate::Subject;
 use crate::config::{client, cryptography, server, signed, signed_for_client};
 
-/// Pause between two looks at the files. A change counts when two looks in a row have found the
-/// same, so that files which are being written are not read half way.
-const LOOK_PAUSE: Duration = Duration::from_secs(2);
-/// Looks between two warnings of a certificate that is about to end: a day.
-const LOOKS_A_WARNING: u32 = 43_200;
-/// A certificate that lasts no longer than this is warned of.
-const ENDS_SOON: time::Duration = time::Duration::days(30);
-/// Bytes of one file. One authority takes about 600.
+/// The interval at which the files are polled. A change is applied after two identical polls, so
+/// that half-written files are not loaded.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Polls between expiry warnings: one day.
+const POLLS_PER_WARNING: u32 = 43_200;
+/// The remaining validity below which a warning is logged.
+const EXPIRES_SOON: time::Duration = time::Duration::days(30);
+/// The size limit of a file. One CA certificate takes about 600 bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Where the certificates of a port are, as PEM.
+/// The PEM files of a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate that it shows, and what is between it and its authority.
+    /// The certificate, followed by any intermediates.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The private key.
     pub key: PathBuf,
-    /// Whose certificates it asks for.
+    /// The policy for client certificates.
     pub clients: Clients,
 }
 
-/// Whose certificates a port asks for.
+/// The policy for client certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Clients {
-    /// Nobody's.
+    /// Do not request client certificates.
     Unknown,
-    /// Those that this authority has signed, of whoever has one.
+    /// Verify a client certificate against this CA if one is presented.
     Optional(PathBuf),
-    /// The same, and nobody is let in without. The port calls others too, which show theirs.
+    /// Require a certificate from this CA, on incoming and outgoing connections (mutual TLS).
     Required(PathBuf),
 }
 
-/// The certificates of a port, as they are now.
+/// The current certificates of a port.
 #[derive(Debug)]
 pub struct Certificates {
     files: Files,
-    /// Whose the certificate must be. One of the cluster is signed by its authority, too.
+    /// The required subject. If set, the certificate must also be signed by the cluster's CA.
     owner: Option<Subject>,
     first: Contents,
     current: RwLock<Loaded>,
 }
 
-/// How a port is secured.
+/// The TLS configuration of a port.
 #[derive(Debug, Clone)]
 pub struct PortTls {
-    /// What it shows, and whom it trusts.
+    /// The port's certificate and trusted CAs.
     pub certificates: Arc<Certificates>,
-    /// The name of the cluster. Certificates of the same authority for another one do not count.
+    /// The cluster name. A certificate for another cluster is rejected, even from the same CA.
     pub cluster: String,
-    /// Whether it takes plain text too: for as long as a cluster is being switched over.
+    /// Also accept plain text, while a cluster migrates to TLS.
     pub is_plain_allowed: bool,
 }
 
-/// What was in the files at the last look.
+/// The result of the latest poll.
 pub(crate) struct Seen {
     last: Result<Contents, CertificateError>,
-    /// Two looks in a row have found it, or it was read at the start.
+    /// The contents were loaded at start-up or seen by two consecutive polls.
     is_settled: bool,
 }
 
-/// What is in the files.
+/// The contents of the files.
 #[derive(Clone, PartialEq, Eq)]
 struct Contents {
     cert: Vec<u8>,
@@ -89,54 +89,54 @@ struct Loaded {
     server: Arc<ServerConfig>,
     client: Option<Arc<ClientConfig>>,
     ends: OffsetDateTime,
-    /// Others refuse it for what this port does with it.
+    /// The certificate's extended key usage does not permit this port's use of it.
     is_misused: bool,
 }
 
-/// Why certificates cannot be used.
+/// The reason why certificates cannot be used. It never includes the content of a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// A file.
-    #[error("{}: {why}", .path.display())]
+    /// A file is unreadable or invalid.
+    #[error("{}: {why}", printable(.path))]
     File {
-        /// Which one.
+        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
-    /// It is that of somebody else.
+    /// The certificate has the wrong subject.
     #[error("{} is the certificate of {found}, not of {expected}", .path.display())]
     Owner {
         /// The certificate.
         path: PathBuf,
-        /// Whom it names.
+        /// The actual subject.
         found: String,
-        /// Whom it must name.
+        /// The required subject.
         expected: Subject,
     },
-    /// The others would not trust it.
+    /// The certificate is signed by another CA.
     #[error("{} is not signed by the CA in {}", .cert.display(), .authority.display())]
     Foreign {
         /// The certificate.
         cert: PathBuf,
-        /// The authority.
+        /// The expected CA.
         authority: PathBuf,
     },
-    /// The others would refuse it, and they take the one that it is to replace.
+    /// Peers would reject the new certificate, while the current one still works.
     #[error("{} {why}", .cert.display())]
     Worse {
         /// The certificate.
         cert: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         why: &'static str,
     },
 }
 
 impl Certificates {
-    /// Reads them. `owner` is who the certificate must name, if it has to be one of the cluster.
+    /// Loads the files. `owner` is the required subject of a cluster certificate.
     ///
     /// # Errors
-    /// [`CertificateError`] says which file is wrong, and how.
+    /// If a file is unreadable or invalid.
     pub fn read(files: Files, owner: Option<Subject>) -> Result<Self, CertificateError> {
         let first = Contents::read(&files)?;
         let loaded = Loaded::of(&first, &files, owner.as_ref())?;
@@ -144,23 +144,31 @@ impl Certificates {
         Ok(Self { files, owner, first, current: RwLock::new(loaded) })
     }
 
-    /// When the one that is shown ends, in milliseconds since 1970.
+    /// Returns the expiry of the current certificate in Unix milliseconds.
     pub fn ends_ms(&self) -> u64 {
         let ms = self.current.read().ends.unix_timestamp().saturating_mul(1000);
         u64::try_from(ms).unwrap_or_default()
     }
 
-    /// Reads the files again whenever they change, for as long as it is polled.
+    /// Reloads the files whenever they change. Never returns.
     pub async fn follow(&self) {
         let mut seen = self.seen();
-        let mut looks = 0_u32;
+        let mut polls = 0_u32;
         loop {
-            tokio::time::sleep(LOOK_PAUSE).await;
-            self.look(&mut seen).await;
-            looks = looks.wrapping_add(1);
-            if looks.is_multiple_of(LOOKS_A_WARNING) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.poll(&mut seen).await;
+            polls = polls.wrapping_add(1);
+            if polls.is_multiple_of(POLLS_PER_WARNING) {
                 self.current.read().warn(&self.files.cert);
             }
+        }
+    }
+
+    /// Reloads the files now. If they are invalid, logs an error and keeps the current certificates.
+    pub async fn reload(&self) {
+        let files = self.files.clone();
+        if let Ok(contents) = tokio::task::spawn_blocking(move || Contents::read(&files)).await {
+            self.replace(&contents);
         }
     }
 
@@ -168,11 +176,11 @@ impl Certificates {
         Seen { last: Ok(self.first.clone()), is_settled: true }
     }
 
-    /// Looks at the files once.
-    pub(crate) async fn look(&self, seen: &mut Seen) {
+    /// Polls the files once.
+    pub(crate) async fn poll(&self, seen: &mut Seen) {
         let files = self.files.clone();
         let reading = tokio::task::spawn_blocking(move || Contents::read(&files));
-        // It ends in no other way, but with the runtime.
+        // This fails only when the runtime shuts down.
         let Ok(found) = reading.await else { return };
         if found != seen.last {
             *seen = Seen { last: found, is_settled: false };
@@ -195,22 +203,22 @@ impl Certificates {
         let cert = self.files.cert.display();
         match loaded {
             Ok(loaded) => {
-                tracing::info!(%cert, ends = %loaded.ends.date(), "new certificates: they count for new connections");
+                tracing::info!(%cert, expires = %loaded.ends.date(), "reloaded certificates; new connections use them");
                 loaded.warn(&self.files.cert);
                 *self.current.write() = loaded;
             }
             Err(why) => {
-                tracing::error!(%cert, %why, "the changed certificates cannot be used: those that were read before stay");
+                tracing::error!(%cert, %why, "the changed certificates cannot be used; keeping the previous ones");
             }
         }
     }
 
-    /// How streams are accepted from now on.
+    /// Returns the configuration for incoming connections.
     pub(crate) fn server(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.current.read().server)
     }
 
-    /// How streams are opened from now on; nothing where clients need no certificate.
+    /// Returns the configuration for outgoing connections, which only mutual TLS has.
     pub(crate) fn client(&self) -> Option<Arc<ClientConfig>> {
         self.current.read().client.clone()
     }
@@ -228,7 +236,7 @@ impl Contents {
 
 impl fmt::Debug for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A key is never printed.
+        // Never print the key.
         f.debug_struct("Contents").finish_non_exhaustive()
     }
 }
@@ -236,7 +244,7 @@ impl fmt::Debug for Contents {
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
     let read = || {
         if std::fs::metadata(path)?.len() > FILE_BYTES_MAX {
-            return Err(io::Error::other("it is too large for a certificate"));
+            return Err(io::Error::other("the file is too large for a certificate"));
         }
         std::fs::read(path)
     };
@@ -252,7 +260,7 @@ impl Loaded {
         let chain = certificates(&contents.cert, &files.cert)?;
         let in_key = |why: String| CertificateError::File { path: files.key.clone(), why };
         let key = PrivateKeyDer::from_pem_slice(&contents.key)
-            .map_err(|error| in_key(format!("it has no private key: {error}")))?;
+            .map_err(|error| in_key(pem_problem(&error, &contents.key, "private key")))?;
         check_owner(&chain, &files.cert, owner)?;
 
         let provider = Arc::new(cryptography());
@@ -272,7 +280,7 @@ impl Loaded {
             _ => false,
         };
 
-        let unusable = |error: Error| in_key(words(&error));
+        let unusable = |error: Error| in_key(describe(&error));
         let server = server(&files.clients, roots.clone(), &chain, key.clone_key(), &provider);
         let client = match (&files.clients, roots) {
             (Clients::Required(_), Some(roots)) => {
@@ -284,29 +292,52 @@ impl Loaded {
         Ok(Self { server: server.map_err(unusable)?, client, ends, is_misused })
     }
 
-    /// Why others refuse it, if they do.
+    /// Returns the reason why peers would reject the certificate, if any.
     fn flaw(&self) -> Option<&'static str> {
         if self.ends <= OffsetDateTime::now_utc() {
             return Some("has expired");
         }
-        self.is_misused.then_some("may not be used by servers, or not by clients, as nodes need it")
+        self.is_misused
+            .then_some("lacks the extended key usage serverAuth or clientAuth; nodes need both")
     }
 
-    /// Warns of a certificate that ends soon: nobody talks to a port whose own has ended.
+    /// Logs a warning if the certificate expires soon, or an error if it has expired.
     fn warn(&self, cert: &Path) {
         let cert = cert.display();
         let left = self.ends - OffsetDateTime::now_utc();
         if left.is_negative() {
-            tracing::error!(%cert, ended = %self.ends.date(), "the certificate has expired, and others refuse it: put a new one in its place, which needs no restart");
-        } else if left < ENDS_SOON {
-            tracing::warn!(%cert, ends = %self.ends.date(), "the certificate ends soon: put a new one in its place, which needs no restart");
+            tracing::error!(%cert, expired = %self.ends.date(), "the certificate has expired and is being rejected; replace the file, no restart is needed");
+        } else if left < EXPIRES_SOON {
+            tracing::warn!(%cert, expires = %self.ends.date(), "the certificate expires soon; replace the file, no restart is needed");
         }
     }
 }
 
-fn words(error: &Error) -> String {
+/// Hides a "path" that is really PEM text, as when a variable holds the key instead of its file.
+fn printable(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.contains("-----") { "PEM text given instead of a file name".to_owned() } else { text }
+}
+
+/// Describes a PEM error. The library's own messages quote the file, which may hold a private key.
+fn pem_problem(error: &pem::Error, pem: &[u8], expected: &str) -> String {
+    let text = String::from_utf8_lossy(pem);
+    let cause = if text.lines().any(|line| line.contains("-----BEGIN") && line.contains("-----END"))
+    {
+        "the file has no line breaks"
+    } else if text.contains("ENCRYPTED") {
+        "encrypted keys are not supported"
+    } else if matches!(error, pem::Error::NoItemsFound) {
+        "the file has no such PEM section"
+    } else {
+        "the PEM data is malformed or truncated"
+    };
+    format!("no {expected} found: {cause}")
+}
+
+fn describe(error: &Error) -> String {
     if matches!(error, Error::InconsistentKeys(_)) {
-        return "it is not the key of the certificate".to_owned();
+        return "the private key does not match the certificate".to_owned();
     }
     error.to_string()
 }
@@ -314,8 +345,12 @@ fn words(error: &Error) -> String {
 fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     let file = |why: String| CertificateError::File { path: path.to_owned(), why };
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| file(error.to_string()))?;
-    if found.is_empty() { Err(file("it has no certificate".to_owned())) } else { Ok(found) }
+    let found = found.map_err(|error| file(pem_problem(&error, pem, "certificate")))?;
+    if found.is_empty() {
+        Err(file(pem_problem(&pem::Error::NoItemsFound, pem, "certificate")))
+    } else {
+        Ok(found)
+    }
 }
 
 pub(crate) fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore, CertificateError> {
@@ -343,8 +378,8 @@ fn check_owner(
     Err(CertificateError::Owner { path: path.to_owned(), found, expected: expected.clone() })
 }
 
-/// Refuses a certificate of another authority. One that others refuse for another reason is better
-/// than none: the port would be as silent without. Gives whether it is not for this use.
+/// Rejects a certificate from another CA, and returns true if its key usage is wrong. Other defects
+/// are tolerated, because a node with a flawed certificate is no worse than no node.
 fn check_chain(
     chain: &[CertificateDer<'_>],
     roots: &RootCertStore,
@@ -359,21 +394,21 @@ fn check_chain(
         Clients::Optional(_) | Clients::Unknown => Ok(()),
     };
 
-    if let Err(Error::InvalidCertificate(Refusal::UnknownIssuer | Refusal::BadSignature)) =
+    if let Err(Error::InvalidCertificate(Rejection::UnknownIssuer | Rejection::BadSignature)) =
         as_server
     {
         let (cert, authority) = (files.cert.clone(), authority.to_owned());
         return Err(CertificateError::Foreign { cert, authority });
     }
     let is_misuse = |result: &Result<(), Error>| {
-        let misuse = Refusal::InvalidPurpose;
-        matches!(result, Err(Error::InvalidCertificate(Refusal::InvalidPurposeContext { .. })))
+        let misuse = Rejection::InvalidPurpose;
+        matches!(result, Err(Error::InvalidCertificate(Rejection::InvalidPurposeContext { .. })))
             || *result == Err(Error::InvalidCertificate(misuse))
     };
     Ok(is_misuse(&as_server) || is_misuse(&as_client))
 }
 
-/// When the first certificate of a chain ends.
+/// Returns the expiry of the first certificate of a chain.
 pub(crate) fn ends(chain: &[CertificateDer<'_>]) -> Option<OffsetDateTime> {
     let (_, parsed) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
     Some(parsed.validity().not_after.to_datetime())

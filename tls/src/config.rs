@@ -1,4 +1,4 @@
-//! How streams are secured with certificates that were read.
+//! rustls configurations for servers and peers.
 
 use std::sync::Arc;
 
@@ -11,20 +11,19 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError as Refusal, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
+    CertificateError as Rejection, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
     ServerConfig, SignatureScheme,
 };
 
 use crate::Clients;
 
-/// The cryptography of all connections.
+/// Returns the cryptography provider of all connections.
 ///
-/// AES with 128 bits comes before AES with 256: it costs less for each record, and is as much out of
-/// reach of whoever tries all keys.
+/// AES-128 is preferred to AES-256: it is cheaper per record and equally safe from brute force.
 ///
-/// P-384 is left out for the exchange of keys: a server of this library takes it before all others
-/// whenever the client knows it, which costs both sides many times the computing of X25519, and
-/// most clients another round trip. RFC 8446 (9.1) has every client know P-256.
+/// P-384 key exchange is omitted. rustls servers prefer it whenever the client supports it, which
+/// costs many times as much CPU as X25519 and most clients another round trip. RFC 8446 (9.1)
+/// requires every client to support P-256.
 #[expect(deprecated, reason = "it lacks post-quantum algorithms, and the other one needs cmake")]
 #[must_use]
 pub fn cryptography() -> CryptoProvider {
@@ -34,7 +33,7 @@ pub fn cryptography() -> CryptoProvider {
     provider
 }
 
-/// How a port accepts: it asks for certificates of clients as its files say.
+/// Builds the server configuration of a port.
 pub(crate) fn server(
     clients: &Clients,
     roots: Option<RootCertStore>,
@@ -58,10 +57,10 @@ pub(crate) fn server(
     };
 
     let mut config = builder.with_single_cert(chain.to_vec(), key)?;
-    // Many clients would begin with AES of 256 bits.
+    // Many clients list AES-256 first.
     config.ignore_client_order = true;
     if is_required {
-        // Each certificate is looked at anew: the nodes connect seldom.
+        // Peers connect rarely, so verify the certificate every time instead of resuming sessions.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     } else {
@@ -70,7 +69,7 @@ pub(crate) fn server(
     Ok(Arc::new(config))
 }
 
-/// Believes the certificates of clients that these authorities have signed.
+/// Builds a verifier for client certificates signed by these CAs.
 fn client_verifier(
     roots: RootCertStore,
     provider: &Arc<CryptoProvider>,
@@ -81,7 +80,7 @@ fn client_verifier(
     verifier.build().map_err(|error| Error::General(error.to_string()))
 }
 
-/// How a node calls others.
+/// Builds the configuration for connecting to peers.
 pub(crate) fn client(
     roots: RootCertStore,
     chain: &[CertificateDer<'static>],
@@ -99,35 +98,35 @@ pub(crate) fn client(
     Ok(Arc::new(config))
 }
 
-/// Whether one of these authorities has signed a certificate, and it is valid now.
+/// Verifies a server certificate against these CAs.
 pub(crate) fn signed(
     chain: &[CertificateDer<'_>],
     roots: &RootCertStore,
     provider: &CryptoProvider,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let (own, between) =
-        chain.split_first().ok_or(Error::InvalidCertificate(Refusal::BadEncoding))?;
-    let own = ParsedCertificate::try_from(own)?;
+    let (leaf, intermediates) =
+        chain.split_first().ok_or(Error::InvalidCertificate(Rejection::BadEncoding))?;
+    let leaf = ParsedCertificate::try_from(leaf)?;
     let algorithms = provider.signature_verification_algorithms.all;
-    verify_server_cert_signed_by_trust_anchor(&own, roots, between, now, algorithms)
+    verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, algorithms)
 }
 
-/// Whether servers that trust these authorities let a client in with a certificate.
+/// Verifies a client certificate against these CAs.
 pub(crate) fn signed_for_client(
     chain: &[CertificateDer<'_>],
     roots: &RootCertStore,
     provider: &Arc<CryptoProvider>,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let (own, between) =
-        chain.split_first().ok_or(Error::InvalidCertificate(Refusal::BadEncoding))?;
+    let (leaf, intermediates) =
+        chain.split_first().ok_or(Error::InvalidCertificate(Rejection::BadEncoding))?;
     let verifier = client_verifier(roots.clone(), provider, true)?;
-    verifier.verify_client_cert(own, between, now).map(drop)
+    verifier.verify_client_cert(leaf, intermediates, now).map(drop)
 }
 
-/// Believes every certificate that the authority has signed. Whose it is, is looked at once the
-/// stream is there, where the other side can be told.
+/// Accepts any certificate that the CA has signed. The peer link checks the subject after the
+/// handshake, when it can report a mismatch to the peer.
 #[derive(Debug)]
 struct SignedByAuthority {
     roots: RootCertStore,

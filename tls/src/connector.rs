@@ -1,4 +1,4 @@
-//! Secures streams as a caller of the API: it shows no certificate, and checks the host's name.
+//! TLS for API clients: verifies the host name and presents no certificate.
 
 use std::io;
 use std::path::Path;
@@ -13,15 +13,15 @@ use crate::certificates::{CertificateError, read, roots};
 use crate::config::cryptography;
 use crate::stream::{TlsStream, Transport};
 
-/// The client side of TLS, for callers that speak HTTP/1.1 themselves.
+/// The client side of TLS, for clients that implement HTTP/1.1 themselves.
 #[derive(Debug, Clone)]
 pub struct Connector(Arc<ClientConfig>);
 
 impl Connector {
-    /// A connector that believes the authorities in a PEM file, and no others.
+    /// Creates a connector that trusts only the CAs in a PEM file.
     ///
     /// # Errors
-    /// When the file cannot be read, or has no usable certificate.
+    /// If the file is unreadable or has no usable certificate.
     pub fn trusting(authority: &Path) -> Result<Self, CertificateError> {
         let roots = roots(&read(authority)?, authority)?;
         let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()));
@@ -31,10 +31,10 @@ impl Connector {
         Ok(Self(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))
     }
 
-    /// Secures a stream to `host`, a name or an IP address. The caller bounds its time.
+    /// Performs the handshake with `host`, a name or an IP address. The caller applies the timeout.
     ///
     /// # Errors
-    /// When the other side breaks off, or its certificate is not trusted or not for this host.
+    /// If the server disconnects, or its certificate is untrusted or not valid for `host`.
     pub async fn connect(&self, host: &str, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::clone(&self.0));

@@ -1,4 +1,4 @@
-//! Handshakes, by which streams are secured.
+//! TLS handshakes.
 
 use std::io;
 use std::time::Duration;
@@ -11,27 +11,29 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::Certificates;
 use crate::stream::{TlsStream, Transport};
 
-/// The first byte of every stream that begins with a handshake of TLS (RFC 8446, section 5.1).
+/// The first byte of a TLS handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 0x16;
-/// What a client that was refused may have sent meanwhile is read away up to so many bytes ...
-const REFUSED_BYTES_MAX: u64 = 16 * 1024;
-/// ... and for so long.
-const REFUSED_TIME_MAX: Duration = Duration::from_millis(500);
+/// The bytes that are discarded from a rejected client.
+const LINGER_BYTES_MAX: u64 = 16 * 1024;
+/// The time spent discarding them.
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whether the other side begins with TLS. Waits for its first byte, which stays there to be read.
+/// Waits for the first byte and returns true if it starts a TLS handshake. The byte is not
+/// consumed.
 ///
 /// # Errors
-/// When the connection breaks.
+/// If the connection fails.
 pub async fn speaks_tls(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     let read = stream.peek(&mut first).await?;
     Ok(read > 0 && first == [HANDSHAKE])
 }
 
-/// Secures an accepted stream. The caller bounds its time.
+/// Performs the server handshake. The caller applies the timeout.
 ///
 /// # Errors
-/// When the other side breaks off, or one refuses the other; [`crate::reason()`] has words for it.
+/// If the client disconnects or either side rejects the other. [`crate::reason()`] describes the
+/// error.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     certificates: &Certificates,
     stream: S,
@@ -40,21 +42,21 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     match accepting.into_fallible().await {
         Ok(stream) => Ok(TlsStream::new(stream)),
         Err((error, stream)) => {
-            let _ = tokio::time::timeout(REFUSED_TIME_MAX, part(stream)).await;
+            let _ = tokio::time::timeout(LINGER_TIMEOUT, linger(stream)).await;
             Err(error)
         }
     }
 }
 
-/// Closes a stream so that the other side reads why it was refused: the system would answer what it
-/// has sent meanwhile with a reset, and that would be all it sees.
-async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+/// Closes a stream so that the client receives the alert. Closing with unread data would send a TCP
+/// reset instead.
+async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.shutdown().await.is_ok() {
-        let _ = tokio::io::copy(&mut stream.take(REFUSED_BYTES_MAX), &mut tokio::io::sink()).await;
+        let _ = tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await;
     }
 }
 
-/// Secures a stream that was opened to another node. The caller bounds its time.
+/// Performs the client handshake with a peer. The caller applies the timeout.
 ///
 /// # Errors
 /// As for [`accept`].
@@ -63,9 +65,9 @@ pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
 ) -> io::Result<TlsStream<S>> {
     let config = certificates.client();
-    let config =
-        config.ok_or_else(|| io::Error::other("these certificates are for callers only"))?;
-    // It is not sent, and names nobody: the certificate is looked at once the stream is there.
+    let config = config
+        .ok_or_else(|| io::Error::other("these certificates cannot be used to connect to peers"))?;
+    // A placeholder that is neither sent nor verified. The caller checks the subject.
     let name = ServerName::try_from("node").map_err(io::Error::other)?;
     TlsConnector::from(config).connect(name, Transport(stream)).await.map(TlsStream::new)
 }

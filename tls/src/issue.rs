@@ -1,4 +1,4 @@
-//! Certificates for a cluster: its authority, and what that signs. ECDSA P-256.
+//! Issues a cluster's CA, node certificates and client certificates, all with ECDSA P-256.
 
 use std::net::IpAddr;
 
@@ -12,58 +12,61 @@ use time::{Duration, OffsetDateTime};
 
 use crate::{InvalidSubject, Role, Subject};
 
-/// So much earlier a certificate begins than it is made: clocks differ.
-const CLOCKS_DIFFER: Duration = Duration::HOUR;
+/// Certificates are backdated by this much to allow for clock skew.
+const CLOCK_SKEW: Duration = Duration::HOUR;
 
 /// A certificate and its key, as PEM.
 #[derive(Debug, Clone)]
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
-    /// Its private key.
+    /// The private key.
     pub key: String,
 }
 
-/// Where a node is found.
+/// A subject alternative name of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// At an address.
+    /// An IP address.
     Ip(IpAddr),
-    /// Under a DNS name.
+    /// A DNS name.
     Name(String),
 }
 
-/// Signs certificates.
+/// A cluster's certificate authority.
 #[derive(Debug)]
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// The cluster that it stands for.
+    /// The cluster name.
     pub cluster: String,
 }
 
-/// Why a certificate is not made.
+/// A failure to issue a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// The certificate of the authority is none of ours.
-    #[error("it is not the certificate of a cluster's CA")]
+    /// The CA certificate was not issued by RateQueue.
+    #[error("the certificate is not that of a cluster's CA")]
     NoAuthority,
-    /// The name of a cluster or a client.
+    /// The CA's key is invalid. The parser's own message is dropped because it may quote the key.
+    #[error("the private key is not valid PEM in PKCS #8 format")]
+    Key,
+    /// The name of the cluster or the client is invalid.
     #[error(transparent)]
     Name(#[from] InvalidSubject),
-    /// A file is damaged, or a name cannot be in a certificate.
+    /// The CA certificate is corrupt, or a host name is invalid.
     #[error(transparent)]
     Certificate(#[from] rcgen::Error),
 }
 
-/// Makes the authority of a cluster.
+/// Generates the CA of a cluster.
 ///
 /// # Errors
-/// When the name of the cluster cannot be in a certificate.
+/// If the cluster name is invalid.
 pub fn authority(cluster: &str, days: u32) -> Result<Issued, IssueError> {
     let key = new_key()?;
     let subject = Subject { cluster: cluster.to_owned(), role: Role::Authority };
     let mut params = params(&subject, days)?;
-    // So that two authorities of a cluster are told apart, as when one takes over from the other.
+    // Distinguishes two CAs of one cluster during a rotation.
     let mark: String =
         key.public_key_raw().iter().skip(1).take(4).map(|byte| format!("{byte:02x}")).collect();
     params.distinguished_name.push(DnType::CommonName, format!("{cluster} CA {mark}"));
@@ -73,25 +76,27 @@ pub fn authority(cluster: &str, days: u32) -> Result<Issued, IssueError> {
 }
 
 impl Authority {
-    /// The authority of which this is the certificate and the key.
+    /// Loads a CA from its PEM certificate and key.
     ///
     /// # Errors
-    /// When they are not those of one.
+    /// If they are not those of a cluster's CA.
     pub fn read(certificate: &str, key: &str) -> Result<Self, IssueError> {
         let der = CertificateDer::from_pem_slice(certificate.as_bytes());
         let subject = der.ok().and_then(|der| Subject::of(&der)).ok_or(IssueError::NoAuthority)?;
         if subject.role != Role::Authority {
             return Err(IssueError::NoAuthority);
         }
-        let issuer = Issuer::from_ca_cert_pem(certificate, KeyPair::from_pem(key)?)?;
+        let issuer = Issuer::from_ca_cert_pem(
+            certificate,
+            KeyPair::from_pem(key).map_err(|_| IssueError::Key)?,
+        )?;
         Ok(Self { issuer, cluster: subject.cluster })
     }
 
-    /// Makes the certificate of a node, which is found at these places. It serves callers and
-    /// other nodes, and shows it to the nodes that it calls.
+    /// Issues the certificate of a node with these host names, for use as a server and as a client.
     ///
     /// # Errors
-    /// When a name cannot be in a certificate.
+    /// If a name is invalid.
     pub fn node(&self, id: u64, places: &[Place], days: u32) -> Result<Issued, IssueError> {
         let mut params = params(&Subject::node(&self.cluster, id), days)?;
         for place in places {
@@ -105,10 +110,10 @@ impl Authority {
         self.sign(params)
     }
 
-    /// Makes the certificate of a client.
+    /// Issues a client certificate.
     ///
     /// # Errors
-    /// When its name cannot be in a certificate.
+    /// If the name is invalid.
     pub fn client(&self, name: &str, days: u32) -> Result<Issued, IssueError> {
         let role = Role::Client(name.to_owned());
         let mut params = params(&Subject { cluster: self.cluster.clone(), role }, days)?;
@@ -139,7 +144,7 @@ fn params(subject: &Subject, days: u32) -> Result<CertificateParams, IssueError>
         },
     );
 
-    let begins = OffsetDateTime::now_utc() - CLOCKS_DIFFER;
+    let begins = OffsetDateTime::now_utc() - CLOCK_SKEW;
     let mut params = CertificateParams::default();
     params.distinguished_name = name;
     params.not_before = begins;
@@ -148,7 +153,7 @@ fn params(subject: &Subject, days: u32) -> Result<CertificateParams, IssueError>
     Ok(params)
 }
 
-/// The library's own choice is P-384, whose signatures cost each handshake milliseconds.
+/// rcgen defaults to P-384, whose signatures add milliseconds to each handshake.
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }

@@ -1,4 +1,4 @@
-//! Why a stream could not be secured, in words for a line of the log.
+//! Readable descriptions of TLS handshake failures.
 
 use std::io;
 
@@ -13,11 +13,11 @@ use rustls::Error::{
     self, AlertReceived, InvalidCertificate, InvalidMessage, NoCertificatesPresented,
 };
 
-/// Whether an error is of a kind.
+/// A predicate on errors.
 type IsKind = fn(&Error) -> bool;
 
-/// What each kind of error means. An alert is what the other side says.
-const WORDS: [(IsKind, &str); 10] = [
+/// The description of each kind of error. Alerts come from the other side.
+const DESCRIPTIONS: [(IsKind, &str); 10] = [
     (
         |error| matches!(error, InvalidCertificate(Expired | ExpiredContext { .. })),
         "its certificate has expired",
@@ -32,7 +32,7 @@ const WORDS: [(IsKind, &str); 10] = [
     ),
     (
         |error| matches!(error, InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. })),
-        "its certificate is not for this use",
+        "its certificate has the wrong extended key usage",
     ),
     (|error| matches!(error, NoCertificatesPresented), "it has no certificate"),
     (|error| matches!(error, InvalidMessage(_)), "it does not speak TLS"),
@@ -46,18 +46,18 @@ const WORDS: [(IsKind, &str); 10] = [
     ),
     (
         |error| matches!(error, AlertReceived(BadCertificate)),
-        "the other side refuses our certificate",
+        "the other side rejected our certificate",
     ),
     (
         |error| matches!(error, AlertReceived(CertificateRequired)),
-        "the other side asks for a certificate",
+        "the other side requires a certificate",
     ),
 ];
 
-/// Why a stream could not be secured; nothing when the error is not about that.
+/// Describes a TLS failure, or returns `None` for any other I/O error.
 #[must_use]
 pub fn reason(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    let known = WORDS.iter().find(|(is_kind, _)| is_kind(error));
-    Some(known.map_or_else(|| error.to_string(), |(_, words)| (*words).to_owned()))
+    let known = DESCRIPTIONS.iter().find(|(is_kind, _)| is_kind(error));
+    Some(known.map_or_else(|| error.to_string(), |(_, text)| (*text).to_owned()))
 }

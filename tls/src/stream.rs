@@ -1,4 +1,4 @@
-//! A stream that is secured, at little cost for short messages.
+//! A TLS stream tuned for short messages.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use crate::Subject;
 use crate::certificates::ends;
 
-/// TLS over `S`: a TCP stream, or something around one that keeps back nothing of what it reads.
+/// TLS over `S`, which must be a TCP stream or a wrapper that does not buffer reads.
 #[derive(Debug)]
 pub struct TlsStream<S>(Box<tokio_rustls::TlsStream<Transport<S>>>);
 
@@ -21,19 +21,18 @@ impl<S> TlsStream<S> {
         Self(Box::new(stream.into()))
     }
 
-    /// Whom the certificate of the other side names; nothing when it has shown none, or one without
-    /// a name of ours. It was signed by the authority that was asked for.
+    /// Returns the subject of the peer's verified certificate, if it has one.
     pub fn subject(&self) -> Option<Subject> {
         Subject::of(self.session().peer_certificates()?.first()?)
     }
 
-    /// When the certificate of the other side ends. A stream may outlast it, and so may a session
-    /// that is resumed: there the certificate is not looked at again.
+    /// Returns the expiry of the peer's certificate. Connections and resumed sessions can outlive
+    /// it, because the certificate is not verified again.
     pub fn ends(&self) -> Option<SystemTime> {
         ends(self.session().peer_certificates()?).map(SystemTime::from)
     }
 
-    /// The protocol that both sides have agreed on in the handshake, if they have.
+    /// Returns the protocol negotiated by ALPN.
     pub fn protocol(&self) -> Option<&[u8]> {
         self.session().alpn_protocol()
     }
@@ -49,14 +48,14 @@ impl<S: AsyncRead + AsyncWrite + AsRef<TcpStream> + Unpin> AsyncRead for TlsStre
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Readers ask whenever their task wakes, and TLS takes long to find that nothing has come.
+        // Readers poll on every wake-up, and checking the socket is much cheaper than asking TLS.
         let (Transport(transport), session) = self.0.get_ref();
         if session.wants_read() {
             ready!(transport.as_ref().poll_read_ready(cx))?;
         }
 
-        // One record. The library's own read looks for a second, and keeps an error that it meets
-        // there for the next read, for which the socket may never become ready.
+        // Read one record. tokio-rustls would try a second one and defer any error to the next
+        // read, for which the socket may never become ready.
         let record = ready!(Pin::new(&mut self.0).poll_fill_buf(cx))?;
         let taken = record.get(..buffer.remaining()).unwrap_or(record);
         let count = taken.len();
@@ -96,8 +95,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
     }
 }
 
-/// What carries the records. TLS always writes a list of them, mostly of one: that one goes by
-/// `send`, which costs the kernel less than `writev`.
+/// The transport of TLS records. rustls always writes vectored, usually a single record, for which
+/// `send` is cheaper than `writev`.
 #[derive(Debug)]
 pub(crate) struct Transport<S>(pub(crate) S);
 

@@ -1,4 +1,4 @@
-//! Who a certificate stands for: a URI among its names, like `ratequeue://demo/node/3`.
+//! The identity in a certificate: a URI name such as `ratequeue://demo/node/3`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,30 +7,30 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 
 const SCHEME: &str = "ratequeue://";
-/// Characters of each part of such a URI.
+/// The length limit of each URI segment.
 const PART_CHARS_MAX: usize = 63;
 
-/// Who a certificate stands for.
+/// The identity in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// The name of the cluster, as its file says it.
+    /// The cluster name.
     pub cluster: String,
-    /// What it is there.
+    /// The role within the cluster.
     pub role: Role,
 }
 
-/// What the owner of a certificate is in its cluster.
+/// The role of a certificate's holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    /// The authority that signs the others.
+    /// The cluster's CA.
     Authority,
     /// The node with this id.
     Node(u64),
-    /// A client of this name.
+    /// A client with this name.
     Client(String),
 }
 
-/// A text that is no [`Subject`].
+/// The text is not a valid [`Subject`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a name has 1 to {PART_CHARS_MAX} characters of a-z A-Z 0-9 . _ -")]
 pub struct InvalidSubject;
@@ -42,16 +42,15 @@ impl Subject {
         Self { cluster: cluster.to_owned(), role: Role::Node(id) }
     }
 
-    /// The same, if it can be in a certificate.
+    /// Returns a copy after validating the names.
     ///
     /// # Errors
-    /// When one of its names has other characters, or too many.
+    /// If a name is too long or has invalid characters.
     pub fn checked(&self) -> Result<Self, InvalidSubject> {
         self.to_string().parse()
     }
 
-    /// Whom a certificate names; nothing when it has no name of ours. Whether it is to be believed
-    /// is not looked at.
+    /// Extracts the subject from a certificate without verifying it.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
@@ -96,7 +95,7 @@ impl FromStr for Subject {
     }
 }
 
-/// The grammar of the names in a URI, which need no escapes there.
+/// Returns true for a valid segment, which never needs escaping.
 fn is_part(text: &str) -> bool {
     (1..=PART_CHARS_MAX).contains(&text.len())
         && text.bytes().all(|c| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b'-'))

@@ -120,7 +120,7 @@ async fn who_is_refused_is_told_why_by_both_sides() {
             "our certificate is signed by another CA",
             "its certificate is signed by another CA",
         ),
-        (&client, &one, "", "not for this use"),
+        (&client, &one, "", "extended key usage"),
     ] {
         let (server, client) = meet(server, client).await;
         let (server, client) = (words(server), words(client));
@@ -146,9 +146,9 @@ fn what_cannot_be_used_is_refused_with_the_file_that_is_wrong() {
     assert!(other.contains("ratequeue://demo/node/1, not of ratequeue://demo/node/2"), "{other}");
 
     folder.write(&Issued { key: folder.node(1, DAYS).key, ..node.clone() });
-    assert!(refused(None).contains("not the key of the certificate"), "{}", refused(None));
+    assert!(refused(None).contains("does not match the certificate"), "{}", refused(None));
     folder.write(&Issued { certificate: "x".to_owned(), ..node });
-    assert!(refused(None).contains("has no certificate"), "{}", refused(None));
+    assert!(refused(None).contains("no certificate found"), "{}", refused(None));
     folder.write(&Folder::new("demo").node(1, DAYS));
     assert!(refused(None).contains("is not signed by the CA"), "{}", refused(None));
 }
@@ -161,20 +161,20 @@ async fn changed_files_count_for_new_streams_and_broken_ones_do_not() {
     let first = certificates.server();
 
     folder.write(&Issued { certificate: "broken".to_owned(), key: String::new() });
-    certificates.look(&mut seen).await;
-    certificates.look(&mut seen).await;
+    certificates.poll(&mut seen).await;
+    certificates.poll(&mut seen).await;
     assert!(Arc::ptr_eq(&first, &certificates.server()), "it stays");
 
     folder.write(&folder.node(1, DAYS));
-    certificates.look(&mut seen).await;
+    certificates.poll(&mut seen).await;
     assert!(Arc::ptr_eq(&first, &certificates.server()), "it may be half written");
-    certificates.look(&mut seen).await;
+    certificates.poll(&mut seen).await;
     let renewed = certificates.server();
     assert!(!Arc::ptr_eq(&first, &renewed), "it was read");
 
     folder.write(&Folder::new("demo").node(1, DAYS));
-    certificates.look(&mut seen).await;
-    certificates.look(&mut seen).await;
+    certificates.poll(&mut seen).await;
+    certificates.poll(&mut seen).await;
     assert!(Arc::ptr_eq(&renewed, &certificates.server()), "it is of another authority");
 }
 
@@ -190,8 +190,8 @@ async fn a_certificate_that_counts_is_replaced_only_by_one_that_counts() {
     let for_clients = folder.authority.client("ci", DAYS).unwrap();
     for worse in [folder.node(1, 0), for_servers, for_clients] {
         folder.write(&worse);
-        certificates.look(&mut seen).await;
-        certificates.look(&mut seen).await;
+        certificates.poll(&mut seen).await;
+        certificates.poll(&mut seen).await;
         assert!(Arc::ptr_eq(&first, &certificates.server()), "others would refuse it");
     }
 
@@ -199,8 +199,8 @@ async fn a_certificate_that_counts_is_replaced_only_by_one_that_counts() {
     let certificates = folder.peer(1, 0);
     let (mut seen, first) = (certificates.seen(), certificates.server());
     folder.write(&folder.node(1, 0));
-    certificates.look(&mut seen).await;
-    certificates.look(&mut seen).await;
+    certificates.poll(&mut seen).await;
+    certificates.poll(&mut seen).await;
     assert!(!Arc::ptr_eq(&first, &certificates.server()));
 }
 

@@ -1,4 +1,4 @@
-//! The path under which a proxy shows a node.
+//! The path prefix under which a reverse proxy exposes a node.
 
 use std::str::FromStr;
 
@@ -6,17 +6,17 @@ use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderValue, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 
-/// What the node has at the root by itself.
+/// The first path segments of the node's routes, which a prefix must not shadow.
 const OWN: [&str; 7] = ["v1", "assets", "metrics", "healthz", "startupz", "readyz", "openapi.json"];
 
-/// A path like `/ratequeue`, or none.
+/// A prefix such as `/ratequeue`, or the empty prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BasePath(String);
 
-/// The text is no path.
+/// The text is not a valid prefix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a base path is like /ratequeue: a slash, then letters, digits, - _ . ~ and slashes between them"
+    "expected a path such as /ratequeue, with segments of letters, digits and - _ . ~, that does not start like an API route"
 )]
 pub struct BadBasePath;
 
@@ -40,9 +40,9 @@ impl FromStr for BasePath {
 }
 
 impl BasePath {
-    /// Takes the path off a request, which is as it would be at the root then. One for the path
-    /// itself is answered: only below it the dashboard finds its files.
-    pub fn take_off<B>(&self, request: &mut Request<B>) -> Option<Response> {
+    /// Strips the prefix from a request. Returns a redirect for the bare prefix, because the
+    /// dashboard's relative URLs need the trailing slash.
+    pub fn strip<B>(&self, request: &mut Request<B>) -> Option<Response> {
         let whole = request.uri().path_and_query()?.as_str();
         let rest = whole.strip_prefix(self.0.as_str()).filter(|_| !self.0.is_empty())?;
         if !rest.starts_with('/') {
@@ -68,7 +68,7 @@ mod tests {
     fn taken_off(base: &str, uri: &str) -> String {
         let base: BasePath = base.parse().unwrap();
         let mut request = Request::builder().uri(uri).body(()).unwrap();
-        match base.take_off(&mut request) {
+        match base.strip(&mut request) {
             Some(answer) => answer.headers()[header::LOCATION].to_str().unwrap().to_owned(),
             None => request.uri().to_string(),
         }

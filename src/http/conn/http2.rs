@@ -1,9 +1,9 @@
-//! Connections over HTTP/2, on which many calls are under way at a time.
+//! HTTP/2 connections.
 //!
-//! HTTP/1.1 has its bounds in the connection: one call at a time, and a reader that takes nothing
-//! holds up the socket. Here a client can hold up each answer by itself, by giving it no room (RFC
-//! 9113, 5.2). So each answer has a bound of its own, and all calls beyond the first of each
-//! connection share as many places as there are connections.
+//! Over HTTP/1.1 the connection limit also limits requests, and a client that stops reading blocks
+//! the socket and times out. Over HTTP/2 a client can stall each response through flow control (RFC
+//! 9113, 5.2). Each response therefore has its own deadlines, and requests beyond the first of each
+//! connection share a pool as large as the connection limit.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,133 +26,134 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::time::sleep;
 
-use super::head::{HEAD_BYTES_MAX, HEAD_TIMEOUT};
-use super::idle::Call;
-use super::server::Requests;
+use super::idle::InFlight;
+use super::server::Session;
+use super::{HEAD_BYTES_MAX, HEAD_TIMEOUT};
 use crate::http::problem::Failure;
 
-/// Calls that one connection may have under way.
+/// Concurrent requests per connection.
 const STREAMS_MAX: u32 = 250;
-/// How long a client may take to answer a sign of life.
+/// The time allowed for a reply to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a piece of an answer may wait until its reader has taken it ...
-const PIECE_TIME_MAX: Duration = Duration::from_secs(30);
-/// ... and all of one that has an end.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(120);
-/// Bytes of such a piece.
-const PIECE_BYTES: usize = 16 * 1024;
-/// Pause between two looks whether one waits for longer.
-const LOOK_PAUSE: Duration = Duration::from_secs(5);
-/// How long a connection that ends is kept after its last answer, which may still be on its way.
-const LAST_TIME: Duration = Duration::from_secs(2);
-/// Pause between two looks whether it is over.
-const OVER_PAUSE: Duration = Duration::from_millis(20);
-/// How long a connection that ends may go on with the calls that it has: one that waits in the
-/// queue is held open for 30 s at most.
-const ENDING_TIME_MAX: Duration = Duration::from_secs(35);
+/// How long the client may take to read one chunk of a response.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the client may take to read a whole response of known length.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The size of a chunk.
+const CHUNK_BYTES: usize = 16 * 1024;
+/// The interval at which the deadlines are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a closing connection stays open after its last response, which may still be in transit.
+const CLOSE_DELAY: Duration = Duration::from_secs(2);
+/// The interval at which a closing connection checks for remaining requests.
+const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a closing connection may finish its requests. A long poll takes up to 30 s.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// What is under way on a connection.
+/// The requests in flight on a connection.
 #[derive(Debug, Default)]
-struct UnderWay {
-    calls: Mutex<Calls>,
-    /// No more calls are taken.
-    is_ending: AtomicBool,
+struct Tracker {
+    streams: Mutex<Streams>,
+    /// New requests are rejected.
+    is_closing: AtomicBool,
     answered: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Calls {
+struct Streams {
     last: u64,
-    waiting: BTreeMap<u64, Waiting>,
-    /// When one ended last.
+    waiting: BTreeMap<u64, Deadlines>,
+    /// The time at which the last accepted request finished.
     ended: Option<Instant>,
 }
 
-/// How long an answer waits for its reader.
+/// The deadlines of one response.
 #[derive(Debug, Clone, Copy, Default)]
-struct Waiting {
-    /// Since when, while it does. Otherwise we work at it.
+struct Deadlines {
+    /// The time since which the response has been waiting for the client, if it is.
     since: Option<Instant>,
-    /// When all of it must be read.
+    /// The deadline for the whole response.
     until: Option<Instant>,
 }
 
-impl Waiting {
+impl Deadlines {
     fn is_late(&self) -> bool {
-        self.since.is_some_and(|since| since.elapsed() > PIECE_TIME_MAX)
+        self.since.is_some_and(|since| since.elapsed() > CHUNK_TIMEOUT)
             || self.until.is_some_and(|until| Instant::now() > until)
     }
 }
 
-/// Serves a connection until its client ends it, or somebody here wants it to end.
-pub async fn serve<S>(stream: S, requests: Requests, ending: impl Future<Output = ()>)
+/// Serves a connection until the client closes it or `shutdown` resolves.
+pub async fn serve<S>(stream: S, session: Session, shutdown: impl Future<Output = ()>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (requests, calls) = (Arc::new(requests), Arc::new(UnderWay::default()));
-    let is_single = requests.is_single();
+    let (session, tracker) = (Arc::new(session), Arc::new(Tracker::default()));
+    let is_single_use = session.is_single_use();
     let service = {
-        let calls = Arc::clone(&calls);
+        let tracker = Arc::clone(&tracker);
         service_fn(move |request| {
-            let (requests, calls) = (Arc::clone(&requests), Arc::clone(&calls));
-            async move { Ok::<_, Infallible>(answer(&requests, &calls, request).await) }
+            let (session, tracker) = (Arc::clone(&session), Arc::clone(&tracker));
+            async move { Ok::<_, Infallible>(respond(&session, &tracker, request).await) }
         })
     };
 
     let mut builder = Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
-    builder.max_send_buf_size(PIECE_BYTES);
+    builder.max_send_buf_size(CHUNK_BYTES);
     builder.max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
     builder.keep_alive_interval(HEAD_TIMEOUT).keep_alive_timeout(PING_TIMEOUT);
     let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
 
     tokio::select! {
         _ = serving.as_mut() => return,
-        () = calls.stuck() => {}
-        () = calls.silent() => {}
-        () = calls.answered.notified(), if is_single => {}
-        () = ending => {}
+        () = tracker.stuck() => {}
+        () = tracker.idle() => {}
+        () = tracker.answered.notified(), if is_single_use => {}
+        () = shutdown => {}
     }
-    calls.is_ending.store(true, Ordering::Relaxed);
+    tracker.is_closing.store(true, Ordering::Relaxed);
     serving.as_mut().graceful_shutdown();
-    // What is dropped here is closed, whatever its client still wants.
+    // Returning drops the connection, whatever the client does.
     tokio::select! {
         biased;
         _ = serving => {}
-        () = calls.over() => {}
-        () = sleep(ENDING_TIME_MAX) => {}
+        () = tracker.drained() => {}
+        () = sleep(DRAIN_TIMEOUT) => {}
     }
 }
 
-async fn answer(
-    requests: &Requests,
-    calls: &Arc<UnderWay>,
+async fn respond(
+    session: &Session,
+    tracker: &Arc<Tracker>,
     request: hyper::Request<Incoming>,
 ) -> Response {
-    let (call, is_head) = (requests.connection.call(), request.method() == Method::HEAD);
-    let mut part = Part { number: calls.begin(), calls: Arc::clone(calls), _call: None };
-    let more = &requests.server.seats.more_calls;
-    let needs_place = !call.is_first && !requests.is_surplus;
-    let place = needs_place.then(|| Arc::clone(more).try_acquire_owned()).transpose();
+    let (call, is_head) = (session.connection.begin_request(), request.method() == Method::HEAD);
+    let mut tracked =
+        Tracked { number: tracker.begin(), tracker: Arc::clone(tracker), permits: None };
+    let more = &session.server.limiter.extra_requests;
+    let needs_permit = !call.is_first && !session.is_surplus;
+    let permit = needs_permit.then(|| Arc::clone(more).try_acquire_owned()).transpose();
 
-    let response = match place {
-        Ok(place) if !calls.is_ending.load(Ordering::Relaxed) => {
-            part._call = Some((call, place));
-            requests.answer(request).await
+    let response = match permit {
+        Ok(permit) if !tracker.is_closing.load(Ordering::Relaxed) => {
+            tracked.permits = Some((call, permit));
+            session.respond(request).await
         }
         Ok(_) | Err(_) => {
-            crate::http::refusal(requests.server.node, request.headers(), Failure::too_many_calls())
+            crate::http::refusal(session.server.node, request.headers(), Failure::too_many_calls())
         }
     };
-    part.waits(true);
+    tracked.set_blocked(true);
     if response.body().size_hint().exact().is_some() {
-        part.ends();
+        tracked.start_deadline();
     }
     let response = if is_head { without_body(response) } else { response };
-    response.map(|body| Body::new(Answer { body, rest: Bytes::new(), has_begun: false, part }))
+    response
+        .map(|body| Body::new(ChunkedBody { body, rest: Bytes::new(), has_begun: false, tracked }))
 }
 
-/// The answer to a HEAD: hyper leaves it to us here.
+/// Removes the body of a response to HEAD, which hyper does not do for HTTP/2.
 fn without_body(mut response: Response) -> Response {
     if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
         response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
@@ -160,96 +161,101 @@ fn without_body(mut response: Response) -> Response {
     response.map(|_| Body::empty())
 }
 
-impl UnderWay {
+impl Tracker {
     fn begin(&self) -> u64 {
-        let mut calls = self.calls.lock();
-        calls.last += 1;
-        let number = calls.last;
-        calls.waiting.insert(number, Waiting::default());
+        let mut streams = self.streams.lock();
+        streams.last += 1;
+        let number = streams.last;
+        streams.waiting.insert(number, Deadlines::default());
         number
     }
 
-    /// Resolves when a reader has taken nothing for too long.
+    /// Resolves when a response has missed a deadline.
     async fn stuck(&self) {
         loop {
-            sleep(LOOK_PAUSE).await;
-            if self.calls.lock().waiting.values().any(Waiting::is_late) {
+            sleep(CHECK_INTERVAL).await;
+            if self.streams.lock().waiting.values().any(Deadlines::is_late) {
                 return;
             }
         }
     }
 
-    /// Resolves when no call has come for as long as a head may take.
-    async fn silent(&self) {
-        sleep(HEAD_TIMEOUT).await;
-        if self.calls.lock().last > 0 {
-            std::future::pending::<()>().await;
+    /// Resolves when the connection has had no request in flight for [`HEAD_TIMEOUT`].
+    async fn idle(&self) {
+        let mut left = HEAD_TIMEOUT;
+        while !left.is_zero() {
+            sleep(left).await;
+            let streams = self.streams.lock();
+            left = if streams.waiting.is_empty() {
+                streams.ended.map_or(Duration::ZERO, |at| HEAD_TIMEOUT.saturating_sub(at.elapsed()))
+            } else {
+                HEAD_TIMEOUT
+            };
         }
     }
 
-    /// Resolves when the calls are over that there are now, and the last answer had its time. Those
-    /// that come later are refused, and not waited for.
-    async fn over(&self) {
-        let upto = self.calls.lock().last;
+    /// Resolves when the current requests have finished and the last response has had time to
+    /// arrive. Later requests are rejected and not waited for.
+    async fn drained(&self) {
+        let upto = self.streams.lock().last;
         loop {
             {
-                let calls = self.calls.lock();
-                let is_over = calls.waiting.range(..=upto).next().is_none();
-                if is_over && calls.ended.is_none_or(|ended| ended.elapsed() > LAST_TIME) {
+                let streams = self.streams.lock();
+                let is_over = streams.waiting.range(..=upto).next().is_none();
+                if is_over && streams.ended.is_none_or(|ended| ended.elapsed() > CLOSE_DELAY) {
                     return;
                 }
             }
-            sleep(OVER_PAUSE).await;
+            sleep(DRAIN_INTERVAL).await;
         }
     }
 }
 
-/// A call among those that are under way, until its answer is read or given up.
-struct Part {
+/// Tracks a request until its response is read or abandoned.
+struct Tracked {
     number: u64,
-    calls: Arc<UnderWay>,
-    _call: Option<(Call, Option<OwnedSemaphorePermit>)>,
+    tracker: Arc<Tracker>,
+    permits: Option<(InFlight, Option<OwnedSemaphorePermit>)>,
 }
 
-impl Part {
-    /// Notes whether it waits for its reader from now on.
-    fn waits(&self, waits: bool) {
-        if let Some(waiting) = self.calls.calls.lock().waiting.get_mut(&self.number) {
-            waiting.since = waits.then(Instant::now);
+impl Tracked {
+    /// Records whether the response is waiting for the client.
+    fn set_blocked(&self, is_blocked: bool) {
+        if let Some(waiting) = self.tracker.streams.lock().waiting.get_mut(&self.number) {
+            waiting.since = is_blocked.then(Instant::now);
         }
     }
 
-    /// All of its answer must be read in time: it has an end.
-    fn ends(&self) {
-        if let Some(waiting) = self.calls.calls.lock().waiting.get_mut(&self.number) {
-            waiting.until = Some(Instant::now() + ANSWER_TIME_MAX);
+    /// Starts the deadline for the whole response.
+    fn start_deadline(&self) {
+        if let Some(waiting) = self.tracker.streams.lock().waiting.get_mut(&self.number) {
+            waiting.until = Some(Instant::now() + RESPONSE_TIMEOUT);
         }
     }
 }
 
-impl Drop for Part {
+impl Drop for Tracked {
     fn drop(&mut self) {
-        let mut calls = self.calls.calls.lock();
-        calls.waiting.remove(&self.number);
-        if self._call.is_some() {
-            calls.ended = Some(Instant::now());
+        let mut streams = self.tracker.streams.lock();
+        streams.waiting.remove(&self.number);
+        if self.permits.is_some() {
+            streams.ended = Some(Instant::now());
         }
-        self.calls.answered.notify_one();
+        self.tracker.answered.notify_one();
     }
 }
 
-/// The body of an answer. hyper asks for a piece of it once its reader has room for more than it
-/// was given, and for its end as well: so no more than a piece is ever kept for one that takes
-/// nothing.
-struct Answer {
+/// A response body that is sent in chunks. hyper polls for the next chunk, and for the end, only
+/// when the flow-control window has space, so at most one chunk is buffered for a stalled client.
+struct ChunkedBody {
     body: Body,
-    /// What has come of the body, and was not asked for yet.
+    /// Data from the body that hyper has not polled yet.
     rest: Bytes,
     has_begun: bool,
-    part: Part,
+    tracked: Tracked,
 }
 
-impl HttpBody for Answer {
+impl HttpBody for ChunkedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -259,7 +265,7 @@ impl HttpBody for Answer {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let this = self.get_mut();
         this.has_begun = true;
-        this.part.waits(false);
+        this.tracked.set_blocked(false);
         if this.rest.is_empty() {
             let frame = match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
                 Some(Ok(frame)) => frame.into_data(),
@@ -271,13 +277,13 @@ impl HttpBody for Answer {
             }
         }
 
-        // The last byte by itself: hyper asks for more once there is room for one, and what it was
-        // given then is queued without a bound.
-        let length = this.rest.len().saturating_sub(1).clamp(1, PIECE_BYTES);
-        // A copy: a part of it would keep all of it.
-        let piece = Bytes::copy_from_slice(&this.rest.split_to(length.min(this.rest.len())));
-        this.part.waits(true);
-        Poll::Ready(Some(Ok(Frame::data(piece))))
+        // Send the last byte separately: hyper polls as soon as the window has space for one byte,
+        // and queues whatever it gets without a limit.
+        let length = this.rest.len().saturating_sub(1).clamp(1, CHUNK_BYTES);
+        // Copy, because a slice would keep the whole buffer alive.
+        let chunk = Bytes::copy_from_slice(&this.rest.split_to(length.min(this.rest.len())));
+        this.tracked.set_blocked(true);
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -298,32 +304,30 @@ mod tests {
     use super::*;
     use crate::http::conn::base_path::BasePath;
     use crate::http::conn::idle::{Connection, Idle};
-    use crate::http::conn::linger::Linger;
-    use crate::http::conn::server::{Requests, Server};
+    use crate::http::conn::server::{Server, Session};
     use crate::node::descriptors::Descriptors;
 
     const LENGTH: usize = 100_000;
 
-    fn requests(idle: &Arc<Idle>, is_surplus: bool) -> Requests {
+    fn session(idle: &Arc<Idle>, is_surplus: bool) -> Session {
         let descriptors = Descriptors::acquire(0).unwrap();
         let server = Server::new(1, descriptors, None, BasePath::default());
         server.open(Router::new().route("/healthz", get(async || vec![b'a'; LENGTH])));
-        Requests {
+        Session {
             server: Arc::new(server),
             connection: Connection::new(idle),
-            linger: Linger::default(),
             from: None,
             client: None,
-            is_refused: false,
+            needs_tls: false,
             is_surplus,
         }
     }
 
     /// Asks once over a connection with so much room for answers, and reads what comes.
-    async fn ask(is_surplus: bool, room: u32, ending: impl Future<Output = ()>) -> usize {
+    async fn ask(is_surplus: bool, room: u32, shutdown: impl Future<Output = ()>) -> usize {
         let (client, server) = tokio::io::duplex(1024 * 1024);
         let idle = Arc::default();
-        let serving = serve(server, requests(&idle, is_surplus), ending);
+        let serving = serve(server, session(&idle, is_surplus), shutdown);
         let asking = async {
             let mut builder = h2::client::Builder::new();
             let built = builder.initial_window_size(room).handshake::<_, Bytes>(client).await;
@@ -334,10 +338,10 @@ mod tests {
 
             let mut body = answer.await.unwrap().into_body();
             let mut read = 0;
-            while let Some(Ok(piece)) = body.data().await {
-                read += piece.len();
+            while let Some(Ok(chunk)) = body.data().await {
+                read += chunk.len();
                 if room > 0 {
-                    body.flow_control().release_capacity(piece.len()).unwrap();
+                    body.flow_control().release_capacity(chunk.len()).unwrap();
                 }
             }
             // The connection is kept, and ends by itself.
@@ -352,19 +356,19 @@ mod tests {
     async fn a_connection_ends_with_its_answers_whatever_its_client_wants() {
         let began = Instant::now();
         assert_eq!(ask(true, 50_000, std::future::pending()).await, LENGTH);
-        assert_eq!(ask(false, 50_000, sleep(OVER_PAUSE)).await, LENGTH);
-        assert!(began.elapsed() < PIECE_TIME_MAX, "nobody had to be given up");
+        assert_eq!(ask(false, 50_000, sleep(DRAIN_INTERVAL)).await, LENGTH);
+        assert!(began.elapsed() < CHUNK_TIMEOUT, "nobody had to be given up");
     }
 
     #[tokio::test]
     async fn a_reader_that_takes_nothing_is_given_up() {
-        let calls = Arc::new(UnderWay::default());
-        let late = Instant::now().checked_sub(PIECE_TIME_MAX).unwrap();
-        let number = calls.begin();
-        let part = Part { number, calls: Arc::clone(&calls), _call: None };
-        calls.calls.lock().waiting.insert(number, Waiting { since: Some(late), until: None });
-        calls.stuck().await;
-        drop(part);
-        calls.over().await;
+        let tracker = Arc::new(Tracker::default());
+        let late = Instant::now().checked_sub(CHUNK_TIMEOUT).unwrap();
+        let number = tracker.begin();
+        let tracked = Tracked { number, tracker: Arc::clone(&tracker), permits: None };
+        tracker.streams.lock().waiting.insert(number, Deadlines { since: Some(late), until: None });
+        tracker.stuck().await;
+        drop(tracked);
+        tracker.drained().await;
     }
 }

@@ -1,5 +1,4 @@
-//! Connections that wait for a request, so that the one that has waited longest can make room for
-//! another caller.
+//! Tracks idle connections, so that the one idle longest can be evicted for a new client.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,38 +8,36 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// A connection is not evicted before it has been idle for so long: the request for which it was
-/// opened is on its way.
+/// The minimum idle time before eviction, so that a new connection can send its first request.
 const IDLE_MIN: Duration = Duration::from_millis(50);
 
-/// The connections that are idle, in the order in which they became so.
+/// The idle connections, oldest first.
 #[derive(Debug, Default)]
 pub struct Idle {
-    waiting: Mutex<Waiting>,
+    list: Mutex<IdleList>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct IdleList {
     last: u64,
-    connections: BTreeMap<u64, Idling>,
+    connections: BTreeMap<u64, IdleEntry>,
 }
 
 #[derive(Debug)]
-struct Idling {
+struct IdleEntry {
     since: Instant,
     close: Arc<Notify>,
 }
 
 impl Idle {
-    /// Asks the connection that has been idle for longest to close; gives whether there is one.
+    /// Asks the connection that has been idle longest to close, and returns false if there is none.
     /// Waits at most [`IDLE_MIN`].
     pub async fn evict(&self) -> bool {
-        let oldest =
-            self.waiting.lock().connections.first_key_value().map(|(_, oldest)| oldest.since);
+        let oldest = self.list.lock().connections.first_key_value().map(|(_, oldest)| oldest.since);
         let Some(since) = oldest else { return false };
         sleep_until(since + IDLE_MIN).await;
-        let mut waiting = self.waiting.lock();
-        let evicted = waiting
+        let mut list = self.list.lock();
+        let evicted = list
             .connections
             .first_entry()
             .filter(|oldest| oldest.get().since.elapsed() >= IDLE_MIN);
@@ -48,51 +45,51 @@ impl Idle {
     }
 }
 
-/// A connection among those that may be idle.
+/// The idle state of one connection.
 #[derive(Debug)]
 pub struct Connection {
     idle: Arc<Idle>,
     close: Arc<Notify>,
-    calls: Mutex<Calls>,
+    activity: Mutex<Activity>,
 }
 
 #[derive(Debug, Default)]
-struct Calls {
-    /// Those that are under way: over HTTP/2 there may be several.
+struct Activity {
+    /// Session in flight. HTTP/2 allows several.
     count: u32,
-    /// The number of the connection among the idle ones, while it is one.
+    /// The connection's key in the idle list, while it is idle.
     number: u64,
 }
 
 impl Connection {
-    /// A connection that waits for its first request.
+    /// Registers a new connection, which is idle until its first request.
     pub fn new(idle: &Arc<Idle>) -> Arc<Self> {
-        let calls = Mutex::default();
-        let connection = Self { idle: Arc::clone(idle), close: Arc::default(), calls };
-        connection.wait(&mut connection.calls.lock());
+        let activity = Mutex::default();
+        let connection = Self { idle: Arc::clone(idle), close: Arc::default(), activity };
+        connection.mark_idle(&mut connection.activity.lock());
         Arc::new(connection)
     }
 
-    /// It has a request, for as long as the result exists.
-    pub fn call(self: &Arc<Self>) -> Call {
-        let mut calls = self.calls.lock();
-        if calls.count == 0 {
-            self.idle.waiting.lock().connections.remove(&calls.number);
+    /// Marks the connection busy until the guard is dropped.
+    pub fn begin_request(self: &Arc<Self>) -> InFlight {
+        let mut activity = self.activity.lock();
+        if activity.count == 0 {
+            self.idle.list.lock().connections.remove(&activity.number);
         }
-        calls.count += 1;
-        Call { connection: Arc::clone(self), is_first: calls.count == 1 }
+        activity.count += 1;
+        InFlight { connection: Arc::clone(self), is_first: activity.count == 1 }
     }
 
-    /// It waits for the next request.
-    fn wait(&self, calls: &mut Calls) {
-        let mut waiting = self.idle.waiting.lock();
-        waiting.last += 1;
-        calls.number = waiting.last;
-        let idling = Idling { since: Instant::now(), close: Arc::clone(&self.close) };
-        waiting.connections.insert(calls.number, idling);
+    /// Adds the connection to the idle list.
+    fn mark_idle(&self, activity: &mut Activity) {
+        let mut list = self.idle.list.lock();
+        list.last += 1;
+        activity.number = list.last;
+        let entry = IdleEntry { since: Instant::now(), close: Arc::clone(&self.close) };
+        list.connections.insert(activity.number, entry);
     }
 
-    /// Resolves when the connection has to make room.
+    /// Resolves when the connection is evicted.
     pub async fn evicted(&self) {
         self.close.notified().await;
     }
@@ -100,25 +97,25 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let number = self.calls.get_mut().number;
-        self.idle.waiting.lock().connections.remove(&number);
+        let number = self.activity.get_mut().number;
+        self.idle.list.lock().connections.remove(&number);
     }
 }
 
-/// A call that is under way.
+/// A guard for a request in flight.
 #[derive(Debug)]
-pub struct Call {
+pub struct InFlight {
     connection: Arc<Connection>,
-    /// There was no other on the connection when it began.
+    /// No other request was in flight on the connection when this one began.
     pub is_first: bool,
 }
 
-impl Drop for Call {
+impl Drop for InFlight {
     fn drop(&mut self) {
-        let mut calls = self.connection.calls.lock();
-        calls.count -= 1;
-        if calls.count == 0 {
-            self.connection.wait(&mut calls);
+        let mut activity = self.connection.activity.lock();
+        activity.count -= 1;
+        if activity.count == 0 {
+            self.connection.mark_idle(&mut activity);
         }
     }
 }
@@ -133,9 +130,9 @@ mod tests {
     async fn the_longest_idle_makes_room() {
         let idle = Arc::default();
         let [first, second, third] = std::array::from_fn(|_| Connection::new(&idle));
-        let calls = [first.call(), first.call(), third.call()];
-        assert_eq!(calls.each_ref().map(|call| call.is_first), [true, false, true]);
-        let [one, other, of_third] = calls;
+        let activity = [first.begin_request(), first.begin_request(), third.begin_request()];
+        assert_eq!(activity.each_ref().map(|call| call.is_first), [true, false, true]);
+        let [one, other, of_third] = activity;
         drop((one, of_third));
         drop(other);
         drop(second);
@@ -153,7 +150,7 @@ mod tests {
         let new = Connection::new(&idle);
         let mut evicting = Box::pin(idle.evict());
         assert_eq!(evicting.as_mut().now_or_never(), None, "it waits");
-        let _call = new.call();
+        let _call = new.begin_request();
         assert!(!evicting.await);
     }
 }

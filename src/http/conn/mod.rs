@@ -1,12 +1,17 @@
 //! The connection server: accepting, connection limits, timeouts, HTTP/2 and TLS.
 
 pub mod base_path;
-mod head;
+mod http1;
 mod http2;
 mod idle;
 mod limits;
-mod linger;
-mod parse_error;
 pub mod server;
 pub mod tls;
 mod write_timeout;
+
+use std::time::Duration;
+
+/// The size limit of a request's head: the request line and the headers.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// The time allowed for a request's head to arrive, and thus for a connection to stay idle.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(75);

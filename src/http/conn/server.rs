@@ -1,32 +1,22 @@
-//! The HTTP server: connections with bounds in number, size and time, and a stop that answers
-//! everybody.
+//! The HTTP server: accepts connections within limits and shuts down gracefully.
 //!
-//! ```text
-//!  accept ──> a seat is free ──────────────────────> serve, until idle for long or evicted
-//!         ──> none: the longest idle one is evicted ──^
-//!         ──> all are busy: surplus ──> health, or "too many connections"; closed soon
-//! ```
-//! A connection that is still shaking hands has its seat, and counts as idle.
+//! At the connection limit, a new connection evicts the one that has been idle longest; a TLS
+//! handshake counts as idle. If all are busy, it becomes a short-lived surplus connection that
+//! serves only health checks and 429.
 //!
-//! It serves from the moment the address is taken. Until the node has opened its folder it answers
-//! for its health, and refuses everything else.
+//! The server runs from the moment the address is bound. Until the node has opened its data
+//! directory, it serves health checks and rejects everything else.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use axum::Router;
-use axum::body::{Body, HttpBody};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::server::conn::http1::Builder;
-use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use ratequeue_api::ErrorCode;
 use ratequeue_link::{ListenAddress, ListenError, Listeners};
@@ -39,23 +29,20 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::base_path::BasePath;
-use super::head::{HEAD_BYTES_MAX, HEAD_TIMEOUT, HEADERS_MAX};
-use super::http2;
 use super::idle::Connection;
-use super::limits::{Place, Seats};
-use super::linger::{Linger, LingeringStream};
-use super::parse_error::ExplainingStream;
-use super::tls::{Secured, ShownCertificate, plain_refused};
+use super::limits::{ConnectionLimiter, ConnectionPermit};
+use super::tls::{Accepted, PresentedCertificate, tls_required};
+use super::{HEAD_TIMEOUT, http1, http2};
 use crate::http::problem::Failure;
 use crate::node::descriptors::Descriptors;
 
-/// How long a handshake of TLS may take, from the moment at which the connection was accepted.
+/// The time allowed for a TLS handshake, counted from the accept.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long calls may go on after the node was told to stop.
+/// The time allowed for requests to finish during shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A pause after a failed accept.
+/// The delay after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long a connection beyond the bound may take, in all.
+/// The lifetime of a surplus connection.
 const SURPLUS_TIME: Duration = Duration::from_secs(2);
 /// Idle time of a connection before the first TCP keep-alive probe.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -63,16 +50,13 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Unanswered probes after which the connection is closed.
 const KEEPALIVE_RETRIES: u32 = 3;
-/// A connection whose client acknowledges nothing of what was sent is closed after so long.
+/// The TCP user timeout: how long sent data may stay unacknowledged.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
 
-/// What is answered also while the node opens its folder, and when there are too many connections.
+/// The routes that are served during start-up and beyond the connection limit.
 pub const HEALTH: [&str; 3] = ["/healthz", "/startupz", "/readyz"];
 
-/// Takes an address, or says what is in the way.
-///
-/// # Errors
-/// When the address cannot be listened at.
+/// Binds the HTTP address.
 pub async fn bind(address: &ListenAddress) -> Result<Listeners, BindError> {
     let bound = address.bind().await;
     bound.map_err(|error| {
@@ -81,30 +65,30 @@ pub async fn bind(address: &ListenAddress) -> Result<Listeners, BindError> {
     })
 }
 
-/// Why a node cannot listen for its callers.
+/// A failure to bind the HTTP address.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// Another process listens there.
-    #[error("{0} is in use by another process: stop it, or choose another address with --http")]
+    #[error("{0} is in use by another process. Stop it or choose another address with --http")]
     InUse(ListenAddress),
-    /// The address cannot be had for another reason.
+    /// Any other cause.
     #[error(transparent)]
     Listen(ListenError),
 }
 
-/// What a node answers: for its health at first, and everything once it is open.
+/// The HTTP server of a node.
 #[derive(Debug)]
 pub struct Server {
     pub node: NodeId,
     router: OnceLock<TowerToHyperService<Router>>,
     closing: watch::Sender<bool>,
-    pub seats: Seats,
+    pub limiter: ConnectionLimiter,
     tls: Option<PortTls>,
     base_path: BasePath,
 }
 
 impl Server {
-    /// The server of a node that is not open yet. Without `tls` it serves in plain text.
+    /// Creates a server that has no routes yet. It uses plain text if `tls` is `None`.
     pub fn new(
         node: NodeId,
         descriptors: Descriptors,
@@ -117,23 +101,21 @@ impl Server {
             base_path,
             router: OnceLock::new(),
             closing: watch::Sender::new(false),
-            seats: Seats::new(descriptors),
+            limiter: ConnectionLimiter::new(descriptors),
         }
     }
 
-    /// From now on everything is answered.
+    /// Starts serving all routes.
     pub fn open(&self, router: Router) {
-        // It is opened once.
         let _ = self.router.set(TowerToHyperService::new(router));
     }
 
-    /// No connection is accepted any more; those that are there end with the call that is under
-    /// way.
+    /// Stops accepting connections. Open ones close after their current request.
     pub fn close(&self) {
         self.closing.send_replace(true);
     }
 
-    /// Serves until it is closed, then lets the calls that are under way end.
+    /// Serves until [`Self::close`], then waits for requests in flight.
     pub async fn run(self: Arc<Self>, listeners: Listeners) {
         let mut closing = self.closing.subscribe();
         let mut is_accepting = true;
@@ -148,18 +130,18 @@ impl Server {
                 _ = closing.wait_for(|closing| *closing) => break,
             };
             match accepted {
-                Ok((stream, place)) => {
+                Ok((stream, permit)) => {
                     is_accepting = true;
                     let closing = closing.clone();
                     let server = Arc::clone(&self);
-                    tokio::spawn(async move { server.serve(stream, place, closing).await });
+                    tokio::spawn(async move { server.serve(stream, permit, closing).await });
                 }
                 Err(error) => {
                     if std::mem::take(&mut is_accepting) {
-                        tracing::warn!(%error, "no connection can be accepted: tried again every 50 ms");
+                        tracing::warn!(%error, "cannot accept connections; retrying every 50 ms");
                     }
                     if is_out_of_descriptors(&error) {
-                        self.seats.give_up().await;
+                        self.limiter.shrink().await;
                     }
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
@@ -167,32 +149,31 @@ impl Server {
         }
 
         drop((listeners, closing));
-        // Each connection watches it, to its end.
+        // Every connection holds a receiver until it ends.
         if tokio::time::timeout(STOP_TIMEOUT, self.closing.closed()).await.is_err() {
-            tracing::warn!("some calls did not end in time");
+            tracing::warn!("some requests did not finish before the shutdown deadline");
         }
     }
 
-    async fn accept(&self, listeners: &Listeners) -> io::Result<(TcpStream, Place)> {
+    async fn accept(&self, listeners: &Listeners) -> io::Result<(TcpStream, ConnectionPermit)> {
         let (stream, _) = listeners.accept().await?;
-        // One that has been closed already refuses it, which is no reason to accept no other.
+        // This fails if the client has already disconnected, which must not stop the accept loop.
         if let Err(error) = prepare(&stream) {
-            tracing::debug!(%error, "a connection could not be prepared");
+            tracing::debug!(%error, "cannot set socket options");
         }
-        Ok((stream, self.seats.place().await))
+        Ok((stream, self.limiter.permit().await))
     }
 
-    /// Serves one connection to its end.
+    /// Serves one connection until it ends.
     async fn serve(
         self: Arc<Self>,
         stream: TcpStream,
-        place: Place,
+        permit: ConnectionPermit,
         closing: watch::Receiver<bool>,
     ) {
-        let is_surplus = matches!(place, Place::Surplus(_));
+        let is_surplus = matches!(permit, ConnectionPermit::Surplus(_));
         let served = self.serve_requests(stream, is_surplus, closing);
         if is_surplus {
-            // Whether it has got its answer or not.
             let _ = tokio::time::timeout(SURPLUS_TIME, served).await;
         } else {
             served.await;
@@ -205,12 +186,13 @@ impl Server {
         is_surplus: bool,
         mut closing: watch::Receiver<bool>,
     ) {
-        let connection = Connection::new(&self.seats.idle);
-        let _never_idle = is_surplus.then(|| connection.call());
+        let connection = Connection::new(&self.limiter.idle);
+        let _never_idle = is_surplus.then(|| connection.begin_request());
         let from = stream.peer_addr().ok();
         let secured = tokio::select! {
             biased;
-            // In a box: a connection has no room for it while it is served.
+            // Boxed, so that the handshake state does not take memory for the life of the
+            // connection.
             secured = Box::pin(self.secure(stream)) => secured,
             () = connection.evicted() => None,
             _ = closing.wait_for(|closing| *closing) => None,
@@ -221,56 +203,53 @@ impl Server {
             () = connection.evicted() => return,
             _ = closing.wait_for(|closing| *closing) => return,
         };
-        // Who says nothing, or has gone, is not waited for.
+        // The client sent nothing in time, or disconnected.
         let Ok(Ok(is_http2)) = is_http2 else { return };
 
-        let Secured { stream, client, is_refused } = secured;
-        let (node, linger) = (self.node, Linger::default());
-        let stream = LingeringStream::new(stream, linger.clone());
-        let requests = Requests {
+        let Accepted { stream, client, needs_tls } = secured;
+        let session = Session {
             server: self,
             connection: Arc::clone(&connection),
-            linger,
             from,
             client,
-            is_refused,
+            needs_tls,
             is_surplus,
         };
-        let ending = async {
+        let shutdown = async {
             tokio::select! {
                 () = connection.evicted() => {}
                 _ = closing.wait_for(|closing| *closing) => {}
             }
         };
         if is_http2 {
-            Box::pin(http2::serve(stream, requests, ending)).await;
+            Box::pin(http2::serve(stream, session, shutdown)).await;
         } else {
-            serve_http1(ExplainingStream::new(stream, node), requests, ending).await;
+            http1::serve(stream, session, shutdown).await;
         }
     }
 
-    /// Shakes hands with a client, if the port has certificates. What it does not like is its own
-    /// business.
-    async fn secure(&self, stream: TcpStream) -> Option<Secured> {
-        let securing = Secured::accept(stream, self.tls.as_ref());
+    /// Performs the TLS handshake if the port has certificates. Failures are the client's concern
+    /// and are logged only at debug level.
+    async fn secure(&self, stream: TcpStream) -> Option<Accepted> {
+        let securing = Accepted::accept(stream, self.tls.as_ref());
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, securing).await {
             Ok(Ok(secured)) => Some(secured),
             Ok(Err(error)) => {
                 let why = ratequeue_tls::reason(&error).unwrap_or_else(|| error.to_string());
-                tracing::debug!(why, "a connection could not be secured");
+                tracing::debug!(why, "TLS handshake failed");
                 None
             }
             Err(_late) => None,
         }
     }
 
-    /// What is answered to a request.
-    pub(super) async fn answer(
+    /// Routes a request, or rejects it if the node is starting or the connection is surplus.
+    pub(super) async fn respond(
         &self,
         mut request: hyper::Request<Incoming>,
         is_surplus: bool,
     ) -> Response {
-        if let Some(elsewhere) = self.base_path.take_off(&mut request) {
+        if let Some(elsewhere) = self.base_path.strip(&mut request) {
             return elsewhere;
         }
         let is_health = HEALTH.contains(&request.uri().path());
@@ -284,7 +263,7 @@ impl Server {
             }
             None => Failure::new(
                 ErrorCode::NoQuorum,
-                "This node is opening its data folder: try again in a moment, or at another node.",
+                "This node is opening its data directory. Retry shortly or use another node.",
             ),
             Some(_) => Failure::too_many_connections(),
         };
@@ -292,30 +271,7 @@ impl Server {
     }
 }
 
-/// Serves a connection over HTTP/1.1 until its client ends it, or somebody here wants it to end.
-async fn serve_http1(
-    stream: ExplainingStream,
-    requests: Requests,
-    ending: impl Future<Output = ()>,
-) {
-    let mut builder = Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
-    builder.keep_alive(!requests.is_single());
-    builder.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX);
-    let service =
-        service_fn(|request| async { Ok::<_, Infallible>(requests.answer_next(request).await) });
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
-
-    // A connection that breaks off is its client's business.
-    tokio::select! {
-        _ = serving.as_mut() => return,
-        () = ending => {}
-    }
-    serving.as_mut().graceful_shutdown();
-    let _ = serving.await;
-}
-
-/// Has the system find out when the client of a connection is gone.
+/// Sets the socket options, including those that detect a vanished client.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -326,7 +282,7 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Says whom a request is for as HTTP/1.1 does, so that nobody has to look in two places.
+/// Copies the HTTP/2 authority to `Host`, so that later code needs to check only the header.
 fn name_host(request: &mut hyper::Request<Incoming>) {
     if request.headers().contains_key(header::HOST) {
         return;
@@ -337,20 +293,19 @@ fn name_host(request: &mut hyper::Request<Incoming>) {
     }
 }
 
-/// What is the same for all requests of a connection.
-pub struct Requests {
+/// The state that all requests of a connection share.
+pub struct Session {
     pub server: Arc<Server>,
     pub connection: Arc<Connection>,
-    pub linger: Linger,
     pub from: Option<SocketAddr>,
-    pub client: Option<ShownCertificate>,
-    pub is_refused: bool,
+    pub client: Option<PresentedCertificate>,
+    pub needs_tls: bool,
     pub is_surplus: bool,
 }
 
-impl Requests {
-    /// Answers one of them.
-    pub async fn answer(&self, mut request: hyper::Request<Incoming>) -> Response {
+impl Session {
+    /// Handles one request.
+    pub async fn respond(&self, mut request: hyper::Request<Incoming>) -> Response {
         name_host(&mut request);
         if let Some(from) = self.from {
             request.extensions_mut().insert(from);
@@ -360,35 +315,15 @@ impl Requests {
             request.extensions_mut().insert(client.clone());
         }
 
-        let response = if self.is_refused {
-            crate::http::refusal(self.server.node, request.headers(), plain_refused(&request))
+        if self.needs_tls {
+            crate::http::refusal(self.server.node, request.headers(), tls_required(&request))
         } else {
-            self.server.answer(request, self.is_surplus).await
-        };
-        if response.headers().contains_key(header::CONNECTION) {
-            self.linger.set();
+            self.server.respond(request, self.is_surplus).await
         }
-        response
     }
 
-    /// The same over HTTP/1.1, where one comes after the other: the connection is idle once the
-    /// response is made; after a stream, once that has ended.
-    pub async fn answer_next(&self, request: hyper::Request<Incoming>) -> Response {
-        let call = self.connection.call();
-        let response = self.answer(request).await;
-        if response.body().size_hint().exact().is_some() {
-            return response;
-        }
-        response.map(|body| {
-            Body::new(body.map_frame(move |frame| {
-                let _ = &call;
-                frame
-            }))
-        })
-    }
-
-    /// Whether the connection ends with its first answer.
-    pub fn is_single(&self) -> bool {
-        self.is_surplus || self.is_refused
+    /// Returns true if the connection closes after its first response.
+    pub fn is_single_use(&self) -> bool {
+        self.is_surplus || self.needs_tls
     }
 }

@@ -1,8 +1,4 @@
-//! Connections of callers, over TLS or in plain text.
-//!
-//! ```text
-//!  TCP ──> bounds of writes (stall.rs) ──> TLS, if the port has certificates ──> requests
-//! ```
+//! Detects TLS and HTTP/2 on a client connection, and identifies client certificates.
 
 use std::io;
 use std::time::SystemTime;
@@ -13,29 +9,28 @@ use ratequeue_tls::{PortTls, Role, TlsStream};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
-use super::write_timeout::StallingStream;
+use super::write_timeout::TimeoutStream;
 use crate::http::problem::Failure;
 
-/// With this a client begins that speaks HTTP/2, and no request of HTTP/1.1 does.
+/// The start of the HTTP/2 preface. No HTTP/1.1 request starts this way.
 const PREFACE: [u8; 4] = *b"PRI ";
 
-/// A connection, over TLS or not.
-pub type SecuredStream = Either<StallingStream, TlsStream<StallingStream>>;
+/// A plain or TLS connection, with write timeouts.
+pub type ClientStream = Either<TimeoutStream, TlsStream<TimeoutStream>>;
 
-/// Whom the certificate of a client names, as the authority of the cluster has signed it. Requests
-/// of such a client carry it in their extensions.
+/// A request extension with the role in a client certificate that the cluster's CA has signed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientCertificate(pub Role);
 
-/// What a client has shown when its connection began.
+/// The certificate that a client presented in the handshake.
 #[derive(Debug)]
-pub struct ShownCertificate {
+pub struct PresentedCertificate {
     client: ClientCertificate,
     ends: SystemTime,
 }
 
-impl ShownCertificate {
-    /// The certificate, for a request that comes now: a connection may outlast it.
+impl PresentedCertificate {
+    /// Returns the certificate unless it has expired, since a connection may outlive it.
     pub fn at(&self, now: SystemTime) -> Option<&ClientCertificate> {
         (now < self.ends).then_some(&self.client)
     }
@@ -43,42 +38,36 @@ impl ShownCertificate {
 
 /// A connection that is ready for requests.
 #[derive(Debug)]
-pub struct Secured {
-    pub stream: SecuredStream,
-    pub client: Option<ShownCertificate>,
-    /// It is in plain text, and the port takes TLS only: each request is told so.
-    pub is_refused: bool,
+pub struct Accepted {
+    pub stream: ClientStream,
+    pub client: Option<PresentedCertificate>,
+    /// The client uses plain text on a port that requires TLS, so every request is rejected.
+    pub needs_tls: bool,
 }
 
-impl Secured {
-    /// Looks how the client speaks, and shakes hands with it. The caller bounds the time.
-    ///
-    /// # Errors
-    /// When the client breaks off, or one of the two refuses the other.
+impl Accepted {
+    /// Performs the TLS handshake if the client starts one. The caller applies the timeout.
     pub async fn accept(tcp: TcpStream, tls: Option<&PortTls>) -> io::Result<Self> {
-        let plain = |tcp, is_refused| {
-            let stream = Either::Left(StallingStream::new(tcp));
-            Self { stream, client: None, is_refused }
+        let plain = |tcp, needs_tls| {
+            let stream = Either::Left(TimeoutStream::new(tcp));
+            Self { stream, client: None, needs_tls }
         };
         let Some(tls) = tls else { return Ok(plain(tcp, false)) };
         if !ratequeue_tls::speaks_tls(&tcp).await? {
             return Ok(plain(tcp, !tls.is_plain_allowed));
         }
 
-        let stream = ratequeue_tls::accept(&tls.certificates, StallingStream::new(tcp)).await?;
+        let stream = ratequeue_tls::accept(&tls.certificates, TimeoutStream::new(tcp)).await?;
         let subject = stream.subject().filter(|subject| subject.cluster == tls.cluster);
-        let client = subject.zip(stream.ends()).map(|(subject, ends)| ShownCertificate {
+        let client = subject.zip(stream.ends()).map(|(subject, ends)| PresentedCertificate {
             client: ClientCertificate(subject.role),
             ends,
         });
-        Ok(Self { stream: Either::Right(stream), client, is_refused: false })
+        Ok(Self { stream: Either::Right(stream), client, needs_tls: false })
     }
 
-    /// Whether the client speaks HTTP/2: as was agreed on in the handshake, or as it begins in
-    /// plain text (RFC 9113, 3.3). Waits until it does, and the caller bounds the time.
-    ///
-    /// # Errors
-    /// When it breaks off.
+    /// Detects HTTP/2 by ALPN, or by its preface in plain text (RFC 9113, 3.3). The caller applies
+    /// the timeout.
     pub async fn speaks_http2(&self) -> io::Result<bool> {
         match &self.stream {
             Either::Left(stream) => stream.begins_with(PREFACE).await,
@@ -87,12 +76,12 @@ impl Secured {
     }
 }
 
-/// The answer to a request in plain text where TLS is required.
-pub fn plain_refused<B>(request: &Request<B>) -> Failure {
+/// Returns the error for a plain-text request on a port that requires TLS.
+pub fn tls_required<B>(request: &Request<B>) -> Failure {
     let host = request.headers().get(axum::http::header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or("this address");
     let detail = format!(
-        "This port takes TLS only: ask https://{host}. A client needs the CA of the cluster for it: --ca or RATEQUEUE_CA."
+        "This port takes TLS only: ask https://{host}. Give clients the cluster's CA with --ca or RATEQUEUE_CA."
     );
     Failure::new(ErrorCode::BadRequest, detail)
 }
@@ -133,7 +122,7 @@ mod tests {
     fn a_certificate_that_ends_stands_for_nobody_on_a_connection_that_goes_on() {
         let ends = SystemTime::UNIX_EPOCH + Duration::from_secs(100);
         let client = ClientCertificate(Role::Client("ci".to_owned()));
-        let shown = ShownCertificate { client: client.clone(), ends };
+        let shown = PresentedCertificate { client: client.clone(), ends };
         assert_eq!(shown.at(ends - Duration::from_secs(1)), Some(&client));
         assert_eq!(shown.at(ends), None);
     }

@@ -1,7 +1,5 @@
-//! A stream whose writes end when their reader takes nothing any more.
-//!
-//! Without it a client that sends requests and reads no answer would keep its connection, and what
-//! it does not read, for ever.
+//! Write timeouts for a TCP stream. Without them, a client that never reads could hold a connection
+//! and its buffers forever.
 
 use std::io;
 use std::pin::Pin;
@@ -12,43 +10,40 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// How long a response may wait for its reader to take something of it.
-const WRITE_QUIET_MAX: Duration = Duration::from_secs(10);
-/// How long a response may take to be read, once it had to wait for its reader.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(120);
+/// How long a write may make no progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a whole response may take, counted from its first blocked write.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Pause between two looks at the first bytes.
-const PEEK_PAUSE: Duration = Duration::from_millis(10);
+/// The delay between peeks at an incomplete prefix.
+const PEEK_DELAY: Duration = Duration::from_millis(10);
 
-/// A connection whose writes fail with [`io::ErrorKind::TimedOut`] when they make no progress.
+/// A TCP stream whose writes fail with [`io::ErrorKind::TimedOut`] when they stall.
 #[derive(Debug)]
-pub struct StallingStream {
+pub struct TimeoutStream {
     stream: TcpStream,
-    /// Since a write had to wait, until all is written.
+    /// Set from the first blocked write until the next flush.
     stall: Option<Stall>,
 }
 
 #[derive(Debug)]
 struct Stall {
     end: Instant,
-    pause: Pin<Box<Sleep>>,
+    timer: Pin<Box<Sleep>>,
 }
 
 impl Stall {
     fn new() -> Self {
-        Self { end: Instant::now() + WRITE_TIME_MAX, pause: Box::pin(sleep(WRITE_QUIET_MAX)) }
+        Self { end: Instant::now() + RESPONSE_TIMEOUT, timer: Box::pin(sleep(STALL_TIMEOUT)) }
     }
 }
 
-impl StallingStream {
+impl TimeoutStream {
     pub fn new(stream: TcpStream) -> Self {
         Self { stream, stall: None }
     }
 
-    /// Whether the other side begins with these bytes, which are still to be read.
-    ///
-    /// # Errors
-    /// When it breaks off.
+    /// Returns true if the client's data starts with `text`, without consuming it.
     pub async fn begins_with(&self, text: [u8; 4]) -> io::Result<bool> {
         let mut first = [0; 4];
         loop {
@@ -59,12 +54,12 @@ impl StallingStream {
             if read == text.len() {
                 return Ok(true);
             }
-            // What has come is there to be read, so that nothing tells when there is more.
-            sleep(PEEK_PAUSE).await;
+            // Peeked data keeps the socket readable, so nothing signals that more has arrived.
+            sleep(PEEK_DELAY).await;
         }
     }
 
-    /// Bounds the time of a write. `written`: what the system says to it.
+    /// Applies the timeouts to the result of a write.
     fn bound(
         &mut self,
         written: Poll<io::Result<usize>>,
@@ -72,22 +67,22 @@ impl StallingStream {
     ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             if let Some(stall) = &mut self.stall {
-                stall.pause.as_mut().reset(stall.end.min(Instant::now() + WRITE_QUIET_MAX));
+                stall.timer.as_mut().reset(stall.end.min(Instant::now() + STALL_TIMEOUT));
             }
             return written;
         }
         let stall = self.stall.get_or_insert_with(Stall::new);
-        stall.pause.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        stall.timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-impl AsRef<TcpStream> for StallingStream {
+impl AsRef<TcpStream> for TimeoutStream {
     fn as_ref(&self) -> &TcpStream {
         &self.stream
     }
 }
 
-impl AsyncRead for StallingStream {
+impl AsyncRead for TimeoutStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -97,7 +92,7 @@ impl AsyncRead for StallingStream {
     }
 }
 
-impl AsyncWrite for StallingStream {
+impl AsyncWrite for TimeoutStream {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -122,7 +117,7 @@ impl AsyncWrite for StallingStream {
         self.stream.is_write_vectored()
     }
 
-    /// Called once all is written: the next response has its own time.
+    /// A flush ends a response, so the next one starts with fresh timeouts.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.stall = None;

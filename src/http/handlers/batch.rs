@@ -29,7 +29,7 @@ use serde_json::{Map, Value};
 use tokio::runtime::Handle;
 
 use super::acquire;
-use crate::auth::quotas::KeyQuota;
+use crate::auth::Permit;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, Json, LeasePath, RequestKey};
 use crate::http::problem::Failure;
@@ -124,10 +124,7 @@ struct Item {
 
 impl Item {
     /// What it asks for, and its share of what its API key may do at a time.
-    fn read<T: DeserializeOwned>(
-        &self,
-        service: &Service,
-    ) -> Result<(T, Option<KeyQuota>), Failure> {
+    fn read<T: DeserializeOwned>(&self, service: &Service) -> Result<(T, Option<Permit>), Failure> {
         let Json(body) = Json::parse(self.text.get().as_bytes())?;
         let share = if self.place == 0 { None } else { service.admit(&self.batch.caller())? };
         Ok((body, share))
@@ -163,8 +160,8 @@ fn items(batch: BufferedRequest) -> Result<Vec<Item>, Failure> {
 /// is and their shares of what their API key may do at a time.
 fn sorted<T, C>(
     mut items: Vec<Item>,
-    read: impl Fn(&mut Item) -> Result<(C, Option<KeyQuota>), Failure>,
-) -> (Vec<Decided<T>>, Vec<Item>, Vec<C>, Vec<KeyQuota>) {
+    read: impl Fn(&mut Item) -> Result<(C, Option<Permit>), Failure>,
+) -> (Vec<Decided<T>>, Vec<Item>, Vec<C>, Vec<Permit>) {
     let (mut failed, mut calls, mut shares) = (Vec::new(), Vec::new(), Vec::new());
     items.retain_mut(|item| match read(item) {
         Ok((call, share)) => {
@@ -199,7 +196,7 @@ fn note<T, C>(
 fn acquire_of(
     service: &Service,
     item: &mut Item,
-) -> Result<((Acquire, Incoming), Option<KeyQuota>), Failure> {
+) -> Result<((Acquire, Incoming), Option<Permit>), Failure> {
     let (body, share): (AcquireItem, _) = item.read(service)?;
     let is_own = body.key.is_some();
     let request = RequestId::new(body.key.as_ref().unwrap_or(&item.key));

@@ -1,6 +1,4 @@
-//! The dashboard: the files of `dashboard/dist`, which are in the program.
-//!
-//! The page speaks to the node that serves it and to nobody else, and its policy says so.
+//! Serves the dashboard from the files of `dashboard/dist`, which are embedded in the binary.
 
 use std::borrow::Cow;
 
@@ -13,48 +11,48 @@ use rust_embed::{EmbeddedFile, RustEmbed};
 
 use crate::http::problem::Failure;
 
-/// What the page may load: what this node serves. Nothing in it is inline.
+/// The content security policy: only resources from this node, and nothing inline.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                       font-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";
-/// The page is asked for each time, and is answered as not modified if it is the same.
+/// Browsers revalidate the page on every load.
 const PAGE_CACHE: &str = "no-cache";
-/// The name of an asset has a hash of what is in it.
+/// Asset names contain a content hash, so assets never change.
 const ASSET_CACHE: &str = "public, max-age=31536000, immutable";
 
 #[derive(RustEmbed)]
 #[folder = "dashboard/dist"]
 struct Dist;
 
-/// The dashboard.
+/// Get the dashboard
 #[utoipa::path(
     get, path = "/", tag = "watching",
     responses(
         (status = 200, description = "The page", body = String, content_type = "text/html"),
-        (status = 304, description = "The page is the one that the caller has"),
+        (status = 304, description = "Not modified"),
     )
 )]
 pub async fn page(headers: HeaderMap) -> Result<Response, Failure> {
-    answer("index.html", PAGE_CACHE, &headers)
+    serve("index.html", PAGE_CACHE, &headers)
 }
 
-/// A file that the dashboard loads.
+/// Get a dashboard asset
 #[utoipa::path(
     get, path = "/assets/{file}", tag = "watching",
-    params(("file" = String, Path, description = "Its name")),
+    params(("file" = String, Path, description = "The file name")),
     responses(
         (status = 200, description = "The file", body = String, content_type = "text/javascript"),
-        (status = 304, description = "The file is the one that the caller has"),
-        (status = 404, description = "There is no such file", body = ratequeue_api::Problem, content_type = "application/problem+json"),
+        (status = 304, description = "Not modified"),
+        (status = 404, description = "No such file", body = ratequeue_api::Problem, content_type = "application/problem+json"),
     )
 )]
 pub async fn asset(Path(file): Path<String>, headers: HeaderMap) -> Result<Response, Failure> {
-    answer(&format!("assets/{file}"), ASSET_CACHE, &headers)
+    serve(&format!("assets/{file}"), ASSET_CACHE, &headers)
 }
 
-fn answer(path: &str, cache: &'static str, headers: &HeaderMap) -> Result<Response, Failure> {
+fn serve(path: &str, cache: &'static str, headers: &HeaderMap) -> Result<Response, Failure> {
     let file = Dist::get(path).ok_or_else(|| {
-        let detail = format!("The dashboard has no {path}: load the page again.");
+        let detail = format!("The dashboard has no {path}. Reload the page.");
         Failure::new(ErrorCode::NotFound, detail)
     })?;
 
@@ -83,7 +81,7 @@ fn answer(path: &str, cache: &'static str, headers: &HeaderMap) -> Result<Respon
 fn etag(file: &EmbeddedFile) -> HeaderValue {
     let hash = file.metadata.sha256_hash();
     let hex: String = hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-    // Hexadecimal digits in quotes are a header.
+    // Quoted hex digits are always a valid header value.
     HeaderValue::from_str(&format!("\"{hex}\"")).unwrap_or(HeaderValue::from_static("\"\""))
 }
 

@@ -1,4 +1,4 @@
-//! API keys: make, list, rotate, revoke, and what one's own allows.
+//! Handlers for API keys.
 
 use std::time::Duration;
 
@@ -16,15 +16,16 @@ use ratequeue_limiter::{Action, ApiKey, KeyId, KeyName, NamePattern, Scope};
 use serde::Deserialize;
 
 use super::leases::{bad_cursor, page_cursor, page_items};
-use crate::http::auth::Made;
+use crate::auth::{Caller, Denied, secret};
+use crate::http::audit::Created;
 use crate::http::convert;
 use crate::http::extract::{Json, QueryParams, RequestKey};
 use crate::http::problem::Failure;
 use crate::http::respond::respond;
 use crate::http::response::json_response;
-use crate::service::{Answered, Caller, KeyDraft, Service};
+use crate::service::{Answered, KeyDraft, Service};
 
-/// The API key that the path names.
+/// The id of the API key in the path.
 #[derive(Debug)]
 pub struct KeyPath(KeyId);
 
@@ -33,19 +34,25 @@ impl<S: Send + Sync> FromRequestParts<S> for KeyPath {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
         let text = Path::<String>::from_request_parts(parts, state).await.ok();
-        let id = text.and_then(|Path(text)| text.parse().ok());
-        id.map(Self).ok_or_else(|| Failure::new(ErrorCode::NotFound, "No API key has this id."))
+        let text = text.map(|Path(text)| text).unwrap_or_default();
+        let detail = match secret::parse(&text) {
+            Some((id, _)) => format!("The path contains a whole API key. Use only its id, {id}."),
+            None => "No API key has this id.".to_owned(),
+        };
+        text.parse().map(Self).map_err(|_| Failure::new(ErrorCode::NotFound, detail))
     }
 }
 
-/// Makes an API key. Its secret is in this answer, and nowhere else.
+/// Create an API key
+///
+/// The secret is returned only in this response.
 #[utoipa::path(
     post, path = "/v1/keys", tag = "keys", request_body = CreateKeyRequest,
     params(("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
     responses(
-        (status = 201, description = "The key, shown once", body = NewKey),
-        (status = 400, description = "Malformed", body = Problem, content_type = "application/problem+json"),
-        (status = 429, description = "There are as many as there may be", body = Problem, content_type = "application/problem+json"),
+        (status = 201, description = "The key and its secret", body = NewKey),
+        (status = 400, description = "Malformed request", body = Problem, content_type = "application/problem+json"),
+        (status = 429, description = "The cluster has the maximum number of keys", body = Problem, content_type = "application/problem+json"),
     )
 )]
 pub async fn create(
@@ -55,17 +62,21 @@ pub async fn create(
     Json(body): Json<CreateKeyRequest>,
 ) -> Result<Response, Failure> {
     let draft = draft(&body)?;
-    // Where keys are asked for, only somebody without one makes the first.
-    let is_first = service.requires_keys() && !matches!(caller, Caller::Key(_));
+    // If keys are required, a client without one can only create the first.
+    let is_first = service.options().requires_keys && caller.key().is_none();
+    if is_first && service.options().admin_key.is_some() {
+        // The first key is the operator's, so no client may take its place.
+        return Err(Denied::Unauthenticated.into());
+    }
     let can_administer = draft.scopes.iter().any(|scope| scope.action == Action::Cluster);
     if is_first && !can_administer {
         let detail =
-            "The first API key needs the scope `cluster`: without one nobody could make another.";
+            "The first API key needs the scope `cluster`, which is required to create more keys.";
         return Err(Failure::bad_request(detail));
     }
-    let made = service.create_key(request, draft, is_first).await?;
-    Ok(respond(Answered::Here(made), |(key, secret), _| {
-        (StatusCode::CREATED, told(&key, secret)).into_response()
+    let created = service.create_key(request, draft, is_first).await?;
+    Ok(respond(Answered::Here(created), |(key, secret), _| {
+        (StatusCode::CREATED, with_secret(&key, secret)).into_response()
     }))
 }
 
@@ -73,57 +84,60 @@ fn draft(body: &CreateKeyRequest) -> Result<KeyDraft, Failure> {
     let patterns: usize = body.scopes.iter().map(|scope| scope.resources.len()).sum();
     if !(1..=KEY_SCOPES_MAX).contains(&body.scopes.len()) || patterns > KEY_PATTERNS_MAX {
         return Err(Failure::bad_request(format!(
-            "scopes: a key has 1 to {KEY_SCOPES_MAX} of them, with {KEY_PATTERNS_MAX} patterns in all."
+            "scopes: expected 1 to {KEY_SCOPES_MAX} scopes with at most {KEY_PATTERNS_MAX} patterns in total."
         )));
     }
-    let scopes = body.scopes.iter().zip(0..).map(|(wanted, nth)| scope(wanted, nth));
+    let scopes = body.scopes.iter().zip(0..).map(|(requested, nth)| scope(requested, nth));
     Ok(KeyDraft {
         name: KeyName::new(&body.name)
             .map_err(|bad| Failure::bad_request(format!("name: {bad}.")))?,
         scopes: scopes.collect::<Result<Vec<_>, _>>()?.into(),
         requests_per_s: body.requests_per_s.and_then(|per_s| u32::try_from(per_s).ok()),
-        lives: body.expires_in_ms.map(Duration::from_millis),
+        lifetime: body.expires_in_ms.map(Duration::from_millis),
     })
 }
 
-/// The scope that is wanted, the `nth` of a key.
-fn scope(wanted: &KeyScope, nth: usize) -> Result<Scope, Failure> {
+/// Validates the `nth` scope of a request.
+fn scope(requested: &KeyScope, nth: usize) -> Result<Scope, Failure> {
     let bad = |text: String| Failure::bad_request(format!("scopes[{nth}].resources: {text}."));
-    let action = match wanted.action {
+    let action = match requested.action {
         KeyAction::Acquire => Action::Acquire,
         KeyAction::Read => Action::Read,
         KeyAction::Resources => Action::Resources,
         KeyAction::Cluster => Action::Cluster,
     };
-    let patterns = wanted.resources.iter().map(|text| NamePattern::new(text));
+    let patterns = requested.resources.iter().map(|text| NamePattern::new(text));
     let resources =
         patterns.collect::<Result<Vec<_>, _>>().map_err(|error| bad(error.to_string()))?;
     if resources.is_empty() {
-        return Err(bad("give at least one pattern, like openai-*".to_owned()));
+        return Err(bad("expected at least one pattern, such as openai-*".to_owned()));
     }
     if action == Action::Cluster && !resources.iter().any(NamePattern::covers_all) {
         return Err(bad(
-            "the scope cluster is about no resource: leave it out, or say *".to_owned()
+            "the cluster scope applies to no particular resource; omit the field or use *"
+                .to_owned(),
         ));
     }
     Ok(Scope { action, resources })
 }
 
-/// The parameters of a list of API keys.
+/// The query parameters of the key list.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct KeysParams {
-    /// Items on the page, 1 to 1,000; 100 when absent.
+    /// Page size, 1 to 1,000. Default: 100.
     limit: Option<u64>,
-    /// `next_cursor` of the page before.
+    /// The `next_cursor` of the previous page.
     cursor: Option<String>,
 }
 
-/// The API keys, without their secrets, in the order of their ids.
+/// List API keys
+///
+/// Keys are ordered by id. Secrets are not included.
 #[utoipa::path(
     get, path = "/v1/keys", tag = "keys", params(KeysParams),
-    responses((status = 200, description = "One page", body = List<KeyView>))
+    responses((status = 200, description = "One page of keys", body = List<KeyView>))
 )]
 pub async fn list(
     State(service): State<Service>,
@@ -140,32 +154,33 @@ pub async fn list(
     Ok(json_response(&List { items, next_cursor, unreachable: Vec::new() }))
 }
 
-/// The API key of this call.
+/// Get the API key of this request
 #[utoipa::path(
     get, path = "/v1/keys/self", tag = "keys",
     responses(
-        (status = 200, description = "What it allows", body = KeyView),
-        (status = 404, description = "This node asks for no keys", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The key, without its secret", body = KeyView),
+        (status = 404, description = "This node does not require API keys", body = Problem, content_type = "application/problem+json"),
     )
 )]
 pub async fn own(Extension(caller): Extension<Caller>) -> Result<Response, Failure> {
     match caller {
         Caller::Key(key) => Ok(json_response(&view(&key))),
-        Caller::Anybody | Caller::FirstComer => {
-            let detail = "This call needed no API key, so it has none to be shown.";
+        Caller::Unrestricted(_) | Caller::Bootstrap => {
+            let detail = "This request was not authenticated, because no API key was required.";
             Err(Failure::new(ErrorCode::NotFound, detail))
         }
     }
 }
 
-/// Gives an API key a new secret, which is in this answer and nowhere else. The present one counts
-/// for `overlap_ms` more.
+/// Rotate an API key
+///
+/// The new secret is returned only in this response. The current one stays valid for `overlap_ms`.
 #[utoipa::path(
     post, path = "/v1/keys/{id}/rotate", tag = "keys", request_body = RotateKeyRequest,
-    params(("id" = String, Path, description = "The key"),
+    params(("id" = String, Path, description = "The id of the key"),
            ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
     responses(
-        (status = 200, description = "The key with its new secret, shown once", body = NewKey),
+        (status = 200, description = "The key and its new secret", body = NewKey),
         (status = 404, description = "No such key", body = Problem, content_type = "application/problem+json"),
     )
 )]
@@ -177,13 +192,15 @@ pub async fn rotate(
 ) -> Result<Response, Failure> {
     let overlap = Duration::from_millis(body.overlap_ms);
     let rotated = service.rotate_key(request, id, overlap).await?;
-    Ok(respond(Answered::Here(rotated), |(key, secret), _| told(&key, secret)))
+    Ok(respond(Answered::Here(rotated), |(key, secret), _| with_secret(&key, secret)))
 }
 
-/// Ends an API key: from the log index of the answer on no call with it succeeds.
+/// Revoke an API key
+///
+/// Each node rejects the key once it has applied the log index of the response.
 #[utoipa::path(
     delete, path = "/v1/keys/{id}", tag = "keys",
-    params(("id" = String, Path, description = "The key"),
+    params(("id" = String, Path, description = "The id of the key"),
            ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
     responses(
         (status = 204, description = "Revoked"),
@@ -199,12 +216,12 @@ pub async fn revoke(
     Ok(respond(Answered::Here(revoked), |_, _| StatusCode::NO_CONTENT.into_response()))
 }
 
-/// A key with its secret: an answer that nobody on its way may keep.
-fn told(key: &ApiKey, secret: Secret) -> Response {
+/// Builds a response that contains a secret and must not be cached.
+fn with_secret(key: &ApiKey, secret: Secret) -> Response {
     let mut response = json_response(&NewKey { key: secret, view: view(key) });
     let no_store = http::HeaderValue::from_static("no-store");
     response.headers_mut().insert(http::header::CACHE_CONTROL, no_store);
-    response.extensions_mut().insert(Made(key.id.to_string()));
+    response.extensions_mut().insert(Created(key.id.to_string()));
     response
 }
 

@@ -25,12 +25,11 @@ use ratequeue_api::event::{EventKind, EventsGap, EventsLagged, EventsReady};
 use ratequeue_limiter::{Action, ResourceName};
 use ratequeue_raft::EventsError;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Duration, Instant, sleep, timeout_at};
+use tokio::time::{Duration, Instant, timeout_at};
 
 use super::Service;
 use super::error::{Cause, ServiceError};
-use crate::auth::caller::Caller;
-use crate::auth::quotas::KeyQuota;
+use crate::auth::{Caller, Permit};
 use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
 use crate::node::{Member, Node};
 use feed::{EVENTS_AT_ONCE, Feed, Next};
@@ -70,10 +69,7 @@ pub enum StreamItem {
 }
 
 /// The place of a stream at this node, and in the share of its API key.
-type Seat = (OwnedSemaphorePermit, Option<KeyQuota>);
-
-/// How often a quiet stream sees whether its caller still counts.
-const CALLER_CHECK: Duration = Duration::from_secs(1);
+type Seat = (OwnedSemaphorePermit, Option<Permit>);
 
 /// A stream of events. It ends when the node stops, its reader has lagged, or a region is lost.
 pub type EventStream = Pin<Box<dyn Stream<Item = StreamItem> + Send>>;
@@ -89,11 +85,7 @@ impl Service {
         let member = self.node.joined_member()?;
         let seat = Arc::clone(&self.node.event_streams).try_acquire_owned();
         let seat = seat.map_err(|_none| Cause::TooManyStreams)?;
-        let share = match &query.caller {
-            Caller::Key(key) => self.node.keyring.streams.take(key.id).map(Some),
-            Caller::Anybody | Caller::FirstComer => Some(None),
-        };
-        let seat = (seat, share.ok_or(Cause::TooManyStreams)?);
+        let seat = (seat, self.admit_stream(&query.caller)?);
 
         let filter = Arc::new(EventFilter { resources: query.resources, kinds: query.kinds });
         let mut feeds = Vec::new();
@@ -102,7 +94,7 @@ impl Service {
             feeds.push(Feed::open(&self.node, member, placement, place, &filter).await?);
         }
         let told = stream_of(Arc::clone(&self.node), seat, feeds);
-        let is_anybody = matches!(query.caller, Caller::Anybody);
+        let is_anybody = query.caller.is_unrestricted();
         Ok(if is_anybody { told } else { told_to(self.clone(), query.caller, told) })
     }
 
@@ -164,19 +156,10 @@ async fn placements(
 
 /// A stream without what its caller may not see. It ends when the caller no longer counts.
 fn told_to(service: Service, caller: Caller, told: EventStream) -> EventStream {
-    let counts = {
-        let caller = caller.clone();
-        move || service.counts(&caller)
-    };
-    let ended = {
-        let counts = counts.clone();
-        async move {
-            while counts() {
-                sleep(CALLER_CHECK).await;
-            }
-        }
-    };
-    let told = told.take_until(Box::pin(ended)).take_while(move |_| std::future::ready(counts()));
+    let (watched, key) = (service.clone(), caller.clone());
+    let told = told.take_until(Box::pin(async move { watched.invalidated(&key).await }));
+    let key = caller.clone();
+    let told = told.take_while(move |_| std::future::ready(service.is_valid(&key)));
 
     let may_see = move |event: &PublishedEvent| {
         event.resource.as_ref().is_none_or(|name| caller.may_read(name))

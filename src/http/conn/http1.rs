@@ -1,0 +1,184 @@
+//! HTTP/1.1 connections.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::http::{HeaderMap, header};
+use axum::response::Response;
+use http_body_util::BodyExt;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use ratequeue_api::{ErrorCode, header as names};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::time::timeout;
+
+use super::idle::InFlight;
+use super::server::Session;
+use super::tls::ClientStream;
+use super::{HEAD_BYTES_MAX, HEAD_TIMEOUT};
+use crate::http::problem::Failure;
+
+/// The maximum number of headers in a request.
+const HEADERS_MAX: usize = 64;
+/// Bounds of [`linger`]: bytes, total time, and time without data.
+const LINGER_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
+const LINGER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Serves a connection until the client closes it or `shutdown` resolves.
+pub async fn serve(stream: ClientStream, session: Session, shutdown: impl Future<Output = ()>) {
+    let mut io = Intercepted { stream, parse_error: None };
+    let has_unread_body = AtomicBool::new(false);
+    let service = service_fn(|request| async {
+        let in_flight = session.connection.begin_request();
+        let response = session.respond(request).await;
+        // Handlers set `Connection: close` when they respond without reading the body.
+        has_unread_body
+            .store(response.headers().contains_key(header::CONNECTION), Ordering::Relaxed);
+        Ok::<_, Infallible>(busy_while_streaming(response, in_flight))
+    });
+    let mut builder = Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder.keep_alive(!session.is_single_use());
+    builder.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX);
+
+    let is_intact = {
+        let mut serving = pin!(builder.serve_connection(TokioIo::new(&mut io), service));
+        tokio::select! {
+            result = serving.as_mut() => result.is_ok(),
+            () = shutdown => {
+                serving.as_mut().graceful_shutdown();
+                serving.await.is_ok()
+            }
+        }
+    };
+
+    // Errors from here on mean that the client is gone.
+    let Intercepted { mut stream, parse_error } = io;
+    if let Some(failure) = parse_error {
+        let response = crate::http::refusal(session.server.node, &HeaderMap::new(), failure);
+        let _ = stream.write_all(&encode(response).await).await;
+    } else if !is_intact {
+        return;
+    }
+    if stream.shutdown().await.is_ok() && has_unread_body.load(Ordering::Relaxed) {
+        let _ = timeout(LINGER_TIMEOUT, linger(stream)).await;
+    }
+}
+
+/// Keeps the connection from counting as idle until a streaming response has ended.
+fn busy_while_streaming(response: Response, in_flight: InFlight) -> Response {
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _ = &in_flight;
+            frame
+        }))
+    })
+}
+
+/// Discards the rest of a rejected request. Closing with unread data would send a TCP reset, which
+/// the client would see instead of the response.
+async fn linger(stream: ClientStream) {
+    let (mut stream, mut buffer) = (stream.take(LINGER_BYTES_MAX), vec![0; 16 * 1024]);
+    while let Ok(Ok(1..)) = timeout(LINGER_IDLE_TIMEOUT, stream.read(&mut buffer)).await {}
+}
+
+/// Serializes the last response of a connection.
+async fn encode(response: Response) -> Vec<u8> {
+    let (parts, body) = response.into_parts();
+    let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let mut head = format!("HTTP/1.1 {}\r\n", parts.status);
+    for (name, value) in &parts.headers {
+        head += &format!("{name}: {}\r\n", value.to_str().unwrap_or_default());
+    }
+    head += &format!("connection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+    [head.as_bytes(), &body].concat()
+}
+
+/// The stream as hyper sees it. hyper responds to a malformed request with an empty 400 or 431 and
+/// offers no hook to change that, so this wrapper withholds that response and the shutdown.
+/// [`serve`] then sends a problem document in its place.
+struct Intercepted {
+    stream: ClientStream,
+    parse_error: Option<Failure>,
+}
+
+impl Intercepted {
+    /// Returns true, and records the cause, if `bytes` is a response that hyper generated. All
+    /// other responses have the served-by header.
+    fn withholds(&mut self, bytes: &[u8]) -> bool {
+        let is_too_large = bytes.starts_with(b"HTTP/1.1 431 ");
+        let served_by = names::SERVED_BY.as_bytes();
+        let is_generated = (is_too_large || bytes.starts_with(b"HTTP/1.1 400 "))
+            && bytes.ends_with(b"\r\n\r\n")
+            && !bytes.windows(served_by.len()).any(|name| name.eq_ignore_ascii_case(served_by));
+        if is_generated {
+            self.parse_error = Some(if is_too_large {
+                let detail = format!(
+                    "The request line and headers exceed {HEAD_BYTES_MAX} bytes or {HEADERS_MAX} headers."
+                );
+                Failure::new(ErrorCode::HeadTooLarge, detail)
+            } else {
+                Failure::bad_request("The request line or a header is not valid HTTP/1.1.")
+            });
+        }
+        is_generated
+    }
+}
+
+impl AsyncRead for Intercepted {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Intercepted {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.withholds(bytes) {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if let [bytes] = slices
+            && self.withholds(bytes)
+        {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_flush(cx)
+    }
+}
