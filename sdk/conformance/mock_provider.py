@@ -54,6 +54,7 @@ class Settings:
     """Keep max_tokens charged instead of correcting it to the usage."""
     output: int | None = None
     """Output tokens of every response. Default: 100 to max_tokens, or for streams log-normal with a mean of 400."""
+    seed: int = 1
     bytes_per_token: float = 4
     latency_s: float = 0.3
     token_s: float = 0.004
@@ -126,7 +127,7 @@ class Bucket:
 class Account:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
-        self.random = random.Random(1)
+        self.random = random.Random(settings.seed)
         self.counts: Json = {"requests": 0, "rejected": 0, "proxied": 0, "active": 0, "charges": [], "last": None}
         self._limits: dict[str, Window | Bucket] = {}
         self.started: float | None = None

@@ -22,6 +22,7 @@ NAMES = {
     "AsyncBaseTransport": "BaseTransport",
     "AsyncClient": "Client",
     "AsyncHTTPTransport": "HTTPTransport",
+    "AsyncLeasedTransport": "LeasedTransport",
     "AsyncRateQueueTransport": "RateQueueTransport",
     "AsyncioRunner": "ThreadRunner",
     "_as_sync": "_as_async",

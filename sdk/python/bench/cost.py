@@ -1,9 +1,9 @@
-"""Measures the cost of the asyncio client beyond two bare calls of httpx to the same node.
+"""Measures the overhead of the asyncio client over two bare httpx requests to the same node.
 
     python bench/cost.py [--rounds 2000]
 
-Starts a node, then takes turns: a pair of bare POSTs (acquire, release), the same through ``ratequeue.aio``; so that whatever
-else the machine does falls on both alike. Prints the medians and their ratio; exits with 1 when it is over 1.5.
+Starts a node and alternates between a bare acquire and release and the same through ``ratequeue.aio``, so that other load
+on the machine affects both equally. Prints the medians and their ratio, and exits with 1 if the ratio is above 1.5.
 """
 
 from __future__ import annotations

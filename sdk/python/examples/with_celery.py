@@ -1,6 +1,6 @@
 """Celery tasks that hold a lease while they run. RATEQUEUE_URL names the node.
 
-It runs a worker with four threads in this process, over Celery's in-memory broker, so that nothing else is needed.
+The worker runs in this process with four threads and Celery's in-memory broker.
 """
 
 from __future__ import annotations
@@ -24,22 +24,21 @@ class Limited(RateQueueTask, celery.Task):  # type: ignore[misc]
 
 
 @app.task(base=Limited)  # type: ignore[untyped-decorator]
-def summarise(url: str, tokens: int) -> int:
-    answer = httpx.post(f"{url}/v1/chat/completions", json={"model": "m", "max_tokens": tokens})
-    ratequeue.current_lease().report_from(answer)
-    return answer.status_code
+def summarize(url: str, tokens: int) -> int:
+    response = httpx.post(f"{url}/v1/chat/completions", json={"model": "m", "max_tokens": tokens})
+    ratequeue.current_lease().report_from(response)
+    return response.status_code
 
 
 def main() -> None:
     with ratequeue.Client() as client:
-        client.resources.put(RESOURCE, {"limits": provider.LIMITS})
+        client.resources.put(RESOURCE, ratequeue.presets.openai(rpm=500, tpm=90_000))
     with (
-        provider.running() as api,
+        provider.running() as account,
         start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="ERROR"),
     ):
-        results = [summarise.delay(api.url, 500) for _ in range(16)]
-        assert [result.get(timeout=60) for result in results] == [200] * 16
-        provider.summary(api)
+        results = [summarize.delay(account.url, 200) for _ in range(12)]
+        assert [result.get(timeout=60) for result in results] == [200] * 12
 
 
 if __name__ == "__main__":

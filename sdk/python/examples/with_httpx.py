@@ -1,37 +1,30 @@
-"""Every request of an httpx client holds a lease. RATEQUEUE_URL names the node."""
+"""An httpx client that keeps within an API's request rate. RATEQUEUE_URL names the node."""
 
 from __future__ import annotations
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import provider
 
 import ratequeue
-from ratequeue.httpx_transport import AsyncRateQueueTransport, RateQueueTransport
 
 RESOURCE = "example-httpx"
-CALL = {"model": "m", "max_tokens": 500, "messages": []}
 
 
-async def at_once(url: str) -> None:
-    transport = AsyncRateQueueTransport(RESOURCE, load=500)
-    async with httpx.AsyncClient(transport=transport, base_url=url) as http:
-        answers = await asyncio.gather(*(http.post("/v1/chat/completions", json=CALL) for _ in range(10)))
-    assert all(answer.status_code == 200 for answer in answers)
+async def run(url: str) -> None:
+    async with ratequeue.wrap(httpx.AsyncClient(base_url=url), RESOURCE) as http:
+        responses = await asyncio.gather(*(http.get(f"/orders/{number}") for number in range(12)))
+    assert all(response.is_success for response in responses)
 
 
 def main() -> None:
-    with ratequeue.Client() as client:
-        client.resources.put(RESOURCE, {"limits": provider.LIMITS})
-    with provider.running() as api:
-        transport = RateQueueTransport(RESOURCE, load=500)
-        with httpx.Client(transport=transport, base_url=api.url) as http, ThreadPoolExecutor(8) as threads:
-            calls = [threads.submit(http.post, "/v1/chat/completions", json=CALL) for _ in range(8)]
-            assert all(call.result().status_code == 200 for call in calls)
-        asyncio.run(at_once(api.url))
-        provider.summary(api)
+    with ratequeue.Client() as admin:
+        admin.resources.put(
+            RESOURCE, {"limits": {"rps": {"kind": "rate", "quota": 10, "window_ms": 1000, "cost": "one"}}}
+        )
+    with provider.running() as account:
+        asyncio.run(run(account.url))
 
 
 if __name__ == "__main__":

@@ -1,41 +1,39 @@
-"""The call of the product page, many times at once, with real usage reported. RATEQUEUE_URL names the node.
-
-The client here is a small one of our own that speaks to the examples' provider; ``openai.AsyncOpenAI`` is used in the same way.
-"""
+"""Concurrent OpenAI calls that share one quota, half of them streams. RATEQUEUE_URL names the node."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
-import httpx
 import provider
+from openai import AsyncOpenAI
 
-import ratequeue.aio as rq
+import ratequeue
 
-RESOURCE = "example-openai"
-
-
-async def complete(http: httpx.AsyncClient) -> Any:
-    async with rq.acquire(RESOURCE, load=700) as lease:
-        response = await http.post("/v1/chat/completions", json={"model": "gpt-4o", "max_tokens": 400})
-        response.raise_for_status()
-        lease.report_from(response)
-        return response.json()
+MESSAGES = [{"role": "user", "content": "Say hello."}]
 
 
-async def run(api: provider.Provider) -> None:
-    async with rq.AsyncClient() as client:
-        await client.resources.put(RESOURCE, {"limits": provider.LIMITS})
-    async with httpx.AsyncClient(base_url=api.url) as http:
-        answers = await asyncio.gather(*(complete(http) for _ in range(24)))
-    assert all(answer["usage"]["total_tokens"] == 400 for answer in answers)
+async def complete(client: AsyncOpenAI) -> str:
+    response = await client.chat.completions.create(model="gpt-4o", messages=MESSAGES, max_tokens=200)
+    return str(response.choices[0].message.content)
+
+
+async def stream(client: AsyncOpenAI) -> str:
+    # Someone is watching this one, so it goes to the front of the queue.
+    with ratequeue.options(priority=1):
+        chunks = await client.chat.completions.create(model="gpt-4o", messages=MESSAGES, max_tokens=200, stream=True)
+    return "".join([chunk.choices[0].delta.content or "" async for chunk in chunks])
+
+
+async def run(url: str) -> None:
+    async with ratequeue.wrap(AsyncOpenAI(api_key="mock", base_url=f"{url}/v1"), "openai/{model}") as client:
+        assert all(await asyncio.gather(*(call(client) for call in [complete, stream] * 6)))
 
 
 def main() -> None:
-    with provider.running() as api:
-        asyncio.run(run(api))
-        provider.summary(api)
+    with ratequeue.Client() as admin:
+        admin.resources.put("openai/gpt-4o", ratequeue.presets.openai(rpm=500, tpm=90_000))
+    with provider.running() as account:
+        asyncio.run(run(account.url))
 
 
 if __name__ == "__main__":

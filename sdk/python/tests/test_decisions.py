@@ -82,7 +82,7 @@ def test_seconds_become_milliseconds_rounded_up() -> None:
             {"input": 10, "output": 5, "images": 2},
         ),
         ({"input_tokens": 10, "output_tokens": 5, "total_tokens": 15}, {"total_tokens": 100}, {"total_tokens": 15}),
-        ({"output_tokens": 5}, {"input": 9, "output": 9, "total": 18}, {"input": 9, "output": 5, "total": 5}),
+        ({"output_tokens": 5}, {"input": 9, "output": 9, "total": 18}, {"input": 9, "output": 5, "total": 18}),
         ({}, 100, None),
         (None, 100, None),
     ],

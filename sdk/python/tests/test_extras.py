@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
+import pickle
 from collections.abc import Iterator
 from typing import Any, Callable
 
@@ -30,9 +31,9 @@ CALL = {"model": "m", "max_tokens": 100}
 
 
 @pytest.fixture
-def api() -> Iterator[provider.Provider]:
-    with provider.running() as api:
-        yield api
+def api() -> Iterator[provider.Account]:
+    with provider.serving() as url:
+        yield provider.Account(url, latency_s=0, token_s=0)
 
 
 @pytest.fixture
@@ -49,7 +50,7 @@ def held(client: ratequeue.Client, name: str) -> Any:
     return client.stats(name)["held"]
 
 
-def test_httpx(client: ratequeue.Client, make: Make, api: provider.Provider) -> None:
+def test_httpx(client: ratequeue.Client, make: Make, api: provider.Account) -> None:
     name = make(slots=1)
     loads: list[str] = []
 
@@ -67,10 +68,10 @@ def test_httpx(client: ratequeue.Client, make: Make, api: provider.Provider) -> 
         with pytest.raises(httpx.ConnectError):
             http.post(nowhere(0) + PATH, json=CALL)
         assert held(client, name) == 0
-    assert loads == [PATH] * 3
+    assert loads == [httpx.URL(api.url + PATH).path] * 2 + [PATH]
 
 
-def test_httpx_with_asyncio(client: ratequeue.Client, make: Make, api: provider.Provider, ratequeue_node: Any) -> None:
+def test_httpx_with_asyncio(client: ratequeue.Client, make: Make, api: provider.Account, ratequeue_node: Any) -> None:
     name = make(slots=1)
 
     async def run() -> None:
@@ -90,7 +91,7 @@ def test_httpx_with_asyncio(client: ratequeue.Client, make: Make, api: provider.
     asyncio.run(run())
 
 
-def test_requests(client: ratequeue.Client, make: Make, api: provider.Provider) -> None:
+def test_requests(client: ratequeue.Client, make: Make, api: provider.Account) -> None:
     name = make(slots=1)
     with requests.Session() as session:
         session.mount("http://", RateQueueAdapter(name, client=client, timeout=0))
@@ -122,7 +123,7 @@ def read_raw(response: requests.Response) -> None:
 
 @pytest.mark.parametrize("read", [read_all, read_lines, read_raw, requests.Response.close])
 def test_requests_releases_at_the_end_of_a_body_that_is_streamed(
-    client: ratequeue.Client, make: Make, api: provider.Provider, read: Callable[[requests.Response], None]
+    client: ratequeue.Client, make: Make, api: provider.Account, read: Callable[[requests.Response], None]
 ) -> None:
     name = make(slots=1)
     with requests.Session() as session:
@@ -136,7 +137,7 @@ def test_requests_releases_at_the_end_of_a_body_that_is_streamed(
 
 @pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")
 def test_a_streamed_response_that_is_dropped_releases(
-    client: ratequeue.Client, make: Make, api: provider.Provider, ratequeue_node: Any
+    client: ratequeue.Client, make: Make, api: provider.Account, ratequeue_node: Any
 ) -> None:
     name = make(slots=1)
 
@@ -173,7 +174,7 @@ def test_a_streamed_response_that_is_dropped_releases(
 
 
 def test_httpx_releases_at_the_end_of_a_body_that_is_not_closed(
-    client: ratequeue.Client, make: Make, api: provider.Provider
+    client: ratequeue.Client, make: Make, api: provider.Account
 ) -> None:
     name = make(slots=1)
     with httpx.Client(transport=RateQueueTransport(name, client=client, ttl=60)) as http:
@@ -196,6 +197,33 @@ def test_langchain(client: ratequeue.Client, make: Make, ratequeue_node: Any) ->
             return [*granted, limiter.acquire(blocking=False), await limiter.aacquire(blocking=False)]
 
     assert asyncio.run(run()) == [True, True, False, False]
+
+
+def test_langchain_derives_one_client_from_the_other(
+    client: ratequeue.Client, make: Make, ratequeue_node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RATEQUEUE_URL", nowhere(0))
+    name = make(limits={"calls": {"kind": "rate", "quota": 2, "window_ms": 60_000}})
+    assert asyncio.run(RateQueueRateLimiter(name, client=client).aacquire())
+    own = AsyncClient(ratequeue_node.url)
+    assert RateQueueRateLimiter(name, async_client=own).acquire()
+    own._as_sync().close()
+    assert client.stats(name)["limits"]["calls"]["used"] == 2
+
+
+def test_adapters_survive_pickling(
+    client: ratequeue.Client, make: Make, api: provider.Account, ratequeue_node: Any
+) -> None:
+    name = make(limits={"calls": {"kind": "rate", "quota": 9, "window_ms": 60_000}})
+    transport = RateQueueTransport(name, base_url=ratequeue_node.url)
+    with httpx.Client(transport=transport) as used:
+        used.get(api.url)
+        with httpx.Client(transport=pickle.loads(pickle.dumps(transport))) as http:
+            http.get(api.url)
+    with requests.Session() as session:
+        session.mount("http://", pickle.loads(pickle.dumps(RateQueueAdapter(name, base_url=ratequeue_node.url))))
+        session.get(api.url)
+    assert client.stats(name)["limits"]["calls"]["used"] == 3
 
 
 def test_celery(client: ratequeue.Client, make: Make) -> None:

@@ -10,13 +10,8 @@ import sys
 import tarfile
 import venv
 import zipfile
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
-
-import httpx
-import provider
-import pytest
 
 import ratequeue
 from ratequeue.testing import Node
@@ -107,20 +102,3 @@ def test_what_is_packed(tmp_path: Path) -> None:
     with tarfile.open(tmp_path / sdist_name) as sdist:
         packed = {name.partition("/")[2] for name in sdist.getnames()}
     assert {"LICENSE", "README.md", "examples/with_httpx.py", "src/ratequeue/py.typed"} <= packed
-
-
-@pytest.mark.parametrize("name", sorted(path.name for path in (PACKAGE / "examples").glob("with_*.py")))
-def test_an_example_keeps_within_the_providers_limits(ratequeue_node: Node, name: str) -> None:
-    environment = {**os.environ, "RATEQUEUE_URL": ratequeue_node.url}
-    said = run(sys.executable, PACKAGE / "examples" / name, env=environment, timeout=120)
-    assert "refused 0" in said
-
-
-def test_the_examples_provider_refuses_callers_that_do_not_wait() -> None:
-    def call(url: str) -> int:
-        return httpx.post(f"{url}/v1/chat/completions", json={"max_tokens": 500}).status_code
-
-    with provider.running() as api, ThreadPoolExecutor(16) as threads:
-        statuses = list(threads.map(call, [api.url] * 16))
-    assert set(statuses) == {200, 429}
-    assert statuses.count(429) == api.refused

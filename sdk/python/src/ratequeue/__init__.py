@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import atexit
 
+from . import presets
 from ._core.local import Local, local
 from ._core.resource import (
     FeedbackSettings,
@@ -31,6 +32,8 @@ from ._sync.functions import acquire, limited, try_acquire
 from ._sync.functions import shared as _shared
 from ._sync.lease import Acquire, Lease
 from ._version import __version__
+from ._wrap.clients import wrap
+from ._wrap.context import options
 from .errors import (
     AuthError,
     ConfigurationError,
@@ -76,7 +79,10 @@ __all__ = [
     "exit_on_signals",
     "limited",
     "local",
+    "options",
+    "presets",
     "try_acquire",
+    "wrap",
 ]
 
 

@@ -1,67 +1,96 @@
-"""Reads the usage in answers of language models."""
+"""Token usage in the responses of language models, as parsed JSON or as an SDK's objects."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, Optional
 
 from ._core.wire import Load
+from ._providers.profiles import COUNT_MAX, count, data, named, select
 
-# The names under which a dimension of a load may mean the tokens that went in, came out, and both.
-_IN = ("input_tokens", "prompt_tokens", "input", "prompt")
-_OUT = ("output_tokens", "completion_tokens", "output", "completion")
-_ALL = ("total_tokens", "tokens", "total")
-
-
-def used(response: Any, load: Load) -> Optional[Load]:
-    """Returns the usage in an answer of OpenAI, Anthropic or LangChain, in the form of ``load``; None if there is none.
-
-    A whole number counts all tokens; of Anthropic's, those read from its cache do not count, as in its own limits. A map
-    counts each dimension that has a well-known name (``input_tokens``, ``prompt_tokens``, ``input``, ...), and keeps
-    what was asked for in the others.
-    """
-    usage = _usage(response)
-    if usage is None:
-        return None
-    into = _first(usage, "input_tokens", "prompt_tokens")
-    out = _first(usage, "output_tokens", "completion_tokens")
-    total = _first(usage, "total_tokens")
-    if into is None and out is None and total is None:
-        return None
-    if total is None:
-        cached = _first(usage, "cache_creation_input_tokens")
-        if into is not None or cached is not None:
-            into = (into or 0) + (cached or 0)
-        total = (into or 0) + (out or 0)
-    if isinstance(load, int):
-        return total
-    counted = {**dict.fromkeys(_IN, into), **dict.fromkeys(_OUT, out), **dict.fromkeys(_ALL, total)}
-    known = {name: counted.get(name) for name in load}
-    return {name: load[name] if amount is None else amount for name, amount in known.items()}
+# Dimension names that stand for input tokens, output tokens and their sum.
+_INPUT = ("input_tokens", "prompt_tokens", "input", "prompt")
+_OUTPUT = ("output_tokens", "completion_tokens", "output", "completion")
+_TOTAL = ("total_tokens", "tokens", "total")
+_LANGCHAIN_COUNTS_CACHED = ("openai", "azure_openai", "google_genai", "google_vertexai")
 
 
-def _usage(response: Any) -> Any:
-    for name in ("usage", "usage_metadata"):
-        usage = _get(response, name)
-        if usage is not None:
-            return usage
-    read = getattr(response, "json", None)
-    if callable(read) and hasattr(response, "status_code"):
-        try:
-            body = read()
-        except Exception:  # Whatever kind of answer it is: it says nothing about usage.
+class Tally:
+    """The usage of one response, collected from its body or from the events of its stream. None means unknown."""
+
+    def __init__(self) -> None:
+        self.input: Optional[int] = None
+        self.output: Optional[int] = None
+        self._total: Optional[int] = None
+
+    def add(self, response: Any, provider: Optional[str] = None) -> bool:
+        """Reads an SDK's response or stream event, or an HTTP response. Returns True if it has usage."""
+        response = _unwrap(response)
+        return self.read(response, _counts_cached(response) if provider is None else named(provider)["counts_cached"])
+
+    def read(self, body: Any, counts_cached: bool) -> bool:
+        """Reads a body or an event. Returns True if it has usage."""
+        shapes = data()["usage"]
+        usage = next(select(body, *shapes["roots"]), None)
+        input_only = usage is None
+        if input_only and (usage := next(select(body, *shapes["input_only_roots"]), None)) is None:
+            return False
+
+        prompt, output, total, cached = (_sum(usage, shapes[part]) for part in ("input", "output", "total", "cached"))
+        if output is None and prompt is not None and total is not None and total >= prompt:
+            output = total - prompt
+        free = 0 if counts_cached else cached or 0
+        if prompt is not None:
+            self.input = max(0, prompt - free)
+        if output is not None and not input_only:
+            self.output = output
+        if total is not None:
+            self._total = max(0, total - free)
+        return (prompt, output, total) != (None, None, None)
+
+    def used(self, load: Load) -> Optional[Load]:
+        """Returns the usage in the form of ``load``, or None if nothing is known. Unknown parts keep their load."""
+        if (self.input, self.output, self._total) == (None, None, None):
             return None
-        return body.get("usage") if isinstance(body, dict) else None
+        known = min((self.input or 0) + (self.output or 0), COUNT_MAX)
+        total = self._total if self._total is not None else None if None in (self.input, self.output) else known
+        if isinstance(load, int):
+            return max(load, known) if total is None else total
+
+        amounts = {**dict.fromkeys(_INPUT, self.input), **dict.fromkeys(_OUTPUT, self.output)}
+        amounts.update((name, max(load.get(name, 0), known) if total is None else total) for name in _TOTAL)
+        return {name: charged if (amount := amounts.get(name)) is None else amount for name, charged in load.items()}
+
+
+def used(response: Any, load: Load, provider: Optional[str] = None) -> Optional[Load]:
+    """Returns the usage of one response in the form of ``load``, or None if it has none."""
+    tally = Tally()
+    tally.add(response, provider)
+    return tally.used(load)
+
+
+def _sum(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
+    for first, *others in alternatives:
+        if (amount := count(usage, first)) is not None:
+            return amount + sum(count(usage, path) or 0 for path in others)
     return None
 
 
-def _first(usage: Any, *names: str) -> Optional[int]:
-    for name in names:
-        amount = _get(usage, name)
-        if isinstance(amount, int) and not isinstance(amount, bool) and amount >= 0:
-            return amount
-    return None
+def _unwrap(response: Any) -> Any:
+    """Returns the parsed body of an HTTP response or of an SDK's raw response, and anything else unchanged."""
+    if next(select(response, *data()["usage"]["roots"]), None) is not None:
+        return response
+    http = getattr(response, "http_response", response)
+    if not (hasattr(http, "status_code") and callable(getattr(http, "json", None))):
+        return response
+    try:
+        return http.json()
+    except Exception:  # Each HTTP library has its own errors for an unread or invalid body.
+        return None
 
 
-def _get(thing: Any, name: str) -> Any:
-    return thing.get(name) if isinstance(thing, Mapping) else getattr(thing, name, None)
+def _counts_cached(response: Any) -> bool:
+    """Infers from a response whether its provider counts cached tokens against its limits."""
+    if next(select(response, "usage_metadata.input_token_details"), None) is not None:
+        return next(select(response, "response_metadata.model_provider"), None) in _LANGCHAIN_COUNTS_CACHED
+    # These fields mark Groq, and Anthropic behind LiteLLM.
+    return next(select(response, "x_groq", "usage.cache_read_input_tokens"), None) is None

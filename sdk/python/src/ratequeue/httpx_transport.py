@@ -1,6 +1,8 @@
-"""Transports for httpx that hold a lease for each request, until its body was read or its response closed.
+"""Transports for httpx that hold a lease for each request, until the response is read or closed.
 
-http = httpx.Client(transport=RateQueueTransport("partner-api"))
+    http = httpx.Client(transport=RateQueueTransport("partner-api"))
+
+httpx bypasses ``transport`` for a ``proxy`` or a mount of the client. :func:`ratequeue.wrap` covers those too.
 """
 
 from __future__ import annotations

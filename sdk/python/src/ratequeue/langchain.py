@@ -1,9 +1,12 @@
 """A rate limiter for LangChain's chat models.
 
-    model = ChatOpenAI(model="gpt-4o", rate_limiter=RateQueueRateLimiter("openai-eu", load=2000))
+    model = ChatOpenAI(model="gpt-4o", max_retries=0, rate_limiter=RateQueueRateLimiter("openai-eu", load=2000))
 
-LangChain asks before each call and does not say when the call is over. So the lease is released at once, and its whole load
-stays charged: rates hold, limits on concurrency do not. For those, put ``ratequeue.acquire`` around the call.
+LangChain calls a rate limiter before each model call and reports nothing afterwards. The lease is therefore released at once
+with its whole load charged: rate limits hold, but concurrency limits, usage and provider feedback do not apply, and the SDK's
+retries are not counted. To get all of these, pass the model a wrapped HTTP client instead:
+
+    model = ChatOpenAI(model="gpt-4o", http_client=ratequeue.wrap(openai.DefaultHttpxClient(), "openai-eu"))
 """
 
 from __future__ import annotations
@@ -18,17 +21,18 @@ from ._async.client import AsyncClient
 from ._core.wire import Load
 from ._sync import functions
 from ._sync.client import Client
+from ._wrap import context
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 
 class RateQueueRateLimiter(BaseRateLimiter):
-    """Waits in the queue for each call of a model.
+    """Waits in the queue before each model call.
 
-    ``load``: the load of a call. ``client``, ``async_client``: the RateQueue clients (default: the shared ones).
-    ``options``: those of :func:`ratequeue.acquire`, whose errors a call raises; its ``timeout`` and ``on_wait`` count only for
-    calls that wait.
+    ``load``: the load of a call. ``client``, ``async_client``: the RateQueue clients. If only one is given, the other uses its
+    settings; the default is the shared clients. ``options``: those of :func:`ratequeue.acquire`, whose errors a call raises.
+    ``timeout`` and ``on_wait`` apply only to blocking acquires.
     """
 
     def __init__(
@@ -45,22 +49,23 @@ class RateQueueRateLimiter(BaseRateLimiter):
         self._options = _limited.checked(
             "RateQueueRateLimiter", options, shared=client is None and async_client is None
         )
-        self._try_options = {name: value for name, value in self._options.items() if name not in ("on_wait", "timeout")}
-        self._client: Any = client or functions
-        self._async_client: Any = async_client or async_functions
+        self._client = client or (async_client and async_client._as_sync())
+        self._async_client = async_client or (client and client._as_async())
 
     def acquire(self, *, blocking: bool = True) -> bool:
-        """Waits for its turn, and returns True; without ``blocking``, returns at once whether it is granted now."""
-        with self._acquire(self._client, blocking) as lease:
+        """Waits for a grant and returns True. Without ``blocking``, returns at once whether the call was granted."""
+        with self._acquire(self._client or functions, blocking) as lease:
             granted: bool = lease is not None
         return granted
 
     async def aacquire(self, *, blocking: bool = True) -> bool:
-        """Acquires with asyncio, as :meth:`acquire` does."""
-        async with self._acquire(self._async_client, blocking) as lease:
+        """The asyncio version of :meth:`acquire`."""
+        async with self._acquire(self._async_client or async_functions, blocking) as lease:
             return lease is not None
 
     def _acquire(self, client: Any, blocking: bool) -> Any:
+        options = {**self._options, **context.current.get()}
         if blocking:
-            return client.acquire(self._resource, self._load, **self._options)
-        return client.try_acquire(self._resource, self._load, **self._try_options)
+            return client.acquire(self._resource, self._load, **options)
+        options = {name: value for name, value in options.items() if name not in ("on_wait", "timeout")}
+        return client.try_acquire(self._resource, self._load, **options)

@@ -1,17 +1,21 @@
-"""A transport for httpx that holds a lease for each request."""
+"""Transports for httpx and httpx2 that hold a lease for each request."""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, Callable, Optional, Union
+from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 
 import httpx
 
 from .. import _limited
 from .._core.wire import Load
+from .._wrap import httpx_like
+from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
+from ..errors import ConfigurationError, RateQueueError
 from .client import AsyncClient
-from .functions import acquire
-from .lease import Acquire, Lease
+from .functions import shared
+from .lease import Lease
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -20,56 +24,154 @@ LoadOfRequest = Union[Load, Callable[[httpx.Request], Load]]
 """A load, or a function of the request that returns one."""
 
 
-class _Stream(httpx.AsyncByteStream):
-    def __init__(self, stream: httpx.AsyncByteStream, lease: Lease) -> None:
+class _LeasedStream:
+    """A response body that is inspected as it passes through, and releases its lease when it ends."""
+
+    def __init__(self, stream: Any, tee: httpx_like.Tee, attempt: Attempt, lease: Lease) -> None:
         self._stream = stream
+        self._tee = tee
+        self._attempt = attempt
         self._lease = lease
+        self._unread = True
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        async for part in self._stream:
-            yield part
-        await self._lease.release()
+        self._unread = False
+        try:
+            async for part in self._stream:
+                self._tee.feed(part)
+                yield part
+        except Exception:
+            await self._release(failed=True)
+            raise
+        await self._release(eof=True)
 
     async def aclose(self) -> None:
         try:
-            await self._stream.aclose()
+            try:
+                await self._read_discarded_error()
+            finally:
+                await self._stream.aclose()
         finally:
-            await self._lease.release()
+            await self._release()
+
+    async def _read_discarded_error(self) -> None:
+        """Reads an error that an SDK closes unread before a retry: only its body shows whether to pause."""
+        response = self._attempt.response
+        if not (self._unread and response is not None and response.needs_error_body):
+            return
+        self._unread = False
+        size = 0
+        with contextlib.suppress(Exception):
+            async for part in self._stream:
+                self._tee.feed(part)
+                size += len(part)
+                if size > ERROR_BODY_MAX:
+                    break
+
+    async def _release(self, *, eof: bool = False, failed: bool = False) -> None:
+        self._attempt.finish(self._lease, eof=eof, failed=failed)
+        await self._lease.release()
+
+
+async def _send(policy: Policy, transport: Any, request: Any) -> Any:
+    try:
+        attempt = httpx_like.attempt(policy, request)
+        if attempt is None:
+            return await transport.handle_async_request(request)
+        client: AsyncClient = policy.client(AsyncClient, shared)
+        lease = await client.acquire(attempt.resource, attempt.load, **policy.options()).open()
+    except RateQueueError as error:
+        httpx_like.prevent_sdk_retry(error, policy, request)
+        raise
+
+    response = None
+    try:
+        response = await transport.handle_async_request(request)
+        reader = attempt.receive(response.status_code, response.headers)
+        if reader.remaining or reader.needs_error_body:
+            attempt.observe(lease, await client.limits(attempt.resource))
+        if not response.is_closed:
+            stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).AsyncByteStream)
+            response.stream = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
+            return response
+        # The transport has already read the body, as caches and mock transports do.
+        reader.feed(response.content)
+    except BaseException as error:
+        attempt.finish(lease, failed=isinstance(error, Exception))
+        await lease.release()
+        if response is not None:
+            await response.aclose()
+        raise
+    attempt.finish(lease, eof=True)
+    await lease.release()
+    return response
+
+
+class AsyncLeasedTransport:
+    """Limits one transport of a wrapped client."""
+
+    def __init__(self, policy: Policy, transport: Any) -> None:
+        self._policy = policy
+        self._transport = transport
+
+    async def handle_async_request(self, request: Any) -> Any:
+        return await _send(self._policy, self._transport, request)
+
+    async def aclose(self) -> None:
+        await self._transport.aclose()
 
 
 class AsyncRateQueueTransport(httpx.AsyncBaseTransport):
-    """A transport that holds a lease of ``resource`` for each request, until its body was read or its response closed.
+    """A transport that holds a lease of ``resource`` for each request, until the response is read or closed.
 
-    ``load``: a load, or a function of the request that returns one. ``transport``: what sends the requests. ``client``: the
-    RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`, whose errors a request raises.
+    :func:`ratequeue.wrap` is simpler, and also covers a client's proxies and mounts, which bypass its ``transport``.
+
+    ``load``: a load, a function of the request that returns one, or None to estimate it. With any load but 1, token usage
+    in responses is reported. ``transport``: sends the requests, so ``proxy``, ``verify``, ``http2`` and ``limits`` belong on
+    it; the default honors the proxy environment variables. The other arguments are those of :func:`ratequeue.wrap`.
     """
 
     def __init__(
         self,
         resource: str,
-        load: LoadOfRequest = 1,
+        load: Optional[LoadOfRequest] = 1,
         *,
         transport: Optional[httpx.AsyncBaseTransport] = None,
         client: Optional[AsyncClient] = None,
+        provider: Optional[str] = None,
         **options: Unpack[_limited.SharedOptions],
     ) -> None:
-        self._acquire: Callable[..., Acquire[Lease]] = client.acquire if client is not None else acquire
-        self._resource = resource
-        self._load = load
-        self._transport = transport or httpx.AsyncHTTPTransport()
-        self._options = _limited.checked("AsyncRateQueueTransport", options, shared=client is None)
+        self._policy = Policy("AsyncRateQueueTransport", resource, load, provider, client, options)
+        self._transport = transport
+        self._default_clients: dict[Any, Any] = {}
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_default_clients": {}}
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        load = _limited.load_of(self._load, (request,), {})
-        lease = await self._acquire(self._resource, load, **self._options).open()
-        try:
-            response = await self._transport.handle_async_request(request)
-            assert isinstance(response.stream, httpx.AsyncByteStream)
-            response.stream = _Stream(response.stream, lease)
-        except BaseException:
-            await lease.release()
-            raise
+        response: httpx.Response = await _send(self._policy, self._inner(request), request)
         return response
 
+    def _inner(self, request: Any) -> Any:
+        library = httpx_like.library(request)
+        if library is None:
+            raise ConfigurationError(f"the request is a {type(request).__name__}: expected one of httpx or httpx2")
+        if self._transport is None:
+            # Only a client, not a transport, selects a proxy from the environment.
+            default = self._default_clients.get(library) or self._default_clients.setdefault(
+                library, library.AsyncClient()
+            )
+            return default._transport_for_url(request.url)
+        if httpx_like.library(self._transport) not in (library, None):
+            error = ConfigurationError(
+                f"the client uses {library.__name__}, but transport= does not: use ratequeue.wrap"
+            )
+            httpx_like.prevent_sdk_retry(error, self._policy, request)
+            raise error
+        return self._transport
+
     async def aclose(self) -> None:
-        await self._transport.aclose()
+        if self._transport is not None:
+            await self._transport.aclose()
+        while self._default_clients:
+            await self._default_clients.popitem()[1].aclose()

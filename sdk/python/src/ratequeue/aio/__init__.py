@@ -15,12 +15,15 @@ of its own, which are closed by :meth:`AsyncClient.aclose`, or when the loop shu
 
 from __future__ import annotations
 
+from .. import presets
 from .._async.client import AsyncClient, Resources
 from .._async.functions import acquire, limited, try_acquire
 from .._async.lease import Acquire, Lease
 from .._core.local import Local, local
 from .._core.wire import Load
 from .._limited import current_lease
+from .._wrap.clients import wrap
+from .._wrap.context import options
 from ..errors import (
     AuthError,
     ConfigurationError,
@@ -57,5 +60,8 @@ __all__ = [
     "current_lease",
     "limited",
     "local",
+    "options",
+    "presets",
     "try_acquire",
+    "wrap",
 ]

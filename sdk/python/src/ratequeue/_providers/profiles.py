@@ -1,0 +1,79 @@
+"""Provider profiles, their detection, and the paths that they use to select values."""
+
+from __future__ import annotations
+
+import functools
+import json
+import pkgutil
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Optional
+from urllib.parse import urlsplit
+
+from ..errors import ConfigurationError
+
+Profile = Mapping[str, Any]
+COUNT_MAX = 2**53 - 1
+
+
+@functools.cache
+def data(name: str = "providers.json") -> Mapping[str, Any]:
+    parsed: Mapping[str, Any] = json.loads(pkgutil.get_data(__name__, name) or b"")
+    return parsed
+
+
+def named(provider: str) -> Profile:
+    """Returns a provider's profile. Raises :class:`ConfigurationError` for an unknown name."""
+    profiles: Mapping[str, Profile] = data()["providers"]
+    if not isinstance(provider, str) or provider not in profiles:
+        raise ConfigurationError(f"provider is {provider!r}: expected one of {', '.join(profiles)}")
+    return profiles[provider]
+
+
+def detect(url: str) -> str:
+    """Returns the name of the provider that serves a URL."""
+    parts = urlsplit(url)
+    host = f".{parts.hostname}"
+    for rule in data()["detect"]:
+        if host.endswith("." + rule["host"]) if "host" in rule else rule["path"] in parts.path:
+            return str(rule["provider"])
+    return "http"
+
+
+def select(root: Any, *paths: str) -> Iterator[Any]:
+    """Yields the values at dotted paths, in parsed JSON or in the attributes of an SDK's response object."""
+    for path in paths:
+        values = [root]
+        for key in path.split("."):
+            values = [child for value in values for child in _children(value, key) if child is not None]
+        yield from values
+
+
+def _children(value: Any, key: str) -> Iterable[Any]:
+    if key == "*":
+        return value if isinstance(value, list) else ()
+    if isinstance(value, Mapping):
+        return (value.get(key),)
+    return () if isinstance(value, (str, list, int, float)) else (getattr(value, key, None),)
+
+
+def count(root: Any, *paths: str, minimum: int = 0) -> Optional[int]:
+    """Returns the first valid count at the paths."""
+    return next((value for value in select(root, *paths) if type(value) is int and minimum <= value <= COUNT_MAX), None)
+
+
+def parse_object(text: bytes) -> Optional[dict[str, Any]]:
+    """Returns the JSON object in ``text``, or None if it holds anything else."""
+    try:
+        parsed = json.loads(text)
+    except (ValueError, RecursionError):
+        return None
+    return parsed if isinstance(parsed, dict) else None
+
+
+def utf8_length(text: str) -> int:
+    return len(text) if text.isascii() else len(text.encode("utf-8", "surrogatepass"))
+
+
+def tokens(size: int) -> int:
+    """Estimates the tokens in ``size`` bytes of text."""
+    return -(-size // int(data()["estimate"]["bytes_per_token"]))

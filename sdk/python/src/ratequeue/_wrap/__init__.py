@@ -1,0 +1,1 @@
+"""Rate limiting inside HTTP clients and provider SDKs: :func:`ratequeue.wrap` and the core of the adapters."""

@@ -1,0 +1,184 @@
+"""Limited copies of HTTP clients and provider SDK clients.
+
+None of these libraries can copy a client with its TLS and proxy settings, so a copy reuses the original's transports
+through their private attributes. The tests cover a current and an older version of each library.
+"""
+
+from __future__ import annotations
+
+import copy
+import sys
+from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
+
+from .. import _limited
+from .._core.wire import Load
+from ..errors import ConfigurationError, RateQueueError
+from . import httpx_like
+from .policy import Policy
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .._async.client import AsyncClient
+    from .._sync.client import Client
+
+T = TypeVar("T")
+
+
+def wrap(
+    target: T,
+    /,
+    resource: str,
+    *,
+    provider: Optional[str] = None,
+    load: Union[Load, Callable[[Any], Load], None] = None,
+    client: Union[Client, AsyncClient, None] = None,
+    **options: Unpack[_limited.SharedOptions],
+) -> T:
+    """Returns a copy of a client that takes a lease of ``resource`` for every HTTP attempt, retries included.
+
+        client = ratequeue.wrap(OpenAI(), "openai/{model}")
+
+    ``target``: a blocking or async client of ``openai``, ``anthropic``, ``google-genai``, ``httpx`` or ``httpx2``, or a
+    ``requests.Session``. It stays unlimited. The copy has its settings and shares its connection pool.
+    ``resource``: ``{model}`` is replaced by the request's model; a request without one is sent without a lease.
+    ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``gemini``, ``github`` or ``http``. By default it is detected
+    from the SDK and the URL.
+    ``load``: a load, or a function of the HTTP request that returns one. By default input and output tokens are estimated from
+    the request, and plain HTTP has a load of 1.
+    ``client``: the RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`.
+
+    The lease is held until the response is read or closed. Token usage, rate-limit headers and retryable 429s are reported to
+    the server. A request raises the errors of :func:`ratequeue.acquire`, which the SDK does not retry.
+
+    Raises :class:`ConfigurationError` for an unsupported client or an invalid argument.
+    """
+    policy = Policy("wrap", resource, load, provider, client, options)
+    limit = next((limit for module, names, limit in _SUPPORTED if _is_instance(target, module, names)), None)
+    if limit is None:
+        raise ConfigurationError(
+            f"cannot wrap {type(target).__module__}.{type(target).__qualname__}: expected a client of openai, anthropic, "
+            "google-genai, httpx or httpx2, or a requests.Session. For a framework, wrap the client that you pass to it"
+        )
+    wrapped: T = limit(target, policy)
+    return wrapped
+
+
+def _is_instance(target: object, module: str, names: tuple[str, ...]) -> bool:
+    # A library that is not imported has no instances, so nothing needs to be imported here.
+    return any(isinstance(target, getattr(sys.modules.get(module), name, ())) for name in names)
+
+
+def shallow_copy(original: T, kind: Optional[type[Any]] = None) -> Any:
+    """Copies all attributes. ``copy.copy`` would use the pickling hooks, which drop some."""
+    clone = object.__new__(kind or type(original))
+    vars(clone).update(vars(original))
+    return clone
+
+
+class _Borrowed:
+    """Disables the finalizer of a copy, which would close connections that the original still uses."""
+
+    def __del__(self) -> None:
+        pass
+
+
+def _limit_httpx(original: Any, policy: Policy) -> Any:
+    # Imported on first use, to keep httpx out of "import ratequeue".
+    from .._async.transport import AsyncLeasedTransport
+    from .._sync.transport import LeasedTransport
+
+    library = httpx_like.library(original)
+    if library is None:
+        raise ConfigurationError(f"cannot wrap an SDK whose HTTP client is a {type(original).__name__}: expected httpx")
+    if isinstance(original, library.AsyncClient):
+        leased = httpx_like.subclass(AsyncLeasedTransport, library.AsyncBaseTransport)
+    else:
+        leased = httpx_like.subclass(LeasedTransport, library.BaseTransport)
+
+    finalized = hasattr(original, "__del__") and not isinstance(original, _Borrowed)
+    clone = shallow_copy(original, httpx_like.subclass(_Borrowed, type(original)) if finalized else None)  # type: ignore[arg-type]
+    clone._ratequeue_original = original  # Its finalizer must not run while the copy is in use.
+    clone._transport = leased(policy, original._transport)
+    clone._mounts = {pattern: inner and leased(policy, inner) for pattern, inner in original._mounts.items()}
+    clone._headers = original._headers.copy()
+    clone.event_hooks = original.event_hooks  # The setter copies the lists.
+    if hasattr(original, "_loop_clients"):
+        # google-genai's async client sends through one inner client per event loop.
+        clone._loop_clients = {}
+        clone._inner_client_cls = lambda **arguments: _limit_httpx(original._inner_client_cls(**arguments), policy)
+    return clone
+
+
+def _limit_requests(original: Any, policy: Policy) -> Any:
+    from .requests_like import LeasedAdapter
+
+    clone = shallow_copy(original)
+    clone.headers = sys.modules["requests.structures"].CaseInsensitiveDict(original.headers)
+    for name in ("proxies", "params", "adapters"):
+        setattr(clone, name, copy.copy(getattr(original, name)))
+    clone.hooks = {event: copy.copy(hooks) for event, hooks in original.hooks.items()}
+    for prefix, adapter in original.adapters.items():
+        clone.adapters[prefix] = LeasedAdapter(policy, adapter)
+    # An adapter that is mounted later is limited too.
+    clone.mount = lambda prefix, adapter: type(clone).mount(clone, prefix, LeasedAdapter(policy, adapter))
+    return clone
+
+
+def _limit_openai(original: Any, policy: Policy) -> Any:
+    policy.sdk = "azure" if _is_instance(original, "openai", ("AzureOpenAI", "AsyncAzureOpenAI")) else "openai"
+    clone = original.copy(http_client=_limit_httpx(original._client, policy))
+    # The SDK's copy() forgets these, and would then build other URLs for Azure.
+    for name in ("_azure_deployment", "_azure_endpoint"):
+        if hasattr(original, name):
+            setattr(clone, name, getattr(original, name))
+    return clone
+
+
+def _limit_anthropic(original: Any, policy: Policy) -> Any:
+    policy.sdk = "anthropic"
+    return original.copy(http_client=_limit_httpx(original._client, policy))
+
+
+def _limit_genai(original: Any, policy: Policy) -> Any:
+    policy.sdk = "gemini"
+    source = original._api_client
+    if source._async_httpx_client is None or getattr(source, "_use_google_auth_sync", bool)():
+        raise ConfigurationError(
+            "cannot wrap a google-genai client that uses mutual TLS: it does not send through httpx"
+        )
+
+    api = shallow_copy(source)
+    api._ratequeue_original = original
+    api._aiohttp_sessions = {}
+    api._httpx_client = _limit_httpx(source._httpx_client, policy)
+    api._async_httpx_client = _limit_httpx(source._async_httpx_client, policy)
+    # With explicit httpx clients the SDK does not switch to aiohttp, and its finalizers leave the connections open.
+    clients = {"httpx_client": api._httpx_client, "httpx_async_client": api._async_httpx_client}
+    api._http_options = source._http_options.model_copy(update=clients)
+    if source._http_options.httpx_async_client is None:
+        api.aclose = api._async_httpx_client.aclose
+    # The SDK may retry a TimeoutError, and WaitTimeout is one.
+    foreign = sys.modules["tenacity"].retry_if_not_exception_type(RateQueueError)
+    for name in ("_retry", "_async_retry"):
+        retrying = getattr(source, name)
+        setattr(api, name, retrying.copy(retry=retrying.retry & foreign))
+
+    genai = sys.modules["google.genai.client"]
+    clone = shallow_copy(original)
+    if isinstance(original, genai.AsyncClient):
+        genai.AsyncClient.__init__(clone, api)
+    else:
+        clone._get_api_client = lambda **_: api
+        genai.Client.__init__(clone, debug_config=original._debug_config)
+    return clone
+
+
+_SUPPORTED: tuple[tuple[str, tuple[str, ...], Callable[[Any, Policy], Any]], ...] = (
+    ("openai._base_client", ("SyncAPIClient", "AsyncAPIClient"), _limit_openai),
+    ("anthropic._base_client", ("SyncAPIClient", "AsyncAPIClient"), _limit_anthropic),
+    ("google.genai.client", ("Client", "AsyncClient"), _limit_genai),
+    ("httpx", ("Client", "AsyncClient"), _limit_httpx),
+    ("httpx2", ("Client", "AsyncClient"), _limit_httpx),
+    ("requests", ("Session",), _limit_requests),
+)

@@ -1,0 +1,63 @@
+"""Support for both ``httpx`` and its fork ``httpx2``, whose classes are alike but unrelated."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from typing import Any, Optional
+
+from .._providers.response import ProviderResponse
+from ..errors import RateQueueError
+from . import sdk_errors
+from .policy import Attempt, Policy
+
+
+def library(value: object) -> Any:
+    """Returns the module, httpx or httpx2, that defines the class of ``value`` or one of its bases; else None."""
+    for kind in type(value).__mro__:
+        package = kind.__module__.partition(".")[0]
+        if package in ("httpx", "httpx2"):
+            return sys.modules[package]
+    return None
+
+
+@functools.cache
+def subclass(mixin: type[Any], base: type[Any]) -> type[Any]:
+    return type(mixin.__name__, (mixin, base), {})
+
+
+def attempt(policy: Policy, request: Any) -> Optional[Attempt]:
+    try:
+        body = request.content
+    except library(request).RequestNotRead:  # A streamed upload, which must not be consumed here.
+        body = b""
+    return policy.attempt(request, request.method, str(request.url), body)
+
+
+def prevent_sdk_retry(error: RateQueueError, policy: Policy, request: Any) -> None:
+    """Adapts an error to the SDK that sent the request. Both SDKs identify themselves with this header."""
+    if policy.sdk is not None or "x-stainless-lang" in request.headers:
+        anthropic = policy.sdk == "anthropic" or "anthropic-version" in request.headers
+        sdk_errors.adopt(error, "anthropic" if anthropic else "openai")
+
+
+class Tee:
+    """Decodes a copy of a raw response body for a :class:`ProviderResponse`."""
+
+    def __init__(self, response: Any, reader: ProviderResponse) -> None:
+        self._reader = reader
+        self._headers = response.headers
+        self._library = library(response)
+        self._decoder: Any = None
+
+    def feed(self, raw: bytes) -> None:
+        if not self._reader.reading:
+            return
+        try:
+            # The library's own decoder supports exactly the encodings that its requests accept.
+            self._decoder = self._decoder or self._library.Response(200, headers=self._headers)._get_content_decoder()
+            decoded = self._decoder.decode(raw)
+            for part in (decoded,) if isinstance(decoded, bytes) else decoded:
+                self._reader.feed(part)
+        except Exception as error:  # The application's own read reports a corrupt body.
+            self._reader.give_up(type(error).__name__)

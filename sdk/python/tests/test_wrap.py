@@ -1,0 +1,462 @@
+"""``wrap`` and ``options`` with the real SDKs and HTTP libraries, a real node and the mock provider.
+
+``test_examples.py`` runs this file again with the previous major version of each SDK.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import inspect
+import itertools
+import logging
+import pickle
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from typing import Any, Callable
+
+import anthropic
+import httpx
+import httpx2
+import openai
+import provider
+import pytest
+import requests
+from cluster import nowhere
+from google import genai
+from requests.adapters import HTTPAdapter
+from urllib3.util import Retry
+from waiting import eventually
+
+import ratequeue
+from ratequeue import _usage
+from ratequeue._core import log
+from ratequeue.httpx_transport import RateQueueTransport
+from ratequeue.requests_adapter import RateQueueAdapter
+
+PROMPT = "abcd" * 10
+MESSAGES = [{"role": "user", "content": PROMPT}]
+CHAT = {"model": "m", "messages": MESSAGES, "max_tokens": 100}
+PATH = "/v1/chat/completions"
+BUSY = {"status": 503, "headers": {"retry-after-ms": "1"}}
+ONE_CALL = {"requests": 1, "input": 10, "output": 20}
+_numbers = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def mock() -> Iterator[str]:
+    with provider.serving() as url:
+        yield url
+
+
+class Setup:
+    """A mock account that generates 20 tokens, and a resource whose limits record what was charged."""
+
+    def __init__(self, mock: str, client: ratequeue.Client, quota: int = 100, **settings: Any) -> None:
+        self.client = client
+        self.account = provider.Account(mock, **{"output": 20, "latency_s": 0, "token_s": 0, **settings})
+        self.url = self.account.url
+        self.name = f"wrap-{next(_numbers)}/m"
+        # Rate-limit headers do not apply to an hour's window, so these limits count only leases and usage.
+        limits: Any = {
+            name: {"kind": "rate", "quota": units, "window_ms": 3_600_001, "cost": cost}
+            for name, cost, units in (("requests", "one", quota), ("input", "input", 9999), ("output", "output", 9999))
+        }
+        client.resources.put(self.name, {"limits": limits})
+
+    def wrap(self, target: Any, **options: Any) -> Any:
+        return ratequeue.wrap(target, self.name.replace("/m", "/{model}"), client=self.client, **options)
+
+    def stats(self) -> Any:
+        return self.client.stats(self.name)
+
+    def charged(self) -> dict[str, int]:
+        stats = self.stats()
+        assert stats["held"] == 0
+        return {name: limit["used"] for name, limit in stats["limits"].items()}
+
+
+NewSetup = Callable[..., Setup]
+
+
+@pytest.fixture
+def setup(mock: str, client: ratequeue.Client) -> NewSetup:
+    return lambda **settings: Setup(mock, client, **settings)
+
+
+async def done(result: Any) -> Any:
+    return await result if inspect.isawaitable(result) else result
+
+
+async def close(client: Any) -> None:
+    await done((getattr(client, "aclose", None) or client.close)())
+
+
+async def drain(stream: Any) -> list[Any]:
+    return [part async for part in stream] if hasattr(stream, "__aiter__") else list(stream)
+
+
+@dataclass
+class Sdk:
+    """Drives a blocking or async SDK client through one interface."""
+
+    make: Callable[[str], Any]
+    call: Callable[[Any, bool], Any]
+    error: Any = Exception
+
+    def run(self, setup: Setup, test: Callable[[Any, Any], Any], **options: Any) -> None:
+        async def run() -> None:
+            original = self.make(setup.url)
+            async with AsyncExitStack() as stack:
+                wrapped = setup.wrap(original, **options)
+                for each in (original, wrapped):
+                    stack.push_async_callback(close, each)
+                await test(wrapped, original)
+
+        asyncio.run(run())
+
+
+def chat(client: Any, stream: bool) -> Any:
+    return client.chat.completions.create(**CHAT, stream=stream)
+
+
+def message(client: Any, stream: bool) -> Any:
+    return client.messages.create(**CHAT, stream=stream)
+
+
+def generate(client: Any, stream: bool) -> Any:
+    method = client.models.generate_content_stream if stream else client.models.generate_content
+    return method(model="m", contents=PROMPT, config={"max_output_tokens": 100})
+
+
+def gemini(url: str) -> Any:
+    retries = {"attempts": 3, "initial_delay": 0.001, "jitter": 0.001}
+    return genai.Client(vertexai=False, api_key="mock", http_options={"base_url": url, "retry_options": retries})
+
+
+def gemini_async(url: str) -> Any:
+    client = gemini(url)
+    client.aio.owner = client  # The SDK closes its connections when the blocking client is dropped.
+    return client.aio
+
+
+def azure(kind: Any) -> Callable[[str], Any]:
+    return lambda url: kind(api_key="mock", azure_endpoint=url, azure_deployment="m", api_version="1")
+
+
+SDKS = {
+    "openai": Sdk(lambda url: openai.OpenAI(api_key="mock", base_url=url), chat, openai.OpenAIError),
+    "openai-async": Sdk(lambda url: openai.AsyncOpenAI(api_key="mock", base_url=url), chat, openai.OpenAIError),
+    "azure": Sdk(azure(openai.AzureOpenAI), chat, openai.OpenAIError),
+    "azure-async": Sdk(azure(openai.AsyncAzureOpenAI), chat, openai.OpenAIError),
+    "anthropic": Sdk(lambda url: anthropic.Anthropic(api_key="mock", base_url=url), message, anthropic.AnthropicError),
+    "anthropic-async": Sdk(
+        lambda url: anthropic.AsyncAnthropic(api_key="mock", base_url=url), message, anthropic.AnthropicError
+    ),
+    "gemini": Sdk(gemini, generate),
+    "gemini-async": Sdk(gemini_async, generate),
+}
+each_sdk = pytest.mark.parametrize("sdk", SDKS.values(), ids=SDKS)
+HTTP = {"httpx": httpx.Client, "httpx2": httpx2.Client, "requests": requests.Session}
+each_library = pytest.mark.parametrize("kind", HTTP.values(), ids=HTTP)
+
+
+@each_sdk
+def test_a_call_is_charged_its_usage_and_sent_unchanged(sdk: Sdk, setup: NewSetup) -> None:
+    s = setup(gzip=True)
+
+    async def test(wrapped: Any, original: Any) -> None:
+        assert type(wrapped) is type(original)
+        response = await done(sdk.call(wrapped, False))
+        sent = s.account.counts()["last"]
+        assert s.charged() == ONE_CALL
+        assert _usage.used(response, 3000) == 30
+
+        await done(sdk.call(original, False))
+        assert s.charged() == ONE_CALL
+        unlimited = s.account.counts()["last"]
+        for request in (sent, unlimited):
+            request["headers"].pop("idempotency-key", None)
+        assert sent == unlimited
+
+    sdk.run(s, test)
+
+
+@each_sdk
+def test_a_stream_holds_its_lease_until_it_ends(sdk: Sdk, setup: NewSetup) -> None:
+    s = setup(latency_s=0.1)
+
+    async def test(wrapped: Any, _: Any) -> None:
+        stream = await done(sdk.call(wrapped, True))
+        await done(stream.__anext__() if hasattr(stream, "__anext__") else next(stream))
+        assert (s.stats()["held"], s.stats()["limits"]["output"]["used"]) == (1, 100)
+        assert await drain(stream)
+        # The OpenAI streams have no usage, so their output is estimated from the text.
+        assert s.charged() == ONE_CALL
+
+    sdk.run(s, test)
+
+
+@each_sdk
+def test_each_retry_of_the_sdk_takes_a_lease(sdk: Sdk, setup: NewSetup) -> None:
+    s = setup(script=[BUSY, BUSY])
+
+    async def test(wrapped: Any, _: Any) -> None:
+        await done(sdk.call(wrapped, False))
+        assert s.account.counts()["requests"] == s.charged()["requests"] == 3
+
+    sdk.run(s, test)
+
+
+@each_sdk
+def test_a_queue_timeout_reaches_the_application_once(sdk: Sdk, setup: NewSetup) -> None:
+    s = setup(quota=1)
+    attempts = []
+
+    def load(request: Any) -> dict[str, int]:
+        attempts.append(request.method)
+        return {"input": 1}
+
+    async def test(wrapped: Any, _: Any) -> None:
+        await done(sdk.call(wrapped, False))
+        with pytest.raises(ratequeue.WaitTimeout) as raised:
+            await done(sdk.call(wrapped, False))
+        assert isinstance(raised.value, sdk.error)
+        assert type(pickle.loads(pickle.dumps(raised.value))) is ratequeue.WaitTimeout
+        assert (attempts, s.account.counts()["requests"]) == (["POST"] * 2, 1)
+
+    sdk.run(s, test, timeout=0.05, load=load)
+
+
+def test_a_stream_that_is_closed_early_keeps_its_charge(setup: NewSetup) -> None:
+    s = setup(latency_s=20)
+    with s.wrap(SDKS["openai"].make(s.url)) as client, chat(client, True) as stream:
+        assert next(stream).choices[0].delta.content
+        assert s.account.counts()["active"] == 1, "the stream was buffered"
+    assert s.charged() == {**ONE_CALL, "output": 100}
+
+
+def test_time_in_the_queue_is_not_part_of_the_http_timeout(setup: NewSetup) -> None:
+    s = setup()
+    s.client.resources.put(
+        s.name, {"limits": {"requests": {"kind": "rate", "quota": 1, "window_ms": 1500, "cost": "one"}}}
+    )
+    with s.wrap(openai.OpenAI(api_key="mock", base_url=s.url, timeout=1, max_retries=0)) as client:
+        assert client.timeout == 1
+        assert all(chat(client, False).usage for _ in range(2))
+
+
+def test_output_without_a_maximum_follows_the_running_average(setup: NewSetup) -> None:
+    s = setup()
+    reserved = []
+    with s.wrap(SDKS["openai"].make(s.url)) as client:
+        for _ in range(2):
+            stream = client.chat.completions.create(model="m", messages=MESSAGES, stream=True)
+            reserved += [lease["load"]["output"] for lease in s.client.leases(s.name)]
+            assert list(stream)
+    assert reserved == [400, 362]
+
+
+def test_a_request_that_generates_nothing(setup: NewSetup) -> None:
+    s = setup()
+    with SDKS["openai"].make(s.url) as original:
+        s.wrap(original).models.list()
+        assert s.charged()["requests"] == 0, "without a model there is no resource"
+        client = ratequeue.wrap(original, s.name, client=s.client)
+        client.models.list()
+        client.with_options(max_retries=0).files.create(file=b"text", purpose="batch")
+    assert s.charged() == {"requests": 2, "input": 0, "output": 0}
+
+
+def test_dropping_either_client_leaves_the_other_connected(setup: NewSetup) -> None:
+    s = setup(latency_s=0.2)
+    for keep in (0, 1):
+        clients = [SDKS["openai"].make(s.url)]
+        clients.append(s.wrap(clients[0]))
+        with clients[keep] as client:
+            stream = chat(client, True)
+            clients.clear()
+            gc.collect()
+            assert len(list(stream)) == 5
+
+
+def test_options_apply_inside_their_block(setup: NewSetup) -> None:
+    s = setup()
+
+    def lease_of(http: httpx.Client) -> Any:
+        with http.stream("POST", s.url + PATH, json=CHAT):
+            [lease] = s.client.leases(s.name)
+        return lease["priority"], lease.get("metadata") or None
+
+    with s.wrap(httpx.Client(), priority=7) as http:
+        with ratequeue.options(priority=2), ratequeue.options(metadata={"tenant": "a"}):
+            assert lease_of(http) == (2, {"tenant": "a"})
+        assert lease_of(http) == (7, None)
+    with pytest.raises(ratequeue.ConfigurationError, match="priority"), ratequeue.options(priority=10):
+        pass
+
+
+@each_library
+def test_plain_http_has_a_load_of_one_for_each_redirect(kind: Any, setup: NewSetup) -> None:
+    s = setup(script=[{"status": 307, "headers": {"location": "next"}}])
+    s.client.resources.put(s.name, {"limits": {"units": {"kind": "rate", "quota": 9, "window_ms": 60_000}}})
+    original = kind() if kind is requests.Session else kind(follow_redirects=True)
+    original.headers["x-setting"] = "kept"
+    with ratequeue.wrap(original, s.name, client=s.client) as http:
+        assert type(http) is kind
+        assert http.get(s.url + "/first").status_code == 200
+        http.headers["x-setting"] = "changed"
+    assert s.charged() == {"units": 2}
+    assert s.account.counts()["last"]["headers"]["x-setting"] == original.headers["x-setting"] == "kept"
+
+
+@each_library
+def test_a_provider_is_detected_from_the_url(kind: Any, setup: NewSetup) -> None:
+    s = setup(gzip=True)
+    with s.wrap(kind()) as http:
+        assert http.post(s.url + "/v1/messages", json=CHAT).json()["usage"]["output_tokens"] == 20
+    assert s.charged() == ONE_CALL
+
+
+@pytest.mark.parametrize("stream", [False, True])
+def test_requests_reads_usage_from_a_streamed_body(setup: NewSetup, stream: bool) -> None:
+    s = setup(gzip=True)
+    with s.wrap(requests.Session()) as session:
+        response = session.post(s.url + "/v1/messages", json={**CHAT, "stream": stream}, stream=True)
+        assert s.stats()["held"] == 1
+        assert list(response.iter_lines())
+        assert s.charged() == ONE_CALL
+
+
+@each_library
+def test_proxies_are_kept_and_limited(kind: Any, mock: str, setup: NewSetup, monkeypatch: pytest.MonkeyPatch) -> None:
+    s = setup()
+    unreachable = s.url.replace(mock, nowhere(0))
+    s.stats()  # The RateQueue client connects before the proxy is set.
+    with monkeypatch.context() as patch:
+        patch.setenv("http_proxy", mock)
+        patch.setenv("no_proxy", "")
+        original = kind()
+    if kind is requests.Session:
+        original.proxies["http"] = mock
+    with s.wrap(original) as http:
+        assert http.post(unreachable + PATH, json=CHAT).status_code == 200
+    assert (s.account.counts()["proxied"], s.charged()) == (1, ONE_CALL)
+
+
+def test_a_response_that_the_transport_has_already_read(setup: NewSetup) -> None:
+    s = setup()
+    cached = httpx.MockTransport(
+        lambda _: httpx.Response(200, json={"usage": {"input_tokens": 10, "output_tokens": 20}})
+    )
+    with s.wrap(httpx.Client(mounts={"all://": cached})) as http:
+        assert http.post(s.url + PATH, json=CHAT).status_code == 200
+    assert s.charged() == ONE_CALL
+
+
+@each_library
+def test_a_malformed_response_keeps_the_charge_and_logs_once(
+    kind: Any, setup: NewSetup, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log, "_warned", {})
+    bodies = ["<html>", {"usage": "none"}, {"usage": {"prompt_tokens": -1, "completion_tokens": 2**70}}]
+    s = setup(script=[{"status": 200, "headers": {"x-ratelimit-remaining-tokens": "many"}, "body": b} for b in bodies])
+    with s.wrap(kind()) as http:
+        assert [http.post(s.url + PATH, json=CHAT).status_code for _ in bodies] == [200] * 3
+    assert s.charged() == {"requests": 3, "input": 30, "output": 300}
+    warnings = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+    assert len(warnings) == 2
+    assert "x-ratelimit-remaining-tokens" in warnings[0]
+    assert "no usage" in warnings[1]
+
+
+@pytest.mark.parametrize(
+    ("target", "arguments", "expected"),
+    [
+        (object(), {}, "cannot wrap builtins.object"),
+        (httpx.Client, {}, "cannot wrap builtins.type"),
+        (requests.Session(), {"provider": "opnai"}, "expected one of openai"),
+        (requests.Session(), {"resource": "a/{name}"}, "resource name"),
+        (requests.Session(), {"load": -1}, "load"),
+        (requests.Session(), {"priority": 10}, "priority"),
+        (requests.Session(), {"client": requests.Session()}, "expected a RateQueue Client"),
+    ],
+)
+def test_invalid_arguments_fail_in_wrap(target: Any, arguments: Any, expected: str) -> None:
+    with pytest.raises(ratequeue.ConfigurationError, match=expected):
+        ratequeue.wrap(target, **{"resource": "r", **arguments})
+
+
+def retrying_session(s: Setup, how: str) -> Any:
+    retry = Retry(total=5, status_forcelist=[503], allowed_methods=None)
+    if how == "adapter":
+        session = requests.Session()
+        load = {"input": 1}
+        session.mount(
+            "http://", RateQueueAdapter(s.name, load, client=s.client, timeout=0.05, adapter={"max_retries": retry})
+        )
+    else:
+        session = s.wrap(requests.Session(), timeout=0.05)
+        session.mount("http://", HTTPAdapter(max_retries=retry))
+    return session
+
+
+@pytest.mark.parametrize("how", ["wrap", "adapter"])
+def test_each_retry_of_urllib3_takes_a_lease(setup: NewSetup, how: str) -> None:
+    s = setup(quota=4, script=[BUSY, BUSY, {"status": 200}, BUSY, BUSY])
+    with retrying_session(s, how) as session:
+        assert session.post(s.url + PATH, json=CHAT).status_code == 200
+        assert s.charged()["requests"] == 3
+        with pytest.raises(ratequeue.WaitTimeout):
+            session.post(s.url + PATH, json=CHAT)
+    assert s.account.counts()["requests"] == s.charged()["requests"] == 4
+
+    s = setup()
+    with retrying_session(s, how) as session, pytest.raises(requests.ConnectionError):
+        session.post(nowhere(0) + PATH, json=CHAT)
+    assert s.charged()["requests"] == 6
+
+
+@pytest.mark.parametrize("kind", [httpx.Client, openai.DefaultHttpxClient])
+def test_the_transport_inside_the_openai_sdk(kind: Any, setup: NewSetup) -> None:
+    s = setup(quota=1)
+    transport = RateQueueTransport(s.name, {"input": 500, "output": 500}, client=s.client, timeout=0.05)
+    with openai.OpenAI(api_key="mock", base_url=s.url, http_client=kind(transport=transport)) as client:
+        raw = client.chat.completions.with_raw_response.create(**CHAT)
+        assert _usage.used(raw, 3000) == 30
+        with pytest.raises(ratequeue.WaitTimeout):
+            chat(client, False)
+    assert s.charged() == ONE_CALL
+
+
+def test_the_transport_rejects_a_request_of_the_other_library(setup: NewSetup) -> None:
+    s = setup()
+    transport: Any = RateQueueTransport(s.name, transport=httpx.HTTPTransport(), client=s.client)
+    with httpx2.Client(transport=transport) as http, pytest.raises(ratequeue.ConfigurationError, match="uses httpx2"):
+        http.get(s.url)
+    assert s.charged()["requests"] == 0
+
+
+def test_the_transport_honors_the_proxy_variables(mock: str, setup: NewSetup, monkeypatch: pytest.MonkeyPatch) -> None:
+    s = setup()
+    s.client.resources.put(s.name, {"limits": {"calls": {"kind": "rate", "quota": 9, "window_ms": 60_000}}})
+    monkeypatch.setenv("http_proxy", mock)
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with httpx.Client(transport=RateQueueTransport(s.name, client=s.client)) as http:
+        assert http.post(s.url.replace("127.0.0.1", "localhost") + PATH, json=CHAT).status_code == 200
+    # The default load of 1 counts requests, so the tokens in the response are not reported.
+    assert (s.account.counts()["proxied"], s.charged()) == (1, {"calls": 1})
+
+
+def test_a_cancelled_request_releases_its_lease(setup: NewSetup) -> None:
+    s = setup(latency_s=20)
+
+    async def test(wrapped: Any, _: Any) -> None:
+        call = asyncio.ensure_future(chat(wrapped, False))
+        await asyncio.to_thread(eventually, "the request arrives", lambda: s.account.counts()["active"] == 1)
+        call.cancel()
+        await asyncio.wait([call])
+        assert s.charged() == {**ONE_CALL, "output": 100}
+
+    SDKS["openai-async"].run(s, test)
