@@ -1,0 +1,63 @@
+#!/usr/bin/env bash
+# Checks the TypeScript client. Needs Node.js 20 or later, and python3 for the mock provider.
+#   lint   format, lint and types
+#   test   the quick tests
+#   slow   leader loss under load, and the packed tarball on Node.js, Deno and Bun
+#   build  compile the tests and bench/worker.ts into build/
+# The server binary is RATEQUEUE_BIN, or target/debug/ratequeue of this repository.
+set -euo pipefail
+cd "$(dirname "$0")"
+export PATH="$PWD/node_modules/.bin:$PATH"
+
+fail() {
+  echo "check.sh: $1" >&2
+  exit "${2:-1}"
+}
+
+install() (
+  cd "$1"
+  if ! cmp -s package-lock.json node_modules/.installed; then
+    npm ci
+    cp package-lock.json node_modules/.installed
+  fi
+)
+
+prepare() {
+  command -v npm >/dev/null || fail "npm is missing: install Node.js 20 or later"
+  install .
+  node build.mjs --data
+}
+
+build() {
+  prepare
+  rm -rf build
+  # The lint target checks the types.
+  tsc --noCheck
+}
+
+require_binary() {
+  RATEQUEUE_BIN=${RATEQUEUE_BIN:-$(cd ../.. && pwd)/target/debug/ratequeue}
+  export RATEQUEUE_BIN
+  [ -x "$RATEQUEUE_BIN" ] || fail "$RATEQUEUE_BIN is missing: run cargo build, or set RATEQUEUE_BIN"
+}
+
+case "${1:-}" in
+lint)
+  prepare
+  biome check --error-on-warnings .
+  tsc --noEmit
+  ;;
+test)
+  require_binary
+  build
+  node --test --test-reporter=dot --test-concurrency=2 --test-timeout=120000 build/test/*.test.js
+  ;;
+slow)
+  require_binary
+  build
+  install test/runtimes
+  node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/slow/*.test.js
+  ;;
+build) build ;;
+*) fail "usage: check.sh lint|test|slow|build" 2 ;;
+esac

@@ -1,0 +1,236 @@
+/** One acquire, from its first request to a held lease or to the cleanup of what it left behind. */
+
+import { type Cluster, leaseCall, leaseSubject, PollInterrupted, resourceCall } from "./cluster.js";
+import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
+import { endsAcquire, leaseOf, OVERLOADED } from "./replies.js";
+import { after, now, onAbort, sleep } from "./time.js";
+import { type Call, LONG_POLLS_MAX, type Reply } from "./transport.js";
+import type { AcquireOptions, LeaseView, Load } from "./types.js";
+import * as validate from "./validate.js";
+
+/**
+ * Length of a long poll. The server drops a waiter that is silent for 15 s, and one poll and two
+ * attempts stay below that, so two of three nodes may hang.
+ */
+export const HOLD_MS = { min: 1000, max: 5000 };
+/** Time that an acquire continues beyond its own timeout while nodes fail or are slow. */
+const GRACE_MS = 5000;
+/** With less time than this left, a response that says "waiting" is the last one. */
+const LAST_POLL_MS = 1000;
+/** After an interrupted long poll, the next one is this fraction as long. */
+const SHORTEN_TO = 0.75;
+/** Polling interval of waiters without a long poll. */
+const POLL_MS = { min: 250, max: 4000 };
+
+export interface Grant {
+  view: LeaseView;
+  /** The client's time until which the lease is certainly valid. */
+  validUntil: number;
+  /** Set on a lease that `onUnavailable` granted. Frees its share of the local limits. */
+  releaseLocal?: () => void;
+}
+
+/**
+ * Returns the time until which a held lease is valid. It counts from before the request was sent
+ * and allows for clock drift, so the client always gives up before the server does.
+ */
+export function validUntil(reply: Reply): number {
+  const ttl = leaseOf(reply).expires_in_ms ?? 0;
+  return reply.sentAt + ttl - Math.min(ttl / 4, 50 + ttl * 0.0004);
+}
+
+/** Hands out a bounded number of long polls, oldest waiter first. */
+export class LongPolls {
+  #free = LONG_POLLS_MAX;
+  readonly #waiting = new Set<() => void>();
+
+  /** Resolves to true with a slot, or to false after the timeout or on abort. */
+  async take(timeoutMs: number, signal: AbortSignal): Promise<boolean> {
+    if (this.#free > 0) {
+      this.#free--;
+      return true;
+    }
+    return new Promise((resolve) => {
+      const finish = (taken: boolean) => {
+        this.#waiting.delete(wake);
+        cancel();
+        unsubscribe();
+        resolve(taken);
+      };
+      const wake = () => finish(true);
+      const cancel = after(timeoutMs, () => finish(false));
+      const unsubscribe = onAbort(signal, () => finish(false));
+      this.#waiting.add(wake);
+    });
+  }
+
+  put(): void {
+    const [next] = this.#waiting;
+    if (next) next();
+    else this.#free++;
+  }
+}
+
+export class Acquisition {
+  readonly began = now();
+  readonly load: Load;
+  readonly timeoutMs: number;
+  readonly ttlMs: number | undefined;
+  readonly key: string;
+  readonly #call: Call;
+  readonly #onWait: AcquireOptions["onWait"];
+  /** The lease or queue position that the server holds for this acquire. */
+  #leaseId: string | undefined;
+  /** True if a request may have created a lease whose id is unknown. */
+  #uncertain = false;
+
+  constructor(
+    private readonly cluster: Cluster,
+    private readonly polls: LongPolls,
+    readonly resource: string,
+    options: AcquireOptions,
+    readonly signal: AbortSignal,
+  ) {
+    const { load = 1, timeoutMs = Infinity, priority, ttlMs, metadata, idempotencyKey } = options;
+    this.load = validate.checkLoad("load", load);
+    this.timeoutMs =
+      timeoutMs === Infinity ? validate.DURATION_MS_MAX : validate.checkDuration("timeoutMs", timeoutMs, 0);
+    this.ttlMs = ttlMs === undefined ? undefined : validate.checkDuration("ttlMs", ttlMs, 1);
+    this.#onWait = options.onWait;
+    const call = resourceCall("POST", resource, "/acquire", {
+      load: this.load,
+      wait_ms: this.timeoutMs,
+      priority: priority === undefined ? undefined : validate.checkInteger("priority", priority, 0, 9),
+      ttl_ms: this.ttlMs,
+      metadata: metadata === undefined ? undefined : validate.checkMetadata(metadata),
+    });
+    this.key = validate.checkIdempotencyKey(idempotencyKey ?? (call.headers?.["idempotency-key"] as string));
+    this.#call = { ...call, headers: { "idempotency-key": this.key } };
+  }
+
+  /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
+  async run(patienceMs: number, holdMsMax: number): Promise<Grant> {
+    const deadline = this.began + this.timeoutMs + GRACE_MS;
+    // The first request is no long poll, so that the client learns the lease id at once.
+    let holdMs = 0;
+    let interrupted: PollInterrupted | undefined;
+    let hasSlot = false;
+    try {
+      for (;;) {
+        const reply = await this.#poll(holdMs, patienceMs, deadline);
+        if (reply instanceof PollInterrupted) {
+          [interrupted, holdMs] = [reply, 0];
+          continue;
+        }
+        const view = this.#read(reply);
+        if (view.state === "held") return await this.#confirm(view, validUntil(reply));
+        if (now() > deadline - LAST_POLL_MS) {
+          throw new WaitTimeout(
+            `${this.resource}: still queued after ${this.timeoutMs} ms. Raise timeoutMs.`,
+          );
+        }
+
+        const retryAfterMs = view.retry_after_ms ?? 0;
+        this.#onWait?.({ position: view.position ?? 0, retryAfterMs });
+        if (interrupted?.url === reply.url) {
+          // The node is healthy, so something on the path ends requests after that time.
+          const shorter = Math.floor(interrupted.afterMs * SHORTEN_TO);
+          holdMsMax = Math.min(holdMsMax, Math.max(HOLD_MS.min, shorter));
+          if (interrupted.afterMs < HOLD_MS.min) await sleep(HOLD_MS.min - interrupted.afterMs, this.signal);
+        }
+        interrupted = undefined;
+        const interval = Math.min(Math.max(retryAfterMs / 2, POLL_MS.min), POLL_MS.max);
+        hasSlot ||= await this.polls.take(interval, this.signal);
+        holdMs = hasSlot ? holdMsMax : 0;
+      }
+    } finally {
+      if (hasSlot) this.polls.put();
+    }
+  }
+
+  async #poll(holdMs: number, budgetMs: number, deadline: number): Promise<Reply | PollInterrupted> {
+    const { signal } = this;
+    signal.throwIfAborted();
+    const until = Math.min(deadline, now() + holdMs + budgetMs);
+    const onUncertain = () => {
+      this.#uncertain = true;
+    };
+    try {
+      return await this.cluster.call({ ...this.#call, holdMs }, { budgetMs, until, signal, onUncertain });
+    } catch (error) {
+      if (error instanceof PollInterrupted) return error;
+      if (signal.aborted || !(error instanceof RateQueueError)) onUncertain();
+      else if (endsAcquire(error)) this.#forget();
+      if (!(error instanceof Unavailable) || !error.noEffect) throw error;
+
+      const { status, requestId, code } = error;
+      if (this.#leaseId !== undefined) {
+        throw new Unavailable(`${this.resource}: lost contact while queued. ${error.message}`, { requestId });
+      }
+      if (code === OVERLOADED && this.timeoutMs === 0) {
+        throw new Rejected(error.message, { code, status, requestId });
+      }
+      throw error;
+    }
+  }
+
+  #read(reply: Reply): LeaseView {
+    try {
+      const view = leaseOf(reply);
+      this.#leaseId = view.id;
+      this.cluster.nodes.prefer(leaseSubject(view.id), this.cluster.nodes.first(this.#call.subject));
+      return view;
+    } catch (error) {
+      if (error instanceof LeaseLost) this.#forget();
+      else this.#uncertain = true;
+      throw error;
+    }
+  }
+
+  /** Extends a lease of which little is certain to be left, as after a long poll. */
+  async #confirm(view: LeaseView, until: number): Promise<Grant> {
+    const left = until - now();
+    if (left < (view.expires_in_ms ?? 0) / 3) {
+      const options = { budgetMs: left > 0 ? left / 2 : 1000, signal: this.signal };
+      try {
+        until = validUntil(
+          await this.cluster.call(leaseCall(view.id, "extend", { ttl_ms: this.ttlMs }), options),
+        );
+      } catch (error) {
+        if (!(error instanceof Unavailable)) throw error;
+        if (left <= 0) throw new Unavailable(`${this.resource}: cannot confirm the lease. ${error.message}`);
+      }
+    }
+    if (until <= now()) throw new LeaseLost(`${this.resource}: the lease expired before use. Raise ttlMs.`);
+    this.signal.throwIfAborted();
+    return { view, validUntil: until };
+  }
+
+  #forget(): void {
+    this.#leaseId = undefined;
+    this.#uncertain = false;
+  }
+
+  /** Releases, in the background, any lease or queue position that this acquire left behind. */
+  abandon(): void {
+    if (this.#leaseId !== undefined || this.#uncertain) this.cluster.background(this.#release());
+  }
+
+  async #release(): Promise<void> {
+    const options = { detached: true };
+    try {
+      // Repeating the acquire with its key is the only way to find a lease whose id never arrived.
+      const id =
+        this.#leaseId ?? this.#read(await this.cluster.call({ ...this.#call, holdMs: 0 }, options)).id;
+      await this.cluster.call(leaseCall(id, "release", { used: zero(this.load) }), options);
+    } catch (error) {
+      // There was nothing to release, or it expires.
+      if (!(error instanceof RateQueueError)) throw error;
+    }
+  }
+}
+
+/** Returns a usage of zero in the shape of the load. */
+export function zero(load: Load): Load {
+  return typeof load === "number" ? 0 : Object.fromEntries(Object.keys(load).map((name) => [name, 0]));
+}

@@ -1,0 +1,125 @@
+import { Acquisition, HOLD_MS, LongPolls } from "./acquire.js";
+import { Cluster } from "./cluster.js";
+import { Blocked, ConfigurationError } from "./errors.js";
+import { Fallback } from "./fallback.js";
+import { type Fetch, type FetchOptions, limitedFetch } from "./fetch.js";
+import { Holder, holders } from "./holder.js";
+import { Lease } from "./lease.js";
+import { ResourceCache } from "./resource-cache.js";
+import { Resources } from "./resources.js";
+import { Settings } from "./settings.js";
+import { onAbort } from "./time.js";
+import type { AcquireOptions, ClientOptions, TryAcquireOptions } from "./types.js";
+import { checkDuration, checkOnUnavailable, checkOptions } from "./validate.js";
+
+const TRY_PATIENCE_MS = 1000;
+/** Time that `close` waits for releases. */
+const CLOSE_MS = 2000;
+const TRY_OPTIONS = "load priority ttlMs idempotencyKey metadata signal onUnavailable patienceMs".split(" ");
+const OPTIONS = [...TRY_OPTIONS, "timeoutMs", "onWait"];
+
+type Work<T> = (lease: Lease) => T | Promise<T>;
+
+/** A client of one RateQueue cluster. Create one per process and share it. */
+export class RateQueue implements AsyncDisposable {
+  readonly resources: Resources;
+  readonly #cluster: Cluster;
+  readonly #cache: ResourceCache;
+  readonly #fallback: Fallback;
+  readonly #polls = new LongPolls();
+  readonly #pending = new Map<AbortController, Promise<unknown>>();
+  #closed: ConfigurationError | undefined;
+
+  constructor(options: ClientOptions = {}) {
+    this.#cluster = new Cluster(new Settings(options));
+    this.#cache = new ResourceCache(this.#cluster);
+    this.#fallback = new Fallback(this.#cache, (message) => this.#cluster.warn(message));
+    this.resources = new Resources(this.#cluster, this.#cache);
+  }
+
+  /** Waits for a lease. Bind it with `await using`, or call `release`. */
+  acquire(resource: string, options?: AcquireOptions): Promise<Lease>;
+  /** Waits for a lease, runs `work`, and releases the lease when `work` returns or throws. */
+  acquire<T>(resource: string, work: Work<T>): Promise<T>;
+  acquire<T>(resource: string, options: AcquireOptions, work: Work<T>): Promise<T>;
+  async acquire<T>(
+    resource: string,
+    options: AcquireOptions | Work<T> = {},
+    work?: Work<T>,
+  ): Promise<Lease | T> {
+    if (typeof options === "function") return this.acquire(resource, {}, options);
+    checkOptions(options, OPTIONS);
+    const lease = await this.#open(resource, options);
+    if (work === undefined) return lease;
+    try {
+      return await work(lease);
+    } finally {
+      await lease.release();
+    }
+  }
+
+  /** Returns a lease if one is available now, and null otherwise. */
+  async tryAcquire(resource: string, options: TryAcquireOptions = {}): Promise<Lease | null> {
+    checkOptions(options, TRY_OPTIONS);
+    const patienceMs = options.patienceMs ?? TRY_PATIENCE_MS;
+    try {
+      return await this.#open(resource, { ...options, patienceMs, timeoutMs: 0 });
+    } catch (error) {
+      if (error instanceof Blocked) return null;
+      throw error;
+    }
+  }
+
+  /**
+   * Returns a `fetch` function that holds a lease for each request, and reports usage and the
+   * provider's rate limits. `{model}` in the resource name is filled from the request body.
+   */
+  fetch(resource: string, options: FetchOptions = {}): Fetch {
+    const acquire = (name: string, each: AcquireOptions) => this.#open(name, each);
+    return limitedFetch({ acquire, cluster: this.#cluster, cache: this.#cache }, resource, options);
+  }
+
+  /** Cancels waiting acquires, releases held leases and closes the connections. */
+  async close(): Promise<void> {
+    this.#closed ??= new ConfigurationError("The client is closed.");
+    for (const cancel of this.#pending.keys()) cancel.abort(this.#closed);
+    await Promise.allSettled(this.#pending.values());
+    for (const holder of holders) if (holder.cluster === this.#cluster) holder.revoke();
+    await this.#cluster.close(CLOSE_MS, this.#closed);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #open(resource: string, options: AcquireOptions): Promise<Lease> {
+    if (this.#closed) throw this.#closed;
+    options.signal?.throwIfAborted();
+    const cancel = new AbortController();
+    const unsubscribe = onAbort(options.signal, () => cancel.abort(options.signal?.reason));
+    const lease = this.#run(resource, options, cancel.signal);
+    this.#pending.set(cancel, lease);
+    try {
+      return await lease;
+    } finally {
+      this.#pending.delete(cancel);
+      unsubscribe();
+    }
+  }
+
+  async #run(resource: string, options: AcquireOptions, signal: AbortSignal): Promise<Lease> {
+    const { settings } = this.#cluster;
+    const choice = checkOnUnavailable(options.onUnavailable ?? settings.onUnavailable);
+    const patienceMs = checkDuration("patienceMs", options.patienceMs ?? settings.patienceMs, 1);
+    const acquisition = new Acquisition(this.#cluster, this.#polls, resource, options, signal);
+    try {
+      const grant = await (choice === "deny"
+        ? acquisition.run(patienceMs, HOLD_MS.max)
+        : this.#fallback.acquire(acquisition, choice, patienceMs));
+      return new Lease(new Holder(this.#cluster, grant, acquisition.ttlMs));
+    } catch (error) {
+      acquisition.abandon();
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,229 @@
+/**
+ * Requests that survive the loss of a node, by the rules in `sdk/conformance`.
+ *
+ * A request keeps one idempotency key. After a connection failure, a 5xx or `too-many-requests` it
+ * goes to the next node, with exponential backoff and jitter. Once one attempt may have taken
+ * effect, the whole request may have.
+ */
+
+import { randomUUID } from "node:crypto";
+import { messageOf, type RateQueueError, Unavailable } from "./errors.js";
+import { Nodes } from "./nodes.js";
+import { Recent } from "./recent.js";
+import { errorOf, OVERLOADED, retryAfterOf } from "./replies.js";
+import type { Settings } from "./settings.js";
+import { now, sleep } from "./time.js";
+import { type Call, type NoReply, type Reply, Transport } from "./transport.js";
+import { checkResource, isObject } from "./validate.js";
+
+const BACKOFF_MS = { min: 20, max: 1000 };
+/** Bounds of one attempt, beyond its long poll. It gets `fair` unless less time is left. */
+const ATTEMPT_MS = { min: 50, fair: 200, max: 4000 };
+/** A cancelled attempt that was overdue by this much counts against its node. */
+const HUNG_MS = 500;
+
+export interface RetryOptions {
+  /** Time for all attempts, not counting the long poll. Default: the client's patience. */
+  budgetMs?: number;
+  /** Absolute deadline. */
+  until?: number;
+  /** One attempt gets at most this fraction of the remaining time, so that other nodes get a turn. */
+  share?: number;
+  signal?: AbortSignal | undefined;
+  /** Lets the process exit between attempts. */
+  detached?: boolean;
+  /** Called for each failed attempt that may have taken effect. */
+  onUncertain?: () => void;
+}
+
+/** A long poll was interrupted. Load balancers do that, so it does not count against the node. */
+export class PollInterrupted extends Error {
+  constructor(
+    readonly url: string,
+    readonly afterMs: number,
+  ) {
+    super(`The long poll to ${url} was interrupted`);
+  }
+}
+
+export class Cluster {
+  readonly nodes: Nodes;
+  readonly #transport: Transport;
+  readonly #warned = new Recent<true>();
+  readonly #tasks = new Set<Promise<unknown>>();
+  readonly #closed = new AbortController();
+
+  constructor(readonly settings: Settings) {
+    this.nodes = new Nodes(settings.urls);
+    this.#transport = new Transport(settings);
+  }
+
+  /** Returns the first successful response. Throws the server's error, `PollInterrupted` or `Unavailable`. */
+  async call(call: Call, options: RetryOptions = {}): Promise<Reply> {
+    const { budgetMs = this.settings.patienceMs, until = Infinity, share = 1 / 2 } = options;
+    const signal = options.signal ?? this.#closed.signal;
+    const failures = new Failures(this.nodes.urls);
+    let deadline = Math.min(now() + (call.holdMs ?? 0) + budgetMs, until);
+    let left = budgetMs;
+
+    for (;;) {
+      const url = this.nodes.first(call.subject);
+      const holdMs = call.holdMs ?? 0;
+      const limit = holdMs + Math.min(ATTEMPT_MS.max, Math.max(left * share, ATTEMPT_MS.fair), left);
+      const timeoutMs = Math.max(Math.min(limit, until - now()), ATTEMPT_MS.min);
+      const sentAt = now();
+      const reply = await this.#attempt(url, call, timeoutMs, signal);
+
+      let error: Unavailable;
+      if ("failure" in reply) {
+        if (holdMs && reply.failure === "broken") throw new PollInterrupted(url, now() - sentAt);
+        error = connectionError(url, reply);
+        this.nodes.silent(url);
+        // The lease may be granted by now, which the next node reports at once without a long poll.
+        if (holdMs && !error.noEffect) call = { ...call, holdMs: 0 };
+      } else {
+        this.nodes.responded(url);
+        this.nodes.prefer(call.subject, reply.leader);
+        if (reply.status < 300) return this.#logWarnings(reply);
+        const rejection = errorOf(reply);
+        if (!(rejection instanceof Unavailable)) throw rejection;
+        if (holdMs && rejection.code === undefined) throw new PollInterrupted(url, now() - sentAt);
+        error = rejection;
+        this.nodes.skip(call.subject, url);
+      }
+      if (!error.noEffect) options.onUncertain?.();
+      const rushed =
+        "failure" in reply && reply.failure === "timeout" && timeoutMs <= holdMs + ATTEMPT_MS.fair;
+      const backoffMs = failures.add(url, error, rushed);
+      const requiredMs = error.code === OVERLOADED && "status" in reply ? (retryAfterOf(reply) ?? 0) : 0;
+
+      deadline = Math.min(deadline, now() + left);
+      const spare = deadline - now() - ATTEMPT_MS.min;
+      if (spare <= requiredMs) throw failures.toError(call);
+      const pauseMs = Math.min(requiredMs + backoffMs, spare);
+      left = deadline - now() - pauseMs;
+      if (pauseMs > 0) await sleep(pauseMs, signal, options.detached);
+    }
+  }
+
+  /** Sends one attempt, and repeats it if a credential file was replaced in the meantime. */
+  async #attempt(url: string, call: Call, timeoutMs: number, signal: AbortSignal): Promise<Reply | NoReply> {
+    const { apiKey, ca } = this.settings;
+    const [sentAt, sentKey, sentCa] = [now(), apiKey.value, ca.value];
+    try {
+      const reply = await this.#transport.send(url, call, timeoutMs, signal);
+      if ("status" in reply && reply.status === 401) apiKey.reload();
+      else if ("failure" in reply && reply.failure === "tls") ca.reload();
+      else return reply;
+      if (apiKey.value === sentKey && ca.value === sentCa) return reply;
+      return await this.#transport.send(url, call, timeoutMs, signal);
+    } catch (error) {
+      if (now() - sentAt >= (call.holdMs ?? 0) + HUNG_MS) this.nodes.silent(url);
+      throw error;
+    }
+  }
+
+  #logWarnings(reply: Reply): Reply {
+    const warnings = isObject(reply.body) ? reply.body.warnings : undefined;
+    if (Array.isArray(warnings)) for (const warning of warnings) this.warnOnce(String(warning));
+    return reply;
+  }
+
+  warn(message: string): void {
+    this.settings.logger.warn(`ratequeue: ${message}`);
+  }
+
+  warnOnce(message: string, key = message): void {
+    if (this.#warned.has(key)) return;
+    this.#warned.set(key, true);
+    this.warn(message);
+  }
+
+  /** Tracks a task that no caller awaits, so that `close` can. */
+  background(task: Promise<unknown>): void {
+    const tracked = task
+      .catch((error) => {
+        if (!this.#closed.signal.aborted) this.warn(messageOf(error));
+      })
+      .finally(() => this.#tasks.delete(tracked));
+    this.#tasks.add(tracked);
+  }
+
+  /** Waits up to `graceMs` for background tasks, then cancels them and closes all connections. */
+  async close(graceMs: number, reason: RateQueueError): Promise<void> {
+    const timeout = sleep(graceMs, this.#closed.signal).catch(() => {});
+    const drained = async () => {
+      while (this.#tasks.size > 0) await Promise.all(this.#tasks);
+    };
+    await Promise.race([drained(), timeout]);
+    this.#closed.abort(reason);
+    this.#transport.close();
+  }
+}
+
+/** The failed attempts of one request. */
+class Failures {
+  readonly #began = now();
+  readonly #untried: Set<string>;
+  #backoffMs = BACKOFF_MS.min;
+  #noEffect = true;
+  #last: Unavailable | undefined;
+  /** The last error that a node sent, which explains more than another node's silence. */
+  #lastFromNode: Unavailable | undefined;
+
+  constructor(urls: readonly string[]) {
+    this.#untried = new Set(urls);
+  }
+
+  /** Records a failure and returns the backoff. A `rushed` attempt had too little time to mean much. */
+  add(url: string, error: Unavailable, rushed: boolean): number {
+    this.#untried.delete(url);
+    this.#noEffect &&= error.noEffect;
+    if (!rushed || !this.#last) this.#last = error;
+    if (error.status !== undefined) this.#lastFromNode = error;
+    if (error.noEffect && this.#untried.size > 0 && error.code !== OVERLOADED) return 0;
+    const backoffMs = this.#backoffMs * (0.5 + Math.random());
+    this.#backoffMs = Math.min(this.#backoffMs * 2, BACKOFF_MS.max);
+    return backoffMs;
+  }
+
+  toError(call: Call): Unavailable {
+    const last = this.#last as Unavailable;
+    const causes = [...new Set([this.#lastFromNode ?? last, last])].map((error) => error.message);
+    const effect = this.#noEffect ? "it had no effect" : "it may have taken effect";
+    const seconds = ((now() - this.#began) / 1000).toFixed(1);
+    return new Unavailable(`${causes.join(". ")}. The request failed after ${seconds} s; ${effect}.`, {
+      noEffect: this.#noEffect,
+      // A code that promises "no effect" is dropped if an earlier attempt may have had one.
+      code: this.#noEffect || !last.noEffect ? last.code : undefined,
+      status: last.status,
+      requestId: call.headers?.["idempotency-key"],
+    });
+  }
+}
+
+function connectionError(url: string, { failure, reason }: NoReply): Unavailable {
+  const message = {
+    connect: `Cannot connect to ${url}: ${reason}`,
+    tls: `TLS handshake with ${url} failed: ${reason}. Check the URL, and ca or RATEQUEUE_CA`,
+    timeout: `Request to ${url} failed: ${reason}`,
+    broken: `Request to ${url} failed: ${reason}`,
+  }[failure];
+  return new Unavailable(message, { noEffect: failure === "connect" || failure === "tls" });
+}
+
+export function resourceCall(method: string, name: string, suffix = "", body?: object): Call {
+  const path = `/v1/resources/${encodeURIComponent(checkResource(name))}${suffix}`;
+  const headers: Record<string, string> = method === "GET" ? {} : { "idempotency-key": randomUUID() };
+  return { method, path, subject: `resource ${name}`, body, headers };
+}
+
+export function leaseCall(id: string, action: "extend" | "release", body: object): Call {
+  const path = `/v1/leases/${encodeURIComponent(id)}/${action}`;
+  return { method: "POST", path, subject: leaseSubject(id), body };
+}
+
+/** A lease id is `GROUP.TEXT`. */
+export function leaseSubject(id: string): string {
+  return `group ${id.slice(0, id.lastIndexOf("."))}`;
+}

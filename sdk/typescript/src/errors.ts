@@ -1,0 +1,95 @@
+/** Details that come with an error. */
+export interface ErrorDetails {
+  code?: string | undefined;
+  status?: number | undefined;
+  requestId?: string | undefined;
+  retryAfterMs?: number | undefined;
+  violated?: readonly string[] | undefined;
+  state?: string | undefined;
+  noEffect?: boolean | undefined;
+}
+
+/** Base class of all errors of this package. */
+export class RateQueueError extends Error {
+  /** The server's error code, such as `limit-exceeded`, if a server sent one. */
+  readonly code: string | undefined;
+  /** The HTTP status of the server's response. */
+  readonly status: number | undefined;
+  /** The idempotency key of the request. */
+  readonly requestId: string | undefined;
+
+  constructor(message: string, details: ErrorDetails = {}) {
+    super(message);
+    this.name = new.target.name;
+    this.code = details.code;
+    this.status = details.status;
+    this.requestId = details.requestId;
+  }
+}
+
+/** Base class of the errors that mean "not now": the same acquire may succeed later. */
+export class Blocked extends RateQueueError {
+  /** Estimated time until a retry can succeed. */
+  readonly retryAfterMs: number | undefined;
+  /** The exhausted limits, or `queue` if only other waiters are ahead. */
+  readonly violated: readonly string[];
+
+  constructor(message: string, details: ErrorDetails = {}) {
+    super(message, details);
+    this.retryAfterMs = details.retryAfterMs;
+    this.violated = details.violated ?? [];
+  }
+}
+
+/** An acquire that does not wait met an exhausted limit or a paused resource. */
+export class Rejected extends Blocked {}
+
+/** The wait ended before the lease was granted. The queue position is gone. */
+export class WaitTimeout extends Blocked {}
+
+/** A limit is exhausted and the queue is full. */
+export class QueueFull extends Blocked {}
+
+/** The load exceeds what a limit can ever admit. Waiting does not help. */
+export class LoadTooLarge extends RateQueueError {}
+
+/** The lease is no longer valid, and the server may have granted its capacity to another client. */
+export class LeaseLost extends RateQueueError {
+  /** The final state, if known: `released`, `expired`, `cancelled`, `lapsed` and others. */
+  readonly state: string | undefined;
+
+  constructor(message: string, details: ErrorDetails = {}) {
+    super(message, details);
+    this.state = details.state;
+  }
+}
+
+/** No node completed the request in time. */
+export class Unavailable extends RateQueueError {
+  /**
+   * True if the request certainly had no effect. Otherwise a lease may exist that the client
+   * releases in the background, or that expires.
+   */
+  readonly noEffect: boolean;
+
+  constructor(message: string, details: ErrorDetails = {}) {
+    super(message, details);
+    this.noEffect = details.noEffect ?? false;
+  }
+}
+
+/** The API key is missing, invalid, or lacks the scope. */
+export class AuthError extends RateQueueError {}
+
+/** The resource does not exist. */
+export class NotFound extends RateQueueError {}
+
+/** The request conflicts with a version, a placement or an earlier use of its idempotency key. */
+export class Conflict extends RateQueueError {}
+
+/** An argument or a setting is invalid. */
+export class ConfigurationError extends RateQueueError {}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

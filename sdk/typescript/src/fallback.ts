@@ -1,0 +1,136 @@
+/** `onUnavailable`: granting leases in this process while no node responds. */
+
+import { type Acquisition, type Grant, HOLD_MS } from "./acquire.js";
+import { Rejected, Unavailable, WaitTimeout } from "./errors.js";
+import { Recent } from "./recent.js";
+import type { ResourceCache } from "./resource-cache.js";
+import { now, sleep } from "./time.js";
+import type { Limit, Load, OnUnavailable } from "./types.js";
+import { total } from "./validate.js";
+
+/** The fallback applies after this long without a response. */
+const FALLBACK_AFTER_MS = 3000;
+/** It then applies immediately to all acquires of the resource for this long. */
+const DOWN_MS = 5000;
+const CONCURRENCY_POLL_MS = 50;
+
+type Choice = Exclude<OnUnavailable, "deny">;
+
+export class Fallback {
+  readonly #outages = new Recent<{ until: number; error: Unavailable }>();
+  readonly #usage = new Recent<Map<string, Usage>>();
+
+  constructor(
+    private readonly cache: ResourceCache,
+    private readonly warn: (message: string) => void,
+  ) {}
+
+  async acquire(acquisition: Acquisition, choice: Choice, patienceMs: number): Promise<Grant> {
+    const { resource } = acquisition;
+    for (;;) {
+      let outage = this.#outages.get(resource);
+      if (!outage || now() >= outage.until) {
+        try {
+          // Short polls notice a hung node sooner.
+          const grant = await acquisition.run(Math.min(patienceMs, FALLBACK_AFTER_MS), HOLD_MS.min);
+          if (choice !== "allow") void this.cache.refresh(resource);
+          return grant;
+        } catch (error) {
+          if (!(error instanceof Unavailable)) throw error;
+          if (now() >= (this.#outages.get(resource)?.until ?? 0)) {
+            const mode = choice === "allow" ? "without limits" : "with local limits";
+            this.warn(`the cluster is unavailable, so ${resource} continues ${mode}: ${error.message}`);
+          }
+          outage = { until: now() + DOWN_MS, error };
+          this.#outages.set(resource, outage);
+        }
+      }
+
+      const releaseLocal = choice === "allow" ? () => {} : await this.#local(acquisition, choice, outage);
+      if (releaseLocal) {
+        acquisition.abandon();
+        const waited_ms = now() - acquisition.began;
+        const view = { id: `degraded.${acquisition.key}`, resource, state: "held", waited_ms };
+        return { view, validUntil: Infinity, releaseLocal };
+      }
+    }
+  }
+
+  /** Waits for the local limits. Returns undefined when it is time to try the cluster again. */
+  async #local(
+    { resource, load, began, timeoutMs, signal }: Acquisition,
+    choice: Exclude<Choice, "allow">,
+    outage: { until: number; error: Unavailable },
+  ): Promise<(() => void) | undefined> {
+    const view = this.cache.known(resource);
+    const limits = view?.limits ?? choice.limits;
+    const deny = (why: string) =>
+      new Unavailable(`${resource}: ${why}. ${outage.error.message}`, outage.error);
+    if (!limits) throw deny("no limits are known for the local fallback");
+
+    const usages = this.#usage.get(resource) ?? new Map<string, Usage>();
+    this.#usage.set(resource, usages);
+    const charges = Object.entries(limits).map(([name, limit]) => {
+      const usage = usages.get(`${limit.kind} ${name}`) ?? new Usage();
+      usages.set(`${limit.kind} ${name}`, usage);
+      // The epsilon makes 1/49 of 49 equal 1.
+      const quota = Math.floor(limit.quota * choice.local + 1e-9);
+      const windowMs = limit.kind === "concurrency" ? undefined : limit.window_ms;
+      return { usage, quota, windowMs, amount: cost(limit, load) };
+    });
+    if (charges.some(({ amount, quota }) => amount > quota)) throw deny("the load exceeds the local share");
+
+    const deadline = began + Math.min(timeoutMs, view?.queue?.max_wait_ms ?? Infinity);
+    for (;;) {
+      const retryAfterMs = Math.max(...charges.map((charge) => charge.usage.waitMs(charge)));
+      if (retryAfterMs <= 0) {
+        const releases = charges.map((charge) => charge.usage.charge(charge));
+        return () => {
+          for (const release of releases) release();
+        };
+      }
+      const message = `${resource}: the cluster is unavailable and the local share is exhausted.`;
+      if (timeoutMs === 0) throw new Rejected(message, { retryAfterMs });
+      if (now() >= deadline) throw new WaitTimeout(message, { retryAfterMs });
+      if (now() >= outage.until) return undefined;
+      await sleep(Math.min(retryAfterMs, deadline - now(), outage.until - now()), signal);
+    }
+  }
+}
+
+interface Charge {
+  amount: number;
+  quota: number;
+  /** Undefined for a concurrency limit. */
+  windowMs: number | undefined;
+}
+
+/** Local use of one limit. A token bucket is treated as a sliding window, which is stricter. */
+class Usage {
+  #used = 0;
+  readonly #log: { at: number; amount: number }[] = [];
+
+  waitMs({ amount, quota, windowMs }: Charge): number {
+    if (windowMs === undefined) return this.#used + amount <= quota ? 0 : CONCURRENCY_POLL_MS;
+    const start = now() - windowMs;
+    while (this.#log[0] && this.#log[0].at <= start) this.#used -= this.#log.shift()?.amount ?? 0;
+    return this.#log[0] && this.#used + amount > quota ? this.#log[0].at - start : 0;
+  }
+
+  /** Charges the amount and returns the function to call on release. */
+  charge({ amount, windowMs }: Charge): () => void {
+    this.#used += amount;
+    if (windowMs !== undefined && amount > 0) this.#log.push({ at: now(), amount });
+    return () => {
+      if (windowMs === undefined) this.#used -= amount;
+    };
+  }
+}
+
+function cost(limit: Limit, load: Load): number {
+  const name = limit.cost ?? (limit.kind === "concurrency" ? "one" : "load");
+  if (name === "one") return 1;
+  if (name === "load") return total(load);
+  const dimensions = new Map(Object.entries(load));
+  return dimensions.get(name) ?? dimensions.get(name.replace(/^(in|out)put_tokens$/, "$1put")) ?? 0;
+}

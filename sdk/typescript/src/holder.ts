@@ -1,0 +1,205 @@
+/** The state of a held lease: heartbeats, loss detection and release. */
+
+import process from "node:process";
+import { type Grant, validUntil } from "./acquire.js";
+import { type Cluster, leaseCall } from "./cluster.js";
+import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
+import { after, now } from "./time.js";
+import type { Load } from "./types.js";
+import { isObject } from "./validate.js";
+
+/** A lease is extended after this fraction of its remaining time. */
+const HEARTBEAT_AFTER = 1 / 3;
+const HEARTBEAT_MS_MIN = 10;
+/** Time that a release blocks its caller. After that it continues in the background. */
+const RELEASE_MS = 3000;
+
+/** Unreleased leases of all clients. They are released when the event loop runs empty. */
+export const holders = new Set<Holder>();
+let exitHookInstalled = false;
+
+/** It has no reference to the public `Lease`, so that a dropped `Lease` can be garbage collected. */
+export class Holder {
+  readonly lost = new AbortController();
+  validUntil: number;
+  used: Load | undefined;
+  /** Feedback fields that are sent with the release. */
+  feedback: Record<string, unknown> = {};
+  releasing: Promise<void> | undefined;
+  /** Extensions run one at a time, so that the last response has the deadline that counts. */
+  #extensions: Promise<unknown> = Promise.resolve();
+  /** Cancels an extension in flight when the lease ends. */
+  readonly #ended = new AbortController();
+  #timers: (() => void)[] = [];
+
+  constructor(
+    readonly cluster: Cluster,
+    readonly grant: Grant,
+    private ttlMs: number | undefined,
+  ) {
+    this.validUntil = grant.validUntil;
+    holders.add(this);
+    this.#schedule();
+    if (!exitHookInstalled) {
+      exitHookInstalled = true;
+      process.on("beforeExit", () => {
+        for (const holder of holders) void holder.release();
+      });
+    }
+  }
+
+  get name(): string {
+    return `lease ${this.grant.view.id} of ${this.grant.view.resource}`;
+  }
+
+  /** Marks the lease as lost if its time is up. Timers run late while the event loop is blocked. */
+  expireIfDue(): void {
+    if (!this.releasing && now() >= this.validUntil) {
+      this.#lose(
+        new LeaseLost(`The ${this.name} expired before it could be extended.`, { state: "expired" }),
+      );
+    }
+  }
+
+  check(): void {
+    if (this.releasing) throw new LeaseLost(`The ${this.name} was released.`, { state: "released" });
+    this.expireIfDue();
+    this.lost.signal.throwIfAborted();
+  }
+
+  extend(ttlMs?: number): Promise<void> {
+    const extension = this.#extensions.then(() => this.#extend(ttlMs));
+    this.#extensions = extension.catch(() => {});
+    return extension;
+  }
+
+  async #extend(ttlMs: number | undefined): Promise<void> {
+    this.check();
+    if (this.grant.releaseLocal) return;
+    if (ttlMs !== undefined) {
+      this.ttlMs = ttlMs;
+      // A shorter time to live may take effect even if no response arrives.
+      this.validUntil = Math.min(this.validUntil, now() + ttlMs);
+    }
+    try {
+      const until = validUntil(await this.#send({ ttl_ms: this.ttlMs }, this.#ended.signal));
+      // A lease that was lost in the meantime stays lost.
+      this.check();
+      this.validUntil = until;
+    } finally {
+      this.#schedule();
+    }
+  }
+
+  /** Sends usage and feedback now. An extend that has only these fields keeps its deadline. */
+  async report(fields: Record<string, unknown>): Promise<void> {
+    this.check();
+    if (!this.grant.releaseLocal) await this.#send(fields);
+  }
+
+  async #send(fields: object, signal?: AbortSignal) {
+    // Each attempt gets a third of the time, so that two of three nodes may hang.
+    const budgetMs = Math.min(this.validUntil - now(), this.cluster.settings.patienceMs);
+    const call = leaseCall(this.grant.view.id, "extend", fields);
+    try {
+      const reply = await this.cluster.call(call, { budgetMs, share: 1 / 3, signal });
+      validUntil(reply);
+      return reply;
+    } catch (error) {
+      if (error instanceof LeaseLost && !this.releasing) this.#lose(error);
+      throw error;
+    }
+  }
+
+  #schedule(): void {
+    this.#stopTimers();
+    if (this.#ended.signal.aborted || this.grant.releaseLocal) return;
+    const left = this.validUntil - now();
+    // A failed heartbeat schedules the next one, until the lease expires.
+    const heartbeat = () => this.extend().catch(() => {});
+    const watch = () => {
+      this.expireIfDue();
+      // Timers can fire early.
+      if (!this.#ended.signal.aborted) this.#timers.push(after(this.validUntil - now(), watch, true));
+    };
+    this.#timers = [
+      after(Math.max(left * HEARTBEAT_AFTER, HEARTBEAT_MS_MIN), heartbeat, true),
+      after(left, watch, true),
+    ];
+  }
+
+  #stopTimers(): void {
+    for (const cancel of this.#timers.splice(0)) cancel();
+  }
+
+  #lose(error: LeaseLost): void {
+    if (this.lost.signal.aborted) return;
+    this.#stopTimers();
+    this.#ended.abort(error);
+    this.cluster.warn(`lost the ${this.name}: ${error.message}`);
+    this.lost.abort(error);
+  }
+
+  /** Releases a lease whose work may still be running, and signals that to the work. */
+  revoke(): void {
+    this.lost.abort(new LeaseLost(`The ${this.name} was released by close().`, { state: "released" }));
+    void this.release();
+  }
+
+  /** Releases the lease once. Never rejects: the work is done, and an unreleased lease expires. */
+  release(): Promise<void> {
+    if (!this.releasing) {
+      holders.delete(this);
+      this.#stopTimers();
+      this.#ended.abort(new LeaseLost(`The ${this.name} was released.`, { state: "released" }));
+      this.grant.releaseLocal?.();
+      this.releasing = this.grant.releaseLocal ? Promise.resolve() : this.#release();
+      this.cluster.background(this.releasing);
+    }
+    return this.releasing;
+  }
+
+  async #release(): Promise<void> {
+    const budgetMs = Math.min(this.cluster.settings.patienceMs, Math.max(this.validUntil - now(), 0) + 1000);
+    const failed = (error: unknown) => {
+      if (this.lost.signal.aborted) return;
+      this.cluster.warn(`cannot release the ${this.name}, so it will expire: ${messageOf(error)}`);
+    };
+    try {
+      await this.#sendRelease(Math.min(budgetMs, RELEASE_MS), false);
+    } catch (error) {
+      if (error instanceof Unavailable && budgetMs > RELEASE_MS) {
+        this.cluster.background(this.#sendRelease(budgetMs - RELEASE_MS, true).catch(failed));
+      } else failed(error);
+    }
+  }
+
+  async #sendRelease(budgetMs: number, detached: boolean): Promise<void> {
+    const call = leaseCall(this.grant.view.id, "release", { used: this.used, ...this.feedback });
+    try {
+      const { body } = await this.cluster.call(call, { budgetMs, until: now() + budgetMs, detached });
+      const state = isObject(body) && typeof body.state === "string" ? body.state : "released";
+      if (state !== "released" && state !== "cancelled") {
+        this.#lose(new LeaseLost(`The ${this.name} ended before its release.`, { state }));
+      }
+    } catch (error) {
+      if (error instanceof LeaseLost) {
+        if (error.code !== "lease-not-found") this.#lose(error);
+        return;
+      }
+      if (error instanceof Unavailable && error.code !== "feature-not-enabled") throw error;
+      // A rejected report must not keep the lease held. Drop the feedback first, then the usage.
+      if (!(error instanceof RateQueueError) || !this.#dropReport(error)) throw error;
+      await this.#sendRelease(budgetMs, detached);
+    }
+  }
+
+  #dropReport(error: RateQueueError): boolean {
+    const what = Object.keys(this.feedback).length > 0 ? "feedback" : this.used !== undefined ? "usage" : "";
+    if (what === "feedback") this.feedback = {};
+    else this.used = undefined;
+    const message = `the server rejected the ${what} for ${this.grant.view.resource}`;
+    if (what) this.cluster.warnOnce(`${message}: ${error.message}`, message);
+    return what !== "";
+  }
+}

@@ -1,0 +1,22 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
+export { RateQueue } from "./client.js";
+export {
+  AuthError,
+  Blocked,
+  ConfigurationError,
+  Conflict,
+  LeaseLost,
+  LoadTooLarge,
+  NotFound,
+  QueueFull,
+  RateQueueError,
+  Rejected,
+  Unavailable,
+  WaitTimeout,
+} from "./errors.js";
+export type { Fetch, FetchOptions } from "./fetch.js";
+export type { Lease } from "./lease.js";
+export { presets } from "./presets.js";
+export type { Resources } from "./resources.js";
+export type * from "./types.js";

@@ -1,0 +1,97 @@
+import type { Holder } from "./holder.js";
+import { now } from "./time.js";
+import type { Feedback, Load } from "./types.js";
+import { checkDuration, checkLoad, feedbackFields } from "./validate.js";
+
+const dropped = new FinalizationRegistry<Holder>((holder) => {
+  if (holder.releasing) return;
+  holder.cluster.warn(`the ${holder.name} was dropped. Use "await using" or call release().`);
+  void holder.release();
+});
+
+/** A held lease. It is extended in the background until it is released. */
+export class Lease implements AsyncDisposable {
+  readonly id: string;
+  readonly resource: string;
+  /** The units charged, by limit. */
+  readonly charged: Readonly<Record<string, number>>;
+  /** Time spent in the queue. */
+  readonly waitedMs: number;
+  /** True if `onUnavailable` granted this lease instead of a node. */
+  readonly degraded: boolean;
+  /** Aborts with `LeaseLost` when the lease is lost. A normal release does not abort it. */
+  readonly signal: AbortSignal;
+  readonly #holder: Holder;
+
+  /** @internal */
+  constructor(holder: Holder) {
+    const { view, releaseLocal } = holder.grant;
+    this.id = view.id;
+    this.resource = view.resource;
+    this.charged = view.charged ?? {};
+    this.waitedMs = view.waited_ms ?? 0;
+    this.degraded = releaseLocal !== undefined;
+    this.signal = holder.lost.signal;
+    this.#holder = holder;
+    dropped.register(this, holder, this);
+  }
+
+  /**
+   * A number above that of every earlier lease of the resource, or 0 if degraded. Storage that you
+   * write to should reject lower numbers than it has seen. Throws `LeaseLost`.
+   */
+  get fencingToken(): number {
+    this.check();
+    return this.#holder.grant.view.fencing_token ?? 0;
+  }
+
+  /** The time for which the lease is valid without another extension. */
+  get expiresInMs(): number {
+    return this.released || this.signal.aborted ? 0 : Math.max(0, this.#holder.validUntil - now());
+  }
+
+  get released(): boolean {
+    return this.#holder.releasing !== undefined;
+  }
+
+  /** Throws `LeaseLost` if the lease was lost or released. */
+  check(): void {
+    this.#holder.check();
+  }
+
+  /**
+   * Records the total usage, which is sent with the release. The server refunds or debits the
+   * difference to the load. The last report counts, even if the lease was lost.
+   */
+  report(used: Load): void {
+    const checked = checkLoad("used", used);
+    if (this.released) this.check();
+    this.#holder.used = checked;
+  }
+
+  /** Sends feedback about the provider's response now. The lease keeps its deadline. */
+  async feedback(feedback: Feedback): Promise<void> {
+    const fields = feedbackFields(feedback);
+    if (fields.outcome || fields.observed) await this.#holder.report(fields);
+  }
+
+  /** Extends the lease now. A given `ttlMs` also applies to later heartbeats. */
+  async extend(ttlMs?: number): Promise<void> {
+    await this.#holder.extend(ttlMs === undefined ? undefined : checkDuration("ttlMs", ttlMs, 1));
+  }
+
+  /**
+   * Releases the lease, optionally with feedback. Later calls do nothing. If no node responds
+   * within 3 s, it resolves and the release continues in the background.
+   */
+  async release(feedback: Feedback = {}): Promise<void> {
+    const fields = feedbackFields(feedback);
+    if (!this.released) this.#holder.feedback = fields;
+    dropped.unregister(this);
+    await this.#holder.release();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
+}

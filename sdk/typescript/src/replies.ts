@@ -1,0 +1,93 @@
+/** Interpretation of a node's responses. Unknown fields, states and error codes are tolerated. */
+
+import * as errors from "./errors.js";
+import type { Reply } from "./transport.js";
+import type { LeaseView } from "./types.js";
+import { isObject } from "./validate.js";
+
+export const OVERLOADED = "too-many-requests";
+/** Codes of transient failures that certainly had no effect. */
+const NO_EFFECT = new Set(["no-quorum", "feature-not-enabled", "storage-full", OVERLOADED]);
+
+const CLASSES = new Map<string, typeof errors.RateQueueError>([
+  ["limit-exceeded", errors.Rejected],
+  ["paused", errors.Rejected],
+  ["queue-full", errors.QueueFull],
+  ["wait-timeout", errors.WaitTimeout],
+  ["load-exceeds-capacity", errors.LoadTooLarge],
+  ["lease-ended", errors.LeaseLost],
+  ["lease-expired", errors.LeaseLost],
+  ["lease-not-held", errors.LeaseLost],
+  ["lease-not-found", errors.LeaseLost],
+  ["resource-not-found", errors.NotFound],
+  ["resource-deleted", errors.NotFound],
+  ["unauthenticated", errors.AuthError],
+  ["forbidden", errors.AuthError],
+  ["version-conflict", errors.Conflict],
+  ["placement-conflict", errors.Conflict],
+  ["idempotency-conflict", errors.Conflict],
+]);
+
+/** Returns true if the error proves that the acquire has no lease and no queue position. */
+export function endsAcquire(error: errors.RateQueueError): boolean {
+  if (error.code === undefined || error.code === OVERLOADED) return false;
+  const final = [errors.Blocked, errors.LoadTooLarge, errors.LeaseLost, errors.NotFound];
+  return final.some((type) => error instanceof type);
+}
+
+/** Builds the error for a failure response. `Unavailable` means that another node may be tried. */
+export function errorOf(reply: Reply): errors.RateQueueError {
+  const { body, status } = reply;
+  if (!isObject(body) || typeof body.code !== "string") {
+    if (status < 500 && status !== 408) return foreign(reply);
+    return new errors.Unavailable(`A gateway at ${reply.url} responded with ${status}`, { status });
+  }
+  const code = body.code;
+  const fallback =
+    status >= 500 || code === OVERLOADED
+      ? errors.Unavailable
+      : status === 429
+        ? errors.Rejected
+        : errors.ConfigurationError;
+  const resource = text(body.resource);
+  const detail = text(body.detail) ?? text(body.title) ?? "Request failed";
+  return new (CLASSES.get(code) ?? fallback)(`${resource ? `${resource}: ` : ""}${detail} (${code})`, {
+    code,
+    status,
+    requestId: text(body.request_id),
+    retryAfterMs: retryAfterOf(reply),
+    violated: Array.isArray(body.violated) ? body.violated.map(String) : [],
+    state: code === "lease-expired" ? "expired" : text(body.state),
+    noEffect: NO_EFFECT.has(code),
+  });
+}
+
+export function retryAfterOf({ body }: Reply): number | undefined {
+  return isObject(body) && typeof body.retry_after_ms === "number" ? body.retry_after_ms : undefined;
+}
+
+/** Reads a waiting or held lease. Throws `LeaseLost` for any other state. */
+export function leaseOf(reply: Reply): LeaseView {
+  const { id, resource, state, expires_in_ms } = objectOf(reply);
+  if (typeof id !== "string" || typeof state !== "string") throw foreign(reply);
+  if (state !== "waiting" && state !== "held") {
+    const details = { code: "lease-ended", status: reply.status, state };
+    throw new errors.LeaseLost(`${resource}: the lease has ended (${state}). Acquire again.`, details);
+  }
+  if (state === "held" && typeof expires_in_ms !== "number") throw foreign(reply);
+  return reply.body as LeaseView;
+}
+
+export function objectOf(reply: Reply): Record<string, unknown> {
+  if (isObject(reply.body)) return reply.body;
+  throw foreign(reply);
+}
+
+export function foreign({ url, status }: Reply): errors.RateQueueError {
+  const message = `${url} is not a RateQueue node (status ${status}). Check url or RATEQUEUE_URL.`;
+  return new errors.RateQueueError(message, { status });
+}
+
+function text(value: unknown): string | undefined {
+  return typeof value === "string" ? value : undefined;
+}

@@ -1,0 +1,62 @@
+import { type Cluster, resourceCall } from "./cluster.js";
+import { AuthError, messageOf } from "./errors.js";
+import { Recent } from "./recent.js";
+import { now } from "./time.js";
+import type { ResourceView } from "./types.js";
+import { isObject } from "./validate.js";
+
+const FRESH_MS = 60_000;
+/** Time for one read, and until a failed read is repeated. */
+const READ_MS = 1000;
+
+interface Entry {
+  view?: ResourceView | undefined;
+  freshUntil: number;
+  reading?: Promise<void> | undefined;
+}
+
+/** The last known definitions of resources, for the local fallback and for `fetch`. */
+export class ResourceCache {
+  readonly #entries = new Recent<Entry>();
+
+  constructor(private readonly cluster: Cluster) {}
+
+  known(name: string): ResourceView | undefined {
+    return this.#entries.get(name)?.view;
+  }
+
+  store(name: string, view: unknown): void {
+    if (!isObject(view) || !isObject(view.limits) || !Object.values(view.limits).every(isObject)) return;
+    this.#entries.set(name, { view: view as unknown as ResourceView, freshUntil: now() + FRESH_MS });
+  }
+
+  /** Marks a definition as outdated, so that the next `refresh` reads it. */
+  expire(name: string): void {
+    const entry = this.#entries.get(name);
+    if (entry) entry.freshUntil = 0;
+  }
+
+  /** Reads a definition unless it is fresh. Concurrent calls share one request. Never rejects. */
+  async refresh(name: string): Promise<void> {
+    const entry = this.#entries.get(name) ?? { freshUntil: 0 };
+    if (now() < entry.freshUntil) return;
+    this.#entries.set(name, entry);
+    entry.reading ??= this.#read(name, entry);
+    await entry.reading;
+  }
+
+  async #read(name: string, entry: Entry): Promise<void> {
+    let retryMs = READ_MS;
+    try {
+      const reply = await this.cluster.call(resourceCall("GET", name), { budgetMs: READ_MS });
+      this.store(name, reply.body);
+    } catch (error) {
+      if (error instanceof AuthError) {
+        retryMs = FRESH_MS;
+        this.cluster.warnOnce(`cannot read the limits of ${name}: ${messageOf(error)}`, `limits ${name}`);
+      }
+    }
+    entry.freshUntil = now() + retryMs;
+    entry.reading = undefined;
+  }
+}

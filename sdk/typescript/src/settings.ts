@@ -1,0 +1,110 @@
+/** Client settings from options and the environment. */
+
+import { readFileSync } from "node:fs";
+import process from "node:process";
+import { ConfigurationError, messageOf } from "./errors.js";
+import type { ClientOptions, OnUnavailable } from "./types.js";
+import { checkDuration, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
+
+const URL_DEFAULT = "http://127.0.0.1:7600";
+const URLS_MAX = 64;
+/** Well below the 60 s for which the server retains an idempotency key. */
+const PATIENCE_MS = 20_000;
+
+export class Settings {
+  readonly urls: readonly string[];
+  readonly patienceMs: number;
+  readonly onUnavailable: OnUnavailable;
+  readonly logger: { warn(message: string): void };
+  readonly apiKey: Credential;
+  readonly ca: Credential;
+
+  constructor(options: ClientOptions) {
+    checkOptions(options, ["url", "apiKey", "ca", "patienceMs", "onUnavailable", "logger"]);
+    const ca = options.ca ?? (process.env.RATEQUEUE_CA || undefined);
+    const key = options.apiKey ?? (process.env.RATEQUEUE_API_KEY || undefined);
+    if (typeof (key ?? "") !== "string") throw new ConfigurationError("Invalid apiKey: expected a string.");
+    if (typeof (ca ?? "") !== "string") throw new ConfigurationError("Invalid ca: expected a file path.");
+
+    this.urls = parseUrls(options.url ?? (process.env.RATEQUEUE_URL || undefined), ca !== undefined);
+    this.patienceMs = checkDuration("patienceMs", options.patienceMs ?? PATIENCE_MS, 1);
+    this.onUnavailable = checkOnUnavailable(options.onUnavailable ?? "deny");
+    this.logger = options.logger ?? console;
+    this.apiKey = new Credential(() => (key === undefined ? undefined : readKey(key)));
+    this.ca = new Credential(() => (ca === undefined ? undefined : readCa(ca)));
+
+    const plain = this.urls.find((url) => url.startsWith("http:"));
+    if (ca !== undefined && plain !== undefined) {
+      this.logger.warn(`ratequeue: a CA is configured, but ${plain} is not encrypted. Use https://.`);
+    }
+  }
+}
+
+/** A value that may come from a file that is replaced on rotation. It stays out of `console.log`. */
+class Credential {
+  #value: string | undefined;
+  readonly #read: () => string | undefined;
+
+  constructor(read: () => string | undefined) {
+    this.#read = read;
+    this.#value = read();
+  }
+
+  get value(): string | undefined {
+    return this.#value;
+  }
+
+  /** Reads the source again. The old value stays if the file is missing or incomplete. */
+  reload(): void {
+    try {
+      this.#value = this.#read();
+    } catch (error) {
+      if (!(error instanceof ConfigurationError)) throw error;
+    }
+  }
+}
+
+function readFile(option: string, path: string): string {
+  try {
+    return readFileSync(path, "utf8");
+  } catch (error) {
+    throw new ConfigurationError(`Cannot read the ${option} file: ${messageOf(error)}`);
+  }
+}
+
+function readKey(source: string): string {
+  const key = (source.startsWith("@") ? readFile("apiKey", source.slice(1)) : source).trim();
+  if (/^[!-~]+$/.test(key)) return key;
+  throw new ConfigurationError("Invalid apiKey: expected visible ASCII characters without spaces.");
+}
+
+function readCa(path: string): string {
+  const pem = readFile("ca", path);
+  if (pem.includes("-----END CERTIFICATE-----")) return pem;
+  throw new ConfigurationError(`The ca file ${path} contains no PEM certificate.`);
+}
+
+function parseUrls(given: ClientOptions["url"], secure: boolean): string[] {
+  const parts: unknown = typeof given === "string" ? given.split(",") : (given ?? [URL_DEFAULT]);
+  if (Array.isArray(parts) && parts.every((part) => typeof part === "string")) {
+    const texts = parts.map((part) => part.trim()).filter(Boolean);
+    const urls = [...new Set(texts.map((text) => parseUrl(text, secure)))];
+    if (urls.length >= 1 && urls.length <= URLS_MAX) return urls;
+  }
+  throw new ConfigurationError(`Invalid url: expected 1 to ${URLS_MAX} URLs, as a list or comma-separated.`);
+}
+
+function parseUrl(text: string, secure: boolean): string {
+  // Checked first, because the other errors quote the URL.
+  if (text.includes("@")) throw new ConfigurationError("Invalid url: pass credentials as apiKey instead.");
+  const full = text.includes("://") ? text : `${secure ? "https" : "http"}://${text}`;
+  const url = URL.canParse(full) ? new URL(full) : undefined;
+  if (!url || !["http:", "https:"].includes(url.protocol) || url.port === "0" || /[?#]/.test(text)) {
+    throw invalid("url", text, `a URL such as ${URL_DEFAULT}, without a query or fragment`);
+  }
+  // A path is the prefix under which a gateway serves the node.
+  const prefix = url.pathname.replace(/\/+$/, "").replace(/\/v1$/, "");
+  if (!/^(\/(?!v\d+(\/|$))[\w.~-]+)*$/.test(prefix))
+    throw invalid("url", text, `a URL such as ${url.origin}`);
+  return url.origin + prefix;
+}

@@ -1,0 +1,67 @@
+/** The client's clock, and timers that can be cancelled. */
+
+/** A wall-clock step above this size counts as a system suspend. */
+const SUSPEND_MS_MIN = 1000;
+/** The largest delay that `setTimeout` accepts. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+
+let offset = Date.now() - performance.now();
+let suspended = 0;
+
+/**
+ * Returns monotonic milliseconds that include system suspends, during which leases expire on the
+ * server. `performance.now()` alone stands still then. A forward step of the wall clock is counted
+ * too, which can only end a lease early.
+ */
+export function now(): number {
+  const monotonic = performance.now();
+  const current = Date.now() - monotonic;
+  if (current - offset > SUSPEND_MS_MIN) suspended += current - offset;
+  offset = current;
+  return monotonic + suspended;
+}
+
+/** Starts a timer and returns a function that cancels it. A detached timer lets the process exit. */
+export function after(ms: number, callback: () => void, detached = false): () => void {
+  const timer = setTimeout(callback, Math.min(Math.max(ms, 0), TIMER_MS_MAX));
+  if (detached) timer.unref();
+  return () => clearTimeout(timer);
+}
+
+/** Waits, or rejects with the signal's reason. */
+export function sleep(ms: number, signal?: AbortSignal, detached = false): Promise<void> {
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
+    const done = () => {
+      unsubscribe();
+      resolve();
+    };
+    const cancel = after(ms, done, detached);
+    const unsubscribe = onAbort(signal, () => {
+      cancel();
+      reject(signal?.reason);
+    });
+  });
+}
+
+const listeners = new WeakMap<AbortSignal, Set<() => void>>();
+
+/**
+ * Subscribes to a signal and returns a function that unsubscribes. All subscribers share one event
+ * listener, because Node.js warns about more than ten and many acquires may share a signal.
+ */
+export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
+  if (!signal) return () => {};
+  const known = listeners.get(signal);
+  const callbacks = known ?? new Set();
+  if (!known) {
+    listeners.set(signal, callbacks);
+    const notify = () => {
+      for (const each of [...callbacks]) each();
+      callbacks.clear();
+    };
+    signal.addEventListener("abort", notify, { once: true });
+  }
+  callbacks.add(callback);
+  return () => callbacks.delete(callback);
+}

@@ -1,0 +1,139 @@
+/** Public option and response types. Response types use the field names of the HTTP API. */
+
+/** The weight of an acquire: an integer, or one integer per dimension. */
+export type Load = number | Readonly<Record<string, number>>;
+
+/** Behavior of an acquire while no node responds. */
+export type OnUnavailable =
+  | "deny"
+  | "allow"
+  | {
+      /** The share of each limit that this process may use alone: 1 / (number of processes). */
+      local: number;
+      /** Limits to use until they have been read from a node. */
+      limits?: Readonly<Record<string, Limit>> | undefined;
+    };
+
+export interface ClientOptions {
+  /** Node URLs, as a list or comma-separated. Default: `RATEQUEUE_URL`, or `http://127.0.0.1:7600`. */
+  url?: string | readonly string[] | undefined;
+  /** The API key, or `@path` of a file that contains it. Default: `RATEQUEUE_API_KEY`. */
+  apiKey?: string | undefined;
+  /** Path of a PEM file with the only certificate authorities to trust. Default: `RATEQUEUE_CA`. */
+  ca?: string | undefined;
+  /** How long a request is retried while no node completes it. Default: 20 s. */
+  patienceMs?: number | undefined;
+  /** Default: `deny`. */
+  onUnavailable?: OnUnavailable | undefined;
+  /** Receives warnings. Default: `console`. */
+  logger?: { warn(message: string): void } | undefined;
+}
+
+export interface TryAcquireOptions {
+  /** Default: 1. */
+  load?: Load | undefined;
+  /** 0 (first) to 9 (last). Default: 5. */
+  priority?: number | undefined;
+  /** Time to live, renewed by heartbeats. Default: the resource's `lease.default_ttl_ms`. */
+  ttlMs?: number | undefined;
+  /** Identifies this one acquire. Default: a random key. */
+  idempotencyKey?: string | undefined;
+  /** At most 16 pairs of strings that are listed with the lease. */
+  metadata?: Readonly<Record<string, string>> | undefined;
+  /** Cancels the acquire, which then rejects with the signal's reason. A granted lease is unaffected. */
+  signal?: AbortSignal | undefined;
+  /** Overrides the client's setting. */
+  onUnavailable?: OnUnavailable | undefined;
+  /** Overrides the client's setting. `tryAcquire` defaults to 1 s. */
+  patienceMs?: number | undefined;
+}
+
+export interface AcquireOptions extends TryAcquireOptions {
+  /** Maximum time in the queue. Default and upper bound: the resource's `queue.max_wait_ms`. */
+  timeoutMs?: number | undefined;
+  /** Called after each poll that finds the request still queued. */
+  onWait?: ((status: { position: number; retryAfterMs: number }) => void) | undefined;
+}
+
+/** A report about the provider's response. */
+export interface Feedback {
+  /** `throttled` pauses the resource for all clients. */
+  outcome?: "ok" | "failed" | "throttled" | undefined;
+  /** The delay that the provider asked for. */
+  retryAfterMs?: number | undefined;
+  /** The units that the provider has left, by limit name. */
+  observed?: Readonly<Record<string, { remaining: number }>> | undefined;
+}
+
+/** Known values of a string field, to which a newer server may add. */
+type Open<T extends string> = T | (string & Record<never, never>);
+
+export interface Limit {
+  kind: Open<"rate" | "concurrency">;
+  quota: number;
+  window_ms?: number;
+  algorithm?: Open<"sliding_window" | "token_bucket">;
+  burst?: number;
+  overdraft?: boolean;
+  /** `one`, `load`, or the name of a dimension. */
+  cost?: Open<"one" | "load">;
+  true_up?: Open<"both" | "debit_only" | "none">;
+}
+
+export interface Resource {
+  limits: Record<string, Limit>;
+  placement?: string;
+  queue?: { max_waiting?: number; max_wait_ms?: number; claim_ms?: number };
+  lease?: { default_ttl_ms?: number; max_ttl_ms?: number };
+  feedback?: { max_pause_ms?: number; headroom_percent?: number };
+}
+
+/** A JSON merge patch: `null` restores a default or removes a limit. */
+export type Patch<T> = {
+  [K in keyof T]?: (NonNullable<T[K]> extends object ? Patch<NonNullable<T[K]>> : T[K]) | null;
+};
+
+export interface Paused {
+  /** Absent if the pause lasts until `resume`. */
+  remaining_ms?: number;
+  reason?: string;
+  cause: Open<"manual" | "throttled">;
+}
+
+export interface ResourceView extends Resource {
+  name: string;
+  version: number;
+  paused?: Paused;
+  warnings?: string[];
+}
+
+export interface Stats {
+  queue_depth: number;
+  queue_load: number;
+  oldest_wait_ms: number | null;
+  held: number;
+  limits: Record<
+    string,
+    { quota: number; capacity: number; used: number; remaining: number; utilization: number }
+  >;
+  throughput: { granted_per_s: number; released_per_s: number; rejected_per_s: number };
+  wait_ms: { p50: number; p90: number; p99: number } | null;
+  paused?: Paused;
+  [field: string]: unknown;
+}
+
+export interface LeaseView {
+  id: string;
+  resource: string;
+  state: Open<"waiting" | "held">;
+  fencing_token?: number;
+  charged?: Record<string, number>;
+  expires_in_ms?: number;
+  waited_ms?: number;
+  held_ms?: number;
+  position?: number;
+  retry_after_ms?: number;
+  load?: Load;
+  priority?: number;
+  metadata?: Record<string, string>;
+}

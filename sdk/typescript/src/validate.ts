@@ -1,0 +1,112 @@
+/** Validation of arguments. Every function throws `ConfigurationError`. */
+
+import { inspect } from "node:util";
+import { ConfigurationError } from "./errors.js";
+import type { Feedback, Load, OnUnavailable } from "./types.js";
+
+export const DURATION_MS_MAX = 31 * 24 * 3600 * 1000;
+const LOAD_MAX = 2 ** 53;
+const PAIRS_MAX = 16;
+const RESOURCE = /^(?!\.\.?$)[A-Za-z0-9._:@/+=~[\]-]{1,256}$/;
+const DIMENSION = /^(?!(one|load|line|queue)$)[a-z][a-z0-9_]{0,31}$/;
+
+export function invalid(name: string, value: unknown, expected: string): ConfigurationError {
+  const shown = inspect(value, { maxStringLength: 80, depth: 1, breakLength: Infinity });
+  return new ConfigurationError(`Invalid ${name} ${shown}: expected ${expected}.`);
+}
+
+export function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Rejects unknown options, so that `timeout` in place of `timeoutMs` does not go unnoticed. */
+export function checkOptions(options: unknown, known: readonly string[]): void {
+  if (!isObject(options)) throw invalid("options", options, "an object");
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown !== undefined) throw invalid("option", unknown, `one of ${known.join(", ")}`);
+}
+
+export function checkResource(name: string): string {
+  if (typeof name === "string" && RESOURCE.test(name)) return name;
+  throw invalid("resource name", name, "1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]");
+}
+
+export function checkInteger(name: string, value: unknown, min = 0, max = LOAD_MAX): number {
+  if (typeof value === "number" && Number.isInteger(value) && value >= min && value <= max) return value;
+  throw invalid(name, value, `an integer from ${min} to ${max === LOAD_MAX ? "2^53" : max}`);
+}
+
+export function checkDuration(name: string, value: number, min: number): number {
+  if (typeof value === "number" && value >= min && value <= DURATION_MS_MAX) return Math.ceil(value);
+  throw invalid(name, value, `milliseconds from ${min} to 31 days`);
+}
+
+/** Returns a copy, so that later changes by the caller do not alter a retried request. */
+export function checkLoad(name: string, load: Load): Load {
+  if (!isObject(load)) return checkInteger(name, load);
+  const entries = Object.entries(load);
+  for (const [dimension, amount] of entries) {
+    if (!DIMENSION.test(dimension)) {
+      throw invalid("dimension", dimension, "[a-z][a-z0-9_]{0,31} other than one, load, line and queue");
+    }
+    checkInteger(`${name}.${dimension}`, amount);
+  }
+  if (entries.length > PAIRS_MAX || total(load) > LOAD_MAX) {
+    throw invalid(name, load, `at most ${PAIRS_MAX} dimensions with a sum of at most 2^53`);
+  }
+  return { ...load };
+}
+
+export function total(load: Load): number {
+  return typeof load === "number" ? load : Object.values(load).reduce((sum, each) => sum + each, 0);
+}
+
+export function checkMetadata(metadata: Readonly<Record<string, string>>): Record<string, string> {
+  const values = isObject(metadata) ? Object.values(metadata) : [undefined];
+  if (values.length <= PAIRS_MAX && values.every((each) => typeof each === "string")) return { ...metadata };
+  throw invalid("metadata", metadata, `at most ${PAIRS_MAX} pairs of strings`);
+}
+
+export function checkIdempotencyKey(key: string): string {
+  if (typeof key === "string" && /^[!-~]{1,128}$/.test(key)) return key;
+  throw invalid("idempotencyKey", key, "1 to 128 visible ASCII characters");
+}
+
+export function checkOnUnavailable(choice: OnUnavailable): OnUnavailable {
+  if (choice === "deny" || choice === "allow") return choice;
+  if (!isObject(choice) || typeof choice.local !== "number" || !(choice.local > 0 && choice.local <= 1)) {
+    throw invalid("onUnavailable", choice, '"deny", "allow" or { local: a fraction above 0 and at most 1 }');
+  }
+  if (choice.limits === undefined) return choice;
+  const limits = isObject(choice.limits) ? Object.entries(choice.limits) : [];
+  if (limits.length === 0) throw invalid("onUnavailable.limits", choice.limits, "at least one limit");
+  for (const [name, limit] of limits) {
+    checkInteger(`limits.${name}.quota`, limit?.quota, 1);
+    if (limit.kind !== "concurrency") checkInteger(`limits.${name}.window_ms`, limit.window_ms, 1);
+  }
+  return choice;
+}
+
+/** Returns the request fields for a report, without those that are unset. */
+export function feedbackFields(feedback: Feedback): Record<string, unknown> {
+  checkOptions(feedback, ["outcome", "retryAfterMs", "observed"]);
+  const { outcome, retryAfterMs, observed } = feedback;
+  const fields: Record<string, unknown> = {};
+  if (outcome !== undefined) {
+    if (!["ok", "failed", "throttled"].includes(outcome)) {
+      throw invalid("outcome", outcome, "ok, failed or throttled");
+    }
+    fields.outcome = outcome;
+  }
+  if (retryAfterMs !== undefined) fields.retry_after_ms = checkDuration("retryAfterMs", retryAfterMs, 0);
+  if (observed !== undefined) {
+    if (!isObject(observed)) throw invalid("observed", observed, "{ limit: { remaining } }");
+    fields.observed = Object.fromEntries(
+      Object.entries(observed).map(([name, each]) => [
+        name,
+        { remaining: checkInteger(`observed.${name}.remaining`, each?.remaining) },
+      ]),
+    );
+  }
+  return fields;
+}

@@ -1,0 +1,191 @@
+/** `rq.fetch` with the real SDK packages, a real node and the mock provider. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+import { describe, type TestContext, test } from "node:test";
+import { createAnthropic } from "@ai-sdk/anthropic";
+import { createOpenAI } from "@ai-sdk/openai";
+import Anthropic from "@anthropic-ai/sdk";
+import * as ai6 from "ai";
+import * as ai7 from "ai-current";
+import { createOpenAI as createOpenAI7 } from "ai-current-openai";
+import OpenAI6 from "openai";
+import OpenAI from "openai-current";
+import { type Fetch, type Resource, Unavailable } from "../src/index.js";
+import { connect, NOWHERE, ONE_SLOT, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
+
+const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
+const apiKey = "test";
+/** The prompt is 10 tokens, and the mock responds with 20. */
+const prompt = "abcd".repeat(10);
+const chat = { model: "m", max_tokens: 500, messages: [{ role: "user" as const, content: prompt }] };
+const text = "abc ".repeat(20);
+
+async function join<T>(stream: AsyncIterable<T>, textOf: (chunk: T) => string | null | undefined) {
+  let all = "";
+  for await (const chunk of stream) all += textOf(chunk) ?? "";
+  return all;
+}
+
+type Generate = (fetch: Fetch, baseURL: string, stream: boolean) => Promise<string | null | undefined>;
+
+const openai =
+  (Client: typeof OpenAI): Generate =>
+  async (fetch, base, stream) => {
+    const { completions } = new Client({ apiKey, fetch, baseURL: `${base}/v1` }).chat;
+    if (!stream) return (await completions.create(chat)).choices[0]?.message.content;
+    return join(await completions.create({ ...chat, stream }), (chunk) => chunk.choices[0]?.delta.content);
+  };
+
+const vercel =
+  (sdk: typeof ai6, model: (fetch: Fetch, baseURL: string) => unknown): Generate =>
+  async (fetch, base, stream) => {
+    const options = { model: model(fetch, `${base}/v1`) as ai6.LanguageModel, prompt, maxOutputTokens: 500 };
+    return stream ? join(sdk.streamText(options).textStream, String) : (await sdk.generateText(options)).text;
+  };
+
+const SDKS: Record<string, Generate> = {
+  openai7: openai(OpenAI),
+  openai6: openai(OpenAI6 as unknown as typeof OpenAI),
+  anthropic: async (fetch, baseURL, stream) => {
+    const { messages } = new Anthropic({ apiKey, fetch, baseURL });
+    const [block] = (await (stream ? messages.stream(chat).finalMessage() : messages.create(chat))).content;
+    return block?.type === "text" ? block.text : undefined;
+  },
+  ai7: vercel(ai7 as unknown as typeof ai6, (fetch, baseURL) =>
+    createOpenAI7({ apiKey, fetch, baseURL }).chat("m"),
+  ),
+  ai6: vercel(ai6, (fetch, baseURL) => createOpenAI({ apiKey, fetch, baseURL }).chat("m")),
+  ai6anthropic: vercel(ai6, (fetch, baseURL) => createAnthropic({ apiKey, fetch, baseURL })("m")),
+};
+
+async function setUp(t: TestContext, name: string, settings: object = {}, resource: Resource = TOKENS) {
+  const client = connect(t, url);
+  await client.rq.resources.put(name, resource);
+  return { ...client, provider: await account(name.replaceAll("/", "-"), settings) };
+}
+
+/** Limits whose windows are longer than those of the headers, so that only usage changes them. */
+const COUNTED: Resource = {
+  limits: { ...TOKENS.limits, rpm: { kind: "rate", quota: 400, window_ms: 3_600_000, cost: "one" } },
+};
+const retryNow = { "retry-after-ms": "1" };
+
+describe("fetch", { concurrency: 4 }, () => {
+  for (const [sdk, generate] of Object.entries(SDKS)) {
+    test(`${sdk}: responses, streams and retries are charged their usage`, async (t) => {
+      const script = [{ status: 500, headers: retryNow }];
+      const { rq, provider } = await setUp(t, `${sdk}/m`, { script, gzip: true }, COUNTED);
+      const fetch = rq.fetch(`${sdk}/{model}`);
+      assert.equal(await generate(fetch, provider.url, false), text);
+      assert.equal(await generate(fetch, provider.url, true), text);
+      // The failed attempt keeps its reservation of 500.
+      assert.deepEqual(await usedWhenIdle(rq, `${sdk}/m`), { rpm: 3, input: 30, output: 540 });
+      assert.equal((await provider.counts()).requests, 3);
+    });
+
+    test(`${sdk}: a queue timeout arrives once, with its cause`, async (t) => {
+      const { rq, provider } = await setUp(t, `${sdk}-full`, {}, ONE_SLOT);
+      await using _held = await rq.acquire(`${sdk}-full`);
+      const limited = rq.fetch(`${sdk}-full`, { timeoutMs: 50 });
+      const fetch = t.mock.fn(limited);
+      await assert.rejects(generate(fetch, provider.url, false), /wait-timeout/);
+      assert.deepEqual([fetch.mock.callCount(), (await provider.counts()).requests], [1, 0]);
+    });
+
+    test(`${sdk}: an unavailable cluster is not retried`, async (t) => {
+      const fetch = t.mock.fn(connect(t, NOWHERE, { patienceMs: 100 }).rq.fetch("r"));
+      const expected = sdk.startsWith("ai") ? Unavailable : { status: 503, message: /Cannot connect/ };
+      await assert.rejects(generate(fetch, NOWHERE, false), expected);
+      assert.equal(fetch.mock.callCount(), 1);
+    });
+  }
+
+  test("requests that generate nothing cost no tokens, and need no model", async (t) => {
+    const { rq, provider } = await setUp(t, "list", {}, COUNTED);
+    const client = (name: string) =>
+      new OpenAI({ apiKey, baseURL: `${provider.url}/v1`, fetch: rq.fetch(name) });
+    await client("list").models.list();
+    await client("list").files.create({ file: new File(["x"], "x.txt"), purpose: "batch" });
+    await client("missing/{model}").models.list();
+    assert.deepEqual(await usedWhenIdle(rq, "list"), { rpm: 2, input: 0, output: 0 });
+  });
+
+  test("the output average follows the responses", async (t) => {
+    const { rq, provider } = await setUp(t, "average", {}, COUNTED);
+    const reserved: unknown[] = [];
+    const fetch = rq.fetch("average", {
+      fetch: async (input, init) => {
+        for await (const lease of rq.resources.leases("average")) reserved.push(lease.charged?.output);
+        return globalThis.fetch(input, init);
+      },
+    });
+    const body = JSON.stringify({ ...chat, max_tokens: undefined });
+    const target = `${provider.url}/v1/chat/completions`;
+    await (await fetch(new Request(target, { method: "POST", body }))).json();
+    await usedWhenIdle(rq, "average");
+    await (await fetch(target, { method: "POST", body: new Blob([body]).stream() })).json();
+    assert.deepEqual(reserved, [400, 362]);
+    assert.equal((await provider.counts()).last.body, body);
+  });
+
+  test("plain HTTP is unchanged, and an unread body ends its lease", async (t) => {
+    const script = [{ status: 201, headers: { "x-mine": "1" }, body: "text" }, { status: 999 }];
+    const { rq, provider } = await setUp(t, "plain", { script }, ONE_SLOT);
+    const fetch = rq.fetch("plain");
+    const response = await fetch(`${provider.url}/x`, {
+      headers: { "RateQueue-Priority": "1", "x-app": "2" },
+    });
+    const { headers } = (await provider.counts()).last;
+    assert.deepEqual([headers["x-app"], headers["ratequeue-priority"]], ["2", undefined]);
+    assert.equal((await fetch(provider.url)).status, 999);
+    assert.deepEqual(
+      [response.status, response.url, response.headers.get("x-mine"), await response.text()],
+      [201, `${provider.url}/x`, "1", "text"],
+    );
+    const invalid = await fetch(provider.url, { headers: { "RateQueue-Priority": "high" } });
+    assert.deepEqual([invalid.status, invalid.headers.get("x-should-retry")], [400, "false"]);
+  });
+
+  test("a stream is unbuffered, and its lease ends on cancel, abort or failure", async (t) => {
+    const { rq } = await setUp(t, "stream", {}, ONE_SLOT);
+    let upstream: ServerResponse | undefined;
+    const server = createServer((_, response) => {
+      upstream = response;
+      response.write("first");
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    t.after(() => server.close().closeAllConnections());
+    const target = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+
+    for (const end of ["cancel", "abort", "failure"]) {
+      const cancel = new AbortController();
+      const reader = (await rq.fetch("stream")(target, { signal: cancel.signal })).body?.getReader();
+      assert.equal(new TextDecoder().decode((await reader?.read())?.value), "first");
+      assert.equal((await rq.resources.stats("stream")).held, 1);
+      if (end === "cancel") await reader?.cancel();
+      else if (end === "abort") cancel.abort();
+      else upstream?.destroy();
+      if (end !== "cancel") await assert.rejects(async () => reader?.read());
+      await usedWhenIdle(rq, "stream");
+    }
+    await assert.rejects(rq.fetch("stream")(NOWHERE), TypeError);
+    await usedWhenIdle(rq, "stream");
+  });
+
+  test("an unknown response shape keeps the charge and warns once", async (t) => {
+    const script = [1, 2].map(() => ({ status: 200, body: "<html>" }));
+    const { rq, provider, warnings } = await setUp(t, "shape", { script }, COUNTED);
+    for (const _ of script) {
+      const init = { method: "POST", body: JSON.stringify(chat) };
+      assert.equal(
+        await (await rq.fetch("shape")(`${provider.url}/v1/chat/completions`, init)).text(),
+        "<html>",
+      );
+    }
+    assert.deepEqual(await usedWhenIdle(rq, "shape"), { rpm: 2, input: 20, output: 1000 });
+    assert.equal(warnings.length, 1);
+  });
+});

@@ -1,0 +1,141 @@
+/** Real nodes and the mock provider, on loopback. */
+
+import assert from "node:assert/strict";
+import { type ChildProcess, execFileSync, spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { after, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { type ClientOptions, RateQueue, type Resource } from "../src/index.js";
+
+export const PACKAGE = fileURLToPath(new URL("../..", import.meta.url));
+export const BINARY = process.env.RATEQUEUE_BIN ?? resolve(PACKAGE, "../../target/debug/ratequeue");
+/** A privileged port on which nothing listens. */
+export const NOWHERE = "http://127.0.0.1:1";
+export const ONE_SLOT: Resource = { limits: { slots: { kind: "concurrency", quota: 1 } } };
+
+for (const name of ["RATEQUEUE_URL", "RATEQUEUE_API_KEY", "RATEQUEUE_CA"]) delete process.env[name];
+
+const children: ChildProcess[] = [];
+export const scratch = mkdtempSync(join(tmpdir(), "ratequeue-ts-"));
+after(async () => {
+  await Promise.all(children.map(kill));
+  rmSync(scratch, { recursive: true, force: true });
+});
+process.on("exit", () => {
+  for (const child of children) child.kill("SIGKILL");
+});
+
+export async function kill(child: ChildProcess): Promise<void> {
+  if (child.kill("SIGKILL")) await once(child, "exit");
+}
+
+export function conformance<T>(file: string): T {
+  return JSON.parse(readFileSync(resolve(PACKAGE, "../conformance", file), "utf8"));
+}
+
+/** Polls until the probe returns a truthy value. */
+export async function until<T>(probe: () => T | Promise<T>): Promise<NonNullable<T>> {
+  const deadline = Date.now() + 30_000;
+  for (;;) {
+    const value = await probe();
+    if (value) return value;
+    assert.ok(Date.now() < deadline, `timed out waiting for ${probe}`);
+    await sleep(20);
+  }
+}
+
+let turn: Promise<unknown> = Promise.resolve();
+
+/** Spaces out concurrent tests, whose setup would otherwise block each other's timers. */
+export function stagger(): Promise<unknown> {
+  turn = turn.then(() => sleep(20));
+  return turn;
+}
+
+function start(command: string, args: string[]): { child: ChildProcess; output: () => string } {
+  const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"] });
+  children.push(child);
+  let text = "";
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (data) => (text += data));
+  const output = () => {
+    assert.equal(child.exitCode, null, text);
+    return text;
+  };
+  return { child, output };
+}
+
+const URL_PATTERN = /https?:\/\/127\.0\.0\.1:\d+(?=\D)/;
+
+export async function startNode(...args: string[]) {
+  const data = mkdtempSync(join(scratch, "node-"));
+  const node = start(BINARY, ["dev", "--http", "127.0.0.1:0", "--data", data, ...args]);
+  const url = await until(() => URL_PATTERN.exec(node.output())?.[0]);
+  return { ...node, url };
+}
+
+/** Three nodes on a loopback address of their own, so that fixed ports are free. */
+export async function startCluster() {
+  const host = `127.77.${(process.pid >> 8) & 255}.${process.pid & 255}`;
+  const file = join(scratch, "cluster.toml");
+  const ids = [1, 2, 3];
+  const lines = ids.map((id) => `{ id = ${id}, http = "${host}:1100${id}", peer = "${host}:1200${id}" }`);
+  writeFileSync(file, `name = "test"\n[regions.eu]\nnodes = [${lines.join(", ")}]\n`);
+  const nodes = ids.map((id) => ({
+    url: `http://${host}:1100${id}`,
+    ...start(BINARY, ["node", "--cluster", file, "--id", `${id}`, "--data", join(scratch, `data-${id}`)]),
+  }));
+  await until(() => spawnSync(BINARY, ["cluster", "init", "--cluster", file]).status === 0);
+  return nodes;
+}
+
+export function cli(...args: string[]): string {
+  return execFileSync(BINARY, args, { encoding: "utf8", stdio: "pipe" });
+}
+
+/** Returns a client that is closed after the test, and its warnings. */
+export function connect(t: TestContext, url: string | string[], options: ClientOptions = {}) {
+  const warnings: string[] = [];
+  const rq = new RateQueue({ url, logger: { warn: (text) => warnings.push(text) }, ...options });
+  t.after(() => rq.close());
+  return { rq, warnings };
+}
+
+interface Counts {
+  requests: number;
+  active: number;
+  last: { headers: Record<string, string>; body: string };
+}
+
+export async function startProvider() {
+  const { output } = start("python3", [resolve(PACKAGE, "../conformance/mock_provider.py")]);
+  const url = await until(() => URL_PATTERN.exec(output())?.[0]);
+  return async (name: string, settings: object = {}) => {
+    const control = `${url}/_accounts/${name}`;
+    const body = JSON.stringify({ latency_s: 0, token_s: 0, output: 20, ...settings });
+    assert.equal((await fetch(control, { method: "PUT", body })).status, 200);
+    return { url: `${url}/${name}`, counts: async () => (await (await fetch(control)).json()) as Counts };
+  };
+}
+
+/** Token limits that refill too slowly to blur the assertions. */
+export const TOKENS: Resource = {
+  limits: {
+    rpm: { kind: "rate", quota: 400, window_ms: 60_000, cost: "one" },
+    input: { kind: "rate", quota: 50_000, window_ms: 3_600_000, cost: "input" },
+    output: { kind: "rate", quota: 20_000, window_ms: 3_600_000, cost: "output" },
+  },
+};
+
+/** Returns the used units of each limit once no lease is held. */
+export async function usedWhenIdle(rq: RateQueue, resource: string): Promise<Record<string, number>> {
+  const stats = await until(async () => {
+    const current = await rq.resources.stats(resource);
+    return current.held === 0 && current;
+  });
+  assert.ok(stats);
+  return Object.fromEntries(Object.entries(stats.limits).map(([name, limit]) => [name, limit.used]));
+}

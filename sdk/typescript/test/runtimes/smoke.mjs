@@ -1,0 +1,33 @@
+// Exercises what differs between JavaScript runtimes. Arguments: a resource name and the mock's URL.
+import assert from "node:assert/strict";
+import process from "node:process";
+import { RateQueue } from "ratequeue";
+
+const [name, provider] = process.argv.slice(2);
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const rq = new RateQueue();
+await rq.resources.put(name, {
+  limits: {
+    slots: { kind: "concurrency", quota: 1 },
+    tokens: { kind: "rate", quota: 10_000, window_ms: 3_600_000 },
+  },
+});
+
+const lease = await rq.acquire(name, { load: 0, ttlMs: 1500 });
+const waiter = rq.acquire(name, { load: 0 }, (next) => next.fencingToken);
+await assert.rejects(rq.acquire(name, { signal: AbortSignal.timeout(300) }), { name: "TimeoutError" });
+await sleep(2000);
+const token = lease.fencingToken;
+await lease[Symbol.asyncDispose]();
+assert.ok((await waiter) > token);
+
+const body = JSON.stringify({ model: "m", stream: true, max_tokens: 500, messages: [{ content: "four" }] });
+const response = await rq.fetch(name)(`${provider}/v1/chat/completions`, { method: "POST", body });
+assert.match(await response.text(), /\[DONE]/);
+await rq.acquire(name, { load: 0 }, () => {});
+assert.equal((await rq.resources.stats(name)).limits.tokens.used, 21);
+
+const down = new RateQueue({ url: "https://127.0.0.1:1" });
+await assert.rejects(down.tryAcquire(name), { name: "Unavailable", noEffect: true });
+// The process must exit without close().
+console.log("ok");
