@@ -1,53 +1,55 @@
 #!/usr/bin/env bash
-# Checks the Python package: format, lints, types, tests against real nodes. Takes three minutes, and up to one more the
-# first time. Needs CPython 3.11 or newer with venv, Node.js for pyright, and PyPI when .venv is not up to date.
-# The server's binary: RATEQUEUE_BIN, else target/debug/ratequeue of this repository, else target/release/ratequeue.
+# Checks the Python package. Without an argument, runs all three stages.
+#
+#   check.sh lint    formatting, lints, types and generated code; needs no server
+#   check.sh test    the quick tests; needs no privileges
+#   check.sh slow    the tests marked slow; also needs redis-server, and Node.js for pyright
+#
+# Further arguments go to pytest. Needs CPython 3.11 or newer with venv, and PyPI when .venv is out of date.
+# The server binary is RATEQUEUE_BIN, else target/debug/ratequeue or target/release/ratequeue of this repository.
 set -euo pipefail
 cd "$(dirname "$0")"
 
-root=$(cd ../.. && pwd)
-for binary in "${RATEQUEUE_BIN:-}" "$root/target/debug/ratequeue" "$root/target/release/ratequeue"; do
-  [ -x "$binary" ] && break
-done
-if [ ! -x "$binary" ]; then
-  echo "check.sh: no ratequeue binary: run cargo build, or set RATEQUEUE_BIN" >&2
-  exit 1
-fi
-
-work=$(mktemp -d)
-jobs=()
-stop() {
-  # The tests end the nodes that they started, so they are waited for.
-  for job in ${jobs[@]+"${jobs[@]}"}; do kill "$job" 2>/dev/null || true; done
-  wait
-  rm -rf "$work"
+lint() {
+  .venv/bin/python generate_sync.py --check
+  .venv/bin/ruff format --check --quiet .
+  .venv/bin/ruff check --quiet .
+  .venv/bin/mypy
 }
-trap stop EXIT
-# A copy, so that a build in the meantime does not change what is tested.
-cp "$binary" "$work/ratequeue"
-export RATEQUEUE_BIN="$work/ratequeue"
 
-./install.sh
+# Tests a copy of the binary, so that a concurrent build cannot replace it.
+copy_server() {
+  local root binary
+  root=$(cd ../.. && pwd)
+  for binary in "${RATEQUEUE_BIN:-}" "$root/target/debug/ratequeue" "$root/target/release/ratequeue"; do
+    [ -x "$binary" ] && break
+  done
+  if [ ! -x "$binary" ]; then
+    echo "check.sh: no ratequeue binary: run cargo build, or set RATEQUEUE_BIN" >&2
+    exit 1
+  fi
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  cp "$binary" "$work/ratequeue"
+  export RATEQUEUE_BIN="$work/ratequeue"
+}
 
-# Tests wait most of the time, so three lanes go on side by side. The suites that are about time are in the first, one after the other:
-# a client that gets no processor loses its place in the queue, as it must.
-beside=(
-  "tests/test_failover.py tests/test_conformance.py tests/test_cut.py tests/test_hung.py"
-  "tests/test_package.py tests/test_extras.py tests/test_ends.py"
-)
-for nth in "${!beside[@]}"; do
-  .venv/bin/python -m pytest -s -p no:cacheprovider ${beside[nth]} >"$work/$nth.txt" 2>&1 &
-  jobs+=($!)
-done
+# The tests mostly wait, so several run at a time. A file stays in one process, which shares its fixtures.
+quick_tests() {
+  .venv/bin/python -m pytest -p no:cacheprovider -m "not slow" --numprocesses 4 --dist loadfile "$@"
+}
 
-.venv/bin/python generate_sync.py --check
-.venv/bin/ruff format --check --quiet .
-.venv/bin/ruff check --quiet .
-.venv/bin/mypy
-.venv/bin/python -m pytest $(printf -- '--ignore %s ' ${beside[*]})
+# The timing-sensitive tests form one xdist_group, so that they do not compete with each other for CPU time.
+slow_tests() {
+  .venv/bin/python -m pytest -p no:cacheprovider -m slow --numprocesses 3 --dist loadgroup "$@"
+}
 
-result=0
-for job in "${jobs[@]}"; do wait "$job" || result=$?; done
-jobs=()
-cat "$work"/*.txt
-exit "$result"
+stage=${1:-all}
+[ $# -eq 0 ] || shift
+case $stage in
+  lint) ./install.sh; lint ;;
+  test) copy_server; ./install.sh; quick_tests "$@" ;;
+  slow) copy_server; ./install.sh; slow_tests "$@" ;;
+  all) copy_server; ./install.sh; lint; quick_tests; slow_tests ;;
+  *) echo "usage: check.sh [lint | test | slow] [pytest arguments]" >&2; exit 2 ;;
+esac

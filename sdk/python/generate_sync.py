@@ -3,7 +3,7 @@
     python generate_sync.py            # writes the files
     python generate_sync.py --check    # exits with 1 when they are not up to date
 
-What unasync turns from asynchronous into blocking code is then formatted as the rest of the package.
+unasync converts the code, and ruff formats the result.
 """
 
 from __future__ import annotations
@@ -32,19 +32,19 @@ NAMES = {
     "check_async_function": "check_sync_function",
     "handle_async_request": "handle_request",
 }
-"""Names that have another one in blocking code; others that begin with ``Async`` begin with ``Sync`` there."""
+"""Names that differ in blocking code. Any other ``Async`` prefix becomes ``Sync``."""
 HEADER = "# Generated from _async/{} by generate_sync.py. Do not edit.\n"
 
 
-def generate(folder: Path) -> dict[str, str]:
-    """Generates the files in a folder; returns their texts by name."""
-    sources = sorted(shutil.copytree(PACKAGE / "_async", folder / "_async").glob("*.py"))
+def generate(directory: Path) -> dict[str, str]:
+    """Generates the files in a directory, and returns their contents by name."""
+    sources = sorted(shutil.copytree(PACKAGE / "_async", directory / "_async").glob("*.py"))
     unasync.unasync_files([str(path) for path in sources], [unasync.Rule("_async", "_sync", NAMES)])
-    generated = folder / "_sync"
+    generated = directory / "_sync"
     for path in generated.iterdir():
         path.write_text(HEADER.format(path.name) + path.read_text())
 
-    # The order of imports and the ends of lines follow from names, and a loop that only yields is a "yield from".
+    # Renaming changes the import order and line lengths, and a loop that only yields becomes "yield from".
     ruff = [sys.executable, "-m", "ruff"]
     options = ["--quiet", "--no-cache", "--config", str(PROJECT / "pyproject.toml"), str(generated)]
     fixes = ["--fix-only", "--unsafe-fixes", "--select", "I,UP028"]
@@ -53,14 +53,14 @@ def generate(folder: Path) -> dict[str, str]:
     return texts(generated)
 
 
-def texts(folder: Path) -> dict[str, str]:
-    return {path.name: path.read_text() for path in folder.glob("*.py")}
+def texts(directory: Path) -> dict[str, str]:
+    return {path.name: path.read_text() for path in directory.glob("*.py")}
 
 
 def main() -> int:
     target = PACKAGE / "_sync"
-    with tempfile.TemporaryDirectory() as folder:
-        wanted = generate(Path(folder))
+    with tempfile.TemporaryDirectory() as directory:
+        wanted = generate(Path(directory))
 
     present = texts(target)
     if present == wanted:

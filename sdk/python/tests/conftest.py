@@ -13,6 +13,7 @@ from typing import Any, Callable, cast
 
 import pytest
 from cluster import Cluster
+from nodes import AuthNode, TlsNode, with_auth, with_tls
 
 import ratequeue
 from ratequeue.testing import Node, ratequeue_node
@@ -75,6 +76,18 @@ def own_node() -> Iterator[Node]:
             yield node
         finally:
             node.kill()
+
+
+@pytest.fixture(scope="session")
+def tls_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TlsNode]:
+    with with_tls(tmp_path_factory.mktemp("tls")) as node:
+        yield node
+
+
+@pytest.fixture(scope="session")
+def auth_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AuthNode]:
+    with with_auth(tmp_path_factory.mktemp("auth")) as node:
+        yield node
 
 
 @pytest.fixture

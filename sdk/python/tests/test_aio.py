@@ -132,6 +132,7 @@ def test_one_client_in_several_loops_leaves_nothing_open(ratequeue_node: Node, m
 
 @pytest.mark.filterwarnings("ignore:.*connect_tcp:pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.filterwarnings("ignore:.*connect_tcp:RuntimeWarning")
+@pytest.mark.slow
 def test_a_cancelled_call_leaves_no_connection_that_is_stuck(ratequeue_node: Node, make: Make) -> None:
     name = make(slots=1)
 
@@ -229,13 +230,14 @@ def test_a_fork_in_a_running_loop_has_connections_of_its_own(ratequeue_node: Nod
 
     async def run() -> None:
         async with client.acquire(name) as lease:
+            parent_token = lease.fencing_token
             child = os.fork()
             if child == 0:
                 # Whatever happens in the child, it must not go on as this test.
                 signal.alarm(60)
                 higher = False
                 try:
-                    higher = asyncio.run(token()) > lease.fencing_token
+                    higher = asyncio.run(token()) > parent_token
                 finally:
                     os._exit(0 if higher else 1)
             _, status = await asyncio.to_thread(os.waitpid, child, 0)

@@ -315,7 +315,12 @@ def test_without_a_node(own_node: Node) -> None:
         with client.acquire("r", on_unavailable=part) as lease:
             assert not lease.degraded
         own_node.kill()
-        with pytest.raises(ratequeue.Unavailable, match="Check that nodes run") as denied, client.acquire("r"):
+        with (
+            pytest.raises(
+                ratequeue.Unavailable, match=r"Cannot connect to http.*Check that nodes are running"
+            ) as denied,
+            client.acquire("r"),
+        ):
             pass
         assert denied.value.no_effect
         with client.acquire("r", on_unavailable="allow") as lease:

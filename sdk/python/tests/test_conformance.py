@@ -18,7 +18,7 @@ import pytest
 from cluster import nowhere
 
 import ratequeue
-from ratequeue._core import retry
+from ratequeue._core import effects
 from ratequeue.aio import AsyncClient
 
 SCENARIOS = json.loads((Path(__file__).parents[2] / "conformance" / "scenarios.json").read_text())
@@ -255,10 +255,10 @@ def interrupt(scenario: dict[str, Any], client: ratequeue.Client, call: dict[str
     """Interrupts a call as Ctrl-C does, as far as a test can: the connection raises it."""
     send = client._runners.current()._send
 
-    def interrupted(effect: retry.Send) -> retry.Reply:
+    def interrupted(effect: effects.Send) -> effects.Reply:
         client._runners.current()._send = send  # type: ignore
         # The node gets the call; its answer is not waited for.
-        send(retry.Send(effect.url, effect.call, call["cancel_after_ms"] / 1000))
+        send(effects.Send(effect.url, effect.request, call["cancel_after_ms"] / 1000))
         raise Interrupted
 
     if "delay_ms" in scenario["steps"][0]:

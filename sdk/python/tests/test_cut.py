@@ -16,6 +16,8 @@ import ratequeue
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import Node
 
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("timing")]
+
 Make = Callable[..., str]
 # Far less than the wait: what a call that was cut took must not count as time in which no node decides.
 OPTIONS: list[dict[str, Any]] = [{"patience": 1.0}, {"on_unavailable": "allow"}]

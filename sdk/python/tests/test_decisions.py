@@ -22,7 +22,7 @@ from ratequeue._core import admin, responses, settings, wire
 from ratequeue._core.clock import including_sleep
 from ratequeue._core.flows import margin
 from ratequeue._core.nodes import SUBJECTS_MAX, Nodes
-from ratequeue._core.retry import PAUSE_MAX, pauses, try_timeout
+from ratequeue._core.retry import BACKOFF_MAX, attempt_timeout, backoff
 from ratequeue._runtime.pool import IDLE_FOR, ConnectionPool
 from ratequeue._runtime.timers import CANCELLED_MIN, Timers
 
@@ -32,13 +32,13 @@ from ratequeue._runtime.timers import CANCELLED_MIN, Timers
     [
         ("resource", "no spaces", "A-Z a-z 0-9"),
         ("load", -1, "2\\*\\*53"),
-        ("load", 1.5, "whole number"),
-        ("load", True, "whole number"),
+        ("load", 1.5, "an integer"),
+        ("load", True, "an integer"),
         ("load", {"a": -1}, "load\\['a'\\]"),
-        ("load", {"Input": 1}, "'Input' is no dimension"),
-        ("load", {"load": 1}, "'load' is no dimension"),
-        ("load", {3: 1}, "3 is no dimension"),
-        ("load", {"a": 2**53, "b": 1}, "2\\*\\*53 in all"),
+        ("load", {"Input": 1}, "invalid dimension 'Input'"),
+        ("load", {"load": 1}, "invalid dimension 'load'"),
+        ("load", {3: 1}, "invalid dimension 3"),
+        ("load", {"a": 2**53, "b": 1}, "2\\*\\*53 in total"),
         ("load", dict.fromkeys((f"d{n}" for n in range(17)), 1), "at most 16 dimensions"),
         ("timeout", -1, "from 0 to 31 days"),
         ("timeout", -0.0005, "from 0 to 31 days"),
@@ -111,13 +111,13 @@ def test_a_silent_node_leads_nothing_for_a_while() -> None:
     for subject in ("r", "s"):
         nodes.prefer(subject, "c", 0)
     nodes.prefer("t", "b", 0)
-    nodes.silent("c", 10)
+    nodes.unresponsive("c", 10)
     assert [nodes.first(subject) for subject in ("r", "s", "t", None)] == ["a", "a", "b", "a"]
     nodes.prefer("r", "c", 11)
     assert nodes.first("r") == "a"
     nodes.prefer("r", "c", 12)
     assert nodes.first("r") == "c"
-    nodes.silent("a", 13)
+    nodes.unresponsive("a", 13)
     assert [nodes.first(subject) for subject in ("r", "s", "unknown", None)] == ["c", "b", "b", "b"]
 
 
@@ -129,24 +129,24 @@ def test_leaders_that_were_not_named_lately_are_forgotten() -> None:
 
 
 def test_the_group_of_a_lease_is_before_the_last_dot() -> None:
-    assert wire.release("eu.west.0123456789abcdefghij", {}).subject == wire.about_lease("eu.west.other")
-    assert wire.about_lease("eu.west.x") != wire.about_lease("eu.east.x")
-    assert wire.about_lease("r.x") != wire.about_resource("r")
+    assert wire.release("eu.west.0123456789abcdefghij", {}).subject == wire.lease_subject("eu.west.other")
+    assert wire.lease_subject("eu.west.x") != wire.lease_subject("eu.east.x")
+    assert wire.lease_subject("r.x") != wire.resource_subject("r")
 
 
 def test_pauses_double_up_to_a_maximum() -> None:
-    found = pauses(lambda low, high: (low + high) / 2)
+    found = backoff(lambda low, high: (low + high) / 2)
     first = [next(found) for _ in range(10)]
     assert first[:3] == [0.02, 0.04, 0.08]
-    assert first[-1] == PAUSE_MAX
+    assert first[-1] == BACKOFF_MAX
 
 
 def test_a_try_leaves_time_for_another() -> None:
-    assert try_timeout(20, 5) == 9
-    assert try_timeout(2, 0) == 1
-    assert try_timeout(3, 0, part=3) == 1
-    assert try_timeout(0.3, 0) == pytest.approx(0.2)
-    assert try_timeout(0.1, 0) == pytest.approx(0.1)
+    assert attempt_timeout(20, 5) == 9
+    assert attempt_timeout(2, 0) == 1
+    assert attempt_timeout(3, 0, attempts=3) == 1
+    assert attempt_timeout(0.3, 0) == pytest.approx(0.2)
+    assert attempt_timeout(0.1, 0) == pytest.approx(0.1)
 
 
 def test_the_margin_is_small_and_never_all() -> None:
@@ -169,7 +169,7 @@ def test_settings() -> None:
         "http://[::1",
     ]
     for url in no_urls:
-        with pytest.raises(ratequeue.ConfigurationError, match="is no URL"):
+        with pytest.raises(ratequeue.ConfigurationError, match="invalid node URL"):
             ratequeue.Client(url)
     for url, what in (
         ("http://a:7600/v2", "a path"),
@@ -182,7 +182,7 @@ def test_settings() -> None:
         ("http://a:7600/#", "a fragment"),
         ("http://b,http://a:7600/v2", "a path"),
     ):
-        advice = f"a URL with {what} is refused: give it as http://a:7600, "
+        advice = f"has an unsupported {what[2:]}: use http://a:7600, "
         with pytest.raises(ratequeue.ConfigurationError, match=advice) as refused:
             ratequeue.Client(url)
         assert "hidden" not in str(refused.value)
@@ -237,9 +237,9 @@ def test_an_api_key_may_be_in_a_file(tmp_path: pathlib.Path) -> None:
 )
 def test_what_no_node_answers_is_said_so(body: bytes) -> None:
     answer = wire.Response("http://a", 429, {}, body, 0.0)
-    assert "does not answer like a RateQueue node" in str(responses.error(answer))
+    assert "does not respond like a RateQueue node" in str(responses.error(answer))
     for read in (responses.page, responses.lease):
-        with pytest.raises(ratequeue.RateQueueError, match="does not answer like"):
+        with pytest.raises(ratequeue.RateQueueError, match="does not respond like"):
             read(answer)
 
 
@@ -398,17 +398,17 @@ def test_each_message_says_once_what_to_do() -> None:
 
 def test_connections_are_kept_by_node_for_a_while() -> None:
     now = 0.0
-    connections: ConnectionPool[object] = ConnectionPool(object, lambda: now)
+    connections: ConnectionPool[object] = ConnectionPool(object, lambda: now, 8)
     first, second, other = connections.take("a"), connections.take("a"), connections.take("b")
     for url, connection in (("a", first), ("a", second), ("b", other)):
-        assert connections.give(url, connection) == []
+        assert connections.put(url, connection) == []
     # The one that was used last goes on, so that those that are not needed grow old.
     now = IDLE_FOR
     assert connections.take("a") is second
-    assert connections.give("a", second) == []
+    assert connections.put("a", second) == []
     now += 1
-    assert connections.give("c", connections.take("c")) == [first, other]
+    assert connections.put("c", connections.take("c")) == [first, other]
     assert second in connections.clear()
     late = connections.take("a")
     assert late is not second
-    assert connections.give("a", late) == [late]
+    assert connections.put("a", late) == [late]

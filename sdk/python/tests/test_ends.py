@@ -78,6 +78,7 @@ async def cancel(url: str, name: str, chance: random.Random) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.slow
 def test_ends_at_two_hundred_instants_leave_nothing(client: ratequeue.Client, make: Make, ratequeue_node: Node) -> None:
     url, seed = ratequeue_node.url, random.randrange(2**32)
     names = [make(slots=1) for _ in range(4)]
@@ -125,7 +126,7 @@ def run_and_end(code: str, url: str, name: str, **signals: Any) -> None:
 DROPPED_BY_A_LATE_THREAD = """
 run = threading.Thread.run
 threading.Thread.run = lambda thread: (time.sleep(0.3), run(thread))
-owed = lease._state.runner.owed
+owed = lease._state.runner.cleanups
 del lease
 while owed:
     time.sleep(0.001)
@@ -174,6 +175,7 @@ def test_what_is_held_at_the_end_of_the_process_is_released(
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
+@pytest.mark.slow
 def test_a_signal_before_the_first_answer_gives_the_place_up(own_node: Node, how: signal.Signals) -> None:
     with ratequeue.Client(own_node.url) as client:
         client.resources.put("r", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})

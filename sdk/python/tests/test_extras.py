@@ -256,6 +256,7 @@ def test_celery(client: ratequeue.Client, make: Make) -> None:
 
 
 @pytest.mark.usefixtures("logging_kept")
+@pytest.mark.slow
 def test_celery_waits_as_often_as_it_takes(client: ratequeue.Client, make: Make) -> None:
     name = make(slots=1)
     app = celery.Celery("test", broker="memory://", backend="cache+memory://")

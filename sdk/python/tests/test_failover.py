@@ -18,11 +18,14 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Optional
 
+import pytest
 from cluster import Cluster
 
 import ratequeue
 from ratequeue._core import wire
 from ratequeue.aio import AsyncClient, Lease
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("timing")]
 
 TASKS = 1000
 SLOTS = 50
@@ -165,7 +168,7 @@ async def run(cluster: Cluster) -> tuple[list[Record], Provider, list[int], str]
             if n % 10 == 9:
                 await asyncio.sleep(0.1)
         records = await asyncio.gather(*tasks)
-        asked_first = client._core.nodes.first(wire.about_resource("shared"))
+        asked_first = client._core.nodes.first(wire.resource_subject("shared"))
         return records, provider, await killing, asked_first
 
 

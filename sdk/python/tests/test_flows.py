@@ -12,13 +12,13 @@ import pytest
 
 import ratequeue
 from ratequeue._core import settings, wire
+from ratequeue._core.effects import Background, Flow, Reply, Send, Sleep
 from ratequeue._core.feedback import Feedback
 from ratequeue._core.flows import Attempt, Core, Grant, margin
 from ratequeue._core.responses import LeaseView
-from ratequeue._core.retry import Background, Flow, Reply, Send, Sleep
 from ratequeue._core.settings import OnUnavailable
 from ratequeue._core.wire import NoResponse, Response
-from ratequeue._lease import LeaseState
+from ratequeue._lease import LeaseRenewer, LeaseState
 from ratequeue._runtime.runner import Runner
 
 HELD = {"id": "g.1", "resource": "r", "state": "held", "fencing_token": 7, "expires_in_ms": 60_000}
@@ -57,11 +57,11 @@ class Played:
                 return stop.value
             reply = None
             if isinstance(effect, Send):
-                self.sent.append((self.now, effect.call.path))
+                self.sent.append((self.now, effect.request.path))
                 reply = self.play(effect)
                 if isinstance(reply, Response):
                     reply = replace(reply, sent=self.now)
-                self.now += effect.timeout if isinstance(reply, NoResponse) and reply.late else self.takes
+                self.now += effect.timeout if isinstance(reply, NoResponse) and reply.timed_out else self.takes
             elif isinstance(effect, Sleep):
                 self.now += effect.seconds
             elif isinstance(effect, Background):
@@ -81,7 +81,8 @@ def answer(send: Send, body: dict[str, Any]) -> Response:
 
 
 def test_a_resource_without_a_quorum_leaves_the_others_limited() -> None:
-    played = Played(lambda send: answer(send, NO_QUORUM if "/us/" in send.call.path else HELD), "allow")
+    held = {**HELD, "resource": "eu"}
+    played = Played(lambda send: answer(send, NO_QUORUM if "/us/" in send.request.path else held), "allow")
     assert not played.open("eu").degraded
     assert played.open("us").degraded
     assert not played.open("eu").degraded
@@ -91,7 +92,7 @@ def test_a_resource_without_a_quorum_leaves_the_others_limited() -> None:
 
 
 def test_the_log_says_what_was_done(caplog: pytest.LogCaptureFixture) -> None:
-    for choice, said in (("allow", "without a limit"), (ratequeue.local(1, RPM), "limited in this process")):
+    for choice, said in (("allow", "without a limit"), (ratequeue.local(1, RPM), "with a local limit")):
         played = Played(lambda send: answer(send, NO_QUORUM), choice)  # type: ignore[arg-type]
         caplog.clear()
         assert played.open().degraded
@@ -123,19 +124,19 @@ def test_a_grant_does_not_wait_for_the_limits_to_be_learned() -> None:
 def test_what_a_node_said_outlives_the_silence_of_others() -> None:
     said = {"code": "no-quorum", "title": "t", "detail": "It is decided in us, which cannot be reached."}
     replies: list[Any] = [said]
-    late = NoResponse("http://a", "timed out", unsent=False, late=True)
+    late = NoResponse("http://a", "timed out", unsent=False, timed_out=True)
     played = Played(lambda send: answer(send, replies.pop(0)) if replies else late, patience=5)
     began = played.now
     with pytest.raises(ratequeue.Unavailable, match="decided in us, which cannot be reached") as unavailable:
         played.open()
-    took = re.search(r"within ([0-9.]+) s", str(unavailable.value))
+    took = re.search(r"Gave up after ([0-9.]+) s", str(unavailable.value))
     assert took
     assert float(took.group(1)) == pytest.approx(played.now - began, rel=0.1)
     assert unavailable.value.code is None
 
 
 def test_a_last_try_without_time_for_an_answer_says_nothing() -> None:
-    late = NoResponse("http://a", "timed out", unsent=False, late=True)
+    late = NoResponse("http://a", "timed out", unsent=False, timed_out=True)
     played = Played(lambda send: late if send.timeout <= 0.2 else answer(send, UNKNOWN))
     for _ in range(20):
         with pytest.raises(ratequeue.Unavailable) as unavailable:
@@ -144,7 +145,7 @@ def test_a_last_try_without_time_for_an_answer_says_nothing() -> None:
 
 
 def test_patience_of_one_call(caplog: pytest.LogCaptureFixture) -> None:
-    played = Played(lambda send: NoResponse(send.url, "timed out", unsent=False, late=True))
+    played = Played(lambda send: NoResponse(send.url, "timed out", unsent=False, timed_out=True))
     for patience in (0.5, 1.0, 4.0):
         began = played.now
         with pytest.raises(ratequeue.Unavailable):
@@ -171,7 +172,7 @@ def test_waiting_here_ends_with_the_wait_of_the_resource() -> None:
     played.know(VIEW)
     assert played.open().degraded
     began = played.now
-    with pytest.raises(ratequeue.WaitTimeout, match="limited locally"):
+    with pytest.raises(ratequeue.WaitTimeout, match="local limit"):
         played.open()
     assert 29 < played.now - began < 36
 
@@ -204,7 +205,7 @@ def test_a_first_call_without_an_answer_is_given_up_by_its_key() -> None:
         (ratequeue.local(1), 20.0, None),
         (ratequeue.local(1), 20.0, 0),
     ):
-        played = Played(lambda send: NoResponse(send.url, "timeout", unsent=False, late=True), choice, patience)  # type: ignore[arg-type]
+        played = Played(lambda send: NoResponse(send.url, "timeout", unsent=False, timed_out=True), choice, patience)  # type: ignore[arg-type]
         with pytest.raises(ratequeue.Unavailable):
             played.open(timeout=timeout)
         played.play = lambda send: answer(send, HELD)
@@ -244,36 +245,36 @@ def test_it_is_tried_until_the_promised_time() -> None:
 def test_a_place_outlasts_two_nodes_that_hang() -> None:
     played = Played(lambda send: answer(send, WAITING))
     request = wire.acquire_request("r", 1, None, 5, None, None, None)
-    call = request.call(wire.HOLD_MS_MAX)
+    call = request.http(wire.HOLD_MS_MAX)
     replies: list[bool] = [False, False, True]
 
     def play(send: Send) -> Reply:
-        return answer(send, HELD) if replies.pop(0) else NoResponse(send.url, "timeout", unsent=False, late=True)
+        return answer(send, HELD) if replies.pop(0) else NoResponse(send.url, "timeout", unsent=False, timed_out=True)
 
     played.play = play
     began = played.now
-    played.run(played.core.call(call))
+    played.run(played.core.send(call))
     assert played.now - began < 14
 
 
 def test_trust_counts_from_the_sending_of_the_try_that_was_answered() -> None:
-    lost = NoResponse("http://a", "timeout", unsent=False, late=True)
+    lost = NoResponse("http://a", "timeout", unsent=False, timed_out=True)
     trusted = 60 - margin(60)
     # The first answer is lost, then it waits through two polls; each answer takes two seconds.
     replies: list[Any] = [lost, WAITING, WAITING, WAITING, HELD]
     played = Played(lambda send: reply if isinstance(reply := replies.pop(0), NoResponse) else answer(send, reply))
     played.takes = 2.0
     grant = played.open()
-    assert grant.trusted_until == pytest.approx(played.sent[-1][0] + trusted)
+    assert grant.valid_until == pytest.approx(played.sent[-1][0] + trusted)
     replies = [lost, HELD]
-    until = played.run(played.core.extend("g.1", None, grant.trusted_until))
+    until = played.run(played.core.extend("g.1", None, grant.valid_until))
     assert until == pytest.approx(played.sent[-1][0] + trusted)
     assert until < played.now + trusted - 1
 
 
 def test_calls_that_are_cut_at_once_do_not_come_all_the_time() -> None:
     def play(send: Send) -> Reply:
-        if send.call.hold:
+        if send.request.hold:
             return NoResponse(send.url, "reset", unsent=False)
         return answer(send, WAITING if played.now < back else HELD)
 
@@ -305,5 +306,90 @@ def test_of_two_extensions_at_once_the_shorter_counts(caller_first: bool) -> Non
         with pytest.raises(StopIteration) as ended:
             flow.send(replace(answer(sent, {**HELD, "expires_in_ms": ms}), sent=played.now))
         assert ended.value.value is False
-    assert state.trusted_until < played.now + 2
-    state.runner.forget()
+    assert state.valid_until < played.now + 2
+    state.runner.disown()
+
+
+def throttle(send: Send, retry_after_ms: int) -> Response:
+    body = {"code": "too-many-requests", "title": "t", "retry_after_ms": retry_after_ms}
+    return replace(answer(send, body), status=429)
+
+
+def test_a_throttled_request_is_not_retried_before_the_delay() -> None:
+    played = Played(lambda send: throttle(send, 2500) if len(played.sent) < 4 else answer(send, HELD))
+    assert not played.open().degraded
+    times = [at for at, _ in played.sent]
+    assert len(times) == 4
+    assert all(2.5 <= later - earlier < 3 for earlier, later in zip(times, times[1:]))
+
+
+def test_a_delay_beyond_the_retry_timeout_fails_at_once() -> None:
+    for timeout, kind in ((None, ratequeue.Unavailable), (0, ratequeue.Rejected)):
+        played = Played(lambda send: throttle(send, 30_000))
+        with pytest.raises(kind) as raised:
+            played.open(timeout=timeout)
+        assert vars(raised.value)["retry_after"] == 30
+        assert len(played.sent) == 1
+
+
+def test_a_throttled_release_waits_for_the_delay_in_the_background() -> None:
+    played = Played(lambda send: throttle(send, 5000) if len(played.sent) < 2 else answer(send, {"state": "released"}))
+    assert played.run(played.core.release(LEASE, Feedback(), played.now + 60))
+    played.run(*played.background)
+    (first, _), (second, _) = played.sent
+    assert second - first >= 5
+
+
+def test_usage_of_an_expired_lease_is_retried_beyond_its_deadline() -> None:
+    for feedback, retried in ((Feedback(), False), (Feedback(used=5), True)):
+        played = Played(lambda send: answer(send, NO_QUORUM))
+        assert not played.run(played.core.release(LEASE, feedback, played.now - 5, lost=True))
+        assert bool(played.background) is retried
+
+
+def test_a_refused_connection_is_named() -> None:
+    played = Played(lambda send: NoResponse(send.url, "Connection refused", unsent=True))
+    with pytest.raises(ratequeue.Unavailable, match=r"^Cannot connect to http://a: Connection refused\."):
+        played.open()
+
+
+def test_limits_are_read_once_a_minute() -> None:
+    played = Played(lambda send: answer(send, VIEW))
+    for _ in range(3):
+        assert played.run(played.core.limits("r")) == RPM
+    assert (len(played.sent), played.background) == (1, [])
+    played.now += 61
+    for _ in range(3):
+        assert played.run(played.core.limits("r")) == RPM
+    assert (len(played.sent), len(played.background)) == (1, 1)
+
+
+def test_limits_that_the_key_may_not_read_are_not_requested_every_time(caplog: pytest.LogCaptureFixture) -> None:
+    played = Played(lambda send: replace(answer(send, {"code": "forbidden"}), status=403))
+    assert [played.run(played.core.limits("secret")) for _ in range(3)] == [None] * 3
+    assert (len(played.sent), played.background) == (1, [])
+    assert ["cannot read the limits of secret" in message for message in caplog.messages] == [True]
+
+
+def test_an_expiry_timer_that_fires_early_is_scheduled_again() -> None:
+    played = Played(lambda send: answer(send, NO_QUORUM))
+    timers: list[tuple[float, Callable[[], object]]] = []
+
+    class Early(Runner):
+        def call_later(self, seconds: float, callback: Callable[[], object]) -> Any:
+            timers.append((seconds, callback))
+            return threading.Timer(seconds, callback)
+
+    request = wire.acquire_request("r", 1, None, 5, None, None, None)
+    state = LeaseState(Early(played.core), request, Grant(LEASE, played.now + 3), threading.Event())
+    state.runner.disown()
+    LeaseRenewer(state).start()
+    seconds, on_expiry = timers[0]
+    timers.clear()
+    played.now += seconds - 0.0005
+    on_expiry()
+    assert not state.lost.is_set()
+    ((seconds, on_expiry),) = timers
+    played.now += seconds
+    on_expiry()
+    assert state.lost.is_set()

@@ -15,6 +15,8 @@ import ratequeue
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import Node
 
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("timing")]
+
 SLOT: ratequeue.ResourceSettings = {
     "limits": {"slots": {"kind": "concurrency", "quota": 1}},
     "queue": {"max_wait_ms": 600_000},

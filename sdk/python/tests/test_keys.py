@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import subprocess
-import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from nodes import with_auth
 
 import ratequeue
 from ratequeue import aio as rq
-from ratequeue.testing import Process, find_binary
+from ratequeue.testing import find_binary
 
 LIMITS: ratequeue.ResourceSettings = {"limits": {"slots": {"kind": "concurrency", "quota": 2}}}
 
@@ -25,22 +23,9 @@ class Guarded(NamedTuple):
     worker_key: str
 
 
-def found(process: Process, pattern: str) -> str:
-    deadline = time.monotonic() + 30
-    while time.monotonic() < deadline and process.runs():
-        said = re.search(pattern, process.said())
-        if said:
-            return said.group(1)
-        time.sleep(0.02)
-    raise AssertionError(process.said())
-
-
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
-    folder: Path = tmp_path_factory.mktemp("keys")
-    process = Process(["dev", "--auth", "--http", "127.0.0.1:0", "--data", str(folder / "data")], folder / "output")
-    try:
-        url, admin_key = found(process, r"listens on (http://\S+?:\d+)"), found(process, r"RATEQUEUE_API_KEY=(rq_\w+)")
+    with with_auth(tmp_path_factory.mktemp("keys")) as (url, admin_key, process):
         command = [find_binary(), "key", "create", "workers", "--scope", "acquire:openai-*", "--url", url]
         made = subprocess.run([*command, "--api-key", admin_key], check=True, capture_output=True, text=True)
         with ratequeue.Client(url, api_key=admin_key) as client:
@@ -48,8 +33,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
                 client.resources.put(name, LIMITS)
         worker_key = made.stdout.strip()
         yield Guarded(url, admin_key, worker_key)
-    finally:
-        process.stop()
     secrets = [key.rsplit("_", 1)[1] for key in (admin_key, worker_key)]
     assert [process.said().count(secret) for secret in secrets] == [1, 0], "a key is told once, to who asked for it"
 

@@ -168,7 +168,7 @@ def test_a_heartbeat_keeps_nothing_alive(client: ratequeue.Client, make: Make) -
         client.acquire(name, ttl=1).open()
     eventually("it is released", is_free(client, name))
     # The timers of a lease that was given up do not beat on.
-    assert not client._runners.current().owed
+    assert not client._runners.current().cleanups
 
 
 def test_a_lease_that_is_dropped_in_the_middle_of_anything(client: ratequeue.Client, make: Make) -> None:
@@ -387,3 +387,69 @@ def test_trio_is_told_what_to_do() -> None:
         trio.run(work)
     with pytest.raises(ratequeue.ConfigurationError, match="asyncio loop"):
         work().send(None)
+
+
+def test_release_soon_needs_no_block(ratequeue_node: Node, client: ratequeue.Client, make: Make) -> None:
+    name = make(slots=1)
+    lease = client.acquire(name, ttl=TTL).open()
+    lease.release_soon()
+    assert lease.released
+    del lease
+    eventually("it is released", is_free(client, name))
+
+    async def run() -> None:
+        async with rq.AsyncClient(ratequeue_node.url) as own:
+            (await own.acquire(name, ttl=TTL).open()).release_soon()
+
+    asyncio.run(run())
+    eventually("it is released", is_free(client, name))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"outcome": "slow"}, "outcome is 'slow'"),
+        ({"retry_after": 1}, "requires outcome='throttled'"),
+        ({"outcome": "throttled", "retry_after": float("nan")}, "retry_after is nan"),
+        ({"observed": {"tpm": -1}}, r"observed\['tpm'\] is -1"),
+        ({"observed": [1]}, "observed: expected a dict"),
+        ({"used": 1.5}, "used is 1.5"),
+    ],
+)
+def test_invalid_feedback_is_named(client: ratequeue.Client, make: Make, arguments: Any, message: str) -> None:
+    with client.acquire(make()) as lease, pytest.raises(ratequeue.ConfigurationError, match=message):
+        lease.feedback(**arguments)
+
+
+def test_chunks_without_usage_warn_only_if_the_stream_has_none(
+    client: ratequeue.Client, make: Make, caplog: pytest.LogCaptureFixture
+) -> None:
+    name = make(limits={"tpm": {"kind": "rate", "quota": 10_000, "window_ms": 600_000}})
+    text = {"choices": [{"delta": {"content": "a"}}]}
+    with client.acquire(name, 100) as lease:
+        reported = [
+            lease.report_from(chunk) for chunk in (text, {"usage": {"prompt_tokens": 7, "completion_tokens": 2}}, text)
+        ]
+    assert (reported, caplog.messages) == ([None, 9, None], [])
+    for _ in range(2):
+        with client.acquire(name, 100) as lease:
+            assert [lease.report_from(text) for _ in range(3)] == [None] * 3
+    assert ["found no usage" in message for message in caplog.messages] == [True]
+    assert client.stats(name)["limits"]["tpm"]["used"] == 209
+
+
+def test_retry_timeout_is_an_alias_of_patience() -> None:
+    nowhere = "http://127.0.0.1:1"
+    with ratequeue.Client(nowhere, patience=600) as patient, ratequeue.Client(nowhere, retry_timeout=0.1) as client:
+        for fail in (
+            client.acquire("r").open,
+            patient.acquire("r", retry_timeout=0.1).open,
+            patient.try_acquire("r", patience=600, retry_timeout=0.1).open,
+            patient.limited("r", retry_timeout=0.1)(print),
+            ratequeue.acquire("r", base_url=nowhere, patience=600, retry_timeout=0.1).open,
+            lambda: asyncio.run(rq.acquire("r", base_url=nowhere, patience=600, retry_timeout=0.1).open()),
+        ):
+            with pytest.raises(ratequeue.Unavailable, match=rf"^Cannot connect to {nowhere}: Connection refused"):
+                fail()
+    with pytest.raises(ratequeue.ConfigurationError, match="retry_timeout"):
+        ratequeue.limited("r", retry_timeout=0)

@@ -13,6 +13,8 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import ratequeue
 from ratequeue.testing import Node
 
@@ -44,6 +46,8 @@ async def main():
 
 asyncio.run(main())
 print(names["response"])
+import pytest
+
 import ratequeue
 assert ratequeue.__file__.startswith(os.environ["INSTALLED"]), ratequeue.__file__
 """
@@ -57,6 +61,7 @@ def run(*args: Any, **options: Any) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_the_snippet_runs_from_a_fresh_environment(ratequeue_node: Node, client: Any, tmp_path: Path) -> None:
     client.resources.put(
         "openai-eu",

@@ -7,7 +7,7 @@ from pathlib import Path
 from cluster import Cluster
 
 import ratequeue
-from ratequeue._core import retry
+from ratequeue._core import effects
 
 
 class Watched(ratequeue.Client):
@@ -19,8 +19,8 @@ class Watched(ratequeue.Client):
 
         send = self._runners.current()._send
 
-        def watched(effect: retry.Send) -> retry.Reply:
-            self.asked.append((effect.url, effect.call.path.rpartition("/")[2]))
+        def watched(effect: effects.Send) -> effects.Reply:
+            self.asked.append((effect.url, effect.request.path.rpartition("/")[2]))
             return send(effect)
 
         self._runners.current()._send = watched  # type: ignore

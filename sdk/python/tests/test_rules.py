@@ -20,6 +20,8 @@ from cluster import nowhere
 import ratequeue
 from ratequeue.aio import AsyncClient
 
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("rules")]
+
 ROWS = json.loads((Path(__file__).parents[2] / "conformance" / "rules.json").read_text())
 ID = "g.1"
 PATIENCE = 2.0

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Callable
+from typing import Any, Callable
 
 import pytest
 
 import ratequeue.aio as rq
 from ratequeue._core import wire
-from ratequeue._core.retry import Reply, Send
+from ratequeue._core.effects import Reply, Send
 from ratequeue._core.wire import NoResponse, Response
 from ratequeue._runtime import batch
 from ratequeue.testing import Node
@@ -24,12 +24,12 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     paths: list[str] = []
     init = batch.Batcher.__init__
 
-    def watched(self: batch.Batcher, exchange: Callable[[Send], Awaitable[Reply]]) -> None:
+    def watched(self: batch.Batcher, exchange: Callable[[Send], Awaitable[Reply]], disabled: Any) -> None:
         def watch(send: Send) -> Awaitable[Reply]:
-            paths.append(send.call.path)
+            paths.append(send.request.path)
             return exchange(send)
 
-        init(self, watch)
+        init(self, watch, disabled)
 
     monkeypatch.setattr(batch.Batcher, "__init__", watched)
     return paths
@@ -119,8 +119,8 @@ def test_a_call_is_not_repeated_while_its_request_is_under_way() -> None:
             log.append("answered")
             return NoResponse(send.url, "reset", unsent=False)
 
-        together = batch.Batcher(exchange)
-        sends = [Send("http://a", wire.acquire_request("r", 1, 0, 5, None, key, None).call(0), 1.0) for key in "ab"]
+        together = batch.Batcher(exchange, {})
+        sends = [Send("http://a", wire.acquire_request("r", 1, 0, 5, None, key, None).http(0), 1.0) for key in "ab"]
         both = [asyncio.create_task(together.send(send)) for send in sends]
         await begun.wait()
         both[0].cancel()
@@ -131,9 +131,13 @@ def test_a_call_is_not_repeated_while_its_request_is_under_way() -> None:
     assert asyncio.run(run()) == ["asked", "answered"] * 2
 
 
-def test_what_is_no_answer_to_several_is_the_answer_to_each() -> None:
-    late = NoResponse("http://a", "timeout", unsent=False, late=True)
-    assert batch._split(late, 2) == [late, late]
-    for status, content in [(503, b"{}"), (200, b"<html>"), (200, b'{"items":[]}'), (200, b'{"items":[1,2]}')]:
-        reply = Response("http://a", status, {}, content, 0.0)
-        assert batch._split(reply, 2) == [reply, reply]
+def test_a_transient_failure_applies_to_every_item() -> None:
+    late = NoResponse("http://a", "timeout", unsent=False, timed_out=True)
+    for reply in (late, *(Response("http://a", status, {}, b"{}", 0.0) for status in (408, 429, 502, 503))):
+        assert batch.split(reply, 2) == [reply, reply]
+
+
+def test_any_other_failure_makes_the_items_go_separately() -> None:
+    malformed = [(200, b"<html>"), (200, b'{"items":[]}'), (200, b'{"items":[1,2]}')]
+    for status, content in [*malformed, (400, b"{}"), (403, b""), (404, b"{}"), (501, b"")]:
+        assert batch.split(Response("http://a", status, {}, content, 0.0), 2) is None

@@ -9,6 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 USES = Path(__file__).parent / "typed_uses.py"
 PACKAGE = Path(__file__).parents[1]
 WRONG = {n for n, line in enumerate(USES.read_text().splitlines(), 1) if line.endswith("# wrong")}
@@ -29,12 +31,14 @@ def test_there_are_enough_uses() -> None:
     assert len(WRONG) >= 20
 
 
+@pytest.mark.slow
 def test_mypy_finds_the_wrong_ones() -> None:
     said = run("mypy", "--strict", str(USES))
     found = re.findall(r"^\S+typed_uses\.py:(\d+): error: (.*)$", said, re.MULTILINE)
     assert {int(line) for line, _ in found} == WRONG, said
 
 
+@pytest.mark.slow
 def test_pyright_finds_the_wrong_ones(tmp_path: Path) -> None:
     settings = {
         "include": [os.path.relpath(USES, tmp_path)],

@@ -1,12 +1,13 @@
-"""RateQueue: a distributed rate limiter with a queue.
+"""Python client for RateQueue, a distributed rate limiter with a queue.
 
     import ratequeue
 
-    with ratequeue.acquire("openai-eu", load=2000) as lease:
-        response = openai_client.chat.completions.create(...)
-        lease.report_from(response)
+    openai_client = ratequeue.wrap(OpenAI(), "openai/gpt-4o")
 
-The same for asyncio is in :mod:`ratequeue.aio`. Times are in seconds everywhere.
+    with ratequeue.acquire("partner-api") as lease:
+        ...
+
+The asyncio API is in :mod:`ratequeue.aio`. All durations are in seconds.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ from .errors import (
     LeaseLost,
     LoadTooLarge,
     NotFound,
+    Paused,
     QueueFull,
     RateQueueError,
     Rejected,
@@ -64,6 +66,7 @@ __all__ = [
     "LoadTooLarge",
     "Local",
     "NotFound",
+    "Paused",
     "QueueFull",
     "QueueSettings",
     "RateQueueError",

@@ -1,12 +1,11 @@
-"""A lease, and the heartbeat that keeps it. One implementation for threads and for asyncio.
+"""Held leases and their renewal, shared by the blocking and the asyncio client.
 
-The handle that the caller has and the heart that beats in the background share the state of the lease, and the heart knows nothing
-of the handle. So a handle that nobody has any more is collected; then the heart stops, and the lease is released.
+The user's handle and the background renewer share a :class:`LeaseState`, and the renewer has no reference to the handle. So
+an abandoned handle is garbage collected, which stops the renewal and releases the lease.
 """
 
 from __future__ import annotations
 
-import logging
 import os
 import threading
 import warnings
@@ -17,24 +16,24 @@ from typing import Any, Generic, Optional, Protocol, TypeVar
 
 from . import _usage
 from ._core import wire
+from ._core.effects import Flow, MakeFlow
 from ._core.feedback import Feedback, Outcome, checked
 from ._core.flows import Core, Grant
-from ._core.retry import Flow
+from ._core.log import log, warn_once
 from ._core.wire import AcquireRequest, Load
-from ._runtime.runner import MakeFlow, Runner, Timer
+from ._runtime.runner import Runner, Timer
 from .errors import LeaseLost, RateQueueError
 
-log = logging.getLogger("ratequeue")
-
-BEAT_AFTER = 1 / 3
-"""Fraction of its time to live after which a lease is extended."""
-BEAT_MIN = 0.01
-EXTENSIONS_MAX = 3
-"""Tries of a caller's extension while another one is under way."""
+RENEW_AFTER = 1 / 3
+"""Fraction of its remaining time after which a lease is renewed."""
+RENEW_DELAY_MIN = 0.01
+EXPIRY_DELAY_MIN = 0.001
+EXTEND_ATTEMPTS = 3
+"""Attempts of an explicit extend that overlaps with a background renewal."""
 
 
 class Event(Protocol):
-    """The common part of ``threading.Event`` and ``asyncio.Event``."""
+    """The common interface of ``threading.Event`` and ``asyncio.Event``."""
 
     def set(self) -> Any: ...
     def is_set(self) -> bool: ...
@@ -44,7 +43,7 @@ E = TypeVar("E", bound=Event)
 
 
 class LeaseState(Generic[E]):
-    """State that the handle of a lease and its heart share."""
+    """The state that a lease's handle and its renewer share."""
 
     def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: E) -> None:
         self.runner = runner
@@ -53,39 +52,75 @@ class LeaseState(Generic[E]):
         self.grant = grant
         self.lost = lost
         self.ttl_ms: Optional[int] = request.fields.get("ttl_ms")
-        self.trusted_until = grant.trusted_until
-        self.final = Feedback()
-        """Feedback that is sent only with the release."""
+        self.valid_until = grant.valid_until
+        self.released = False
+        self.lost_reason = "its TTL ran out before it could be extended"
+        self.usage_missing = False
+        """True once ``report_from`` was given a response without usage."""
+        self._pid = os.getpid()
+        self._extends: list[object] = []
+        self._latest_extend: Optional[object] = None
+
+        self._lock = threading.RLock()
+        self._deferred = Feedback()
         self._queued = Feedback()
         self._in_flight: Optional[Feedback] = None
-        self._lock = threading.RLock()
-        self.released = False
-        self.why = "its time to live ran out before it could be extended"
-        self.pid = os.getpid()
-        # Extensions: those under way, and the one that was begun last.
-        self._under_way: list[object] = []
-        self._latest: Optional[object] = None
-        runner.owed[self] = self.release
+        runner.cleanups[self] = self.release
 
     @property
     def id(self) -> str:
         return self.grant.view.id
+
+    @property
+    def inherited(self) -> bool:
+        """True in a forked child, which must not use the parent's lease, connections or locks."""
+        return self._pid != os.getpid()
 
     def release(self) -> Flow[bool]:
         self.released = True
         with self._lock:
             # A background report may lose the race against the release, so the release repeats it.
             unacknowledged = (self._in_flight or Feedback()).merged(self._queued)
-            feedback = unacknowledged.without_refund(self.request.load).merged(self.final)
-        return self.core.release(self.grant.view, feedback, self.trusted_until, self.lost.is_set())
+            feedback = unacknowledged.without_refund(self.request.load).merged(self._deferred)
+        if self.usage_missing and self._deferred.used is None:
+            message = "report_from found no usage in the response, so the full load stays charged on %s"
+            warn_once(("usage", self.request.resource), message, self.request.resource)
+        return self.core.release(self.grant.view, feedback, self.valid_until, self.lost.is_set())
+
+    def begin_release(self) -> Optional[MakeFlow]:
+        """Marks the lease as released. Returns the release flow, unless there is nothing to send."""
+        self.released = True
+        if self.inherited or self not in self.runner.cleanups:
+            return None
+        if not self.grant.degraded:
+            return self.release
+        if self.runner.cleanups.pop(self, None) is not None and self.grant.free is not None:
+            self.grant.free()
+        return None
+
+    def extend(self) -> Flow[bool]:
+        """Extends the lease by its TTL. Returns False if another extend overlapped with this one."""
+        if self.grant.degraded:
+            return True
+        this, alone = object(), not self._extends
+        self._extends.append(this)
+        self._latest_extend = this
+        try:
+            until = yield from self.core.extend(self.id, self.ttl_ms, self.valid_until)
+        finally:
+            self._extends.remove(this)
+        alone = alone and self._latest_extend is this
+        # The server may have applied overlapping extends in either order.
+        self.valid_until = until if alone else min(until, self.valid_until)
+        return alone
 
     def add_feedback(self, feedback: Feedback, defer: bool) -> None:
         """Records feedback, and unless it is deferred, starts to send it in the background."""
-        if not feedback or self.released or self.grant.degraded or self.pid != os.getpid():
+        if not feedback or self.released or self.grant.degraded or self.inherited:
             return
         with self._lock:
             if defer:
-                self.final = self.final.merged(feedback)
+                self._deferred = self._deferred.merged(feedback)
                 return
             self._queued = self._queued.merged(feedback)
             if self._in_flight is not None:
@@ -99,7 +134,8 @@ class LeaseState(Generic[E]):
 
     def _send_feedback(self) -> Flow[None]:
         """Sends queued feedback, one request at a time. Feedback that fails is queued again."""
-        while True:
+        applied = True
+        while applied:
             with self._lock:
                 if self.released or not self._queued:
                     self._in_flight = None
@@ -115,125 +151,117 @@ class LeaseState(Generic[E]):
                         self._in_flight = Feedback()
                     else:
                         self._in_flight, self._queued = None, sending.merged(self._queued)
-            if not applied:
-                return
-
-    def ending(self) -> Optional[MakeFlow]:
-        """Returns the flow that gives it back, if there is one, and the first time only."""
-        self.released = True
-        if self.pid != os.getpid() or self not in self.runner.owed:
-            return None
-        if not self.grant.degraded:
-            return self.release
-        del self.runner.owed[self]
-        if self.grant.free is not None:
-            self.grant.free()
-        return None
-
-    def extend(self) -> Flow[bool]:
-        """Extends it by its time to live. Returns False when another extension was under way at the same time."""
-        if self.grant.degraded:
-            return True
-        this, alone = object(), not self._under_way
-        self._under_way.append(this)
-        self._latest = this
-        try:
-            until = yield from self.core.extend(self.id, self.ttl_ms, self.trusted_until)
-        finally:
-            self._under_way.remove(this)
-        alone = alone and self._latest is this
-        # With several at once it is not known which of them the server decided last.
-        self.trusted_until = until if alone else min(until, self.trusted_until)
-        return alone
 
 
 class BaseLease(Generic[E]):
-    """The part of a held lease that threads and asyncio share."""
+    """The methods of a lease that never block."""
 
     def __init__(self, runner: Runner, request: AcquireRequest, grant: Grant, lost: E) -> None:
         self._state = LeaseState(runner, request, grant, lost)
         self._renewer = LeaseRenewer(self._state)
-        # Not at the end of the process, which gives back what is owed anyway.
-        self._dropped = weakref.finalize(self, _drop, self._state, self._renewer)
-        self._dropped.atexit = False
+        self._tally: Optional[_usage.Tally] = None
+        self._finalizer = weakref.finalize(self, _on_collected, self._state, self._renewer)
+        # The runner's own exit hook releases the lease.
+        self._finalizer.atexit = False
 
     @property
     def id(self) -> str:
-        """The id of the lease, the same for its whole life."""
+        """The lease id."""
         return self._state.id
 
     @property
     def resource(self) -> str:
-        """The resource it was granted for."""
+        """The name of the resource."""
         return self._state.grant.view.resource
 
     @property
     def lost(self) -> E:
-        """An event that is set once the lease may no longer be relied on, but not by its release."""
+        """An event that is set when the lease is lost. A release does not set it."""
         return self._state.lost
 
     @property
     def released(self) -> bool:
-        """True once it was released, or its release has begun."""
+        """True once the release has started."""
         return self._state.released
 
     @property
     def waited(self) -> float:
-        """Seconds for which it waited in the queue."""
+        """Seconds spent in the queue."""
         return self._state.grant.view.waited
 
     @property
     def charged(self) -> Mapping[str, int]:
-        """Amounts it was charged, by limit; empty when :attr:`degraded`."""
+        """The amount charged to each limit. Empty when :attr:`degraded`."""
         return self._state.grant.view.charged
 
     @property
     def degraded(self) -> bool:
-        """True when ``on_unavailable`` granted it, and no node."""
+        """True if the lease was granted by ``on_unavailable`` instead of the server."""
         return self._state.grant.degraded
 
     @property
     def expires_in(self) -> float:
-        """Seconds for which it may be relied on, if it is not extended; 0.0 when it is lost or released, 31 days when degraded."""
-        left = min(self._state.trusted_until - self._state.core.clock(), wire.DURATION_MS_MAX / 1000)
-        return 0.0 if self.lost.is_set() or self.released else max(0.0, left)
+        """Seconds until the lease expires unless it is extended: 0.0 when lost or released, 31 days when degraded."""
+        state = self._state
+        left = min(state.valid_until - state.core.clock(), wire.DURATION_MS_MAX / 1000)
+        return 0.0 if self.lost.is_set() or self.released or state.inherited else max(0.0, left)
 
     @property
     def fencing_token(self) -> int:
-        """A number that is higher than that of every earlier lease of the resource; 0 when :attr:`degraded`.
+        """A number higher than that of every earlier lease of the resource; 0 when :attr:`degraded`.
 
-        Pass it to what you write to, which should refuse numbers lower than the highest it has seen. Raises
+        Pass it to the system that you write to, which should reject any token below the highest it has seen. Raises
         :class:`~ratequeue.LeaseLost`.
         """
         self.check()
         return self._state.grant.view.fencing_token
 
     def check(self) -> None:
-        """Raises :class:`~ratequeue.LeaseLost` once the lease may no longer be relied on."""
+        """Raises :class:`~ratequeue.LeaseLost` if the lease is lost, released, or belongs to another process."""
         state = self._state
+        if state.inherited:
+            raise LeaseLost(
+                f"lease {self.id} of {self.resource} belongs to the parent process. Acquire a new lease after the fork."
+            )
         if state.released:
             raise LeaseLost(
-                f"the lease {self.id} of {self.resource} was released. Use it before the end of its block, or acquire again.",
+                f"lease {self.id} of {self.resource} was released. Use it inside its block, or acquire again.",
                 state="released",
             )
-        if not self.lost.is_set() and state.core.clock() >= state.trusted_until:
+        if not self.lost.is_set() and state.core.clock() >= state.valid_until:
             self.lost.set()
         if self.lost.is_set():
             raise LeaseLost(
-                f"the lease {self.id} of {self.resource} is lost: {state.why}. Stop the work, and acquire again; "
-                "if the work takes long, give a longer ttl."
+                f"lease {self.id} of {self.resource} is lost: {state.lost_reason}. Stop the work and acquire again; "
+                "use a longer ttl for work that blocks the process."
             )
 
     def report(self, used: Load) -> None:
-        """Reports how much was used in all, in the unit of the load; the release sends it to the server.
+        """Records the total usage, in the unit of the load. The release sends it to the server.
 
-        Less than the load is given back, more is charged. The last report counts. Raises
-        :class:`~ratequeue.ConfigurationError` for what is no load, :class:`~ratequeue.LeaseLost`.
+        Usage below the load is refunded and usage above it is debited. The last report of each dimension counts. Raises
+        :class:`~ratequeue.ConfigurationError` for an invalid amount, and :class:`~ratequeue.LeaseLost`; the usage of a lost
+        lease is still sent.
         """
-        feedback = Feedback(wire.check_load("used", used))
-        # Recorded before the check: the server debits usage even for a lease that has expired.
-        self._state.add_feedback(feedback, defer=True)
+        self._state.add_feedback(Feedback(wire.check_load("used", used)), defer=True)
         self.check()
+
+    def report_from(self, response: Any, *, provider: Optional[str] = None) -> Optional[Load]:
+        """Reads the usage from a model's response or stream chunk, passes it to :meth:`report`, and returns it.
+
+        Call it on every chunk of a stream; it returns None for one without usage. OpenAI's chat streams include usage only
+        with ``stream_options={"include_usage": True}``. ``provider`` selects whether cached tokens count. Raises
+        :class:`~ratequeue.LeaseLost`.
+        """
+        if self._tally is None:
+            self._tally = _usage.Tally()
+        used = self._tally.used(self._state.request.load) if self._tally.add(response, provider) else None
+        if used is None:
+            self._state.usage_missing = True
+            self.check()
+        else:
+            self.report(used)
+        return used
 
     def feedback(
         self,
@@ -263,107 +291,93 @@ class BaseLease(Generic[E]):
     def release_soon(self) -> None:
         """Releases the lease in the background. Never blocks, so it is safe in any thread, callback or finalizer."""
         state = self._state
-        if self._dropped.detach() is not None and state.pid == os.getpid():
+        if self._finalizer.detach() is not None and not state.inherited and not state.released:
             state.released = True
-            state.runner.call_soon(partial(_let_go, state, self._renewer))
-
-    def report_from(self, response: Any) -> Optional[Load]:
-        """Reports the usage that an answer of OpenAI, Anthropic or LangChain carries, and returns it.
-
-        Returns None, and reports nothing, when the answer carries none (OpenAI's streams carry it with
-        ``stream_options={"include_usage": True}``, in the last chunk). Raises :class:`~ratequeue.LeaseLost`.
-        """
-        used = _usage.used(response, self._state.request.load)
-        if used is None:
-            self.check()
-            log.warning("the answer says nothing about usage, so the whole load of lease %s stays charged", self.id)
-            return None
-        self.report(used)
-        return used
+            state.runner.call_soon(partial(_release_in_background, state, self._renewer))
 
     def __repr__(self) -> str:
-        lost = "lost" if self.lost.is_set() else "degraded" if self.degraded else "held"
-        return f"<{type(self).__name__} {self.id} of {self.resource}, {'released' if self.released else lost}>"
+        flags = {
+            "released": self.released,
+            "inherited": self._state.inherited,
+            "lost": self.lost.is_set(),
+            "degraded": self.degraded,
+        }
+        status = next((name for name, is_set in flags.items() if is_set), "held")
+        return f"<{type(self).__name__} {self.id} of {self.resource}, {status}>"
 
-    def _ending(self) -> Optional[MakeFlow]:
-        """Returns the flow that releases it; None when there is nothing to do, or not by this process."""
-        make = self._state.ending()
-        self._renewer.stop()
+    def _begin_release(self) -> Optional[MakeFlow]:
+        make = self._state.begin_release()
+        if not self._state.inherited:
+            self._renewer.stop()
         if make is None:
-            self._dropped.detach()
+            self._finalizer.detach()
         return make
 
-    def _ended(self, kept: Optional[bool]) -> None:
-        """Records that the release is done, or goes on in the background."""
-        self._state.runner.owed.pop(self._state, None)
-        self._dropped.detach()
-        if kept is False:
+    def _end_release(self, was_held: Optional[bool]) -> None:
+        """Records that the release has finished or continues in the background."""
+        self._state.runner.cleanups.pop(self._state, None)
+        self._finalizer.detach()
+        if was_held is False:
             self.lost.set()
 
-    def _extending(self, ttl: Optional[float]) -> Flow[None]:
-        """Returns the flow that extends it once. Raises :class:`~ratequeue.LeaseLost`."""
+    def _extend_flow(self, ttl: Optional[float]) -> Flow[None]:
         self.check()
         return self._renewer.extend(None if ttl is None else wire.milliseconds("ttl", ttl, 1))
 
 
-def _drop(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
-    """Releases the lease of a handle that was collected, since nobody else can any more."""
-    if state.pid != os.getpid() or state not in state.runner.owed:
+def _on_collected(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
+    if state.inherited or state not in state.runner.cleanups:
         return
     try:
-        state.runner.call_soon(partial(_let_go, state, renewer))
+        state.runner.call_soon(partial(_release_in_background, state, renewer))
     finally:
         warnings.warn(
-            f"the lease {state.id} of {state.grant.view.resource} was dropped, and is released now: use it in a with block, or "
-            "call release()",
+            f"lease {state.id} of {state.grant.view.resource} was dropped without a release: use a with block, or call "
+            "release()",
             ResourceWarning,
             stacklevel=2,
         )
 
 
-def _let_go(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
+def _release_in_background(state: LeaseState[Any], renewer: LeaseRenewer[Any]) -> None:
     renewer.stop()
-    make = state.ending()
+    make = state.begin_release()
     if make is not None:
         state.runner.in_background(make)
-        state.runner.owed.pop(state, None)
+        state.runner.cleanups.pop(state, None)
 
 
 class LeaseRenewer(Generic[E]):
-    """Extends a lease in the background, and marks it when it is lost."""
+    """Extends a lease in the background, and sets its ``lost`` event when that fails."""
 
     def __init__(self, state: LeaseState[E]) -> None:
         self._state = state
         self._timers: list[Timer] = []
         self._stopped = state.grant.degraded
 
-    def start(self) -> None:
-        """Starts the timers, or starts them over with the lease's present deadline."""
+    def start(self, delay_min: float = 0.0) -> None:
+        """Schedules the next renewal, no sooner than ``delay_min``, and the expiry at the current deadline."""
         self._cancel()
         if self._stopped:
             return
-        state = self._state
-        left = state.trusted_until - state.core.clock()
-        self._timers = [
-            state.runner.call_later(max(left, 0.0), self._over),
-            state.runner.call_later(max(left * BEAT_AFTER, BEAT_MIN), self._beat_due),
-        ]
+        left = self._left()
+        self._timers = [self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry)]
+        if left > 0:
+            delay = max(left * RENEW_AFTER, RENEW_DELAY_MIN, delay_min)
+            self._timers.append(self._state.runner.call_later(delay, self._on_renewal_due))
 
     def stop(self) -> None:
         self._stopped = True
         self._cancel()
 
     def extend(self, ttl_ms: Optional[int]) -> Flow[None]:
-        """Extends the lease for its caller, from now on by this time to live.
-
-        Raises what is in the way. The beats go on unless the lease is lost.
-        """
+        """Extends the lease at the user's request, and raises any failure. ``ttl_ms`` also applies to later renewals."""
         if ttl_ms is not None:
             self._state.ttl_ms = ttl_ms
-        # No new beat meanwhile. One may be under way, and then its deadline may be the one that holds.
+        # No new renewal starts meanwhile, but one may be in flight, and then its deadline may be the one that applies.
         self._cancel()
         try:
-            for _ in range(EXTENSIONS_MAX):
+            for _ in range(EXTEND_ATTEMPTS):
                 if (yield from self._state.extend()):
                     break
         except LeaseLost as error:
@@ -372,47 +386,49 @@ class LeaseRenewer(Generic[E]):
         finally:
             self.start()
 
+    def _left(self) -> float:
+        return self._state.valid_until - self._state.core.clock()
+
     def _cancel(self) -> None:
         timers, self._timers = self._timers, []
         for timer in timers:
             timer.cancel()
 
-    def _over(self) -> None:
-        if not self._stopped and self._state.core.clock() >= self._state.trusted_until:
+    def _on_expiry(self) -> None:
+        left = self._left()
+        if left <= 0:
             self._lose(None)
+        elif not self._stopped:
+            # Timers can fire early: uvloop rounds them to milliseconds, and the clocks differ.
+            self._timers.append(self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry))
 
-    def _beat_due(self) -> None:
+    def _on_renewal_due(self) -> None:
         if self._stopped:
             return
         try:
-            self._state.runner.in_background(self._beat)
+            self._state.runner.in_background(self._renew)
         except Exception as error:
-            # Without a thread for it now, there may be one in a moment.
+            # No thread could be started, which may be temporary.
             log.warning("lease %s could not be extended: %s", self._state.id, error)
-            self._again()
+            self.start()
 
-    def _beat(self) -> Flow[None]:
+    def _renew(self) -> Flow[None]:
         try:
             yield from self._state.extend()
         except LeaseLost as error:
             self._lose(error)
         except RateQueueError as error:
-            # There may be time for another try.
             log.info("lease %s could not be extended: %s", self._state.id, error)
-            self._again()
+            self.start(getattr(error, "retry_after", None) or 0.0)
         else:
             self.start()
 
-    def _again(self) -> None:
-        """Starts the timers once more while there is time; when there is none, the lease is about to be lost."""
-        if self._state.core.clock() < self._state.trusted_until:
-            self.start()
-
-    def _lose(self, why: Optional[LeaseLost]) -> None:
+    def _lose(self, error: Optional[LeaseLost]) -> None:
         if self._stopped:
             return
         self.stop()
-        if why is not None:
-            self._state.why = f"the server has ended it ({why.state or why.code})"
-        log.warning("lease %s of %s is lost: %s", self._state.id, self._state.grant.view.resource, self._state.why)
-        self._state.lost.set()
+        state = self._state
+        if error is not None:
+            state.lost_reason = f"the server has ended it ({error.state or error.code})"
+        log.warning("lease %s of %s is lost: %s", state.id, state.grant.view.resource, state.lost_reason)
+        state.lost.set()

@@ -7,10 +7,9 @@
     @app.task(base=Limited)
     def summarise(text): ...
 
-A worker does not wait in the queue for long: when the lease is not granted within ``ratequeue_timeout`` seconds, the task goes
-back to the broker and is tried again after the time that the server names. That counts as none of the task's own retries. Its
-place in the queue is given up meanwhile, for a place is kept only for a caller that waits: where tasks must go in order, let them
-wait, with a longer ``ratequeue_timeout``. In the task, ``ratequeue.current_lease()`` gives the lease.
+If the lease is not granted within ``ratequeue_timeout`` seconds, the task returns to the broker with the server's estimate as
+its countdown. This does not count as one of the task's own retries. The task loses its queue position, so tasks that must run
+in order need a longer ``ratequeue_timeout``. Inside the task, ``ratequeue.current_lease()`` returns the lease.
 """
 
 from __future__ import annotations
@@ -28,22 +27,25 @@ from ._sync.functions import acquire
 from .errors import QueueFull, RateQueueError, Rejected, Unavailable, WaitTimeout
 
 WAITS = "ratequeue-waits"
-"""The header that counts how often a task went back to the broker."""
+"""The message header that counts how often a task was requeued."""
+VISIBILITY_SHARE = 0.4
 
 
 class RateQueueTask:
-    """A mixin to put before ``celery.Task`` in the bases of a task class."""
+    """A mixin that must precede ``celery.Task`` in the bases of a task class."""
 
     ratequeue_resource: str = ""
     """The resource to acquire."""
     ratequeue_load: Union[Load, Callable[..., Load]] = 1
-    """Load of a run, or a function of the task's arguments (a ``staticmethod``) that returns it."""
+    """The load, or a ``staticmethod`` that computes it from the task's arguments."""
     ratequeue_timeout: Optional[float] = 5.0
     """Seconds for which a worker waits in the queue."""
     ratequeue_retry: float = 5.0
-    """Seconds until another try when the server does not name any."""
+    """Countdown in seconds when the server gives no estimate."""
+    ratequeue_retry_max: float = 300.0
+    """Maximum countdown in seconds. It is also kept below half of the broker's ``visibility_timeout``."""
     ratequeue_retries_max: Optional[int] = None
-    """Returns to the broker before the task fails with the error of its acquire; None is without end."""
+    """Number of requeues before the task fails with the acquire's error. None is unlimited."""
     ratequeue_options: Mapping[str, Any] = {}
     """Other arguments of :func:`ratequeue.acquire`."""
     ratequeue_client: Optional[Client] = None
@@ -53,12 +55,12 @@ class RateQueueTask:
         task: Any = self
         call: Any = super().__call__  # type: ignore[misc]
         options = _limited.checked("ratequeue_options", self.ratequeue_options, shared=self.ratequeue_client is None)
-        acquire_of = acquire if self.ratequeue_client is None else self.ratequeue_client.acquire
+        acquire_lease = acquire if self.ratequeue_client is None else self.ratequeue_client.acquire
 
         def acquiring(load: Load) -> Any:
-            return acquire_of(self.ratequeue_resource, load, timeout=self.ratequeue_timeout, **options)
+            return acquire_lease(self.ratequeue_resource, load, timeout=self.ratequeue_timeout, **options)
 
-        # A function that is an attribute of the class would become a method; it is meant as it stands.
+        # Read from the class, so that a plain function is not bound as a method.
         load: _limited.LoadOf = type(self).ratequeue_load
         ran: list[bool] = []
 
@@ -69,22 +71,32 @@ class RateQueueTask:
         try:
             return holding(acquiring, load)(run)(*args, **kwargs)
         except (Rejected, WaitTimeout, QueueFull, Unavailable) as error:
-            # What the work itself raised is the task's own business.
+            # An error from the task's own body is not a reason to requeue it.
             if ran or task.request.called_directly:
                 raise
-            self._wait(error)
+            self._requeue(error)
 
-    def _wait(self, error: RateQueueError) -> NoReturn:
-        """Sends the task to the broker again, as ``Task.retry`` does, but leaves its retries alone."""
+    def _countdown_max(self) -> float:
+        """Returns the longest safe countdown.
+
+        A worker holds a delayed message without acknowledging it. Redis and SQS redeliver such a message after the visibility
+        timeout, and the task then runs twice.
+        """
+        conf = self.app.conf  # type: ignore[attr-defined]
+        timeouts = [(conf.broker_transport_options or {}).get("visibility_timeout"), conf.get("visibility_timeout")]
+        return min([self.ratequeue_retry_max, *(float(seconds) * VISIBILITY_SHARE for seconds in timeouts if seconds)])
+
+    def _requeue(self, error: RateQueueError) -> NoReturn:
+        """Sends the task back to the broker, like ``Task.retry`` but without counting a retry."""
         task: Any = self
         request = task.request
         headers = dict(request.headers or {})
         waits = headers[WAITS] = int(headers.get(WAITS, 0)) + 1
         if self.ratequeue_retries_max is not None and waits > self.ratequeue_retries_max:
             raise error
-        after = getattr(error, "retry_after", None) or self.ratequeue_retry
+        after = min(getattr(error, "retry_after", None) or self.ratequeue_retry, self._countdown_max())
         again = task.signature_from_request(request, countdown=after, retries=request.retries, headers=headers)
-        # A task that is applied in place is applied again by what caught the Retry.
+        # Celery itself reapplies an eager task when it catches Retry.
         if not request.is_eager:
             try:
                 again.apply_async()

@@ -1,4 +1,4 @@
-"""Errors of the package. Each is a :class:`RateQueueError`, and its message says what to do."""
+"""The exceptions of this package. All derive from :class:`RateQueueError`."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Optional
 
 
 class RateQueueError(Exception):
-    """The base of all errors of this package.
+    """Base class of all errors of this package.
 
-    ``code`` is the server's error code (``"limit-exceeded"``), or None when no server sent one. ``status`` is the HTTP
-    status that came with it, ``request_id`` the idempotency key of the call.
+    ``code`` is the server's error code, such as ``"limit-exceeded"``, or None if no server sent one. ``status`` is the
+    HTTP status, and ``request_id`` the idempotency key of the request.
     """
 
     def __init__(
@@ -25,8 +25,8 @@ class RateQueueError(Exception):
         self.code = code
         self.status = status
         self.request_id = request_id
-        # True when an earlier try of the same call may have had an effect.
-        self._unclear = False
+        # True if an earlier attempt of the same request may have taken effect.
+        self._outcome_unknown = False
 
 
 class _Blocked(RateQueueError):
@@ -42,29 +42,33 @@ class _Blocked(RateQueueError):
     ) -> None:
         super().__init__(message, code=code, status=status, request_id=request_id)
         self.retry_after = retry_after
-        """Estimate of the seconds after which another try may succeed, or None."""
+        """Estimated seconds until a retry can succeed, or None."""
         self.violated = tuple(violated)
-        """The limits that are in the way; ``queue`` when only the queue is."""
+        """Names of the exhausted limits, or ``queue`` if only earlier waiters block the request."""
 
 
 class Rejected(_Blocked):
-    """Refusal of an acquire that does not wait: the limits do not allow it now."""
+    """An acquire that does not wait cannot be granted now."""
+
+
+class Paused(Rejected):
+    """An acquire that does not wait found the resource paused, by an operator or after a provider's 429."""
 
 
 class WaitTimeout(_Blocked, TimeoutError):
-    """End of a wait whose time ran out before the lease was granted. The place in the queue is gone. A ``TimeoutError`` too."""
+    """The lease was not granted in time, and the queue position is gone. Also a ``TimeoutError``."""
 
 
 class QueueFull(_Blocked):
-    """Refusal of an acquire while the queue is full and the limits do not allow it now."""
+    """The acquire cannot be granted now, and the queue is full."""
 
 
 class LoadTooLarge(RateQueueError):
-    """Refusal of a load that is more than a limit of the resource can ever admit. Waiting does not help."""
+    """The load exceeds what a limit can ever admit, so waiting does not help."""
 
 
 class LeaseLost(RateQueueError):
-    """Loss of a lease: it may no longer be relied on, as the server may have given its capacity to another caller."""
+    """The lease is no longer valid: the server may have granted its capacity to another client."""
 
     def __init__(
         self,
@@ -77,16 +81,16 @@ class LeaseLost(RateQueueError):
     ) -> None:
         super().__init__(message, code=code, status=status, request_id=request_id)
         self.state = state
-        """State in which it ended, if the server sent it: ``"released"``, ``"expired"``, ``"cancelled"``, ``"timed_out"``,
-        ``"rejected"``, ``"lapsed"`` (granted while its caller was silent, and not claimed in time), or what later servers add."""
+        """The final state, if known: ``"released"``, ``"expired"``, ``"cancelled"``, ``"timed_out"``, ``"rejected"``,
+        ``"lapsed"`` (granted while its client was disconnected, and not claimed in time), or one that a newer server adds."""
 
 
 class Unavailable(RateQueueError):
-    """Failure of all nodes to decide the call in time.
+    """No node completed the request within ``retry_timeout``.
 
-    ``no_effect`` is True when it is certain that nothing happened. When it is False, a lease may have been granted
-    that nobody uses. It is given back in the background if a node answers within ``patience``; else it ends by itself when its
-    time to live is over.
+    ``no_effect`` is True if the request certainly had no effect. Otherwise an acquire may have been granted. The client
+    then releases that lease in the background, or it expires after its TTL. ``retry_after`` is the delay in seconds that
+    an overloaded server asked for, or None.
     """
 
     def __init__(
@@ -94,29 +98,31 @@ class Unavailable(RateQueueError):
         message: str,
         *,
         no_effect: bool = False,
+        retry_after: Optional[float] = None,
         code: Optional[str] = None,
         status: Optional[int] = None,
         request_id: Optional[str] = None,
     ) -> None:
         super().__init__(message, code=code, status=status, request_id=request_id)
         self.no_effect = no_effect
+        self.retry_after = retry_after
 
 
 class AuthError(RateQueueError):
-    """Refusal of the API key: it is missing, unknown, or does not allow this."""
-
-
-class NotFound(RateQueueError):
-    """Absence of the resource: it does not exist, or not any more."""
-
-
-class Conflict(RateQueueError):
-    """Conflict of the call with the present state. Nothing happened.
-
-    ``code`` says what: ``"version-conflict"`` (somebody else changed the resource, or it exists), ``"placement-conflict"`` (it
-    lives elsewhere), ``"idempotency-conflict"`` (the key was used for another call).
-    """
+    """The API key is missing or invalid, or lacks the required scope."""
 
 
 class ConfigurationError(RateQueueError):
-    """Mistake in the call itself: an argument, a name, the form of a resource or a URL is wrong."""
+    """The request cannot succeed as written: an argument, a name, a resource definition or a URL is invalid."""
+
+
+class NotFound(ConfigurationError):
+    """The resource does not exist."""
+
+
+class Conflict(ConfigurationError):
+    """The request conflicts with the current state and had no effect.
+
+    ``code`` is ``"version-conflict"`` (the resource has changed, or already exists), ``"placement-conflict"`` (it is in
+    another region) or ``"idempotency-conflict"`` (the key was used for a different request).
+    """

@@ -1,8 +1,8 @@
-"""OpenTelemetry spans, which are optional: ``Client(tracer=ratequeue.otel.tracer())``. Needs ``opentelemetry-api``.
+"""Optional OpenTelemetry tracing: ``Client(tracer=ratequeue.otel.tracer())``. Requires ``opentelemetry-api``.
 
-Each acquire is a span ``ratequeue.acquire`` that lasts until the lease is granted or not, with the attributes
-``ratequeue.resource``, ``ratequeue.priority``, ``ratequeue.load`` (the scalar load), and, once granted, ``ratequeue.lease_id``,
-``ratequeue.waited_s`` and ``ratequeue.degraded``. A refusal is no error of the span: it has ``ratequeue.refused`` with the code.
+Each acquire is a ``ratequeue.acquire`` span that ends with the grant or the failure. It has the attributes
+``ratequeue.resource``, ``ratequeue.priority`` and ``ratequeue.load`` (the total), and after a grant ``ratequeue.lease_id``,
+``ratequeue.waited_s`` and ``ratequeue.degraded``. A rejection is not a span error; it sets ``ratequeue.refused`` to its code.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Granted = Callable[[str, float, bool], None]
 
 
 def tracer() -> Any:
-    """Returns this package's tracer, of the global tracer provider."""
+    """Returns this package's tracer from the global tracer provider."""
     from opentelemetry import trace
 
     return trace.get_tracer("ratequeue")
@@ -26,7 +26,7 @@ def tracer() -> Any:
 
 @contextmanager
 def acquiring(tracer: Any, request: AcquireRequest) -> Iterator[Granted]:
-    """Wraps an acquire in a span, if there is a tracer; yields a function to call when it is granted."""
+    """Wraps an acquire in a span if there is a tracer, and yields a function that records the grant."""
     if tracer is None:
         yield lambda lease_id, waited, degraded: None
         return
@@ -36,7 +36,7 @@ def acquiring(tracer: Any, request: AcquireRequest) -> Iterator[Granted]:
         "ratequeue.priority": request.fields["priority"],
         "ratequeue.load": load,
     }
-    refused: Optional[RateQueueError] = None
+    rejection: Optional[RateQueueError] = None
     with tracer.start_as_current_span("ratequeue.acquire", attributes=attributes) as span:
 
         def granted(lease_id: str, waited: float, degraded: bool) -> None:
@@ -47,8 +47,8 @@ def acquiring(tracer: Any, request: AcquireRequest) -> Iterator[Granted]:
         try:
             yield granted
         except (Rejected, QueueFull, WaitTimeout) as error:
-            # A refusal is no error of the span, so it is raised after it.
+            # Raised after the span ends, so that the span is not marked as failed.
             span.set_attribute("ratequeue.refused", error.code or "degraded")
-            refused = error
-    if refused is not None:
-        raise refused
+            rejection = error
+    if rejection is not None:
+        raise rejection

@@ -1,4 +1,4 @@
-"""A fixture that starts a real node for your tests.
+"""A pytest fixture that starts a real node.
 
 In ``conftest.py``::
 
@@ -10,8 +10,9 @@ In a test::
         with ratequeue.Client(ratequeue_node.url) as client:
             client.resources.put("api", {"limits": {"slots": {"kind": "concurrency", "quota": 1}}})
 
-The server's binary is that of ``RATEQUEUE_BIN``, else ``ratequeue`` in the ``PATH``, else ``target/release/ratequeue`` or
-``target/debug/ratequeue`` in this folder or one above it. Needs pytest.
+The server binary is the first of: ``RATEQUEUE_BIN``; the one that ``ratequeue[server]`` installs in this environment;
+``ratequeue`` on ``PATH`` or in the user's scripts directory; ``target/{release,debug}/ratequeue`` in the working directory or
+one of its parents.
 """
 
 from __future__ import annotations
@@ -20,7 +21,9 @@ import os
 import re
 import shutil
 import signal
+import site
 import subprocess
+import sysconfig
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -38,25 +41,33 @@ _URL = re.compile(r"http://\S+?:\d+")
 
 
 def find_binary() -> str:
-    """Returns the path of the server's binary. Raises :class:`ConfigurationError` with what to do when there is none."""
+    """Returns the path of the server binary. Raises :class:`ConfigurationError` if there is none."""
     named = os.environ.get("RATEQUEUE_BIN")
     if named:
         if not os.access(named, os.X_OK):
-            raise ConfigurationError(f"RATEQUEUE_BIN is {named!r}, which is no program")
+            raise ConfigurationError(f"RATEQUEUE_BIN is {named!r}, which is not an executable")
         return named
-    found = shutil.which("ratequeue")
+    # The "server" extra installs the binary next to the environment's scripts, which need not be on PATH.
+    user_schemes = (
+        [name for name in sysconfig.get_scheme_names() if name.endswith("_user")] if site.ENABLE_USER_SITE else []
+    )
+    user_scripts = os.pathsep.join(sysconfig.get_path("scripts", scheme) for scheme in user_schemes)
+    searched = (sysconfig.get_path("scripts"), None, user_scripts)
+    found = next(filter(None, (shutil.which("ratequeue", path=path) for path in searched)), None)
     if found:
         return found
-    for folder in [Path.cwd(), *Path.cwd().parents]:
+    for directory in [Path.cwd(), *Path.cwd().parents]:
         for profile in ("release", "debug"):
-            path = folder / "target" / profile / "ratequeue"
+            path = directory / "target" / profile / "ratequeue"
             if os.access(path, os.X_OK):
                 return str(path)
-    raise ConfigurationError("no ratequeue binary: set RATEQUEUE_BIN, put it into the PATH, or build it (cargo build)")
+    raise ConfigurationError(
+        "no ratequeue binary found: install ratequeue[server], set RATEQUEUE_BIN, or put the binary on PATH"
+    )
 
 
 class Process:
-    """A process of the server, with its output in a file. Stopped at the latest when the interpreter ends its block."""
+    """A server process whose output goes to a file."""
 
     def __init__(self, args: Sequence[str], output: Path) -> None:
         binary = find_binary()
@@ -71,13 +82,15 @@ class Process:
         return self._process.pid
 
     def said(self) -> str:
+        """Returns the output so far."""
         return self.output.read_text(errors="replace")
 
     def runs(self) -> bool:
+        """Returns True while the process is running."""
         return self._process.poll() is None
 
     def stop(self) -> None:
-        """Stops the process cleanly, or by force when that takes too long."""
+        """Stops the process gracefully, and kills it if that times out."""
         self._process.terminate()
         try:
             self._process.wait(STOP_TIMEOUT)
@@ -86,13 +99,13 @@ class Process:
         self._file.close()
 
     def suspend(self) -> None:
-        """Makes the process stand still, with its connections open, as one that hangs. Returns when it does."""
+        """Freezes the process with its connections open, and returns once it has stopped."""
         self._process.send_signal(signal.SIGSTOP)
-        # Until its first thread gets to run and sees the signal, the others go on, and answer calls.
+        # The other threads keep responding until one thread is scheduled and handles the signal.
         os.waitpid(self.pid, os.WUNTRACED)
 
     def resume(self) -> None:
-        """Lets the process go on after :meth:`suspend`."""
+        """Continues the process after :meth:`suspend`."""
         self._process.send_signal(signal.SIGCONT)
 
     def kill(self) -> None:
@@ -103,34 +116,34 @@ class Process:
 
 
 class Node:
-    """A single node on a free port, with its state in a folder of its own."""
+    """A single node on a free port, with its data in the given directory."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self._directory = folder
         self.url = ""
-        """URL at which it listens. It stays the same when the node is restarted."""
+        """The node's URL, which stays the same across restarts."""
         self.process: Optional[Process] = None
 
     def start(self) -> None:
-        """Starts the node, or starts it again with the state it had. Returns when it takes calls."""
+        """Starts the node with any data that it already has, and returns when it is ready."""
         address = self.url[len("http://") :] or "127.0.0.1:0"
-        output = self._folder / "output"
+        output = self._directory / "output"
         output.unlink(missing_ok=True)
-        args = ["dev", "--http", address, "--data", str(self._folder / "data")]
+        args = ["dev", "--http", address, "--data", str(self._directory / "data")]
         self.process = process = Process(args, output)
         deadline = time.monotonic() + START_TIMEOUT
         while time.monotonic() < deadline and process.runs():
-            said = _URL.search(process.said())
-            self.url = self.url or (said.group() if said else "")
-            if said and is_ready(self.url):
+            listening = _URL.search(process.said())
+            self.url = self.url or (listening.group() if listening else "")
+            if listening and is_ready(self.url):
                 return
             time.sleep(0.02)
-        said_all = process.said()
+        logged = process.said()
         process.kill()
-        raise RuntimeError(f"the node did not start:\n{said_all}")
+        raise RuntimeError(f"the node did not start:\n{logged}")
 
     def stop(self) -> None:
-        """Stops the node cleanly."""
+        """Stops the node gracefully."""
         if self.process is not None:
             self.process.stop()
             self.process = None
@@ -142,12 +155,12 @@ class Node:
             self.process = None
 
     def suspend(self) -> None:
-        """Makes the node hang: it keeps its connections, and answers nothing. Returns when it does."""
+        """Makes the node hang: its connections stay open, but it does not respond."""
         if self.process is not None:
             self.process.suspend()
 
     def resume(self) -> None:
-        """Lets the node go on after :meth:`suspend`."""
+        """Continues the node after :meth:`suspend`."""
         if self.process is not None:
             self.process.resume()
 
@@ -157,7 +170,7 @@ class Node:
 
 
 def is_ready(url: str) -> bool:
-    """Tells whether the node at this URL can decide."""
+    """Returns True if the node at this URL is ready."""
     try:
         return httpx.get(f"{url}/readyz", timeout=2, trust_env=False).status_code == 200
     except httpx.HTTPError:
@@ -166,9 +179,9 @@ def is_ready(url: str) -> bool:
 
 @pytest.fixture(scope="session")
 def ratequeue_node() -> Iterator[Node]:
-    """A real node, one for the whole run of the tests. Give each test resources of its own."""
-    with tempfile.TemporaryDirectory(prefix="ratequeue-") as folder:
-        node = Node(Path(folder))
+    """A real node that the whole test session shares. Use separate resources in each test."""
+    with tempfile.TemporaryDirectory(prefix="ratequeue-") as directory:
+        node = Node(Path(directory))
         node.start()
         try:
             yield node

@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional
 
 from .. import _limited, _twins
-from .._acquire import none_if_refused, reraise
+from .._acquire import reraise, return_none
 from .._core import admin, responses
 from .._core.admin import Resource
 from .._core.flows import Core
 from .._core.resource import ResourceChanges, ResourceSettings
-from .._core.settings import PATIENCE, TRY_PATIENCE, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
+from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
 from .._core.wire import Load, Request, Response, check_name
 from .._limited import LoadOf
 from .._runtime.loops import AsyncRunners
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
 
 class Resources:
-    """Creates, changes and lists resources. What a resource consists of: ``docs/api.md``, *Resources*.
+    """Manages resources. ``docs/api.md`` describes their fields.
 
-    All calls raise :class:`Unavailable` and :class:`AuthError` too.
+    Every method can also raise :class:`Unavailable` and :class:`AuthError`.
     """
 
     def __init__(self, client: AsyncClient) -> None:
@@ -41,10 +41,10 @@ class Resources:
         if_version: Optional[int] = None,
         create_only: bool = False,
     ) -> Resource:
-        """Creates or replaces a resource, and returns it as it is then. Its form: :class:`ratequeue.ResourceSettings`.
+        """Creates or replaces a resource (see :class:`ratequeue.ResourceSettings`), and returns it.
 
-        ``if_version``: only if it is in this version. ``create_only``: only if it does not exist. Raises :class:`Conflict` when
-        that does not hold, or it lives elsewhere; :class:`ConfigurationError` (``code`` says why: ``invalid-resource``, ...).
+        ``if_version`` requires that version, and ``create_only`` requires that the resource does not exist. Raises
+        :class:`Conflict` if the condition fails or the resource is in another region, and :class:`ConfigurationError`.
         """
         return await self._client._read(admin.put(name, resource, if_version, create_only))
 
@@ -53,36 +53,48 @@ class Resources:
         return await self._client._read(admin.get(name))
 
     async def patch(self, name: str, changes: ResourceChanges, *, if_version: Optional[int] = None) -> Resource:
-        """Changes the fields in ``changes`` (a JSON merge patch; None removes), and returns the resource as it is then.
+        """Applies a JSON merge patch, in which None removes a field, and returns the resource.
 
-        Raises :class:`NotFound`, and what :meth:`put` raises.
+        Raises :class:`NotFound` and the errors of :meth:`put`.
         """
         return await self._client._read(admin.patch(name, changes, if_version))
 
     async def delete(self, name: str) -> None:
-        """Deletes a resource. Callers that wait for it get an error; its held leases are forgotten.
-
-        Raises :class:`NotFound`.
-        """
+        """Deletes a resource and its leases. Its waiters get an error. Raises :class:`NotFound`."""
         await self._client._read(admin.delete(name))
 
+    async def pause(self, name: str, duration: Optional[float] = None, *, reason: Optional[str] = None) -> Resource:
+        """Stops all grants for ``duration`` seconds, or until :meth:`resume`, and returns the resource.
+
+        Waiters stay in the queue, and held leases are unaffected. Raises :class:`NotFound`.
+        """
+        return await self._client._read(admin.pause(name, duration, reason))
+
+    async def resume(self, name: str) -> Resource:
+        """Ends a pause, and returns the resource. Raises :class:`NotFound`."""
+        return await self._client._read(admin.resume(name))
+
     def list(self) -> AsyncIterator[Resource]:
-        """Lists all resources in name order, read page by page."""
+        """Iterates over all resources in name order, fetching pages as needed."""
         return self._client._pages(admin.page)
 
 
 class AsyncClient:
     """A client of one cluster. Close it, or use it as a context manager.
 
-    It is safe for threads and forks, and with asyncio for several event loops.
+    A client can be used across threads, forks and event loops. Pickling or copying it creates a new client with the same
+    settings; a literal API key is part of the pickle.
 
-    ``base_url``: the nodes' URLs, as a list or separated by commas (default: ``RATEQUEUE_URL``, else ``http://127.0.0.1:7600``);
-    ``http://`` may be left out. ``api_key``: default ``RATEQUEUE_API_KEY``. ``patience``: seconds for which a call goes on
-    when no node decides it (20). ``on_unavailable``: what an acquire does then, see :func:`ratequeue.acquire`; other than
-    ``"deny"`` it comes into force after 3 s already. ``ca``: for https URLs, a file (PEM) with the CA of the
-    cluster, default ``RATEQUEUE_CA``; without it those that the system trusts. ``verify``: instead of ``ca``, as in httpx.
-    ``tracer``: an OpenTelemetry tracer, see :mod:`ratequeue.otel`. ``proxy``: the URL of a proxy to the nodes; those of the
-    environment are not used.
+    ``base_url``: the node URLs, as a list or comma-separated. Default: ``RATEQUEUE_URL``, else ``127.0.0.1:7600``. The default
+    scheme is https if a CA is configured, and otherwise http.
+    ``api_key``: the key, or ``@path`` of a file that is read again when the key is rejected. Default: ``RATEQUEUE_API_KEY``.
+    ``retry_timeout``: seconds for which a request is retried while the cluster is unavailable (default 20). ``patience`` is an
+    older name for it.
+    ``on_unavailable``: the default for :func:`ratequeue.acquire`.
+    ``ca``: a PEM file with the cluster's CA. Default: ``RATEQUEUE_CA``, else the certificates that httpx trusts.
+    ``verify``: an alternative to ``ca``, as in httpx.
+    ``tracer``: an OpenTelemetry tracer; see :mod:`ratequeue.otel`.
+    ``proxy``: the URL of a proxy for requests to the nodes. Proxy environment variables are ignored.
 
     Raises :class:`ConfigurationError`.
     """
@@ -94,14 +106,16 @@ class AsyncClient:
         base_url: Urls = None,
         *,
         api_key: Optional[str] = None,
-        patience: float = PATIENCE,
+        patience: float = RETRY_TIMEOUT,
         on_unavailable: OnUnavailable = "deny",
         verify: Any = True,
         tracer: Any = None,
         proxy: Optional[str] = None,
         ca: CaFile = None,
+        retry_timeout: Optional[float] = None,
     ) -> None:
-        self._setup(settings(base_url, api_key, patience, on_unavailable, verify, tracer, proxy, ca))
+        retry_timeout = patience if retry_timeout is None else retry_timeout
+        self._setup(settings(base_url, api_key, retry_timeout, on_unavailable, verify, tracer, proxy, ca))
 
     def acquire(
         self,
@@ -116,8 +130,9 @@ class AsyncClient:
         metadata: Optional[Mapping[str, str]] = None,
         on_wait: Optional[OnWait] = None,
         patience: Optional[float] = None,
+        retry_timeout: Optional[float] = None,
     ) -> Acquire[Lease]:
-        """Acquires a lease for the length of a block. Arguments and errors as for :func:`ratequeue.acquire`."""
+        """Acquires a lease for the duration of a block. See :func:`ratequeue.acquire`."""
         return Acquire(
             lambda: self._runners,
             reraise,
@@ -130,7 +145,7 @@ class AsyncClient:
             on_unavailable,
             metadata,
             on_wait,
-            patience,
+            patience if retry_timeout is None else retry_timeout,
         )
 
     def try_acquire(
@@ -143,12 +158,13 @@ class AsyncClient:
         idempotency_key: Optional[str] = None,
         on_unavailable: Optional[OnUnavailable] = None,
         metadata: Optional[Mapping[str, str]] = None,
-        patience: Optional[float] = TRY_PATIENCE,
+        patience: Optional[float] = TRY_RETRY_TIMEOUT,
+        retry_timeout: Optional[float] = None,
     ) -> Acquire[Optional[Lease]]:
-        """Acquires without waiting: the block gets the lease, or None when the limits do not allow it now."""
+        """Acquires without waiting. See :func:`ratequeue.try_acquire`."""
         return Acquire(
             lambda: self._runners,
-            none_if_refused,
+            return_none,
             resource,
             load,
             0,
@@ -158,7 +174,7 @@ class AsyncClient:
             on_unavailable,
             metadata,
             None,
-            patience,
+            patience if retry_timeout is None else retry_timeout,
         )
 
     def limited(self, resource: str, load: LoadOf = 1, **options: Unpack[_limited.Options]) -> Callable[[F], F]:
@@ -168,13 +184,13 @@ class AsyncClient:
 
     @property
     def resources(self) -> Resources:
-        """Creates, changes and lists resources."""
+        """The methods that manage resources."""
         return Resources(self)
 
     async def stats(self, resource: str) -> dict[str, Any]:
-        """Returns figures of a resource: ``queue_depth``, ``held``, ``limits``, ``throughput``, ``wait_ms``, ...
+        """Returns the statistics of a resource: ``queue_depth``, ``held``, ``limits``, ``throughput``, ``wait_ms``, ...
 
-        They are those of the asked node, which may lag. Raises :class:`NotFound`.
+        They come from the node that responds, and may be stale. Raises :class:`NotFound`.
         """
         return await self._read(admin.stats(resource))
 
@@ -190,22 +206,31 @@ class AsyncClient:
     def leases(
         self, resource: str, state: Optional[Literal["held", "waiting"]] = None
     ) -> AsyncIterator[dict[str, Any]]:
-        """Lists the leases of a resource, those that are held, that wait, or both, read page by page.
+        """Iterates over the held leases of a resource and then its queue, or only over those in ``state``.
 
-        First the held leases, then the queue in its order; each with ``id``, ``state``, ``load``, ``priority``, ... They are
-        those of the asked node, which may lag. Raises :class:`NotFound`.
+        Each has ``id``, ``state``, ``load``, ``priority``, ... They come from the node that responds, and may be stale. Raises
+        :class:`NotFound`.
         """
         return self._pages(functools.partial(admin.leases, resource, state))
 
     async def aclose(self) -> None:
-        """Closes the connections (with asyncio those of the running loop), after the releases that are under way.
+        """Waits briefly for pending releases, and closes the connections (with asyncio, those of the running loop).
 
-        Leases that are held are no longer extended. They can still be released.
+        Leases that are still held are no longer renewed, but can be released.
         """
         await self._runners.aclose()
+        _twins.close(self._twin)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {', '.join(self._core.settings.urls)}>"
+
+    def __getstate__(self) -> dict[str, Any]:
+        state = {name: value for name, value in vars(self).items() if name not in ("_core", "_runners", "_twin")}
+        return {**state, "_settings": self._core.settings}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        self._setup(vars(self).pop("_settings"))
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -224,21 +249,20 @@ class AsyncClient:
         self._runners = AsyncRunners(self._core)
         self._twin = None
 
-    async def _read(self, call: Request) -> dict[str, Any]:
-        answer = await self._answer(call)
-        view = responses.view(answer)
+    async def _read(self, request: Request) -> dict[str, Any]:
+        view = responses.view(await self._send(request))
         self._core.known.store(copy.deepcopy(view))
         return view
 
     async def _pages(self, page: Callable[[Optional[str]], Request]) -> AsyncIterator[dict[str, Any]]:
         cursor: Optional[str] = None
         while True:
-            items, cursor = responses.page(await self._answer(page(cursor)))
+            items, cursor = responses.page(await self._send(page(cursor)))
             for item in items:
                 yield item
             if cursor is None:
                 return
 
-    async def _answer(self, call: Request) -> Response:
+    async def _send(self, request: Request) -> Response:
         runner = await self._runners.current()
-        return await runner.run(self._core.call(call))
+        return await runner.run(self._core.send(request))

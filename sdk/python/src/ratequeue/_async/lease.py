@@ -1,4 +1,4 @@
-"""Requested and held leases."""
+"""Pending acquires and held leases."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Optional, TypeVar
 
 from .. import otel
-from .._acquire import BaseAcquire, owing
+from .._acquire import BaseAcquire, start_attempt
 from .._core.flows import Grant
 from .._core.wire import AcquireRequest
 from .._lease import BaseLease
@@ -18,10 +18,10 @@ L = TypeVar("L")
 
 
 class Lease(BaseLease[asyncio.Event]):
-    """A held lease, until the end of its block or :meth:`release`.
+    """A lease, held until the end of its block or :meth:`release`.
 
-    Everything that relies on it (:attr:`fencing_token`, :meth:`check`, :meth:`report`, :meth:`report_from`) raises
-    :class:`~ratequeue.LeaseLost` once it may no longer be relied on, and after its release.
+    :attr:`fencing_token`, :meth:`check`, :meth:`report` and :meth:`report_from` raise :class:`~ratequeue.LeaseLost` once the
+    lease is lost or released, and in a forked child.
     """
 
     def __init__(self, runner: AsyncioRunner, request: AcquireRequest, grant: Grant) -> None:
@@ -29,47 +29,46 @@ class Lease(BaseLease[asyncio.Event]):
         self._runner = runner
 
     async def release(self) -> None:
-        """Gives the lease back with the reported usage, as the end of its block does. Does nothing the second time.
+        """Releases the lease and sends the reported usage, as the end of a block does. Idempotent.
 
-        Never raises because of the server: the work is done. When no node answers it takes 3 s at most, and goes on in the
-        background.
+        Server failures are logged, not raised. If no node responds, this returns after 3 s and retries in the background.
         """
-        make = self._ending()
+        make = self._begin_release()
         if make is None:
             return
 
         try:
-            kept = await self._runner.run(make())
+            was_held = await self._runner.run(make())
         except BaseException:
-            # Interrupted halfway, by Ctrl-C or a cancellation. Releasing twice does no harm, not releasing would.
+            # Interrupted by Ctrl-C or a cancellation. A second release is harmless, and a missing one is not.
             await self._runner.finish(make)
-            self._ended(None)
+            self._end_release(None)
             raise
 
-        self._ended(kept)
+        self._end_release(was_held)
 
     async def extend(self, ttl: Optional[float] = None) -> None:
-        """Sets the deadline to the time to live of the lease from now on; ``ttl`` (in seconds) replaces that time for good.
+        """Moves the deadline to one TTL from now. ``ttl``, in seconds, replaces the lease's TTL.
 
-        Leases are extended in the background anyway: this is for work that is about to stop the whole process for a while. Raises
-        :class:`LeaseLost`; :class:`Unavailable` when no node answers while it can be relied on; :class:`ConfigurationError`.
+        Leases are renewed automatically, so this is needed only before work that blocks the whole process. Raises
+        :class:`LeaseLost`, :class:`Unavailable` if no node responds before the lease expires, and :class:`ConfigurationError`.
         """
-        await self._runner.run(self._extending(ttl))
+        await self._runner.run(self._extend_flow(ttl))
 
 
 class Acquire(BaseAcquire[AsyncRunners, L]):
-    """A requested lease. Entering its block waits in the queue, leaving it releases; :meth:`open` acquires without a block."""
+    """A context manager that waits for a lease on entry and releases it on exit. :meth:`open` acquires without a block."""
 
     async def open(self) -> L:
-        """Acquires without a block: the lease is held until :meth:`Lease.release`, and extended in the background meanwhile.
+        """Acquires a lease that is held, and renewed in the background, until :meth:`Lease.release`.
 
-        A lease that is dropped is released too (with a ``ResourceWarning``), and so is one that is still held when the process
-        ends, or the event loop of asyncio that it belongs to. Raises what entering a block raises.
+        The lease is also released when it is garbage collected (with a ``ResourceWarning``), when the process exits, and when
+        its event loop ends. Raises the same errors as entering the block.
         """
         runners, request = self._begin()
         runner = await runners.current()
         core = runner.core
-        attempt, give_up = owing(runner, request)
+        attempt, abandon = start_attempt(runner, request)
         lease: Optional[Lease] = None
 
         try:
@@ -79,18 +78,18 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
             lease = Lease(runner, request, grant)
             lease._renewer.start()
         except BaseException as error:
-            # Interrupted by Ctrl-C, a cancellation, the caller's hook or a heartbeat that cannot start: the place in the queue
-            # is given up, or the lease. When the server has decided, there is nothing to give up.
+            # After Ctrl-C, a cancellation, an error in on_wait or a renewer that cannot start, the queue position or the
+            # lease is abandoned. A rejection by the server has already cleared the attempt.
             if lease is not None:
-                lease._ending()
-                lease._ended(None)
+                lease._begin_release()
+                lease._end_release(None)
             if attempt.sent:
-                await runner.finish(give_up)
+                await runner.finish(abandon)
             if isinstance(error, (Rejected, QueueFull)):
-                return self._refused(error)
+                return self._on_rejected(error)
             raise
         finally:
-            runner.owed.pop(attempt, None)
+            runner.cleanups.pop(attempt, None)
 
         return lease  # type: ignore[return-value]
 

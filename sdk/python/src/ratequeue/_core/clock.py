@@ -1,4 +1,4 @@
-"""The clock by which leases are trusted."""
+"""The clock for lease deadlines."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import Any, Callable
 
 
 def including_sleep(source: Any, platform: str) -> Callable[[], float]:
-    """Returns a clock that goes on while the machine sleeps: that time counts for the server, so it must count here.
+    """Returns a monotonic clock that keeps running while the machine is suspended, as the server's does.
 
-    Linux has one for that. On macOS it is ``CLOCK_MONOTONIC``, and ``time.monotonic`` is another one, which stops in sleep.
-    Elsewhere ``time.monotonic`` is the best there is.
+    That is ``CLOCK_BOOTTIME`` on Linux and ``CLOCK_MONOTONIC`` on macOS, where ``time.monotonic`` stops during sleep.
+    Other systems have only ``time.monotonic``.
     """
     if hasattr(source, "CLOCK_BOOTTIME"):
         return lambda: float(source.clock_gettime(source.CLOCK_BOOTTIME))
@@ -22,4 +22,4 @@ def including_sleep(source: Any, platform: str) -> Callable[[], float]:
 
 
 now = including_sleep(time, sys.platform)
-"""Returns seconds since an arbitrary start. Never goes back."""
+"""Returns monotonic seconds since an arbitrary origin."""

@@ -1,4 +1,4 @@
-"""Flows of the clients (see :mod:`ratequeue._retry`): acquire, give up, release, extend, and decide in place of the server."""
+"""The flows of a client (see :mod:`.effects`): acquire, abandon, extend, report and release, and the fallback."""
 
 from __future__ import annotations
 
@@ -10,364 +10,419 @@ from dataclasses import dataclass, replace
 from typing import Any, Callable, Optional
 
 from ..errors import AuthError, LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout
-from . import admin, responses, retry, wire
+from . import admin, polls, responses, retry, wire
 from .clock import now
+from .effects import Background, Flow, Park, Progress, Sleep
 from .feedback import Feedback
-from .limits import FRESH_FOR, RETRY_AFTER, LimitsCache
-from .local import Local, LocalLimiter
+from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache
+from .local import Local, LocalLimiter, supported
 from .log import log, warn_once
 from .lru import LruMap
 from .nodes import Nodes
 from .responses import LeaseView
-from .retry import Background, Flow, PollInterrupted, Progress, Sleep
+from .retry import PollInterrupted
 from .settings import OnUnavailable, Settings
 from .wire import AcquireRequest, Request, Response
 
-TROUBLE = 5.0
-"""Seconds for which an acquire goes on beyond its own wait, when nodes cannot be reached or answer late."""
-FALLBACK_AFTER = 3.0
-"""Seconds without a decision after which ``on_unavailable`` comes into force."""
+GRACE = 5.0
+"""Seconds by which an acquire may exceed its timeout when nodes are unreachable or slow."""
 LAST_POLL = 1.0
-"""Time left below which an answer that the lease still waits is the last one."""
+"""No new poll starts with less than this many seconds of the grace period left."""
+FALLBACK_AFTER = 3.0
+"""Seconds of failed attempts after which ``on_unavailable`` applies."""
 DOWN_FOR = 5.0
-"""Seconds after that in which ``on_unavailable`` applies at once to all callers of the resource."""
+"""Seconds for which ``on_unavailable`` then applies at once to all acquires of the resource."""
 RELEASE_FOR = 3.0
-"""Seconds for which the end of a block waits for the release. After that it goes on in the background."""
-CUT_TO = 0.75
-"""Fraction of the lifetime of a call that was cut for which the next one is held open."""
-GIVE_UP_TIMEOUT = 2.0
-"""Seconds that an interrupted acquire, the end of a loop and the end of the process wait for what they give back."""
-LIMITS_MAX = 1024
-"""Resources whose limits are remembered."""
-
+"""Seconds for which a release blocks. It then continues in the background."""
+CLEANUP_TIMEOUT = 2.0
+"""Seconds that an interrupted acquire, an ending event loop and an exiting process wait for their releases."""
+HOLD_AFTER_INTERRUPT = 0.75
+"""Length of the next long poll, as a fraction of the time after which a gateway interrupted the last one."""
+PARK_MIN = 1.0
+PARK_MAX = 4.0
+"""Range of the seconds between the polls of a parked waiter. The maximum is below a long poll's duration."""
 
 _NOT_RELEASED = "lease %s could not be released and will expire: %s"
 
 
-def _rejects_feedback(error: RateQueueError) -> bool:
-    """Returns True if the request might succeed with less feedback."""
-    return not isinstance(error, Unavailable) or error.code == wire.FEATURE_NOT_ENABLED
-
-
 def margin(ttl: float) -> float:
-    """Returns the seconds by which this side stops trusting a lease earlier than the server: clocks differ by less than 200 ppm."""
+    """Returns how many seconds before the server the client treats a lease as expired. Allows 200 ppm of clock drift."""
     return min(ttl / 4, 0.05 + ttl * 0.0004)
 
 
 @dataclass(frozen=True)
 class Grant:
-    """A granted lease, by a node or in place of one."""
+    """A lease granted by a node or by the fallback."""
 
     view: LeaseView
-    trusted_until: float
+    valid_until: float
     degraded: bool = False
     free: Optional[Callable[[], None]] = None
-    """Frees what was charged in this process, at the end of the block."""
+    """Releases the charge of the local limiter."""
 
 
 @dataclass(eq=False)
 class Attempt:
-    """Progress of an acquire, as far as giving it up depends on it."""
+    """The progress of an acquire, as needed to abandon it."""
 
     sent: bool = False
     lease_id: Optional[str] = None
-    unclear: bool = False
-    """True once a call has ended whose effect is unknown."""
+    outcome_unknown: bool = False
 
     @property
-    def leaves_behind(self) -> bool:
-        """Tells whether there may be a place in the queue, or a lease, that nobody will use."""
-        return self.lease_id is not None or self.unclear
+    def needs_cleanup(self) -> bool:
+        """True if the server may hold a queue position or a lease for this acquire."""
+        return self.lease_id is not None or self.outcome_unknown
 
-    def decided(self) -> None:
-        """Records that there is nothing to give up."""
-        self.sent, self.lease_id, self.unclear = False, None, False
+    def clear(self) -> None:
+        """Records that there is nothing to abandon."""
+        self.sent, self.lease_id, self.outcome_unknown = False, None, False
 
 
 class Core:
-    """State that the calls of one client share. Safe for threads."""
+    """The state that all requests of one client share. Thread-safe."""
 
     def __init__(self, settings: Settings, clock: Callable[[], float] = now) -> None:
         self.settings = settings
         self.nodes = Nodes(settings.urls)
         self.clock = clock
-        self._down_until: LruMap[float] = LruMap(LIMITS_MAX)
         self.known = LimitsCache(clock)
-        self._limiters: LruMap[LocalLimiter] = LruMap(LIMITS_MAX)
+        self.batch_disabled_until: dict[tuple[str, str], float] = {}
+        """Batch routes that were found to be unsupported, by node URL and path."""
+        self._down_until: LruMap[float] = LruMap(RESOURCES_MAX)
+        self._limiters: LruMap[LocalLimiter] = LruMap(RESOURCES_MAX)
         self._lock = threading.Lock()
 
     def after_fork(self) -> None:
-        """Replaces the locks in a child process: what was locked at the fork would stay locked for ever."""
+        """Replaces the locks in a child process, where one that was held during the fork would never be released."""
         self._lock = threading.Lock()
         self._limiters.clear()
         self.known.after_fork()
         self.nodes = Nodes(self.settings.urls)
 
-    def call(
-        self, call: Request, budget: Optional[float] = None, until: float = float("inf"), part: int = 2
+    def send(
+        self, request: Request, budget: Optional[float] = None, until: float = float("inf"), attempts: int = 2
     ) -> Flow[Response]:
-        budget = self.settings.patience if budget is None else budget
-        return (yield from retry.call(self.nodes, call, budget, self.clock, until, part))
+        """Sends a request with retries, and once more if it was denied and the API key file has changed."""
+        budget = self.settings.retry_timeout if budget is None else budget
+        send = functools.partial(retry.send, self.nodes, request, budget, self.clock, until, attempts)
+        key = self.settings.api_key.value
+        try:
+            response = yield from send()
+        except RateQueueError as denied:
+            if denied.status not in (401, 403) or not self.settings.api_key.replaced(key):
+                raise
+            try:
+                response = yield from send()
+            except RateQueueError as error:
+                if denied._outcome_unknown:
+                    error._outcome_unknown = True
+                    if isinstance(error, Unavailable) and error.no_effect:
+                        error.no_effect, error.code = False, None
+                raise
+
+        for warning in responses.warnings(response):
+            warn_once((request.subject, warning), "server warning (%s): %s", request.subject, warning)
+        return response
 
     # Acquire
 
     def open(self, request: AcquireRequest, attempt: Attempt, choice: Optional[OnUnavailable]) -> Flow[Grant]:
-        """Acquires, or does what ``on_unavailable`` says when no node can decide it."""
+        """Acquires a lease, and applies ``on_unavailable`` if the cluster is unavailable."""
         choice = self.settings.on_unavailable if choice is None else choice
-        patience = self.settings.patience if request.patience is None else request.patience
+        budget = self.settings.retry_timeout if request.retry_timeout is None else request.retry_timeout
         began = self.clock()
         try:
             if choice == "deny":
-                return (yield from self.acquire(request, attempt, began, patience, wire.HOLD_MS_MAX))
-            return (yield from self._open(request, attempt, began, choice, patience))
+                return (yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_MAX))
+            return (yield from self._acquire_or_fall_back(request, attempt, began, min(budget, FALLBACK_AFTER), choice))
         except RateQueueError:
-            yield from self._leave_behind(request, attempt)
+            yield from self._abandon_in_background(request, attempt)
             raise
 
-    def _leave_behind(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
-        """Gives up in the background what the attempt may have got. An interrupted caller does so again, which does no harm."""
-        if attempt.leaves_behind:
-            yield Background(functools.partial(self.give_up, request, replace(attempt), self.settings.patience))
-        attempt.decided()
-
-    def _open(
-        self, request: AcquireRequest, attempt: Attempt, began: float, choice: OnUnavailable, patience: float
+    def _acquire_or_fall_back(
+        self, request: AcquireRequest, attempt: Attempt, began: float, budget: float, choice: OnUnavailable
     ) -> Flow[Grant]:
-        """Sends the acquire to the nodes, and decides in their place while they do not."""
-        budget = min(patience, FALLBACK_AFTER)
-
-        why: Optional[Unavailable] = None
+        cause: Optional[Unavailable] = None
         while True:
-            if self.clock() >= self.down_until(request.resource):
+            if self.clock() >= self._down(request.resource):
                 try:
-                    grant = yield from self.acquire(request, attempt, began, budget, wire.HOLD_MS_WAY_OUT)
+                    grant = yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
                 except Unavailable as unavailable:
-                    why = unavailable
+                    cause = unavailable
                     with self._lock:
-                        self._down_until.keep(request.resource, self.clock() + DOWN_FOR)
+                        self._down_until.store(request.resource, self.clock() + DOWN_FOR)
                 else:
                     if isinstance(choice, Local) and self.known.claim_refresh(request.resource):
-                        # In the background, as the grant must not wait for it.
-                        yield Background(functools.partial(self.learn_limits, request.resource))
+                        yield Background(functools.partial(self._read_limits, request.resource))
                     return grant
 
-            stand_in = yield from self.degraded(request, began, choice, why)
-            if stand_in is not None:
-                if why is not None:
-                    how = "limited in this process" if isinstance(choice, Local) else "without a limit"
-                    log.warning("no node decides for %s, going on %s: %s", request.resource, how, why)
-                # A node may have granted it as well, or may yet.
-                yield from self._leave_behind(request, attempt)
-                return stand_in
+            degraded = yield from self._fall_back(request, began, choice, cause)
+            if degraded is not None:
+                if cause is not None:
+                    how = "with a local limit" if isinstance(choice, Local) else "without a limit"
+                    log.warning("%s is unavailable, continuing %s: %s", request.resource, how, cause)
+                # A node may have granted the request too, or may still grant it.
+                yield from self._abandon_in_background(request, attempt)
+                return degraded
 
-    def down_until(self, resource: str) -> float:
-        """Returns the time until which ``on_unavailable`` applies at once for a resource."""
-        with self._lock:
-            return self._down_until.get(resource, float("-inf"))
-
-    def acquire(
+    def _acquire(
         self, request: AcquireRequest, attempt: Attempt, began: float, budget: float, hold_ms_max: int
     ) -> Flow[Grant]:
-        """Acquires, and waits in the queue for as long as the caller wants to, across calls and nodes."""
-        # The first call is not held open, so that a caller that must wait learns the lease's id and place at once.
+        """Acquires from the cluster, and polls until the lease is granted or the timeout ends."""
+        # The first request is not a long poll, so that a waiter learns its lease id and position at once.
         hold_ms = 0
-        cut: Optional[PollInterrupted] = None
-        while True:
-            attempt.sent = True
-            until = min(began + request.wait + TROUBLE, self.clock() + hold_ms / 1000 + budget)
+        interrupted: Optional[PollInterrupted] = None
+        waiter = polls.Waiter()
+        deadline = began + request.wait + GRACE
+        try:
+            while True:
+                try:
+                    lease, response = yield from self._poll(request, attempt, hold_ms, budget, deadline)
+                except PollInterrupted as error:
+                    # Check at once: the lease may have been granted meanwhile.
+                    interrupted, hold_ms = error, 0
+                    continue
+                if lease.state == "held":
+                    break
+                if self.clock() > deadline - LAST_POLL:
+                    raise WaitTimeout(
+                        f"{request.resource}: still queued after {request.wait:g} s. Use a longer timeout."
+                    )
 
-            try:
-                answer = yield from self.call(request.call(hold_ms), budget, until)
-            except PollInterrupted as broken:
-                # At once, and without being held open: the lease may be granted by now, and its place is kept for a while.
-                cut, hold_ms = broken, 0
-                continue
-            except Unavailable as error:
-                attempt.unclear = attempt.unclear or not error.no_effect
-                # A place in the queue is an effect, whatever the last tries came to.
-                if attempt.lease_id is not None and error.no_effect:
-                    error.no_effect, error.code = False, None
-                if error.code == responses.OVERLOADED and error.no_effect and request.wait <= 0:
-                    raise Rejected(
-                        str(error), code=error.code, status=error.status, request_id=error.request_id
-                    ) from error
-                raise
-            except RateQueueError as error:
-                attempt.unclear = attempt.unclear or error._unclear
-                if error.code in responses.ENDS or not attempt.leaves_behind:
-                    attempt.decided()
-                raise
+                yield Progress(lease.position, lease.retry_after)
+                if interrupted is not None and interrupted.url == response.url:
+                    # The node is healthy, so a gateway closed the poll, and would do so again after the same time.
+                    log.debug("%s: %s", request.resource, interrupted)
+                    shorter = int(interrupted.lived * HOLD_AFTER_INTERRUPT * 1000)
+                    hold_ms_max = min(hold_ms_max, max(wire.HOLD_MS_MIN, shorter))
+                    if interrupted.lived < wire.HOLD_MS_MIN / 1000:
+                        yield Sleep(wire.HOLD_MS_MIN / 1000 - interrupted.lived)
+                interrupted = None
 
-            try:
-                lease = self.lease(request, answer)
-            except LeaseLost:
-                attempt.decided()
-                raise
-            except RateQueueError:
-                # The node that answered may have granted it.
-                attempt.unclear = True
-                raise
+                if not polls.SLOTS.claim(waiter, lease.position):
+                    yield Park(waiter, self._park_for(lease, hold_ms_max, began + request.wait))
+                hold_ms = hold_ms_max if waiter.has_slot else 0
+        finally:
+            polls.SLOTS.leave(waiter)
+        return (yield from self._confirm(request, lease, response.sent))
 
-            attempt.lease_id = lease.id
-            if lease.state == "held":
-                return (yield from self.settle(request, lease, answer.sent))
-            if self.clock() > began + request.wait + TROUBLE - LAST_POLL:
-                raise WaitTimeout(
-                    f"{request.resource}: still in the queue after {request.wait:g} s. Give a longer timeout."
-                )
+    def _park_for(self, lease: LeaseView, hold_ms_max: int, wait_ends: float) -> float:
+        """Returns the seconds until the next poll of a parked waiter."""
+        far = lease.retry_after > 2 * PARK_MAX and hold_ms_max >= PARK_MAX * 1000
+        interval = PARK_MAX if far else PARK_MIN
+        left = wait_ends - self.clock()
+        # Aligned to the clock, so that the polls of all parked waiters fall into the same batch.
+        return min(interval - self.clock() % interval, left if left > 0 else PARK_MIN / 4)
 
-            yield Progress(lease.position, lease.retry_after)
-            if cut is not None and cut.url == answer.url:
-                # The node is well, so that the call was cut on the way to it, and will be again after as long.
-                log.debug("%s: %s", request.resource, cut)
-                hold_ms_max = min(hold_ms_max, max(wire.HOLD_MS_MIN, int(cut.lived * CUT_TO * 1000)))
-                if cut.lived < wire.HOLD_MS_MIN / 1000:
-                    yield Sleep(wire.HOLD_MS_MIN / 1000 - cut.lived)
+    def _poll(
+        self, request: AcquireRequest, attempt: Attempt, hold_ms: int, budget: float, deadline: float
+    ) -> Flow[tuple[LeaseView, Response]]:
+        """Sends the acquire once, with retries, and records in ``attempt`` what it may have created."""
+        attempt.sent = True
+        try:
+            until = min(deadline, self.clock() + hold_ms / 1000 + budget)
+            response = yield from self.send(request.http(hold_ms), budget, until)
+        except Unavailable as error:
+            attempt.outcome_unknown = attempt.outcome_unknown or not error.no_effect
+            # A queue position is an effect, even if the last attempts had none.
+            if attempt.lease_id is not None and error.no_effect:
+                error.no_effect, error.code = False, None
+            if error.code == responses.OVERLOADED and error.no_effect and request.wait <= 0:
+                raise Rejected(
+                    str(error),
+                    retry_after=error.retry_after,
+                    code=error.code,
+                    status=error.status,
+                    request_id=error.request_id,
+                ) from error
+            raise
+        except RateQueueError as error:
+            attempt.outcome_unknown = attempt.outcome_unknown or error._outcome_unknown
+            if error.code in responses.NO_LEASE or not attempt.needs_cleanup:
+                attempt.clear()
+            raise
 
-            cut = None
-            hold_ms = hold_ms_max
+        try:
+            lease = self._lease(request, response)
+        except LeaseLost:
+            attempt.clear()
+            raise
+        except RateQueueError:
+            # The response is unusable, but the node may have granted the lease.
+            attempt.outcome_unknown = True
+            raise
+        attempt.lease_id = lease.id
+        return lease, response
 
-    def lease(self, request: AcquireRequest, answer: Response) -> LeaseView:
-        """Reads the lease in an acquire's answer. Calls about its group go to the leader of its resource from now on."""
-        lease = responses.lease(answer)
-        place = self.nodes.first(wire.about_resource(request.resource))
-        self.nodes.prefer(wire.about_lease(lease.id), place, self.clock())
+    def _lease(self, request: AcquireRequest, response: Response) -> LeaseView:
+        """Parses the lease in the response to an acquire, and routes its later requests to the resource's leader."""
+        lease = responses.lease(response)
+        if lease.resource != request.resource:
+            raise RateQueueError(
+                f"{response.url} returned a lease of {lease.resource!r} for an acquire of {request.resource!r}",
+                status=response.status,
+            )
+        leader = self.nodes.first(wire.resource_subject(request.resource))
+        self.nodes.prefer(wire.lease_subject(lease.id), leader, self.clock())
         return lease
 
-    def settle(self, request: AcquireRequest, lease: LeaseView, sent: float) -> Flow[Grant]:
-        """Determines how long a granted lease may be trusted.
+    def _confirm(self, request: AcquireRequest, lease: LeaseView, sent: float) -> Flow[Grant]:
+        """Determines until when a granted lease is valid.
 
-        The server says what is left when it answers. So this side counts from before it sent the one call that was answered:
-        not from an earlier try or poll, and not from the answer, which may be late. After a call that was held open, little may
-        be left of that. A new deadline, as long as the first, then makes it right.
+        The server reports the time left when it responds, and the response may be delayed, so the client counts from when it
+        sent the successful attempt. After a long poll little of that time may be left, and the lease is extended first.
         """
         until = sent + lease.expires_in - margin(lease.expires_in)
         left = until - self.clock()
         if left < lease.expires_in / 3:
-            again = wire.extend(lease.id, request.fields.get("ttl_ms"))
+            extend = wire.extend(lease.id, request.fields.get("ttl_ms"))
             try:
-                answer = yield from self.call(again, left / 2 if left > 0 else 1.0)
-                ttl = responses.lease(answer).expires_in
-                until = answer.sent + ttl - margin(ttl)
+                until = _valid_until((yield from self.send(extend, left / 2 if left > 0 else 1.0)))
             except Unavailable:
                 if left <= 0:
                     raise
         if until <= self.clock():
-            raise LeaseLost(f"{lease.resource}: the lease was over before it could be used. Give a longer ttl.")
+            raise LeaseLost(f"{lease.resource}: the lease expired before it could be used. Use a longer ttl.")
         return Grant(lease, until)
 
-    def give_up(self, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
-        """Gives back what an acquire may have got: a place in the queue, or a lease that nobody works under."""
+    def abandon(self, request: AcquireRequest, attempt: Attempt, budget: float) -> Flow[None]:
+        """Releases the queue position or the unused lease that an acquire may have created."""
         if not attempt.sent:
             return
         try:
             if attempt.lease_id is None:
-                # Its first call was never answered. The same key gives the lease that the server may have made.
-                answer = yield from self.call(request.call(0), budget)
-                attempt.lease_id = self.lease(request, answer).id
-            yield from self.call(wire.release(attempt.lease_id, {"used": request.nothing_used}), budget)
-            attempt.decided()
+                # No response has arrived yet. The same idempotency key returns the lease, if there is one.
+                response = yield from self.send(request.http(0), budget)
+                attempt.lease_id = self._lease(request, response).id
+            yield from self.send(wire.release(attempt.lease_id, {"used": request.nothing_used}), budget)
+            attempt.clear()
         except RateQueueError as error:
-            log.debug("nothing to give up for %s: %s", request.resource, error)
+            log.debug("nothing to abandon for %s: %s", request.resource, error)
 
-    # Without the server
+    def _abandon_in_background(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
+        if attempt.needs_cleanup:
+            yield Background(functools.partial(self.abandon, request, replace(attempt), self.settings.retry_timeout))
+        attempt.clear()
 
-    def degraded(
-        self, request: AcquireRequest, began: float, choice: OnUnavailable, why: Optional[Unavailable]
+    # Fallback
+
+    def _down(self, resource: str) -> float:
+        """Returns the time until which ``on_unavailable`` applies at once for a resource."""
+        with self._lock:
+            return self._down_until.get(resource, float("-inf"))
+
+    def _fall_back(
+        self, request: AcquireRequest, began: float, choice: OnUnavailable, cause: Optional[Unavailable]
     ) -> Flow[Optional[Grant]]:
-        """Decides in place of the server, as the caller chose. Returns None when it waited until the nodes may be asked again."""
+        """Grants without the server. Returns None if it waited until the cluster may be tried again."""
         if not isinstance(choice, Local):
-            return self.stand_in(request, 0.0, None)
+            return _degraded(request, 0.0, None)
 
+        unavailable = f"{request.resource}: the cluster is unavailable"
         limiter, wait_max = self._limiter(request.resource, choice)
         if limiter is None:
-            raise why or Unavailable(
-                f"{request.resource}: no node decides, and its limits are not known here yet. Try again in a moment, or give "
-                "limits to local()."
+            raise cause or Unavailable(
+                f"{unavailable} and the limits are unknown. Retry later, or pass limits to local()."
             )
 
         until = began + min(request.wait, wait_max)
         while True:
             wait, charged = limiter.acquire(request.load, self.clock())
             if wait <= 0:
-                return self.stand_in(request, self.clock() - began, functools.partial(limiter.release, charged))
+                return _degraded(request, self.clock() - began, functools.partial(limiter.release, charged))
             if wait == float("inf"):
-                raise why or Unavailable(
-                    f"{request.resource}: no node decides, and the load does not fit this process's part of the limits. "
-                    "Try again in a moment, or give a larger fraction."
+                raise cause or Unavailable(
+                    f"{unavailable} and the load exceeds this process's share. Retry later, or use a larger fraction."
                 )
 
             if request.wait <= 0:
-                raise Rejected(f"{request.resource}: not now (no node decides, limited locally).", retry_after=wait)
+                raise Rejected(f"{unavailable} and the local limit is exhausted.", retry_after=wait)
             left = until - self.clock()
             if left <= 0:
-                raise WaitTimeout(
-                    f"{request.resource}: not in time (no node decides, limited locally).", retry_after=wait
-                )
+                raise WaitTimeout(f"{unavailable} and the wait for the local limit timed out.", retry_after=wait)
 
-            down_for = self.down_until(request.resource) - self.clock()
+            down_for = self._down(request.resource) - self.clock()
             if down_for <= 0:
                 return None
             yield Sleep(min(wait, left, down_for))
 
-    def stand_in(self, request: AcquireRequest, waited: float, free: Optional[Callable[[], None]]) -> Grant:
-        view = LeaseView(f"degraded.{request.key}", request.resource, "held", 0, {}, float("inf"), waited, 0, 0.0)
-        return Grant(view, float("inf"), degraded=True, free=free)
+    def _limiter(self, resource: str, choice: Local) -> tuple[Optional[LocalLimiter], float]:
+        """Returns the local limiter of a resource (None if its limits are unknown) and the longest wait in seconds."""
+        view = self.known.get(resource) or {}
+        limits = supported(resource, view.get("limits", {})) or choice.limits
+        if not limits:
+            return None, 0.0
+        with self._lock:
+            limiter = self._limiters.get(resource) or LocalLimiter()
+            self._limiters.store(resource, limiter)
+            limiter.resize(limits, choice.fraction)
+        wait_ms_max = (view.get("queue") or {}).get("max_wait_ms")
+        return limiter, float("inf") if wait_ms_max is None else wait_ms_max / 1000
 
     def limits(self, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
         """Returns the limits of a resource. Only the first use waits for the server."""
         if resource not in self.known:
-            yield from self.learn_limits(resource)
+            yield from self._read_limits(resource)
         elif self.known.claim_refresh(resource):
-            yield Background(functools.partial(self.learn_limits, resource))
+            yield Background(functools.partial(self._read_limits, resource))
         view = self.known.get(resource)
         return None if view is None else view["limits"]
 
-    def learn_limits(self, resource: str) -> Flow[None]:
+    def _read_limits(self, resource: str) -> Flow[None]:
         """Reads a resource into the cache. Failures are logged, not raised."""
         try:
-            view = responses.view((yield from self.call(admin.get(resource), 1.0)))
+            view = responses.view((yield from self.send(admin.get(resource), 1.0)))
         except AuthError as error:
             self.known.expire_in(resource, FRESH_FOR)
             message = "cannot read the limits of %s, which local() and rate-limit headers need: %s"
             warn_once(("limits", resource), message, resource, error)
         except RateQueueError as error:
-            self.known.expire_in(resource, RETRY_AFTER)
+            self.known.expire_in(resource, max(RETRY_AFTER, getattr(error, "retry_after", None) or 0.0))
             log.debug("cannot read the limits of %s: %s", resource, error)
         else:
-            self.known.expire_in(resource, FRESH_FOR)
             self.known.store(view)
+            self.known.expire_in(resource, FRESH_FOR)
 
-    def _limiter(self, resource: str, choice: Local) -> tuple[Optional[LocalLimiter], float]:
-        """Returns the limiter of a resource (None while its limits are not known), and the longest wait in seconds."""
-        with self._lock:
-            view = self.known.get(resource)
-            if view is None and choice.limits is not None:
-                view = {"limits": choice.limits}
-            if view is None:
-                return None, 0.0
-            limiter = self._limiters.get(resource) or LocalLimiter()
-            self._limiters.keep(resource, limiter)
-            limiter.resize(view["limits"], choice.fraction)
-            wait_ms_max = (view.get("queue") or {}).get("max_wait_ms")
-            return limiter, float("inf") if wait_ms_max is None else wait_ms_max / 1000
+    # Held leases
 
-    # The end of a lease
+    def extend(self, lease_id: str, ttl_ms: Optional[int], valid_until: float) -> Flow[float]:
+        """Extends a lease and returns its new deadline. Raises :class:`LeaseLost` if the server has ended it."""
+        budget = max(0.0, valid_until - self.clock())
+        # Each attempt gets a third of the time, so that two of three nodes may hang.
+        return _valid_until((yield from self.send(wire.extend(lease_id, ttl_ms), budget, attempts=3)))
 
-    def release(self, lease: LeaseView, feedback: Feedback, trusted_until: float, lost: bool = False) -> Flow[bool]:
+    def report(self, lease: LeaseView, feedback: Feedback) -> Flow[bool]:
+        """Sends feedback about a held lease. Returns False if it was not applied and should go with the release."""
+        budget = min(self.settings.retry_timeout, RELEASE_FOR)
+        while feedback:
+            try:
+                yield from self.send(wire.report(lease.id, feedback.fields()), budget)
+                return True
+            except RateQueueError as error:
+                if not _rejects_feedback(error):
+                    log.debug("feedback for lease %s is left to its release: %s", lease.id, error)
+                    return False
+                feedback = self._reduce(lease, feedback, error)
+        # An older server accepts usage only with a release.
+        return False
+
+    def release(self, lease: LeaseView, feedback: Feedback, valid_until: float, lost: bool = False) -> Flow[bool]:
         """Releases a lease, and returns False if it had already been lost. ``lost`` means that this was already logged.
 
         Never raises, because the work is done. Retries end when the lease expires, unless there is feedback, which the
         server still applies to an expired lease.
         """
-        budget = self.settings.patience
+        budget = self.settings.retry_timeout
         if not feedback:
-            budget = min(budget, max(1.0, trusted_until - self.clock() + 1.0))
+            budget = min(budget, max(1.0, valid_until - self.clock() + 1.0))
+        until = self.clock() + budget
         try:
             return (yield from self._release(lease, feedback, min(budget, RELEASE_FOR), lost))
         except Unavailable as error:
-            if budget > RELEASE_FOR:
-                yield Background(functools.partial(self._release_later, lease, feedback, budget - RELEASE_FOR, lost))
+            start = self.clock() + (error.retry_after or 0.0)
+            if until - start > retry.RESPONSE_TIME_MIN:
+                yield Background(functools.partial(self._release_later, lease, feedback, start, until, lost))
             elif not lost:
                 log.warning(_NOT_RELEASED, lease.id, error)
         return not lost
@@ -378,7 +433,7 @@ class Core:
         level = logging.DEBUG if lost else logging.WARNING
         while True:
             try:
-                response = yield from self.call(wire.release(lease.id, feedback.fields()), seconds, until)
+                response = yield from self.send(wire.release(lease.id, feedback.fields()), seconds, until)
             except LeaseLost as error:
                 if error.code == "lease-not-found":
                     return True
@@ -399,44 +454,40 @@ class Core:
             log.log(level, "lease %s ended before its work did (%s)", lease.id, state)
             return False
 
-    def _release_later(self, lease: LeaseView, feedback: Feedback, seconds: float, lost: bool) -> Flow[None]:
+    def _release_later(
+        self, lease: LeaseView, feedback: Feedback, start: float, until: float, lost: bool
+    ) -> Flow[None]:
+        if start > self.clock():
+            yield Sleep(max(0.0, start - self.clock()))
         try:
-            yield from self._release(lease, feedback, seconds, lost)
+            yield from self._release(lease, feedback, until - start, lost)
         except Unavailable as error:
             log.log(logging.DEBUG if lost else logging.WARNING, _NOT_RELEASED, lease.id, error)
-
-    def report(self, lease: LeaseView, feedback: Feedback) -> Flow[bool]:
-        """Sends feedback about a held lease. Returns False if it was not applied and should go with the release."""
-        while feedback:
-            try:
-                yield from self.call(wire.report(lease.id, feedback.fields()), min(self.settings.patience, RELEASE_FOR))
-                return True
-            except RateQueueError as error:
-                if isinstance(error, LeaseLost) or not _rejects_feedback(error):
-                    log.debug("feedback for lease %s is left to its release: %s", lease.id, error)
-                    return False
-                feedback = self._reduce(lease, feedback, error)
-        # An older server accepts usage only with a release.
-        return False
 
     def _reduce(self, lease: LeaseView, feedback: Feedback, error: RateQueueError) -> Feedback:
         """Returns rejected feedback without its most likely cause, and logs what was dropped."""
         rest = feedback.reduced()
         dropped = " and ".join(name for name in feedback.fields() if name not in rest.fields())
-        if feedback.observed and error.code != wire.FEATURE_NOT_ENABLED:
+        if feedback.observed:
             # The report may name a limit that was removed.
-            self.known.expire_in(lease.resource, 0.0)
+            self.known.invalidate(lease.resource)
         message = "the server rejected the feedback for %s; continuing without %s: %s"
         warn_once(("feedback", lease.resource, dropped), message, lease.resource, dropped, error)
         return rest
 
-    def extend(self, lease_id: str, ttl_ms: Optional[int], trusted_until: float) -> Flow[float]:
-        """Extends a lease once; returns the time until which it may be trusted from now on.
 
-        Raises :class:`LeaseLost` when the server has ended it, any other error when this try failed.
-        """
-        budget = max(0.0, trusted_until - self.clock())
-        # A third of what is left, so that of three nodes two may hang.
-        answer = yield from self.call(wire.extend(lease_id, ttl_ms), budget, part=3)
-        ttl = responses.lease(answer).expires_in
-        return answer.sent + ttl - margin(ttl)
+def _valid_until(response: Response) -> float:
+    ttl = responses.lease(response).expires_in
+    return response.sent + ttl - margin(ttl)
+
+
+def _degraded(request: AcquireRequest, waited: float, free: Optional[Callable[[], None]]) -> Grant:
+    view = LeaseView(f"degraded.{request.key}", request.resource, "held", 0, {}, float("inf"), waited, 0, 0.0)
+    return Grant(view, float("inf"), degraded=True, free=free)
+
+
+def _rejects_feedback(error: RateQueueError) -> bool:
+    """Returns True if the request might succeed with less feedback."""
+    if isinstance(error, (LeaseLost, AuthError)):
+        return False
+    return not isinstance(error, Unavailable) or error.code == wire.FEATURE_NOT_ENABLED

@@ -41,12 +41,19 @@ class LimitsCache:
         """Caches a response if it is a resource, and ignores it otherwise."""
         if isinstance(view.get("name"), str) and isinstance(view.get("limits"), dict):
             with self._lock:
-                self._entries.keep(view["name"], (self._clock() + FRESH_FOR, view))
+                self._entries.store(view["name"], (self._clock() + FRESH_FOR, view))
 
     def expire_in(self, resource: str, seconds: float) -> None:
         """Sets when the resource is read again, and keeps its last known definition."""
         with self._lock:
-            self._entries.keep(resource, (self._clock() + seconds, self._entries.get(resource, (0.0, None))[1]))
+            self._entries.store(resource, (self._clock() + seconds, self._entries.get(resource, (0.0, None))[1]))
+
+    def invalidate(self, resource: str) -> None:
+        """Schedules an early refresh. The delay keeps a server that rejects every report from being read every time."""
+        with self._lock:
+            if resource in self._entries:
+                expires, view = self._entries[resource]
+                self._entries[resource] = (min(expires, self._clock() + RETRY_AFTER), view)
 
     def claim_refresh(self, resource: str) -> bool:
         """Returns True to exactly one caller when the resource is unknown or stale."""
@@ -54,5 +61,5 @@ class LimitsCache:
             expires, view = self._entries.get(resource, (float("-inf"), None))
             if self._clock() < expires:
                 return False
-            self._entries.keep(resource, (self._clock() + RETRY_AFTER, view))
+            self._entries.store(resource, (self._clock() + RETRY_AFTER, view))
             return True

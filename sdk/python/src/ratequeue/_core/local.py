@@ -1,8 +1,7 @@
-"""The limiter within this process, sized as a fraction of the last known limits, or of those that were given.
+"""The in-process limiter behind ``on_unavailable=local(fraction)``.
 
-It stands in while no node can be reached and the caller chose ``on_unavailable=local(fraction)``. Each process keeps to
-its own part, so ``fraction`` is 1 / (number of processes) for the whole to keep within the limits. A part of a rate is at
-most ``quota * fraction`` in any window; a bucket is treated as such a window too, which is stricter.
+Each process enforces its own share of the limits, so ``fraction`` should be 1 / (number of processes). A rate admits at most
+``quota * fraction`` in any window. A token bucket is treated as such a window too, which is stricter.
 """
 
 from __future__ import annotations
@@ -16,32 +15,32 @@ from fractions import Fraction
 from typing import Any, Optional, Union
 
 from ..errors import ConfigurationError
+from .log import warn_once
 from .resource import LimitSettings
 from .wire import Load, is_number
 
 DENOMINATOR_MAX = 10**9
-POLL = 0.05
-"""Seconds between two looks at a concurrency limit."""
+POLL_INTERVAL = 0.05
+"""Seconds between checks of an exhausted concurrency limit."""
 
 
 @dataclass(frozen=True)
 class Local:
-    """Fraction of the limits that this process may use by itself; made by :func:`local`."""
+    """The share of the limits that this process may use. Created by :func:`local`."""
 
     fraction: Fraction
     limits: Optional[Mapping[str, Mapping[str, Any]]] = field(default=None, hash=False)
 
 
 def local(fraction: Union[float, Fraction], limits: Optional[Mapping[str, LimitSettings]] = None) -> Local:
-    """Returns a value for ``on_unavailable``: limit in this process to a fraction (over 0, at most 1) of the last known limits.
+    """Returns an ``on_unavailable`` value that enforces a fraction (over 0, at most 1) of the limits in this process.
 
-    Take 1 / (number of processes); a float counts as the fraction with a denominator of up to 10**9 that is nearest to it, so that
-    ``1 / 49`` of 49 is 1. ``limits`` are those of the resource, as :meth:`ratequeue.Resources.put` takes them: they count until a
-    node has said what the limits are, so that a process can start while no node decides. While none are known, or the part of
-    one of them is less than the load, the call fails as with ``"deny"``.
+    Use 1 / (number of processes). A float is rounded to the nearest fraction with a denominator of at most 10**9, so ``1 / 49`` of
+    49 is 1. ``limits``, in the form of :meth:`ratequeue.Resources.put`, apply until the server's are known, which lets a process
+    start during an outage. If no limits are known, or the load exceeds the share of one, the acquire fails as with ``"deny"``.
     """
     if not is_number(fraction) or not 0 < fraction <= 1:
-        raise ConfigurationError(f"local: the fraction is {fraction!r}: give a number over 0 and at most 1")
+        raise ConfigurationError(f"local: the fraction is {fraction!r}: expected a number over 0 and at most 1")
     return Local(Fraction(fraction).limit_denominator(DENOMINATOR_MAX), _checked(limits))
 
 
@@ -49,18 +48,29 @@ def _checked(limits: Optional[Mapping[str, Any]]) -> Optional[Mapping[str, Mappi
     if limits is None:
         return None
     for name, limit in limits.items() if isinstance(limits, Mapping) and limits else [("", {})]:
-        limit = limit if isinstance(limit, Mapping) else {}
-        kind = limit.get("kind")
-        needed = {"rate": ("quota", "window_ms"), "concurrency": ("quota",)}.get(str(kind), ())
-        if not needed or not all(isinstance(limit.get(key), int) for key in needed):
+        if not _is_supported(limit):
             raise ConfigurationError(
-                f"local: limits[{name!r}] is {limit!r}: give them as in resources.put: kind and quota, and window_ms for a rate"
+                f"local: limits[{name!r}] is {limit!r}: expected kind and quota, and window_ms for a rate"
             )
     return {name: dict(limit) for name, limit in limits.items()}
 
 
+def _is_supported(limit: Any) -> bool:
+    kind = limit.get("kind") if isinstance(limit, Mapping) else None
+    required = {"rate": ("quota", "window_ms"), "concurrency": ("quota",)}.get(str(kind), ())
+    return bool(required) and all(isinstance(limit.get(key), int) for key in required)
+
+
+def supported(resource: str, limits: Mapping[str, Any]) -> Mapping[str, Mapping[str, Any]]:
+    """Returns the limits that can be enforced locally. A newer server may have kinds that this client does not know."""
+    for name, limit in limits.items():
+        if not _is_supported(limit):
+            warn_once(("kind", resource, name), "local() ignores limit %s of %s, whose kind is unknown", name, resource)
+    return {name: limit for name, limit in limits.items() if _is_supported(limit)}
+
+
 def cost(limit: Mapping[str, Any], load: Load) -> int:
-    """Returns the cost of a load in units of a limit, as the server counts it."""
+    """Returns the cost of a load for a limit, as the server computes it."""
     kind = limit.get("cost") or ("one" if limit["kind"] == "concurrency" else "load")
     if kind == "one":
         return 1
@@ -86,14 +96,14 @@ class _Limit:
         return bool(self.view["kind"] == "rate")
 
     def wait(self, amount: int, now: float) -> float:
-        """Returns the seconds until an amount may fit; 0 if it fits now, infinity if it never does."""
+        """Returns the seconds until an amount may fit: 0 if it fits now, and infinity if it never will."""
         if amount > self.quota:
             return float("inf")
         while self._charges and self._charges[0][0] <= now - self.window:
             self.used -= self._charges.popleft()[1]
         if self.used + amount <= self.quota:
             return 0.0
-        return self._charges[0][0] + self.window - now if self.is_rate else POLL
+        return self._charges[0][0] + self.window - now if self.is_rate else POLL_INTERVAL
 
     def charge(self, amount: int, now: float) -> None:
         self.used += amount
@@ -106,11 +116,11 @@ class _Limit:
 
 
 Charged = list[tuple[_Limit, int]]
-"""Amounts that an acquire charged, by limit."""
+"""The amount that an acquire charged to each limit."""
 
 
 class LocalLimiter:
-    """The limits of one resource, in this process. Safe for threads."""
+    """The local share of the limits of one resource. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -118,7 +128,7 @@ class LocalLimiter:
         self._freed: deque[Charged] = deque()
 
     def resize(self, limits: Mapping[str, Mapping[str, Any]], fraction: Fraction) -> None:
-        """Adopts the last known limits. Those that keep their name and kind keep what is in use."""
+        """Applies new limits. A limit with the same name and kind keeps its usage."""
         with self._lock:
             before, self._limits = self._limits, {}
             for name, view in limits.items():
@@ -129,7 +139,7 @@ class LocalLimiter:
                 self._limits[name] = limit
 
     def acquire(self, load: Load, now: float) -> tuple[float, Charged]:
-        """Charges all limits and returns 0, or charges none and returns the seconds until another try is worth it."""
+        """Charges all limits and returns 0, or charges none and returns the seconds to wait before a retry."""
         with self._lock:
             while self._freed:
                 for limit, amount in self._freed.popleft():
@@ -143,8 +153,8 @@ class LocalLimiter:
             return 0.0, costs
 
     def release(self, charged: Charged) -> None:
-        """Frees what an acquire charged, also when the limits have changed since.
+        """Releases a charge, even if the limits have changed since.
 
-        Takes no lock: the lease may be collected while this thread holds it.
+        Lock-free, because a lease may be finalized while this thread holds the lock.
         """
         self._freed.append(charged)

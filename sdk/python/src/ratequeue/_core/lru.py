@@ -1,4 +1,4 @@
-"""A map with a maximum size."""
+"""A bounded map."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ V = TypeVar("V")
 
 
 class LruMap(OrderedDict[str, V]):
-    """A map of at most ``most`` keys, which forgets those that were set least recently. Takes no lock."""
+    """A map that evicts the least recently stored key beyond ``capacity``. Not thread-safe."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, capacity: int) -> None:
         super().__init__()
-        self._most = most
+        self._capacity = capacity
 
-    def keep(self, key: str, value: V) -> None:
+    def store(self, key: str, value: V) -> None:
         self[key] = value
         self.move_to_end(key)
-        if len(self) > self._most:
+        if len(self) > self._capacity:
             self.popitem(last=False)

@@ -1,4 +1,4 @@
-"""Types of a resource, for type checkers. Nothing is checked here at run time: the server knows what it allows."""
+"""Static types for resource definitions. Only the server validates them at run time."""
 
 from __future__ import annotations
 
@@ -9,44 +9,45 @@ from typing import Literal, Optional, TypedDict
 class _Limit(TypedDict):
     kind: Literal["rate", "concurrency"]
     quota: int
-    """Units in a window, or held at once."""
+    """Units per window, or units held at the same time."""
 
 
 class LimitSettings(_Limit, total=False):
-    """One limit of a resource. The server chooses what is left out."""
+    """One limit of a resource. Omitted fields take the server's defaults."""
 
     window_ms: int
-    """Length of the window of a rate, in milliseconds; required there."""
+    """Window length in milliseconds. Required for a rate."""
     algorithm: Literal["sliding_window", "token_bucket"]
     burst: int
-    """Units that a full token bucket holds."""
+    """Capacity of a token bucket."""
     overdraft: bool
     """Grants a load above ``burst`` (up to ``quota``) when the bucket is full, and leaves the bucket in debt."""
     cost: str
-    """Cost of an acquire: ``"one"``, ``"load"``, or the name of a dimension of its load."""
+    """The charge per acquire: ``"one"``, ``"load"``, or the name of a dimension of the load."""
     true_up: Literal["both", "debit_only", "none"]
-    """Direction in which the reported usage corrects a rate."""
+    """The directions in which reported usage corrects a rate."""
 
 
 class QueueSettings(TypedDict, total=False):
-    """The ``queue`` of a resource. The server chooses what is left out; older servers refuse what they do not know."""
+    """The ``queue`` of a resource. Omitted fields take the server's defaults and are not sent."""
 
     max_waiting: int
-    """Callers that may wait at most; 10,000 unless it was set."""
+    """Maximum number of waiters (default 10,000)."""
     max_wait_ms: int
-    """Longest wait, in milliseconds; 60,000 unless it was set."""
+    """Maximum wait in milliseconds (default 60,000)."""
     claim_ms: int
-    """Time for which a granted lease is kept for a caller that was silent at that moment: 0 to 60,000 milliseconds; 5,000 unless it
-    was set. A lease that is not claimed in time lapses; with 0, silent callers are passed over."""
+    """Milliseconds within which a disconnected waiter must claim its grant before it lapses: 0 to 60,000 (default 5,000).
+    With 0, disconnected waiters are skipped.
+    """
 
 
 class LeaseSettings(TypedDict, total=False):
-    """Times to live of the leases of a resource: from 1 millisecond to 31 days."""
+    """The TTLs of leases, from 1 millisecond to 31 days."""
 
     default_ttl_ms: int
-    """Time to live of a lease that does not name one; 60,000 unless it was set."""
+    """TTL of an acquire that specifies none (default 60,000)."""
     max_ttl_ms: int
-    """Longest time to live; 900,000 unless it was set."""
+    """Maximum TTL (default 900,000)."""
 
 
 class FeedbackSettings(TypedDict, total=False):
@@ -63,17 +64,17 @@ class _Resource(TypedDict):
 
 
 class ResourceSettings(_Resource, total=False):
-    """A resource, as it is put. The server chooses what is left out."""
+    """A resource definition. Omitted fields take the server's defaults."""
 
     placement: str
-    """Region that decides about it, or ``"global"``."""
+    """The region that owns the resource, or ``"global"``."""
     queue: QueueSettings
     lease: LeaseSettings
     feedback: FeedbackSettings
 
 
 class LimitChanges(TypedDict, total=False):
-    """Changes of one limit; None restores the server's choice."""
+    """Changes to one limit. None restores the server's default."""
 
     kind: Literal["rate", "concurrency"]
     quota: int
@@ -86,7 +87,7 @@ class LimitChanges(TypedDict, total=False):
 
 
 class ResourceChanges(TypedDict, total=False):
-    """Changes of a resource, as a JSON merge patch: what is left out stays, a limit that is None is removed."""
+    """A JSON merge patch for a resource. Omitted fields are unchanged, and a limit set to None is removed."""
 
     limits: Mapping[str, Optional[LimitChanges]]
     queue: Optional[QueueSettings]

@@ -1,4 +1,4 @@
-"""Reads answers of nodes: leases, pages of lists, and errors."""
+"""Parsers for responses. They ignore unknown fields and tolerate unknown states and error codes."""
 
 from __future__ import annotations
 
@@ -14,40 +14,41 @@ from ..errors import (
     LeaseLost,
     LoadTooLarge,
     NotFound,
+    Paused,
     QueueFull,
     RateQueueError,
     Rejected,
     Unavailable,
     WaitTimeout,
 )
-from .wire import Response, foreign, is_number
+from .wire import DURATION_MS_MAX, FEATURE_NOT_ENABLED, Response, is_number, not_a_node
 
-# Codes of passing failures that had no effect.
 OVERLOADED = "too-many-requests"
-NOTHING_HAPPENED = ("no-quorum", "feature-not-enabled", "storage-full", OVERLOADED)
-# Codes after which an acquire has no lease: it has ended, or there never was one.
-ENDS = (
+NO_EFFECT = ("no-quorum", FEATURE_NOT_ENABLED, "storage-full", OVERLOADED)
+"""Codes of transient failures that had no effect."""
+NO_LEASE = (
     "lease-ended",
     "lease-expired",
     "lease-not-held",
     "lease-not-found",
     "limit-exceeded",
     "load-exceeds-capacity",
+    "paused",
     "queue-full",
     "resource-deleted",
     "resource-not-found",
     "wait-timeout",
 )
+"""Codes after which an acquire certainly has no lease."""
 
 
 @dataclass(frozen=True)
 class LeaseView:
-    """A lease as a node shows it; times in seconds."""
+    """A waiting or held lease, as a node reported it. Times are in seconds."""
 
     id: str
     resource: str
     state: str
-    """``"waiting"``, ``"held"``, or how it ended: see :attr:`LeaseLost.state`."""
     fencing_token: int
     charged: Mapping[str, int]
     expires_in: float
@@ -56,18 +57,15 @@ class LeaseView:
     retry_after: float
 
 
-def lease(answer: Response) -> LeaseView:
-    """Reads a lease that waits or is held.
-
-    Raises :class:`LeaseLost` when it has ended in any way, and :class:`RateQueueError` when the answer is no lease.
-    """
-    body = answer.json()
+def lease(response: Response) -> LeaseView:
+    """Parses a lease. Raises :class:`LeaseLost` if it has ended, and :class:`RateQueueError` for any other body."""
+    body = response.json()
     try:
         state = body["state"]
         if not isinstance(state, str):
             raise TypeError
         if state not in ("waiting", "held"):
-            raise ended(f"{body['resource']}: the lease has ended.", "lease-ended", state, answer.status, None)
+            raise _lease_lost(f"{body['resource']}: the lease has ended.", "lease-ended", state, response.status, None)
         return LeaseView(
             id=body["id"],
             resource=body["resource"],
@@ -80,70 +78,62 @@ def lease(answer: Response) -> LeaseView:
             retry_after=body.get("retry_after_ms", 0) / 1000,
         )
     except (KeyError, TypeError, AttributeError) as error:
-        raise foreign(answer) from error
+        raise not_a_node(response) from error
 
 
-def release_state(answer: Response) -> Optional[str]:
-    """Reads the state in which a release found or left its lease; None when the answer does not contain it."""
-    try:
-        body = json.loads(answer.content)
-    except ValueError:
-        return None
-    return _text(body.get("state")) if isinstance(body, dict) else None
+def release_state(response: Response) -> Optional[str]:
+    """Returns the final state of a released lease, or None if the response has none."""
+    return _text(_object(response).get("state"))
 
 
-def _text(value: Any) -> Optional[str]:
-    return value if isinstance(value, str) else None
+def warnings(response: Response) -> list[str]:
+    """Returns the warnings in a successful response."""
+    # Most responses have none, and need not be parsed twice.
+    found = _object(response).get("warnings") if b'"warnings"' in response.content else None
+    return [text for text in found if isinstance(text, str)] if isinstance(found, list) else []
 
 
-def view(answer: Response) -> dict[str, Any]:
-    """Reads an object. Raises :class:`RateQueueError` when the answer is none."""
-    body = answer.json()
+def view(response: Response) -> dict[str, Any]:
+    """Parses a JSON object or an empty body. Raises :class:`RateQueueError` for anything else."""
+    body = response.json()
     if body is None:
         return {}
     if not isinstance(body, dict):
-        raise foreign(answer)
+        raise not_a_node(response)
     return body
 
 
-def page(answer: Response) -> tuple[list[dict[str, Any]], Optional[str]]:
-    """Reads a page of a list, and the cursor of the next one. Raises :class:`RateQueueError` when the answer is no page."""
-    body = view(answer)
+def page(response: Response) -> tuple[list[dict[str, Any]], Optional[str]]:
+    """Parses a page of a list into its items and the next cursor. Raises :class:`RateQueueError`."""
+    body = view(response)
     items, cursor = body.get("items"), body.get("next_cursor")
     if not isinstance(items, list) or not (cursor is None or isinstance(cursor, str)):
-        raise foreign(answer)
+        raise not_a_node(response)
     return items, cursor
 
 
-_ONE_CALL = "Leave idempotency_key out, or use each key for one acquire only."
 _ADVICE = {
-    "unauthenticated": "Give api_key, or set RATEQUEUE_API_KEY.",
-    "forbidden": "Use an API key that allows this.",
+    "unauthenticated": "Pass api_key or set RATEQUEUE_API_KEY.",
+    "forbidden": "Use an API key with the required scope.",
     "load-exceeds-capacity": "Split the work into smaller loads, or raise the limit.",
-    "lease-ended": "Acquire again, with a new idempotency_key if you gave one.",
-    "lease-expired": "Stop the work, and acquire again. If it happens often, give a longer ttl.",
+    "lease-ended": "Acquire again, with a new idempotency_key if you passed one.",
+    "lease-expired": "Stop the work and acquire again. If this happens often, use a longer ttl.",
 }
-# Replaces the server's own text, which is about its HTTP API. All other texts of the server end with what to do.
-_SAID_HERE = {
-    "resource-not-found": "There is no such resource. Create it with client.resources.put.",
-    "limit-exceeded": "Not now, and the call does not wait. Give a timeout to wait in the queue, or try again after retry_after.",
-    "queue-full": "Not now, and the queue is full. Try again after retry_after, or raise queue.max_waiting of the resource.",
-    "wait-timeout": "It was not granted in time. Give a longer timeout, or raise queue.max_wait_ms of the resource.",
+_ADVICE_BY_STATE = {
+    "cancelled": "Acquire again. Unless it was released, this process was silent for 15 s or more.",
+    "lapsed": "Acquire again. It was granted while this process was disconnected, and not claimed within queue.claim_ms.",
+    "released": "Omit idempotency_key, or use each key for one acquire only.",
 }
-# What to do about a lease that has ended, by its state.
-_ADVICE_ENDED = {
-    "cancelled": "Acquire again. If nobody released it, this process was silent for 15 s or more.",
-    "lapsed": "Acquire again. It was granted while this process was silent, for longer than the resource's queue.claim_ms.",
-    "released": _ONE_CALL,
+# The server's details for these codes refer to the HTTP API, so they are replaced.
+_DETAILS = {
+    "resource-not-found": "The resource does not exist. Create it with client.resources.put.",
+    "limit-exceeded": "The load cannot be granted now and timeout is 0. Set a timeout to wait, or try again after retry_after.",
+    "paused": "The resource is paused and timeout is 0. Set a timeout to wait, or try again after retry_after.",
+    "queue-full": "The queue is full. Try again after retry_after, or raise the resource's queue.max_waiting.",
+    "wait-timeout": "The lease was not granted in time. Use a longer timeout, or raise the resource's queue.max_wait_ms.",
 }
-_BLOCKED = {
-    "limit-exceeded": Rejected,
-    "queue-full": QueueFull,
-    "wait-timeout": WaitTimeout,
-}
-_KINDS: dict[str, type[RateQueueError]] = {
-    "unauthenticated": AuthError,
-    "forbidden": AuthError,
+_BLOCKED = {"limit-exceeded": Rejected, "paused": Paused, "queue-full": QueueFull, "wait-timeout": WaitTimeout}
+_BY_CODE: dict[str, type[RateQueueError]] = {
     "load-exceeds-capacity": LoadTooLarge,
     "lease-ended": LeaseLost,
     "lease-expired": LeaseLost,
@@ -157,82 +147,83 @@ _KINDS: dict[str, type[RateQueueError]] = {
 }
 
 
-def error(answer: Response) -> RateQueueError:
-    """Builds the error of a failed call from its answer."""
-    problem = _problem(answer)
+def error(response: Response) -> RateQueueError:
+    """Converts an error response to an exception. An unknown code is classified by its status."""
+    problem, status = _problem(response), response.status
     if problem is None:
-        if _is_gateway(answer.status):
-            return Unavailable(f"{answer.url} answered {answer.status} in place of a node", status=answer.status)
-        return foreign(answer)
+        if _is_gateway_failure(status):
+            return Unavailable(f"a gateway at {response.url} responded with status {status}", status=status)
+        return not_a_node(response)
 
     code: str = problem["code"]
-    state = "expired" if code == "lease-expired" else _text(problem.get("state"))
-    about = f"{problem['resource']}: " if problem.get("resource") else ""
+    prefix = f"{problem['resource']}: " if problem.get("resource") else ""
     violated = tuple(problem.get("violated") or ())
-    text = _SAID_HERE.get(code) or problem.get("detail") or problem.get("title") or code
-    if violated:
-        text = f"{text} In the way: {', '.join(violated)}."
+    text = f"{prefix}{_DETAILS.get(code) or problem.get('detail') or problem.get('title') or code}"
+    if violated and code != "paused":
+        text = f"{text} Blocked by: {', '.join(violated)}."
 
-    status, request = answer.status, problem.get("request_id")
-    if _KINDS.get(code) is LeaseLost:
-        return ended(f"{about}{text}", code, state, status, request)
+    if _BY_CODE.get(code) is LeaseLost:
+        state = "expired" if code == "lease-expired" else _text(problem.get("state"))
+        return _lease_lost(text, code, state, status, problem.get("request_id"))
 
-    message = " ".join(filter(None, [f"{about}{text}", _ADVICE.get(code), f"({code})"]))
-    if code in _BLOCKED:
-        after = problem.get("retry_after_ms")
-        return _BLOCKED[code](
-            message,
-            retry_after=None if after is None else after / 1000,
-            violated=violated,
-            code=code,
-            status=status,
-            request_id=request,
-        )
-
-    if status >= 500 or code == OVERLOADED:
-        return Unavailable(message, no_effect=code in NOTHING_HAPPENED, code=code, status=status, request_id=request)
-    if status == 429:
-        # A code of a later version. With this status it is a refusal for now.
-        return Rejected(message, code=code, status=status, request_id=request)
-
-    kind = _KINDS.get(code, ConfigurationError)
-    return kind(message, code=code, status=status, request_id=request)
+    message = " ".join(filter(None, [text, _ADVICE.get(code), f"({code})"]))
+    common: dict[str, Any] = {"code": code, "status": status, "request_id": problem.get("request_id")}
+    retry_after = _retry_after(response, problem)
+    if code not in _BLOCKED and (status >= 500 or code == OVERLOADED):
+        delay = retry_after if code == OVERLOADED else None
+        return Unavailable(message, no_effect=code in NO_EFFECT, retry_after=delay, **common)
+    if code in _BLOCKED or status == 429:
+        return _BLOCKED.get(code, Rejected)(message, retry_after=retry_after, violated=violated, **common)
+    return _BY_CODE.get(code, AuthError if status in (401, 403) else ConfigurationError)(message, **common)
 
 
-def ended(text: str, code: str, state: Optional[str], status: int, request_id: Optional[str]) -> LeaseLost:
-    """Builds the error of a lease that has ended."""
-    advice, known = _ADVICE.get(code), code
-    if code == "lease-ended" and state is not None:
-        advice, known = _ADVICE_ENDED.get(state, advice), f"{code}, {state}"
-    message = " ".join(filter(None, [text, advice, f"({known})"]))
-    return LeaseLost(message, state=state, code=code, status=status, request_id=request_id)
-
-
-def repeatable(failure: RateQueueError) -> bool:
-    """Tells whether the same call with the same key may be sent to the next node."""
-    return isinstance(failure, Unavailable)
+def is_problem(response: Response) -> bool:
+    """Returns True for an error response from a node, as opposed to one from a gateway."""
+    return _problem(response) is not None
 
 
 def from_gateway(failure: RateQueueError) -> bool:
-    """Tells whether a gateway answered in place of a node."""
-    return failure.code is None and failure.status is not None and _is_gateway(failure.status)
+    """Returns True if a gateway responded in place of a node."""
+    return failure.code is None and failure.status is not None and _is_gateway_failure(failure.status)
 
 
-def _is_gateway(status: int) -> bool:
-    # 408: the gateway did not get the whole call in time.
+def _lease_lost(text: str, code: str, state: Optional[str], status: int, request_id: Optional[str]) -> LeaseLost:
+    advice, label = _ADVICE.get(code), code
+    if code == "lease-ended" and state is not None:
+        advice, label = _ADVICE_BY_STATE.get(state, advice), f"{code}, {state}"
+    message = " ".join(filter(None, [text, advice, f"({label})"]))
+    return LeaseLost(message, state=state, code=code, status=status, request_id=request_id)
+
+
+def _is_gateway_failure(status: int) -> bool:
+    # A gateway sends 408 when it did not receive the whole request in time.
     return status >= 500 or status == 408
 
 
-def _problem(answer: Response) -> Optional[dict[str, Any]]:
-    try:
-        problem = json.loads(answer.content)
-    except ValueError:
-        return None
-    if not isinstance(problem, dict) or not isinstance(problem.get("code"), str):
-        return None
+def _retry_after(response: Response, problem: Mapping[str, Any]) -> Optional[float]:
+    ms, header = problem.get("retry_after_ms"), response.headers.get("retry-after", "")
+    if ms is None and header.isascii() and header.isdigit():
+        ms = float(header) * 1000
+    return min(ms, DURATION_MS_MAX) / 1000 if ms is not None and ms >= 0 else None
+
+
+def _problem(response: Response) -> Optional[dict[str, Any]]:
+    problem = _object(response)
     after, violated = problem.get("retry_after_ms"), problem.get("violated")
-    if after is not None and not is_number(after):
+    if not isinstance(problem.get("code"), str) or (after is not None and not is_number(after)):
         return None
     if violated is not None and not (isinstance(violated, list) and all(isinstance(name, str) for name in violated)):
         return None
     return problem
+
+
+def _object(response: Response) -> dict[str, Any]:
+    try:
+        body = json.loads(response.content)
+    except ValueError:
+        return {}
+    return body if isinstance(body, dict) else {}
+
+
+def _text(value: Any) -> Optional[str]:
+    return value if isinstance(value, str) else None

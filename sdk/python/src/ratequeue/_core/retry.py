@@ -1,207 +1,165 @@
-"""The retry policy: which node is asked next, when, and until when. It does no I/O and has no clock: flows yield effects.
+"""The retry policy: which node to try next, when, and for how long.
 
-A *flow* is a generator. It yields an effect (:class:`Send`, :class:`Pause`, :class:`Progress`, :class:`Background`) and is
-sent its result. The clients carry it out, one with blocking calls and one with asyncio, so that decisions are made in one place.
-
-The rules are those of the Rust client, and in the table of ``sdk/conformance``: one key for the whole life of a call; on a
-connection that fails, on every 5xx, also of a gateway, and on ``too-many-requests``, the same call goes to the next node, which
-is not to hold it open when no answer came; once a try may have had an effect, the call may have; pauses double and are spread by
-chance; the leader that an answer names is asked first from then on, about the same subject (see :mod:`ratequeue._nodes`). A call
-that broke off while it was held open is another matter, see :class:`Cut`.
+The rules are shared with the other clients and listed in ``sdk/conformance``. A request keeps its idempotency key. After a
+transport failure, any 5xx or ``too-many-requests``, it goes to the next node, with exponential backoff and jitter. Once one
+attempt may have taken effect, the whole request may have.
 """
 
 from __future__ import annotations
 
 import random
 from collections.abc import Generator
-from dataclasses import dataclass
-from typing import Any, Callable, Optional, TypeVar, Union
+from typing import Callable, Optional
 
 from ..errors import RateQueueError, Unavailable
 from . import responses
+from .effects import Flow, Send, Sleep
 from .nodes import Nodes
 from .wire import NoResponse, Request, Response
 
-PAUSE_MIN = 0.02
-PAUSE_MAX = 1.0
-TRY_TIMEOUT = 4.0
-"""Seconds that one try may take beyond the time for which the server holds the call open."""
-TRY_TIMEOUT_MIN = 0.05
-ANSWER_TIME_MIN = 0.2
-"""Seconds that one try has at least, unless less is left. One that is late and had no more tells nothing of its node."""
-
-
-@dataclass(frozen=True)
-class Send:
-    """Effect: send this call to this node. The result is an :class:`Answer` or a :class:`NoAnswer`."""
-
-    url: str
-    call: Request
-    timeout: float
-
-
-@dataclass(frozen=True)
-class Sleep:
-    """Effect: wait so many seconds."""
-
-    seconds: float
-
-
-@dataclass(frozen=True)
-class Progress:
-    """Effect: tell the caller its place in the queue."""
-
-    position: int
-    retry_after: float
-
-
-@dataclass(frozen=True)
-class Background:
-    """Effect: carry a flow out in the background, and go on at once."""
-
-    make: Callable[[], Generator[Any, Any, Any]]
-    """Makes the flow. It is called again when the flow was broken off with its loop, and starts over."""
+BACKOFF_MIN = 0.02
+BACKOFF_MAX = 1.0
+ATTEMPT_TIMEOUT = 4.0
+"""Seconds that one attempt may take, in addition to its long poll."""
+ATTEMPT_TIMEOUT_MIN = 0.05
+RESPONSE_TIME_MIN = 0.2
+"""Shortest timeout of an attempt, unless less time is left. Such a short timeout says nothing about the node."""
+HUNG_AFTER = 0.5
+"""Seconds beyond its long poll after which a cancelled attempt marks its node as unresponsive."""
 
 
 class PollInterrupted(Exception):
-    """A call that was held open broke off after ``lived`` seconds: its connection ended, or a gateway answered for the node.
+    """A long poll ended after ``lived`` seconds, because its connection closed or a gateway responded.
 
-    It says nothing about the node: a load balancer that cuts idle calls does that. So the node stays where it is in the order, no
-    budget is spent, and a caller that waits asks again.
+    Load balancers do this to idle requests, so it does not count against the node or the retry budget.
     """
 
     def __init__(self, url: str, lived: float) -> None:
-        super().__init__(f"the call to {url} was cut after {lived:.3g} s")
+        super().__init__(f"the long poll to {url} was interrupted after {lived:.3g} s")
         self.url = url
         self.lived = lived
 
 
-Effect = Union[Send, Sleep, Progress, Background]
-Reply = Union[Response, NoResponse, None]
-T = TypeVar("T")
-Flow = Generator[Effect, Reply, T]
-
-
-def pauses(spread: Callable[[float, float], float] = random.uniform) -> Generator[float, None, None]:
-    """Yields pauses that double up to a maximum, each spread by half of itself."""
-    pause = PAUSE_MIN
+def backoff(jitter: Callable[[float, float], float] = random.uniform) -> Generator[float, None, None]:
+    """Yields delays that double up to a maximum, each with 50 % jitter."""
+    delay = BACKOFF_MIN
     while True:
-        yield pause * spread(0.5, 1.5)
-        pause = min(pause * 2, PAUSE_MAX)
+        yield delay * jitter(0.5, 1.5)
+        delay = min(delay * 2, BACKOFF_MAX)
 
 
-HUNG_AFTER = 0.5
-"""Seconds, beyond those for which it was held open, after which a try that is given up counts against its node."""
+def attempt_timeout(left: float, hold: float, attempts: int = 2) -> float:
+    """Returns the timeout of one attempt: a share of the time left, so that other nodes can still be tried."""
+    return hold + min(ATTEMPT_TIMEOUT, max(left / attempts, RESPONSE_TIME_MIN), left)
 
 
-def try_timeout(left: float, hold: float, part: int = 2) -> float:
-    """Returns the seconds that one try may take: a part of what is left, so that other nodes can be tried in the rest."""
-    return hold + min(TRY_TIMEOUT, max(left / part, ANSWER_TIME_MIN), left)
-
-
-def call(
+def send(
     nodes: Nodes,
     request: Request,
     budget: float,
     clock: Callable[[], float],
     until: float = float("inf"),
-    part: int = 2,
+    attempts: int = 2,
 ) -> Flow[Response]:
-    """Makes one call, at one node after the other, until one decides it.
+    """Sends a request to one node after another, until one completes it.
 
-    ``budget`` is in seconds, and does not count the time for which the server holds the call open; ``until`` is a time by
-    the clock at which it ends in any case. Raises what the answer means, :class:`Cut`, or :class:`Unavailable` when the time is up.
+    ``budget`` is in seconds and excludes the long poll. ``until`` is an absolute deadline. Raises the error in the response,
+    :class:`PollInterrupted`, or :class:`Unavailable` when time runs out.
     """
     began = clock()
     deadline = min(began + request.hold + budget, until)
     left = budget
-    pause = pauses()
+    delays = backoff()
     untried = set(nodes.urls)
 
-    # The last failure that a node answered: it tells more than the silence of another node.
-    said: Optional[RateQueueError] = None
-    # What the last try came to that had time for an answer.
+    # The last error from a node, which explains more than the silence of another one.
+    reported: Optional[RateQueueError] = None
+    # The result of the last attempt that had enough time for a response.
     last: Optional[RateQueueError] = None
-    # Once one try may have had an effect, the call as a whole may have.
-    no_effect = True
+    no_effect, connected = True, False
 
     while True:
         url = nodes.first(request.subject)
         untried.discard(url)
-        seconds = min(try_timeout(left, request.hold, part), until - clock())
+        timeout = min(attempt_timeout(left, request.hold, attempts), until - clock())
 
         sent = clock()
         try:
-            reply = yield Send(url, request, max(seconds, TRY_TIMEOUT_MIN))
+            reply = yield Send(url, request, max(timeout, ATTEMPT_TIMEOUT_MIN))
         except GeneratorExit:
             if clock() - sent >= request.hold + HUNG_AFTER:
-                nodes.silent(url, clock())
+                nodes.unresponsive(url, clock())
             raise
 
-        failure: RateQueueError
         if isinstance(reply, Response):
-            nodes.answered(url)
+            nodes.responded(url)
             nodes.prefer(request.subject, reply.leader, clock())
             if reply.status < 300:
                 return reply
-            failure = said = responses.error(reply)
-            if not responses.repeatable(failure) or failure.code in request.final_codes:
-                failure._unclear = not no_effect
+            failure = reported = responses.error(reply)
+            if not isinstance(failure, Unavailable) or failure.code in request.final_codes:
+                failure._outcome_unknown = not no_effect
                 raise failure
             if request.hold and responses.from_gateway(failure):
                 raise PollInterrupted(url, clock() - sent)
-            nothing_happened = isinstance(failure, Unavailable) and failure.no_effect
+            connected = True
             nodes.move_on(request.subject, url)
         else:
             assert isinstance(reply, NoResponse)
-            if request.hold and not reply.unsent and not reply.late:
+            if request.hold and not reply.unsent and not reply.timed_out:
                 raise PollInterrupted(url, clock() - sent)
-            failure = Unavailable(f"{url} did not answer: {reply.reason}", no_effect=reply.unsent)
-            if reply.unsecured:
-                said = failure
-            nothing_happened = reply.unsent
-            nodes.silent(url, clock())
+            problem = f"Cannot connect to {url}" if reply.unsent else f"No response from {url}"
+            failure = Unavailable(f"{problem}: {reply.reason}", no_effect=reply.unsent)
+            if reply.tls_failed:
+                reported = failure
+            nodes.unresponsive(url, clock())
             if not reply.unsent:
-                request = request.again or request
+                connected = True
+                request = request.without_hold or request
 
-        no_effect = no_effect and nothing_happened
-        had_no_time = isinstance(reply, NoResponse) and reply.late and seconds <= request.hold + ANSWER_TIME_MIN
-        if last is None or not had_no_time:
+        no_effect = no_effect and failure.no_effect
+        too_short = isinstance(reply, NoResponse) and reply.timed_out and timeout <= request.hold + RESPONSE_TIME_MIN
+        if last is None or not too_short:
             last = failure
 
-        # Where nothing happened, a node that was not asked yet is asked at once; but not one of those that have too much to do.
-        overloaded = failure.code == responses.OVERLOADED
-        seconds = 0.0 if nothing_happened and untried and not overloaded else next(pause)
-
-        # The time for which a call was held open does not count, and from the first failure on the budget runs.
+        # The budget runs from the first failure, and long polls do not count against it.
         deadline = min(deadline, clock() + left)
         left = deadline - clock()
-        if left <= TRY_TIMEOUT_MIN:
-            raise gave_up(nodes, last, said or last, clock() - began, no_effect, request)
+        requested = failure.retry_after or 0.0
+        if left - requested <= ATTEMPT_TIMEOUT_MIN:
+            raise _exhausted(nodes, request, last, reported or last, clock() - began, no_effect, connected)
 
-        seconds = min(seconds, left - TRY_TIMEOUT_MIN)
-        left -= seconds
-        if seconds:
-            yield Sleep(seconds)
+        # After a failure without effect an untried node is tried at once, unless the cluster is overloaded.
+        at_once = failure.no_effect and untried and failure.code != responses.OVERLOADED
+        delay = 0.0 if at_once else min(requested + next(delays), left - ATTEMPT_TIMEOUT_MIN)
+        left -= delay
+        if delay:
+            yield Sleep(delay)
 
 
-def gave_up(
-    nodes: Nodes, last: RateQueueError, said: RateQueueError, took: float, no_effect: bool, request: Request
+def _exhausted(
+    nodes: Nodes,
+    request: Request,
+    last: RateQueueError,
+    reported: RateQueueError,
+    took: float,
+    no_effect: bool,
+    connected: bool,
 ) -> Unavailable:
-    """Builds the error of a call that no node decided; ``said`` is the last failure that a node answered."""
-    happened = "nothing happened" if no_effect else "it is not known whether the call took effect"
-    texts = [f"no node decided the call within {took:.2g} s ({happened}). The last answer: {said}"]
-    if said is not last:
-        texts.append(f"After that: {last}")
+    """Builds the error for a request whose retry budget is spent."""
+    parts = [str(reported)] if reported is last else [str(reported), f"Then: {last}"]
+    effect = "the request had no effect" if no_effect else "the request may have taken effect"
+    parts.append(f"Gave up after {took:.2g} s; {effect}")
     if last.code is None:
-        texts.append(f"Check that nodes run at {', '.join(nodes.urls)}")
+        parts.append(f"Check that nodes {'are healthy' if connected else 'are running'} at {', '.join(nodes.urls)}")
     error = Unavailable(
-        ". ".join(text.rstrip(".") for text in texts) + ".",
+        ". ".join(part.rstrip(".") for part in parts) + ".",
         no_effect=no_effect,
-        # A code that promises that nothing happened is left out where that is not known.
+        retry_after=getattr(last, "retry_after", None),
+        # A code that promises no effect is omitted if an earlier attempt may have had one.
         code=last.code if no_effect or not getattr(last, "no_effect", False) else None,
         status=last.status,
         request_id=request.headers.get("idempotency-key"),
     )
-    error.__cause__ = said
+    error.__cause__ = reported
     return error

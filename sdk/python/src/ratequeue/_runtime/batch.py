@@ -1,8 +1,7 @@
-"""Calls that begin at the same time go to their node as one.
+"""Automatic batching for asyncio.
 
-A program that starts a thousand tasks makes a thousand acquires in one turn of its event loop. As many requests need as many
-connections, and take most of the time on both sides. Nothing waits for others to come: what has begun goes out at the end of the
-turn, and what is alone by then goes alone.
+A program that starts a thousand tasks makes a thousand acquires in one iteration of its event loop. They are sent as a few
+batch requests at the end of that iteration. No request waits for others to arrive, and a lone request is sent as it is.
 """
 
 from __future__ import annotations
@@ -10,119 +9,148 @@ from __future__ import annotations
 import asyncio
 import functools
 import json
+import time
 from collections.abc import Awaitable, Iterator
+from dataclasses import replace
 from typing import Callable, Optional
 
-from .._core.retry import Reply, Send
+from .._core import responses
+from .._core.effects import Reply, Send
+from .._core.log import log
+from .._core.retry import RESPONSE_TIME_MIN
 from .._core.wire import BatchItem, NoResponse, Request, Response
 
 ITEMS_MAX = 256
-"""Calls that a node takes in one."""
 BYTES_MAX = 60_000
-"""Length of these calls; the body of a request has at most 64 KiB."""
+"""Size of the items in a batch. The server accepts a body of 64 KiB."""
+TIMEOUT_SLACK = 0.1
+"""Extra seconds that an item waits, so that it gets the batch's own error instead of a timeout."""
+DISABLED_FOR = 600.0
+"""Seconds before an unsupported batch route is tried again, in case the node was upgraded."""
 
-LATE = 0.1
-"""Seconds beyond its own time after which a call is late. So what the request itself comes to is heard first."""
-
-Alike = tuple[str, str, Optional[str]]
-"""Node, path and subject: with one subject they are decided in one place, so that none waits for a slower one."""
-Shared = Optional[tuple["asyncio.Task[list[Reply]]", int]]
-"""The request that has a call in it, and its place there; None when the call is to go alone."""
-Begun = tuple[Send, "asyncio.Future[Shared]"]
+BatchKey = tuple[str, str, Optional[str]]
+"""Node, batch route and subject. Items with one subject go to one Raft group, so none waits for a slower group."""
+Batch = asyncio.Task[Optional[list[Reply]]]
+"""A batch in flight. Its result is None if its items must be sent separately."""
+Assignment = Optional[tuple[Batch, int]]
+"""The batch that contains a request and its index there, or None if the request is sent alone."""
+Pending = tuple[Send, "asyncio.Future[Assignment]"]
 
 
 class Batcher:
-    """Sends the calls of one event loop; ``exchange`` makes one request."""
+    """Sends the requests of one event loop through ``exchange``, batched where possible."""
 
-    def __init__(self, exchange: Callable[[Send], Awaitable[Reply]]) -> None:
+    def __init__(
+        self, exchange: Callable[[Send], Awaitable[Reply]], disabled_until: dict[tuple[str, str], float]
+    ) -> None:
         self._exchange = exchange
-        self._begun: dict[Alike, list[Begun]] = {}
-        self._under_way: dict[tuple[str, str], asyncio.Task[list[Reply]]] = {}
-        """Requests that are not answered yet, by node and by each call in them."""
+        self._disabled_until = disabled_until
+        self._pending: dict[BatchKey, list[Pending]] = {}
+        self._in_flight: dict[tuple[str, str], Batch] = {}
+        """Batches without a response yet, by node and by the text of each item."""
 
     async def send(self, send: Send) -> Reply:
-        item = send.call.item
-        if item is None:
+        item, began = send.request.item, time.monotonic()
+        if item is None or began < self._disabled_until.get((send.url, item.path), began):
             return await self._exchange(send)
 
-        before = self._under_way.get((send.url, item.text))
-        if before is not None:
-            # Its caller was cancelled, and gives it up now. Decided first, that would find nothing to give up.
-            await asyncio.wait({before}, timeout=send.timeout)
+        earlier = self._in_flight.get((send.url, item.text))
+        if earlier is not None:
+            # The acquire was cancelled and is being abandoned. If this overtook the batch, it would find no lease.
+            await asyncio.wait({earlier}, timeout=send.timeout)
 
-        shared = await self._end_of_turn(send, item)
-        if shared is None:
+        assignment = await self._enqueue(send, item)
+        if assignment is None:
             return await self._exchange(send)
-        request, place = shared
-        # Others in it may have more time than this call.
-        done, _ = await asyncio.wait({request}, timeout=send.timeout + LATE)
-        if not done or request.cancelled():
-            return NoResponse(send.url, "it took too long, or was broken off", unsent=False, late=not done)
-        return request.result()[place]
+        batch, index = assignment
+        # Other items may have a longer timeout than this one.
+        done, _ = await asyncio.wait({batch}, timeout=send.timeout + TIMEOUT_SLACK)
+        if not done or batch.cancelled():
+            return NoResponse(send.url, "the batch timed out or was cancelled", unsent=False, timed_out=not done)
+        replies = batch.result()
+        if replies is not None:
+            return replies[index]
+        left = send.timeout - (time.monotonic() - began)
+        return await self._exchange(replace(send, timeout=max(left, RESPONSE_TIME_MIN)))
 
-    def _end_of_turn(self, send: Send, item: BatchItem) -> asyncio.Future[Shared]:
+    def _enqueue(self, send: Send, item: BatchItem) -> asyncio.Future[Assignment]:
         loop = asyncio.get_running_loop()
-        alike = (send.url, item.path, send.call.subject)
-        if alike not in self._begun:
-            self._begun[alike] = []
-            loop.call_soon(self._go, alike)
-        end_of_turn: asyncio.Future[Shared] = loop.create_future()
-        self._begun[alike].append((send, end_of_turn))
-        return end_of_turn
+        key = (send.url, item.path, send.request.subject)
+        if key not in self._pending:
+            self._pending[key] = []
+            loop.call_soon(self._flush, key)
+        assigned: asyncio.Future[Assignment] = loop.create_future()
+        self._pending[key].append((send, assigned))
+        return assigned
 
-    def _go(self, alike: Alike) -> None:
-        """Sends what has begun in the turn of the loop that is over, but for what was cancelled in it."""
-        for part in _parts([begun for begun in self._begun.pop(alike) if not begun[1].done()]):
-            if len(part) == 1:
-                part[0][1].set_result(None)
+    def _flush(self, key: BatchKey) -> None:
+        """Sends the requests of the last loop iteration, except those that were cancelled."""
+        for chunk in _chunks([pending for pending in self._pending.pop(key) if not pending[1].done()]):
+            if len(chunk) == 1:
+                chunk[0][1].set_result(None)
                 continue
-            sends = [send for send, _ in part]
-            request = asyncio.get_running_loop().create_task(self._request(alike, sends))
-            for place, (_, end_of_turn) in enumerate(part):
-                end_of_turn.set_result((request, place))
+            sends = [send for send, _ in chunk]
+            batch = asyncio.get_running_loop().create_task(self._send_batch(key, sends))
+            for index, (_, assigned) in enumerate(chunk):
+                assigned.set_result((batch, index))
 
-            calls = [(send.url, send.call.item.text) for send in sends if send.call.item is not None]
-            self._under_way.update(dict.fromkeys(calls, request))
-            request.add_done_callback(functools.partial(self._answered, calls))
+            items = [(send.url, _text(send)) for send in sends]
+            self._in_flight.update(dict.fromkeys(items, batch))
+            batch.add_done_callback(functools.partial(self._completed, items))
 
-    def _answered(self, calls: list[tuple[str, str]], request: asyncio.Task[list[Reply]]) -> None:
-        for call in calls:
-            if self._under_way.get(call) is request:
-                del self._under_way[call]
+    def _completed(self, items: list[tuple[str, str]], batch: Batch) -> None:
+        for item in items:
+            if self._in_flight.get(item) is batch:
+                del self._in_flight[item]
 
-    async def _request(self, alike: Alike, sends: list[Send]) -> list[Reply]:
-        """Sends several calls as one request; returns the reply to each."""
-        url, path, _ = alike
-        items = ",".join(send.call.item.text for send in sends if send.call.item is not None)
-        call = Request("POST", path, f'{{"items":[{items}]}}'.encode())
-        reply = await self._exchange(Send(url, call, max(send.timeout for send in sends)))
-        return _split(reply, len(sends))
-
-
-def _parts(begun: list[Begun]) -> Iterator[list[Begun]]:
-    """Splits calls into those of one request each."""
-    part: list[Begun] = []
-    length = 0
-    for send, end_of_turn in begun:
-        assert send.call.item is not None
-        more = len(send.call.item.text) + 1
-        if part and (len(part) == ITEMS_MAX or length + more > BYTES_MAX):
-            yield part
-            part, length = [], 0
-        part.append((send, end_of_turn))
-        length += more
-    if part:
-        yield part
+    async def _send_batch(self, key: BatchKey, sends: list[Send]) -> Optional[list[Reply]]:
+        url, path, _ = key
+        request = Request("POST", path, f'{{"items":[{",".join(map(_text, sends))}]}}'.encode())
+        reply = await self._exchange(Send(url, request, max(send.timeout for send in sends)))
+        replies = split(reply, len(sends))
+        if replies is None and isinstance(reply, Response) and _route_is_missing(reply):
+            log.debug("%s does not support %s (status %d); sending single requests", url, path, reply.status)
+            self._disabled_until[url, path] = time.monotonic() + DISABLED_FOR
+        return replies
 
 
-def _split(reply: Reply, count: int) -> list[Reply]:
-    """Returns the replies to the calls of a request. What is no answer to a batch is the answer to each of them."""
-    if not isinstance(reply, Response) or reply.status != 200:
+def _text(send: Send) -> str:
+    assert send.request.item is not None
+    return send.request.item.text
+
+
+def _chunks(pending: list[Pending]) -> Iterator[list[Pending]]:
+    """Splits requests into batches that the server accepts."""
+    chunk: list[Pending] = []
+    size = 0
+    for send, assigned in pending:
+        more = len(_text(send)) + 1
+        if chunk and (len(chunk) == ITEMS_MAX or size + more > BYTES_MAX):
+            yield chunk
+            chunk, size = [], 0
+        chunk.append((send, assigned))
+        size += more
+    if chunk:
+        yield chunk
+
+
+def split(reply: Reply, count: int) -> Optional[list[Reply]]:
+    """Returns the reply to each item, or None if the items must be sent separately.
+
+    A transient failure applies to every item. Any other failure may be specific to batches or to one item. Sending the items
+    again is safe, because all of them are idempotent.
+    """
+    if not isinstance(reply, Response) or reply.status in (408, 429) or (reply.status >= 500 and reply.status != 501):
         return [reply] * count
     try:
-        items = [(item["status"], json.dumps(item).encode()) for item in json.loads(reply.content)["items"]]
-    except (ValueError, KeyError, TypeError):
-        items = []
-    if len(items) != count:
-        return [reply] * count
+        items = [(int(item["status"]), json.dumps(item).encode()) for item in json.loads(reply.content)["items"]]
+    except (ValueError, KeyError, TypeError, OverflowError):
+        return None
+    if reply.status != 200 or len(items) != count:
+        return None
     return [Response(reply.url, status, reply.headers, content, reply.sent) for status, content in items]
+
+
+def _route_is_missing(response: Response) -> bool:
+    """Returns True for the response of an older node, or of a gateway that allows only certain paths."""
+    return response.status in (404, 405, 501) or (response.status != 401 and not responses.is_problem(response))

@@ -1,4 +1,4 @@
-"""The runner of flows in an event loop of asyncio."""
+"""The runner of the asyncio client."""
 
 from __future__ import annotations
 
@@ -9,31 +9,25 @@ import inspect
 import threading
 import time
 import weakref
+from collections import deque
 from collections.abc import AsyncGenerator
 from typing import Any, Callable, Optional, TypeVar
 
 import httpx
 
-from .._core.flows import GIVE_UP_TIMEOUT, Core
-from .._core.retry import Background, Flow, Reply, Send, Sleep
+from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
+from .._core.flows import CLEANUP_TIMEOUT, Core
 from .._core.settings import OnWait
 from ..errors import ConfigurationError
 from . import transport
 from .batch import Batcher
 from .pool import ConnectionPool
-from .runner import MakeFlow, Runner, Timer
+from .runner import Runner, Timer
 from .shared import after_fork
 from .threads import ThreadRunner
 from .timers import in_thread
 
 T = TypeVar("T")
-
-
-def _is_running_here(loop: asyncio.AbstractEventLoop) -> bool:
-    try:
-        return asyncio.get_running_loop() is loop
-    except RuntimeError:
-        return False
 
 
 class AsyncioRunner(Runner):
@@ -43,34 +37,32 @@ class AsyncioRunner(Runner):
         super().__init__(core)
         # The runner must not keep its loop alive.
         self._loop = weakref.ref(loop)
-        make = functools.partial(transport.transport, core.settings, httpx.AsyncHTTPTransport)
-        self._connections = ConnectionPool(make, core.clock)
+        make = functools.partial(transport.connection, core.settings, httpx.AsyncHTTPTransport)
+        self._connections = ConnectionPool(make, core.clock, self._connections_max)
+        self._permits = {url: _Permits(self._connections_max) for url in core.settings.urls}
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._together = Batcher(self._exchange)
-        self._broken_off: list[MakeFlow] = []
+        self._batcher = Batcher(self._send, core.batch_disabled_until)
+        self._cancelled: list[MakeFlow] = []
         self.closed = False
         self._until_shutdown = self._open_until_shutdown()
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
         loop = self._loop()
-        assert loop is not None, "it runs"
+        assert loop is not None, "the loop is running"
         return loop
 
-    def call_later(self, seconds: float, call: Callable[[], object]) -> Timer:
-        return self.loop.call_later(seconds, call)
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Timer:
+        return self.loop.call_later(seconds, callback)
 
-    def call_soon(self, call: Callable[[], object]) -> None:
+    def call_soon(self, callback: Callable[[], object]) -> None:
         loop = self._loop()
-        try:
-            # Once the client is closed the loop may end before it comes to it.
-            if loop is not None and not self.closed:
-                loop.call_soon_threadsafe(call)
+        # After the client is closed, the loop may end before it runs the callback. RuntimeError means that it has ended.
+        if loop is not None and not self.closed:
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(callback)
                 return
-        except RuntimeError:
-            # It was closed.
-            pass
-        in_thread(call)
+        in_thread(callback)
 
     async def open(self) -> None:
         await self._until_shutdown.__anext__()
@@ -78,51 +70,57 @@ class AsyncioRunner(Runner):
     async def aclose(self) -> None:
         if self.closed:
             return
+        # Lets releases that call_soon has scheduled start their tasks.
+        await asyncio.sleep(0)
         self.closed = True
         if self._tasks:
-            await asyncio.wait(self._tasks, timeout=GIVE_UP_TIMEOUT)
+            await asyncio.wait(self._tasks, timeout=CLEANUP_TIMEOUT)
             for task in self._tasks:
                 task.cancel()
         await self._until_shutdown.aclose()
 
     async def run(self, flow: Flow[T], on_wait: Optional[OnWait] = None) -> T:
-        """Carries a flow out in the loop."""
+        """Runs a flow in the calling task."""
         with contextlib.closing(flow):
             return await self._steps(flow, on_wait)
 
-    async def finish(self, make: MakeFlow, timeout: float = GIVE_UP_TIMEOUT) -> None:
-        """Carries a flow out even if the caller is cancelled again, and waits for it for so many seconds."""
+    async def finish(self, make: MakeFlow, timeout: float = CLEANUP_TIMEOUT) -> None:
+        """Runs a flow that survives another cancellation, and waits at most ``timeout`` for it."""
         await asyncio.wait({self.in_background(make)}, timeout=timeout)
 
     def in_background(self, make: MakeFlow) -> Any:
         loop = self._loop()
-        if loop is None or not _is_running_here(loop):
-            return self._in_thread(lambda: self._give_back({make: make}, time.monotonic() + GIVE_UP_TIMEOUT))
-        return self._keep(self._run_to_the_end(make))
+        if loop is None or not _is_current(loop):
+            return self._in_thread(lambda: self._run_blocking({make: make}, time.monotonic() + CLEANUP_TIMEOUT))
+        # The loop holds only weak references to its tasks.
+        task = loop.create_task(self._run_to_completion(make))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
-    def end(self, until: float) -> None:
-        if self.owed:
-            owed, self.owed = self.owed, {}
-            self._give_back(owed, until)
+    def clean_up(self, until: float) -> None:
+        if self.cleanups:
+            cleanups, self.cleanups = self.cleanups, {}
+            self._run_blocking(cleanups, until)
         self._join(until)
 
-    def _give_back(self, owed: dict[object, MakeFlow], until: float) -> None:
+    def _run_blocking(self, flows: dict[object, MakeFlow], until: float) -> None:
         blocking = ThreadRunner(self.core)
-        blocking.owed = owed
-        blocking.end(until)
+        blocking.cleanups = flows
+        blocking.clean_up(until)
         blocking.close()
 
-    async def _run_to_the_end(self, make: MakeFlow) -> None:
+    async def _run_to_completion(self, make: MakeFlow) -> None:
         try:
             await self.run(make())
         except asyncio.CancelledError:
-            # asyncio.run cancels all tasks at its end. The rest is done when it shuts down the asynchronous generators.
+            # asyncio.run cancels all tasks when it ends. The flow is restarted by _shut_down.
             if not self.closed:
-                self._broken_off.append(make)
+                self._cancelled.append(make)
             raise
 
     async def _open_until_shutdown(self) -> AsyncGenerator[None, None]:
-        """Closes the connections when this generator is closed, by :meth:`aclose` or by the loop that shuts down."""
+        """Closes the connections when this generator is closed, by :meth:`aclose` or by the loop's shutdown."""
         try:
             yield
         finally:
@@ -132,16 +130,16 @@ class AsyncioRunner(Runner):
                 await connection.aclose()
 
     async def _shut_down(self) -> None:
-        """Gives back what was broken off, and what is held by tasks and objects of the loop that ends.
+        """Finishes the cancelled background flows, and releases the leases of the ending loop.
 
-        It uses blocking calls in a thread: httpx makes asynchronous generators, and the loop takes no more of them.
+        This uses blocking calls in a thread, because httpx creates async generators and the loop accepts no new ones.
         """
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self.closed = True
-        self.owed.update((object(), make) for make in self._broken_off)
-        await self.loop.run_in_executor(None, self.end, time.monotonic() + GIVE_UP_TIMEOUT)
+        self.cleanups.update((object(), make) for make in self._cancelled)
+        await self.loop.run_in_executor(None, self.clean_up, time.monotonic() + CLEANUP_TIMEOUT)
 
     async def _steps(self, flow: Flow[T], on_wait: Optional[OnWait]) -> T:
         reply: Reply = None
@@ -153,48 +151,112 @@ class AsyncioRunner(Runner):
                 return result
             reply = None
             if isinstance(effect, Send):
-                reply = await self._together.send(effect)
+                reply = await self._batcher.send(effect)
             elif isinstance(effect, Sleep):
                 await asyncio.sleep(effect.seconds)
+            elif isinstance(effect, Park):
+                await _park(effect)
             elif isinstance(effect, Background):
                 self.in_background(effect.make)
             elif on_wait is not None:
-                told = on_wait(effect.position, effect.retry_after)
-                if inspect.isawaitable(told):
-                    await told
+                returned = on_wait(effect.position, effect.retry_after)
+                if inspect.isawaitable(returned):
+                    await returned
 
-    async def _exchange(self, send: Send) -> Reply:
+    async def _send(self, send: Send) -> Reply:
+        if send.request.hold:
+            return await self._exchange(send, 0.0)
+        permits, began = self._permits[send.url], time.monotonic()
+        if not await permits.take(send.timeout):
+            return transport.all_busy(send)
+        try:
+            return await self._exchange(send, time.monotonic() - began)
+        finally:
+            permits.put()
+
+    async def _exchange(self, send: Send, waited: float) -> Reply:
         connection = self._connections.take(send.url)
         sent = self.core.clock()
-        over = [connection]
+        to_close = [connection]
         try:
-            response = await connection.handle_async_request(transport.request(send, self.core.settings))
+            received = await connection.handle_async_request(transport.request(send, self.core.settings, waited))
             try:
-                answer = transport.answer(send, response, await response.aread(), sent)
+                response = transport.response(send, received, await received.aread(), sent)
             finally:
-                await response.aclose()
-            over = self._connections.give(send.url, connection)
-            return answer
+                await received.aclose()
+            to_close = self._connections.put(send.url, connection)
+            return response
         except httpx.HTTPError as error:
-            return transport.no_answer(send, error)
+            return transport.failure(send, error)
         finally:
-            # Here and not in a task: at the end of the loop nobody would run one.
-            for old in over:
+            # Not in a separate task, which an ending loop would never run.
+            for old in to_close:
                 await old.aclose()
 
-    def _keep(self, coroutine: Any) -> asyncio.Task[Any]:
-        # The loop itself keeps only weak references to its tasks.
-        task = self.loop.create_task(coroutine)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+
+class _Permits:
+    """A first-in, first-out semaphore with a timeout.
+
+    ``asyncio.Semaphore`` keeps its loop alive, and with ``wait_for`` it can lose permits before Python 3.12.
+    """
+
+    def __init__(self, count: int) -> None:
+        self._free = count
+        self._waiters: deque[asyncio.Future[bool]] = deque()
+
+    async def take(self, timeout: float) -> bool:
+        if self._free:
+            self._free -= 1
+            return True
+        loop = asyncio.get_running_loop()
+        granted: asyncio.Future[bool] = loop.create_future()
+        self._waiters.append(granted)
+        timer = loop.call_later(timeout, _resolve, granted, False)
+        try:
+            return await granted
+        except asyncio.CancelledError:
+            if granted.done() and not granted.cancelled() and granted.result():
+                self.put()
+            raise
+        finally:
+            timer.cancel()
+
+    def put(self) -> None:
+        while self._waiters:
+            waiter = self._waiters.popleft()
+            if not waiter.done() and not waiter.get_loop().is_closed():
+                waiter.set_result(True)
+                return
+        self._free += 1
+
+
+def _resolve(future: asyncio.Future[bool], result: bool) -> None:
+    if not future.done():
+        future.set_result(result)
+
+
+async def _park(park: Park) -> None:
+    loop = asyncio.get_running_loop()
+    woken: asyncio.Future[bool] = loop.create_future()
+
+    def wake() -> None:
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            loop.call_soon_threadsafe(_resolve, woken, True)
+
+    park.waiter.wake = wake
+    timer = loop.call_later(park.seconds, _resolve, woken, False)
+    try:
+        if not park.waiter.has_slot:
+            await woken
+    finally:
+        park.waiter.wake = None
+        timer.cancel()
 
 
 class AsyncRunners:
     """The runners of an asyncio client, one for each event loop that uses it.
 
-    Each has connections of its own. They are closed by :meth:`aclose`, or when the loop shuts down its asynchronous generators, as
-    ``asyncio.run`` does.
+    A runner is closed by :meth:`aclose`, or when its loop shuts down async generators, as ``asyncio.run`` does.
     """
 
     def __init__(self, core: Core) -> None:
@@ -211,7 +273,7 @@ class AsyncRunners:
             if runner is not None and not runner.closed:
                 return runner
 
-            # A runner keeps its loop in turn, also one that was closed without its asynchronous generators.
+            # A runner's connections reference their loop, so a loop that was closed without a shutdown is removed here.
             for other in list(self._runners):
                 if other.is_closed():
                     self._runners.pop(other, None)
@@ -227,18 +289,24 @@ class AsyncRunners:
             await runner.aclose()
 
     def _after_fork(self) -> None:
-        # The parent goes on with its loops and connections. They are kept from being collected here, so that nothing is said on
-        # them from this process.
-        _of_the_parent.append(self._runners)
+        # The parent still uses these connections. Keep them from being finalized, which could write to them.
+        _inherited.append(self._runners)
         for runner in list(self._runners.values()):
-            runner.forget()
+            runner.disown()
 
         self._core.after_fork()
         self._runners = weakref.WeakKeyDictionary()
         self._lock = threading.Lock()
 
 
-_of_the_parent: list[object] = []
+_inherited: list[object] = []
+
+
+def _is_current(loop: asyncio.AbstractEventLoop) -> bool:
+    try:
+        return asyncio.get_running_loop() is loop
+    except RuntimeError:
+        return False
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:
@@ -246,6 +314,6 @@ def _running_loop() -> asyncio.AbstractEventLoop:
         return asyncio.get_running_loop()
     except RuntimeError:
         raise ConfigurationError(
-            "ratequeue.aio needs a running asyncio loop, and there is none here: call it in a coroutine under asyncio.run. "
-            "With trio use the blocking client in a thread: await trio.to_thread.run_sync(...)"
+            "ratequeue.aio needs a running asyncio loop: call it from a coroutine under asyncio.run. "
+            "With trio, use the blocking client in a thread: await trio.to_thread.run_sync(...)"
         ) from None

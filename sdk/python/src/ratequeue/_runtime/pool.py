@@ -1,8 +1,7 @@
-"""Idle connections of a client, kept by node.
+"""A pool of idle connections, by node.
 
-A pool of httpx looks at each of its connections for each call, and a thousand calls that wait in the queue hold a thousand of
-them. So every transport is used for one call at a time, and has one connection: choosing one costs the same however many
-there are.
+httpx's pool scans all its connections for every request, which is slow with many long polls. Here each httpx transport has
+one connection and serves one request at a time, so taking one costs constant time.
 """
 
 from __future__ import annotations
@@ -12,41 +11,39 @@ from typing import Callable, Generic, TypeVar
 
 C = TypeVar("C")
 IDLE_FOR = 60.0
-"""Seconds for which an idle connection is kept; the server closes it after 75."""
+"""Seconds for which an idle connection is kept. The server closes it after 75."""
 
 
 class ConnectionPool(Generic[C]):
-    """Connections that are made when needed. Takes no lock: the caller does, if there are threads."""
+    """Creates connections on demand and keeps at most ``idle_max`` idle ones per node. Not thread-safe."""
 
-    def __init__(self, make: Callable[[], C], clock: Callable[[], float]) -> None:
+    def __init__(self, make: Callable[[], C], clock: Callable[[], float], idle_max: int) -> None:
         self._make = make
         self._clock = clock
+        self._idle_max = idle_max
         self._idle: dict[str, deque[tuple[C, float]]] = {}
         self._closed = False
 
     def take(self, url: str) -> C:
-        """Returns a connection to a node for one call, the one that was used last."""
+        """Returns the most recently used connection to a node, or a new one."""
         idle = self._idle.get(url)
         return idle.pop()[0] if idle else self._make()
 
-    def give(self, url: str, connection: C) -> list[C]:
-        """Takes a connection back whose call was answered; any other is closed and forgotten, as nobody knows what state it is in.
-
-        Those that it returns are no longer needed, and must be closed.
-        """
+    def put(self, url: str, connection: C) -> list[C]:
+        """Stores a connection after a complete response, and returns the connections that the caller must close."""
         if self._closed:
             return [connection]
 
         now = self._clock()
         self._idle.setdefault(url, deque()).append((connection, now))
-        over = []
+        evicted = []
         for idle in self._idle.values():
-            while idle and idle[0][1] < now - IDLE_FOR:
-                over.append(idle.popleft()[0])
-        return over
+            while idle and (len(idle) > self._idle_max or idle[0][1] < now - IDLE_FOR):
+                evicted.append(idle.popleft()[0])
+        return evicted
 
     def clear(self) -> list[C]:
-        """Removes and returns all idle connections, which must be closed. None is kept from now on."""
+        """Stops pooling, and returns the idle connections, which the caller must close."""
         self._closed = True
         idle, self._idle = self._idle, {}
         return [connection for kept in idle.values() for connection, _ in kept]

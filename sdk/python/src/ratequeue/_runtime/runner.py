@@ -1,7 +1,7 @@
-"""Runners of flows: the part that threads and asyncio share, and the end of the process.
+"""The base class of runners, and the cleanup at process exit.
 
-A *runner* is the connections and the background work of a client, in one process or in one event loop. It knows what it *owes* the
-server: places in the queue and leases that are to be given back. At the end of the process it gives back what is left of them.
+A *runner* executes the flows of a client in one process or one event loop, and owns its connections and background work. It
+tracks the queue positions and leases that are still open, and releases them when the process exits.
 """
 
 from __future__ import annotations
@@ -12,11 +12,10 @@ import time
 import weakref
 from typing import Any, Callable, Optional, Protocol
 
-from .._core.flows import GIVE_UP_TIMEOUT, Core
-from .._core.retry import Flow
+from .._core import descriptors
+from .._core.effects import MakeFlow
+from .._core.flows import CLEANUP_TIMEOUT, Core
 from .timers import new_thread
-
-MakeFlow = Callable[[], Flow[Any]]
 
 
 class Timer(Protocol):
@@ -24,46 +23,54 @@ class Timer(Protocol):
 
 
 class Runner:
-    """Carries flows out, and knows what they owe the server."""
-
     def __init__(self, core: Core) -> None:
         self.core = core
-        self.owed: dict[object, MakeFlow] = {}
-        """Flows that give something back, by the object that is to run them. Its single operations are safe for threads."""
+        self.cleanups: dict[object, MakeFlow] = {}
+        """Flows that release a lease or queue position, by owner. Only atomic dict operations are used on it."""
+        self._connections_max = descriptors.connections_per_node(len(core.settings.urls))
         self._threads: set[threading.Thread] = set()
         _runners.add(self)
 
-    def call_later(self, seconds: float, call: Callable[[], object]) -> Timer:
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Timer:
         raise NotImplementedError
 
-    def call_soon(self, call: Callable[[], object]) -> None:
-        """Calls a function soon, in another thread or in the loop. May be called by a finalizer, at any point of a program."""
+    def call_soon(self, callback: Callable[[], object]) -> None:
+        """Schedules a callback on another thread or on the loop. Safe to call from a finalizer."""
         raise NotImplementedError
 
     def in_background(self, make: MakeFlow) -> Any:
-        """Carries a flow out, and goes on at once."""
+        """Starts a flow without waiting for it."""
         raise NotImplementedError
 
-    def end(self, until: float) -> None:
-        """Gives back what is owed, with blocking calls, until this time by ``time.monotonic`` at most."""
+    def clean_up(self, until: float) -> None:
+        """Runs the cleanups with blocking calls, until a ``time.monotonic`` deadline."""
         raise NotImplementedError
 
-    def forget(self) -> None:
-        """Forgets what is owed in a child process: the parent gives it back."""
-        self.owed.clear()
+    def disown(self) -> None:
+        """Drops the cleanups in a child process, because the parent runs them."""
+        self.cleanups.clear()
         _runners.discard(self)
 
+    def _next_cleanup(self, until: float) -> Optional[MakeFlow]:
+        if time.monotonic() >= until:
+            return None
+        try:
+            # No emptiness check first: another thread could take the last entry in between.
+            return self.cleanups.popitem()[1]
+        except KeyError:
+            return None
+
     def _in_thread(self, work: Callable[[], object]) -> threading.Thread:
-        """Runs a function in a thread that :meth:`_join` waits for. Raises RuntimeError when it cannot be started."""
+        """Runs a function in a thread that :meth:`_join` waits for. Raises RuntimeError if no thread can be started."""
 
         def run() -> None:
             try:
                 work()
             finally:
-                self._threads.discard(threading.current_thread())
+                self._threads.discard(thread)
 
         thread = new_thread(run)
-        # Here and not by the thread: the process may end before that has had a processor.
+        # Registered before it starts, because the process may exit before the thread is scheduled.
         self._threads.add(thread)
         try:
             thread.start()
@@ -82,19 +89,8 @@ _runners: weakref.WeakSet[Runner] = weakref.WeakSet()
 
 
 @atexit.register
-def end_all(seconds: float = GIVE_UP_TIMEOUT) -> None:
-    """Gives back what all runners owe, within so many seconds in all."""
+def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
+    """Runs the cleanups of all runners, within ``seconds`` in total."""
     until = time.monotonic() + seconds
     for runner in list(_runners):
-        runner.end(until)
-
-
-def next_owed(runner: Runner, until: float) -> Optional[MakeFlow]:
-    """Takes one of the owed flows, while there is time."""
-    if time.monotonic() >= until:
-        return None
-    try:
-        # Without a look before: another thread may take the last one in between.
-        return runner.owed.popitem()[1]
-    except KeyError:
-        return None
+        runner.clean_up(until)

@@ -1,4 +1,4 @@
-"""Shared clients, which the functions of the package use; and the handling of forks for all clients."""
+"""The shared clients behind the module-level functions, and the fork hook for all clients."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ import weakref
 from collections import OrderedDict
 from typing import Any, Callable, Generic, Optional, Protocol, TypeVar
 
-from .._core.settings import Urls, urls
+from .._core.settings import Urls, split_urls
 
-DEFAULTS_MAX = 64
-"""Shared clients that are kept at most; beyond it the least recently used one is forgotten."""
+CLIENTS_MAX = 64
+"""Number of shared clients. Beyond it, the least recently used one is evicted."""
 
 
-class Forks(Protocol):
+class ForkAware(Protocol):
     def _after_fork(self) -> None: ...
 
 
 C = TypeVar("C")
-_forking: weakref.WeakSet[Any] = weakref.WeakSet()
+_fork_aware: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
-def after_fork(thing: Forks) -> None:
-    """Registers an object whose ``_after_fork`` is called in every child process, for as long as the object exists."""
-    _forking.add(thing)
+def after_fork(target: ForkAware) -> None:
+    """Calls ``target._after_fork`` in every child process, for as long as the target exists."""
+    _fork_aware.add(target)
 
 
 class SharedClients(Generic[C]):
-    """One shared client for each set of arguments and environment."""
+    """One client for each combination of URL, API key and CA."""
 
     def __init__(self, make: Callable[..., C]) -> None:
         self._make = make
@@ -38,22 +38,27 @@ class SharedClients(Generic[C]):
 
     def __call__(self, base_url: Urls, api_key: Optional[str]) -> C:
         if base_url is not None and not isinstance(base_url, str):
-            base_url = ",".join(urls(base_url))
-        base_url = base_url or os.environ.get("RATEQUEUE_URL") or None
+            base_url = split_urls(base_url)
+        else:
+            base_url = base_url or os.environ.get("RATEQUEUE_URL") or None
         api_key = api_key or os.environ.get("RATEQUEUE_API_KEY") or None
         ca = os.environ.get("RATEQUEUE_CA") or None
+        key = (base_url, api_key, ca)
         with self._lock:
-            client = self._clients.get((base_url, api_key, ca))
-            if client is None:
-                client = self._clients[base_url, api_key, ca] = self._make(base_url, api_key=api_key, ca=ca)
-                if len(self._clients) > DEFAULTS_MAX:
-                    self._clients.popitem(last=False)
-            else:
-                self._clients.move_to_end((base_url, api_key, ca))
-            return client
+            if key in self._clients:
+                self._clients.move_to_end(key)
+                return self._clients[key]
+
+        # Outside the lock: the constructor may log, which can switch greenlets under gevent.
+        client = self._make(base_url, api_key=api_key, ca=ca)
+        with self._lock:
+            client = self._clients.setdefault(key, client)
+            if len(self._clients) > CLIENTS_MAX:
+                self._clients.popitem(last=False)
+        return client
 
     def clear(self) -> list[C]:
-        """Forgets all clients, and returns them."""
+        """Removes and returns all clients."""
         with self._lock:
             clients = list(self._clients.values())
             self._clients.clear()
@@ -64,8 +69,8 @@ class SharedClients(Generic[C]):
 
 
 def _in_child() -> None:
-    for thing in list(_forking):
-        thing._after_fork()
+    for target in list(_fork_aware):
+        target._after_fork()
 
 
 if hasattr(os, "register_at_fork"):

@@ -1,4 +1,4 @@
-"""Turns signals that end the process into an exception that leaves its blocks."""
+"""Conversion of termination signals into ``SystemExit``."""
 
 from __future__ import annotations
 
@@ -10,20 +10,18 @@ from typing import Optional
 from ..errors import ConfigurationError
 
 NAMES = ("SIGTERM", "SIGHUP")
-AGAIN_AFTER = 5.0
-"""Seconds after which another signal raises again."""
+IGNORE_FOR = 5.0
+"""Seconds after a signal during which further signals are ignored."""
 
 
 def exit_on_signals() -> None:
-    """Makes SIGTERM and SIGHUP end the process as Ctrl-C does, so that held leases and places in queues are given back.
+    """Makes SIGTERM and SIGHUP unwind the process as Ctrl-C does, so that leases and queue positions are released.
 
-    Without that they end it at once: the server then drops a place in the queue 15 to 20 s later (granted meanwhile, it lapses
-    after the resource's ``queue.claim_ms``), and a lease that is held lasts for its ``ttl``. Call it in the main thread, at
-    the start of a program of your own; servers that handle these signals themselves (gunicorn, uvicorn, Celery) need nothing, and
-    signals that have a handler, or are ignored, are left as they are.
+    By default these signals kill the process, and a held lease then lasts until its TTL ends. Call this in the main thread at
+    startup. Signals that already have a handler or are ignored stay unchanged, so gunicorn, uvicorn and Celery do not need it.
 
-    The first signal raises ``SystemExit(128 + number)`` in the main thread. Those that follow within 5 s are ignored, so that
-    they do not interrupt what the first one does. Raises :class:`ConfigurationError` in another thread.
+    The first signal raises ``SystemExit(128 + number)`` in the main thread. Further signals within 5 s are ignored, so that
+    they do not interrupt the cleanup. Raises :class:`ConfigurationError` outside the main thread.
     """
     for name in NAMES:
         number = getattr(signal, name, None)
@@ -32,15 +30,15 @@ def exit_on_signals() -> None:
         try:
             signal.signal(number, _exit)
         except ValueError:
-            raise ConfigurationError("exit_on_signals: call it in the main thread, where signals are handled") from None
+            raise ConfigurationError("exit_on_signals must be called in the main thread") from None
 
 
-_raised: list[float] = []
+_raised_at: list[float] = []
 
 
 def _exit(number: int, frame: Optional[FrameType]) -> None:
-    if _raised and time.monotonic() < _raised[-1] + AGAIN_AFTER:
+    if _raised_at and time.monotonic() < _raised_at[-1] + IGNORE_FOR:
         return
-    # Python swallows what is raised while an object is finalized, so a later signal raises again.
-    _raised[:] = [time.monotonic()]
+    # Python discards an exception that is raised in a finalizer, so a later signal must raise again.
+    _raised_at[:] = [time.monotonic()]
     raise SystemExit(128 + number)

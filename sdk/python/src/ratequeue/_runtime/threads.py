@@ -1,10 +1,10 @@
-"""The runner of flows with blocking calls."""
+"""The runner of the blocking client."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
-import logging
+import queue
 import threading
 import time
 from dataclasses import replace
@@ -12,53 +12,54 @@ from typing import Callable, Optional, TypeVar
 
 import httpx
 
-from .._core.flows import GIVE_UP_TIMEOUT, Core
-from .._core.retry import Background, Flow, Reply, Send, Sleep
+from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
+from .._core.flows import CLEANUP_TIMEOUT, Core
+from .._core.log import log
 from .._core.settings import OnWait
 from . import transport
 from .pool import ConnectionPool
-from .runner import MakeFlow, Runner, Timer, next_owed
+from .runner import Runner, Timer
 from .shared import after_fork
 from .timers import Timers, in_thread
 
 T = TypeVar("T")
-log = logging.getLogger("ratequeue")
 
 
 class ThreadRunner(Runner):
-    """The connections and the threads of a client in one process. Safe for threads."""
+    """The connections and background threads of a client in one process. Thread-safe."""
 
     def __init__(self, core: Core) -> None:
         super().__init__(core)
         self._lock = threading.Lock()
-        make = functools.partial(transport.transport, core.settings, httpx.HTTPTransport)
-        self._connections = ConnectionPool(make, core.clock)
+        make = functools.partial(transport.connection, core.settings, httpx.HTTPTransport)
+        self._connections = ConnectionPool(make, core.clock, self._connections_max)
+        self._permits = {url: _permits(self._connections_max) for url in core.settings.urls}
         self._timers = Timers()
 
-    def call_later(self, seconds: float, call: Callable[[], object]) -> Timer:
-        return self._timers.call_later(seconds, call)
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Timer:
+        return self._timers.call_later(seconds, callback)
 
-    def call_soon(self, call: Callable[[], object]) -> None:
-        self._timers.call_soon(call)
+    def call_soon(self, callback: Callable[[], object]) -> None:
+        self._timers.call_soon(callback)
 
     def run(self, flow: Flow[T], on_wait: Optional[OnWait] = None) -> T:
-        """Carries a flow out in the calling thread."""
+        """Runs a flow in the calling thread."""
         with contextlib.closing(flow):
             return self._steps(flow, on_wait)
 
     def in_background(self, make: MakeFlow) -> threading.Thread:
-        """Carries a flow out in a thread of its own. Raises RuntimeError when it cannot be started."""
+        """Runs a flow in a new thread. Raises RuntimeError if no thread can be started."""
 
         def run() -> None:
             try:
                 self.run(make())
             except Exception:
-                log.exception("a call in the background failed")
+                log.exception("a background request failed")
 
         return self._in_thread(run)
 
-    def finish(self, make: MakeFlow, timeout: float = GIVE_UP_TIMEOUT) -> None:
-        """Carries a flow out even if the caller is interrupted again, and waits for it for so many seconds."""
+    def finish(self, make: MakeFlow, timeout: float = CLEANUP_TIMEOUT) -> None:
+        """Runs a flow that survives another interrupt, and waits at most ``timeout`` for it."""
         try:
             thread = self.in_background(make)
         except RuntimeError:
@@ -67,43 +68,42 @@ class ThreadRunner(Runner):
             thread.join(timeout)
 
     def close(self) -> None:
-        """Ends the timers, waits a moment for the background work, and closes the connections."""
+        """Stops the timers, waits briefly for background work, and closes the connections."""
         self._timers.close()
-        self._join(time.monotonic() + GIVE_UP_TIMEOUT)
+        self._join(time.monotonic() + CLEANUP_TIMEOUT)
         with self._lock:
             idle = self._connections.clear()
             self._timers = Timers()
         for connection in idle:
             connection.close()
 
-    def end(self, until: float) -> None:
-        # In this thread: at the end of the process no more of them start.
-        while (make := next_owed(self, until)) is not None:
+    def clean_up(self, until: float) -> None:
+        # In the calling thread, because an exiting interpreter starts no new ones.
+        while (make := self._next_cleanup(until)) is not None:
             try:
                 self._run_until(make(), until)
             except Exception:
-                log.exception("what was owed at the end could not be given back")
+                log.exception("a lease could not be released at exit")
         self._join(until)
 
-    def forget(self) -> None:
-        super().forget()
-        # The parent goes on with its connections and locks. They are kept from being collected, so that this process writes
-        # nothing to them.
-        _of_the_parent.append(self)
+    def disown(self) -> None:
+        super().disown()
+        # The parent still uses these connections. Keep them from being finalized, which could write to them.
+        _inherited.append(self)
 
     def _run_until(self, flow: Flow[object], until: float) -> None:
-        """Carries a flow out, or breaks it off at this time. Its background flows are owed instead of run."""
+        """Runs a flow until a deadline. Its background flows become cleanups."""
         reply: Reply = None
         with contextlib.closing(flow), contextlib.suppress(StopIteration):
             while (left := until - time.monotonic()) > 0:
                 effect = flow.send(reply)
                 reply = None
                 if isinstance(effect, Send):
-                    reply = self._send(replace(effect, timeout=min(effect.timeout, left)))
+                    reply = self._exchange(replace(effect, timeout=min(effect.timeout, left)), 0.0)
                 elif isinstance(effect, Sleep):
                     time.sleep(min(effect.seconds, left))
                 elif isinstance(effect, Background):
-                    self.owed[object()] = effect.make
+                    self.cleanups[object()] = effect.make
 
     def _steps(self, flow: Flow[T], on_wait: Optional[OnWait]) -> T:
         reply: Reply = None
@@ -118,66 +118,102 @@ class ThreadRunner(Runner):
                 reply = self._send(effect)
             elif isinstance(effect, Sleep):
                 time.sleep(effect.seconds)
+            elif isinstance(effect, Park):
+                _park(effect)
             elif isinstance(effect, Background):
                 try:
                     self.in_background(effect.make)
                 except RuntimeError as error:
-                    # It cannot be started. What it gives back ends by itself.
-                    log.warning("a call in the background was left out: %s", error)
+                    # A lease that it would have released expires instead.
+                    log.warning("a background request was skipped: %s", error)
             elif on_wait is not None:
                 on_wait(effect.position, effect.retry_after)
 
     def _send(self, send: Send) -> Reply:
+        """Sends a request once a connection is available. Long polls are already bounded by their slots."""
+        if send.request.hold:
+            return self._exchange(send, 0.0)
+        permits, began = self._permits[send.url], time.monotonic()
+        try:
+            permits.get(timeout=send.timeout)
+        except queue.Empty:
+            return transport.all_busy(send)
+        try:
+            return self._exchange(send, time.monotonic() - began)
+        finally:
+            permits.put(None)
+
+    def _exchange(self, send: Send, waited: float) -> Reply:
         with self._lock:
             connection = self._connections.take(send.url)
 
         sent = self.core.clock()
-        over = [connection]
+        to_close = [connection]
         interrupted = False
         try:
-            response = connection.handle_request(transport.request(send, self.core.settings))
+            received = connection.handle_request(transport.request(send, self.core.settings, waited))
             try:
-                answer = transport.answer(send, response, response.read(), sent)
+                response = transport.response(send, received, received.read(), sent)
             finally:
-                response.close()
+                received.close()
             with self._lock:
-                over = self._connections.give(send.url, connection)
-            return answer
+                to_close = self._connections.put(send.url, connection)
+            return response
         except httpx.HTTPError as error:
-            return transport.no_answer(send, error)
+            return transport.failure(send, error)
         except BaseException as error:
-            # A signal may interrupt httpx while it has its locks, and then nobody gets past them any more.
+            # A signal can interrupt httpx while it holds a lock, and close() would then block forever.
             interrupted = not isinstance(error, Exception)
             raise
         finally:
-            for old in over:
+            for old in to_close:
                 if interrupted:
-                    # Closing it may never come back.
                     with contextlib.suppress(RuntimeError):
                         in_thread(old.close)
                 else:
                     old.close()
 
 
-_of_the_parent: list[ThreadRunner] = []
+def _permits(count: int) -> queue.SimpleQueue[None]:
+    """Returns a semaphore. Unlike ``threading.Semaphore``, a signal cannot leave it locked."""
+    permits: queue.SimpleQueue[None] = queue.SimpleQueue()
+    for _ in range(count):
+        permits.put(None)
+    return permits
+
+
+def _park(park: Park) -> None:
+    woken: queue.SimpleQueue[None] = queue.SimpleQueue()
+    park.waiter.wake = functools.partial(woken.put, None)
+    if not park.waiter.has_slot:
+        with contextlib.suppress(queue.Empty):
+            woken.get(timeout=park.seconds)
+
+
+_inherited: list[ThreadRunner] = []
 
 
 class SyncRunners:
-    """The runner of a blocking client, a new one in each process."""
+    """The runners of a blocking client: normally one per process, created on first use.
+
+    A runner's locks and queues would block the whole process if gevent patched ``threading`` after they were created. So
+    none is created at construction or in the fork hook, and patching starts a new one.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._runner = ThreadRunner(core)
+        self._runners: dict[object, ThreadRunner] = {}
         after_fork(self)
 
     def current(self) -> ThreadRunner:
-        """Returns the runner of this process."""
-        return self._runner
+        runner = self._runners.get(threading.Lock)
+        return runner or self._runners.setdefault(threading.Lock, ThreadRunner(self._core))
 
     def close(self) -> None:
-        self._runner.close()
+        self.current().close()
 
     def _after_fork(self) -> None:
-        self._runner.forget()
+        inherited, self._runners = self._runners, {}
+        for runner in inherited.values():
+            runner.disown()
         self._core.after_fork()
-        self._runner = ThreadRunner(self._core)

@@ -2,14 +2,13 @@
 
     import ratequeue.aio as rq
 
-    async with rq.acquire("openai-eu", load=2000) as lease:
-        response = await openai_client.chat.completions.create(...)
-        lease.report_from(response)
+    async with rq.acquire("partner-api") as lease:
+        ...
 
-Arguments, results and errors are those of :mod:`ratequeue`. It runs under asyncio, not under trio.
+Arguments, results and errors are those of :mod:`ratequeue`. trio is not supported.
 
-An :class:`AsyncClient` may be used in several event loops, one after the other or in several threads: each loop gets connections
-of its own, which are closed by :meth:`AsyncClient.aclose`, or when the loop shuts down its asynchronous generators, as
+An :class:`AsyncClient` can be used in several event loops, sequentially or in different threads. Each loop has its own
+connections. They are closed by :meth:`AsyncClient.aclose`, or when the loop shuts down its async generators, as
 ``asyncio.run`` does.
 """
 
@@ -31,6 +30,7 @@ from ..errors import (
     LeaseLost,
     LoadTooLarge,
     NotFound,
+    Paused,
     QueueFull,
     RateQueueError,
     Rejected,
@@ -50,6 +50,7 @@ __all__ = [
     "LoadTooLarge",
     "Local",
     "NotFound",
+    "Paused",
     "QueueFull",
     "RateQueueError",
     "Rejected",

@@ -1,0 +1,59 @@
+"""The effects that a flow yields.
+
+A *flow* is a generator that contains client logic but does no I/O. It yields effects and receives their results. One runner
+executes flows with blocking calls and another with asyncio, so each decision is written once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from dataclasses import dataclass
+from typing import Any, Callable, TypeVar, Union
+
+from .polls import Waiter
+from .wire import NoResponse, Request, Response
+
+
+@dataclass(frozen=True)
+class Send:
+    """Sends a request to one node. The result is a :class:`Response` or a :class:`NoResponse`."""
+
+    url: str
+    request: Request
+    timeout: float
+
+
+@dataclass(frozen=True)
+class Sleep:
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Park:
+    """Sleeps until the waiter gets a long-poll slot, for at most ``seconds``."""
+
+    waiter: Waiter
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Progress:
+    """Passes the queue position to the ``on_wait`` callback."""
+
+    position: int
+    retry_after: float
+
+
+@dataclass(frozen=True)
+class Background:
+    """Starts another flow without waiting for it."""
+
+    make: Callable[[], Generator[Any, Any, Any]]
+    """Creates the flow. It is called again if the flow is cancelled because its event loop ends."""
+
+
+Effect = Union[Send, Sleep, Park, Progress, Background]
+Reply = Union[Response, NoResponse, None]
+T = TypeVar("T")
+Flow = Generator[Effect, Reply, T]
+MakeFlow = Callable[[], Flow[Any]]

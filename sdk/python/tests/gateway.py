@@ -1,0 +1,81 @@
+"""An HTTP gateway in front of a real node. It records requests, and can reject them or rewrite the responses."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any, Callable, NamedTuple, Optional
+
+import httpx
+
+
+class Seen(NamedTuple):
+    action: str
+    """The last segment of the path."""
+    body: dict[str, Any]
+    at: float
+
+
+Reply = tuple[int, Any]
+"""A status, and a JSON value or raw bytes."""
+
+
+@dataclass
+class Gateway:
+    url: str = ""
+    intercept: Callable[[Seen], Optional[Reply]] = lambda seen: None
+    rewrite: Callable[[Any], Any] = lambda body: body
+    seen: list[Seen] = field(default_factory=list)
+
+    def bodies(self, action: str) -> list[dict[str, Any]]:
+        return [seen.body for seen in self.seen if seen.action == action]
+
+
+def problem(status: int, code: str, **fields: Any) -> Reply:
+    return status, {"status": status, "code": code, "title": code, **fields}
+
+
+@contextmanager
+def gateway(node: str) -> Iterator[Gateway]:
+    state = Gateway()
+
+    class Handler(BaseHTTPRequestHandler):
+        def handle_request(self) -> None:
+            content = self.rfile.read(int(self.headers.get("content-length", 0)))
+            seen = Seen(self.path.rpartition("/")[2], json.loads(content or b"{}"), time.monotonic())
+            state.seen.append(seen)
+            status, body = state.intercept(seen) or self.forward(content)
+            encoded = body if isinstance(body, bytes) else json.dumps(body).encode()
+            self.send_response(status)
+            self.send_header("content-length", str(len(encoded)))
+            self.end_headers()
+            self.wfile.write(encoded)
+
+        def forward(self, content: bytes) -> Reply:
+            headers = {name: value for name, value in self.headers.items() if name.lower() != "host"}
+            response = http.request(self.command, self.path, content=content, headers=headers)
+            return response.status_code, state.rewrite(response.json()) if response.content else b""
+
+        do_GET = do_POST = do_PUT = handle_request
+
+        def log_message(self, format: str, *args: Any) -> None:
+            pass
+
+    class Server(ThreadingHTTPServer):
+        request_queue_size = 64
+
+    with (
+        httpx.Client(base_url=node, timeout=30, trust_env=False, verify=False) as http,
+        Server(("127.0.0.1", 0), Handler) as server,
+    ):
+        state.url = f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield state
+        finally:
+            server.shutdown()
