@@ -31,6 +31,22 @@ pub const LEADERLESS_ELECTIONS: u32 = 3;
 /// told that nobody knows, or that nothing happened.
 pub const SUBMIT_GRACE: Duration = Duration::from_millis(200);
 
+/// How long a command may wait to be proposed, and again to be committed, while a majority still
+/// acknowledges heartbeats. Covers two slow fsyncs in a row.
+pub const SLOW_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Timeout of a forwarded command. Longer than [`FORWARD_TIMEOUT`], because it may wait for one
+/// slow fsync before it is proposed and for two more before it is committed.
+pub const FORWARD_COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a follower waits for openraft's response to a heartbeat before it assumes that the
+/// response is stuck behind an fsync.
+pub const HEARTBEAT_FSYNC_WAIT: Duration = Duration::from_millis(5);
+
+/// Longest gap between two entries while any lease is live. A restarted node resumes its clock
+/// from the last entry, so this bounds the idle time that a restart adds to a lease.
+pub const CLOCK_TICK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How long a leader that no quorum has answered yet is given to hear from one, before it is asked
 /// again.
 pub const NEW_LEADER_POLL: Duration = Duration::from_millis(2);

@@ -59,7 +59,8 @@ pub use backup::{BadCopy, Copied, CopyPiece, Founders, NotBegun};
 pub use error::{FormError, OpenError, SubmitError, TooLarge};
 pub use group::{
     Attachment, ChangeError, CheckpointStatus, Group, GroupMeasures, GroupOptions, GroupStatus,
-    LeaseRead, NodeRole, NotCopied, Progress, ShutdownError, VoterChange, Woken, tolerated_losses,
+    LeaseRead, LevelCeiling, NodeRole, NotCopied, Progress, ShutdownError, VoterChange, Woken,
+    tolerated_losses,
 };
 pub use health::Health;
 pub use histogram::{AtomicHistogram, HistogramCounts};

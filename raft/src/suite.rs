@@ -207,6 +207,7 @@ async fn a_log_that_cannot_be_written_ends_the_group_and_says_so() {
     let (store, _) = StateStore::open(dir.path().join("state"), state_options()).unwrap();
     let options = GroupOptions {
         level_max: LEVEL_MAX,
+        level_ceiling: watch::channel(Some(LEVEL_MAX)).1,
         name: "test".to_owned(),
         node: 1,
         log_dir: dir.path().join("log"),

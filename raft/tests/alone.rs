@@ -265,3 +265,30 @@ async fn a_single_node_is_ready_soon_after_its_start() {
     }
     assert!(best < Duration::from_millis(500), "{best:?}");
 }
+
+#[tokio::test]
+async fn slow_time_is_recorded_while_a_lease_is_held() {
+    let dir = tempfile::tempdir().unwrap();
+    let group = open_alone(dir.path()).await;
+    group.submit_local(put("api", 1)).await.unwrap().outcome.unwrap();
+    acquired(&group, acquire("api", "a")).await;
+    let granted = group.read(|state| state.now());
+    eventually("a tick", || (group.read(|state| state.now()) > granted).then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_new_group_decides_nothing_before_it_has_its_level() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ceiling, level_ceiling) = tokio::sync::watch::channel(None);
+    let opening = Opening { level_ceiling, ..Opening::default() };
+    let group = try_open(dir.path(), &opening).await.unwrap();
+    group.form([(1, ratequeue_raft::Address::default())].into()).await.unwrap();
+    eventually("leads", || group.is_leader().then_some(())).await;
+    let (read, write) = tokio::join!(group.read_barrier_local(), group.submit_local(put("a", 1)));
+    assert_eq!((read, write), (Err(SubmitError::NoQuorum), Err(SubmitError::NoQuorum)));
+
+    ceiling.send_replace(Some(2));
+    soon("a read", async { while group.read_barrier_local().await.is_err() {} }).await;
+    assert_eq!(group.level(), 2);
+    assert!(!group.read(|state| state.has_resource(&name("a"))));
+}

@@ -13,11 +13,11 @@ mod common;
 use std::time::{Duration, Instant};
 
 use common::*;
-use ratequeue_limiter::{EventKind, LeaseState};
+use ratequeue_limiter::{Call, Command, Detach, EventKind, LeaseState};
 use ratequeue_raft::caps;
 
 #[tokio::test]
-async fn only_leases_with_a_call_are_kept_alive() {
+async fn slow_only_leases_with_a_call_are_kept_alive() {
     let dir = tempfile::tempdir().unwrap();
     let opened = Instant::now();
     let group = open_alone(dir.path()).await;
@@ -30,10 +30,18 @@ async fn only_leases_with_a_call_are_kept_alive() {
     tokio::time::sleep(kept_all + Duration::from_millis(500)).await;
     let begun = Instant::now();
     let kept = acquired(&group, acquire("api", "kept")).await;
-    let left = acquired(&group, acquire("api", "left")).await;
-    let queued = begun.elapsed();
+    let Command::Acquire(acquire) = acquire("api", "left") else { unreachable!() };
+    let left = acquired(&group, Command::Call(Call { acquire, call: 7 })).await;
     let mut events = group.events(None);
     let attachment = group.attach(kept.id, 0);
+
+    // A client that disconnects between two keepalives does not get the second.
+    let disconnecting = group.attach(left.id, 0);
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    drop(disconnecting);
+    let detach = Command::Detach(Detach { calls: vec![(left.id, 7)], for_good: false });
+    group.submit_local(detach).await.unwrap().outcome.unwrap();
+    let queued = begun.elapsed();
 
     let mut ended = async || {
         loop {

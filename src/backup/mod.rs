@@ -13,4 +13,4 @@ mod file;
 mod restore;
 
 pub use file::{BackupFile, Manifest, Splitter, checksum_of, framed};
-pub use restore::{NotRestored, begin, read};
+pub use restore::{NotRestored, begin, read, valid_keys};

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::path::Path;
 
 use ratequeue_limiter::{
-    BadName, Command, Condition, DeleteResource, RequestId, ResourceName, State, next_epoch,
+    ApiKey, BadName, Command, Condition, DeleteResource, RequestId, ResourceName, State, next_epoch,
 };
 use ratequeue_raft::{BadCopy, Copied, Founders, NotBegun};
 use ratequeue_storage::{
@@ -129,6 +129,14 @@ pub fn read(
     }
     let checksum = backup.verify().map_err(damaged)?;
     Ok((manifest, checksum))
+}
+
+/// Returns the API keys that a cluster restored from this copy of the global group accepts at
+/// `now_ms`. They include keys that were revoked after the backup was taken.
+pub fn valid_keys(global: &Copied, now_ms: u64) -> Vec<ApiKey> {
+    let mut keys = global.state().api_keys(None, usize::MAX);
+    keys.retain(|key| !key.has_ended(now_ms));
+    keys
 }
 
 /// Deletes the resources of a region that the catalog does not have there.

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use ratequeue_limiter::caps::EPOCH_NUMBERS;
 use ratequeue_limiter::{
     ClaimName, ClaimView, Command, FenceClaims, Placement, Refusal, Reply, ResourceName,
     UnclaimName, next_epoch,
@@ -17,20 +16,14 @@ use super::restored::first_number;
 /// the global group's time.
 const CREATION_US: u64 = 10_000_000;
 
-/// More than the fencing tokens that a region can give out in its life. What it gave last is not
-/// known when it is lost, so the tokens of its resources go on from this far ahead: about 35 years
-/// at 1,000 grants a second.
-const TOKENS_OF_A_LOST_REGION: u64 = 1 << 40;
-
-/// A fencing token beyond all that a lost region gave out under a claim with this one. In a cluster
-/// that began with a backup they follow the time: see [`first_number`].
+/// Returns a fencing token above all that a lost region issued, given the token of one of its names.
+///
+/// The region's counter is lost, and other names may have raised it. No group issues more than one
+/// token per microsecond, so Unix time in microseconds is ahead of it. If the clock is behind even
+/// the known token, the next epoch is used instead.
 fn beyond_a_lost_region(claimed: u64) -> u64 {
-    if claimed < EPOCH_NUMBERS {
-        claimed.saturating_add(TOKENS_OF_A_LOST_REGION)
-    } else {
-        let now = first_number();
-        if now > claimed { now } else { next_epoch(claimed) }
-    }
+    let now = first_number();
+    if now > claimed { now } else { next_epoch(claimed) }
 }
 
 /// How long a claim has been without a resource when it is taken back, in microseconds of the

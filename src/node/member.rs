@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ratequeue_raft::Group;
 use ratequeue_storage::Identity;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::regions::Regions;
 
@@ -18,6 +19,8 @@ pub struct Member {
     pub regions: Arc<Regions>,
     /// Its checkpoints could not be opened, and were moved aside.
     pub moved_aside: bool,
+    /// The task that publishes the feature level ceilings of both groups.
+    pub(super) _levels: AbortOnDropHandle<()>,
 }
 
 /// There is no region of this name.

@@ -23,6 +23,7 @@ pub mod changes;
 pub mod descriptors;
 mod error;
 pub mod event_calls;
+mod levels;
 pub mod member;
 mod options;
 pub mod peer_calls;
@@ -40,11 +41,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use ratequeue_api::cluster::Founding;
 use ratequeue_raft::{
-    Address, Calls, Group, GroupOptions, LinkOptions, NoTransport, NodeId, Peers, Timing, Transport,
+    Address, Calls, Group, GroupOptions, LevelCeiling, LinkOptions, NoTransport, NodeId, Peers,
+    Timing, Transport,
 };
 use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, StateOptions, StateStore};
+use rustix::fs::Mode;
 use tokio::sync::{Notify, OnceCell, Semaphore, watch};
 use tokio_util::context::TokioContext;
+use tokio_util::task::AbortOnDropHandle;
 
 pub use error::{Ended, ShutdownError, StartError};
 pub use member::{Member, NoRegion};
@@ -120,6 +124,8 @@ impl Node {
     /// # Errors
     /// [`StartError`] says what is wrong and what to do.
     pub async fn open(options: NodeOptions, data: &Path) -> Result<Self, StartError> {
+        // raft-log and sled take no file mode, so the umask keeps their files private.
+        rustix::process::umask(Mode::RWXG | Mode::RWXO);
         let data = Arc::new(DataDir::open(data)?);
         let identity = data.identity();
         let founding = data.founding()?.map(|text| serde_json::from_str(&text)).transpose();
@@ -167,6 +173,11 @@ impl Node {
             let place = address(&node.options.own);
             for group in member.groups() {
                 group.form(BTreeMap::from([(node.options.id, place.clone())])).await?;
+            }
+            if member.region.is_new() {
+                // Requests that skip `/readyz` should find the level raised too. An error is
+                // reported there.
+                let _ = member.ready().await;
             }
         }
 
@@ -226,25 +237,40 @@ impl Node {
 
         // Side by side, and at work as soon as it is open: what one group lacks does not stop the
         // other.
-        let open = async |name: &str, timing: Timing| {
-            let group = self.open_group(name, timing, &store, &transport).await?;
+        let open = async |name: &str, timing: Timing, ceiling: LevelCeiling| {
+            let group = self.open_group(name, timing, ceiling, &store, &transport).await?;
             if let Some(peers) = &peers {
                 peers.open(group.clone());
             }
             Ok::<_, StartError>(group)
         };
 
-        let (region, global) = tokio::try_join!(open(&options.region, near), open(GLOBAL, far))?;
+        let (of_region, of_global) = (watch::Sender::new(None), watch::Sender::new(None));
+        let (region, global) = tokio::try_join!(
+            open(&options.region, near, of_region.subscribe()),
+            open(GLOBAL, far, of_global.subscribe())
+        )?;
+
+        let founders = self.founding().into_iter().flat_map(|founding| founding.nodes);
+        let founders = founders.map(|node| node.id).collect();
+        let (group, level_max) = (global.clone(), options.level_max);
+        let _levels = AbortOnDropHandle::new(tokio::spawn(async move {
+            tokio::join!(
+                levels::cap_region(group.clone(), level_max, of_region),
+                levels::cap_global(group, founders, &*transport, level_max, of_global)
+            );
+        }));
         let regions =
             Regions::new(options.own.clone(), options.cluster.clone(), global.clone(), peers);
         let moved_aside = opened.moved_aside.is_some();
-        Ok(Member { identity, region, global, regions: Arc::new(regions), moved_aside })
+        Ok(Member { identity, region, global, regions: Arc::new(regions), moved_aside, _levels })
     }
 
     async fn open_group(
         &self,
         name: &str,
         timing: Timing,
+        level_ceiling: LevelCeiling,
         store: &StateStore,
         transport: &Arc<dyn Transport>,
     ) -> Result<Group, StartError> {
@@ -257,6 +283,7 @@ impl Node {
             store: store.clone(),
             timing,
             level_max: self.options.level_max,
+            level_ceiling,
             checkpoint: self.options.checkpoint,
             transport: Arc::clone(transport),
             others: self.others_in(name),

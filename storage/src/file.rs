@@ -1,8 +1,14 @@
 //! The few file operations that must reach the disk, done the same way everywhere.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+/// Mode of new directories: only the owner may enter them.
+const DIR_MODE: u32 = 0o700;
+/// Mode of new files in the data directory.
+pub(crate) const FILE_MODE: u32 = 0o600;
 
 /// Makes the names in a folder durable: a file that was made, renamed or removed in it.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
@@ -27,7 +33,7 @@ pub(crate) fn create_dir_durable(dir: &Path) -> io::Result<()> {
         at = parent;
     }
     for path in missing.into_iter().rev() {
-        match fs::create_dir(path) {
+        match DirBuilder::new().mode(DIR_MODE).create(path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => sync_parent(path)?,
         }
@@ -39,7 +45,8 @@ pub(crate) fn create_dir_durable(dir: &Path) -> io::Result<()> {
 /// written, synced and renamed over it, and the folder is synced.
 pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
-    let file = File::create(&temporary)?;
+    let file =
+        File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(&temporary)?;
     let mut whole = WholeFile { file, temporary: Some(temporary), path: path.to_path_buf() };
     whole.file.write_all(bytes)?;
     whole.keep()
@@ -74,8 +81,6 @@ impl WholeFile {
     /// When no file can be made beside it.
     #[cfg(unix)]
     pub fn create(path: &Path, mode: u32) -> io::Result<Self> {
-        use std::os::unix::fs::OpenOptionsExt;
-
         // Of this process alone: another may write the same file, and the last one counts.
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}.tmp", std::process::id()));

@@ -2,13 +2,14 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::file::{create_dir_durable, sync_parent, write_whole};
+use crate::file::{FILE_MODE, create_dir_durable, sync_parent, write_whole};
 use crate::group::GroupName;
 use crate::keys;
 
@@ -288,6 +289,8 @@ fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
             keys::DIR_LOG | keys::DIR_STATE => return Err(missing(&name)),
             // A restore that broke off.
             _ if name.starts_with(keys::FILE_RESTORED) => {}
+            // Storage systems add hidden entries such as `.snapshot` to new volumes.
+            _ if name.starts_with('.') => {}
             _ => {
                 return Err(OpenError::Foreign { path: path.to_path_buf(), entry: name });
             }
@@ -305,6 +308,7 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
         .write(true)
         .create(true)
         .truncate(false)
+        .mode(FILE_MODE)
         .open(&path)
         .map_err(io)?;
 

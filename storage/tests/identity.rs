@@ -202,3 +202,12 @@ fn the_founding_is_kept_replaced_and_forgotten_and_a_change_of_it_is_seen() {
     open().write_founding(None).unwrap();
     assert_eq!(open().founding().unwrap(), None);
 }
+
+#[test]
+fn hidden_entries_do_not_make_a_directory_foreign() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join(".snapshot")).unwrap();
+    DataDir::open(dir.path()).unwrap();
+    fs::write(dir.path().join("notes.txt"), "").unwrap();
+    assert!(matches!(DataDir::open(dir.path()), Err(OpenError::Foreign { .. })));
+}

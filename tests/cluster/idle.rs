@@ -1,4 +1,4 @@
-//! A cluster that nobody calls writes nothing, in any of its groups.
+//! A cluster without requests or live leases writes nothing, in any of its groups.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,6 @@ async fn an_idle_cluster_writes_nothing() {
     cluster.at(1).create("r", concurrency(2)).await;
     let released = cluster.at(2).granted("r", json!({})).await.id();
     cluster.at(3).release(&released).await.is(200);
-    cluster.at(3).granted("r", json!({"ttl_ms": 600_000})).await;
 
     // A busy machine may cause an election, which writes an entry.
     let (before, after) = eventually("a time without an election", || async {

@@ -1,9 +1,11 @@
 //! Clusters of two versions: the rules are those that all members can follow.
 
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, REGION, done, failed};
-use crate::harness::{Answer, LEVEL, concurrency, eventually};
+use crate::cluster::{Cluster, GLOBAL, REGION, done, failed};
+use crate::harness::{Answer, LEVEL, concurrency, eventually, until};
 use crate::turn::Turn;
 
 /// The node that follows level 1 only, as an older version does.
@@ -131,4 +133,39 @@ async fn a_member_that_cannot_follow_stops() {
     cluster.node_mut(OLD).level_max = None;
     cluster.node_mut(OLD).start().await;
     cluster.agree(&[1, 2, 3]).await;
+}
+
+/// Returns the levels of a node's region and of the global group.
+async fn levels_at(cluster: &Cluster, id: u64) -> [u64; 2] {
+    let view = cluster.at(id).get("/v1/cluster").await;
+    [cluster.region_of(id), GLOBAL]
+        .map(|group| view.is(200).body["groups"][group]["feature_level"].as_u64().unwrap())
+}
+
+#[tokio::test]
+async fn an_upgraded_region_can_be_rolled_back_while_another_is_not_upgraded() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1)]);
+    cluster.members.values_mut().for_each(|member| member.level_max = Some(2));
+    cluster.start().await;
+    cluster.init().await;
+    let restart = async |cluster: &mut Cluster, id, level_max| {
+        cluster.node_mut(id).stop().await;
+        cluster.node_mut(id).level_max = level_max;
+        cluster.node_mut(id).start().await;
+        cluster.node(id).ready().await;
+    };
+
+    restart(&mut cluster, 1, None).await;
+    until(Instant::now() + Duration::from_millis(1_500)).await;
+    assert_eq!(levels_at(&cluster, 1).await, [2, 2]);
+    restart(&mut cluster, 1, Some(2)).await;
+
+    for id in [1, 2] {
+        restart(&mut cluster, id, None).await;
+    }
+    for id in [1, 2] {
+        let is_raised = || async { (levels_at(&cluster, id).await == [LEVEL; 2]).then_some(()) };
+        eventually("the levels rise", is_raised).await;
+    }
 }

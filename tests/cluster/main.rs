@@ -50,6 +50,7 @@ mod netns;
 mod partition;
 mod pause;
 mod regions;
+mod restart;
 mod rolling;
 mod stalled_disk;
 mod status;

@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use ratequeue_api::caps::BATCH_ITEMS_MAX;
 use ratequeue_raft::caps::COMMANDS_WAITING_MAX;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::cluster::Cluster;
-use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually};
+use crate::cluster::{Cluster, done};
+use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually, until};
 use crate::turn::Turn;
 
 /// While this file is in the tree, syncs wait.
@@ -76,4 +77,38 @@ async fn more_calls_than_may_wait_are_too_many() {
     let items = first.is(200).body["items"].as_array().unwrap();
     assert_eq!(items.len(), BATCH_ITEMS_MAX);
     assert!(items.iter().all(|item| item["code"] == "too-many-requests"), "{:?}", items[0]);
+}
+
+#[tokio::test]
+async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let variables = stallable(cluster.tree());
+    for id in [2, 3] {
+        cluster.node_mut(id).env = variables.clone();
+    }
+    cluster.start().await;
+    cluster.init().await;
+    done(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
+    cluster.at(1).create("r", concurrency(1_000)).await;
+    cluster.at(1).granted("r", json!({})).await;
+    cluster.agree(&[1, 2, 3]).await;
+
+    cluster.tree().file("slow", "700");
+    let end = Instant::now() + Duration::from_secs(8);
+    let cluster = &cluster;
+    let acquires = [1, 1, 2, 3].map(async |id| {
+        while Instant::now() < end {
+            let sent = Instant::now();
+            cluster.at(id).post("/v1/resources/r/acquire", json!({})).await.is(200);
+            assert!(sent.elapsed() >= Duration::from_millis(700), "granted before an fsync");
+        }
+    });
+    let probes = [1, 2, 3].map(async |id| {
+        while Instant::now() < end {
+            cluster.at(id).get("/readyz").await.is(200);
+            until(Instant::now() + Duration::from_millis(100)).await;
+        }
+    });
+    tokio::join!(futures::future::join_all(acquires), futures::future::join_all(probes));
 }

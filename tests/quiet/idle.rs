@@ -48,8 +48,7 @@ impl Used {
     }
 }
 
-/// Work of every kind: what is left are ended leases, rates that have drained, and one lease that
-/// is held for long.
+/// Does work of every kind, and leaves only ended leases and drained rates.
 async fn work(client: &Client) {
     client.create("slots", concurrency(2)).await;
     client.create("tokens", rate(1_000_000, 2_678_400_000)).await;
@@ -62,7 +61,7 @@ async fn work(client: &Client) {
     }
 
     client.granted("slots", json!({"ttl_ms": 100})).await;
-    client.granted("slots", json!({"ttl_ms": 900_000})).await;
+    let long = client.granted("slots", json!({"ttl_ms": 900_000})).await;
     let waited = client.granted("slots", json!({"wait_ms": 60_000})).await;
     let place = client.waiting("slots", json!({})).await;
     client.release(&place.id()).await.is(200);
@@ -73,6 +72,7 @@ async fn work(client: &Client) {
     })
     .await;
     assert_eq!(client.stats("slots").await["held"], 1);
+    client.release(&long.id()).await.is(200);
 }
 
 #[tokio::test]

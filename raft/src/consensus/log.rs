@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::caps;
 use crate::consensus::reversion::OwnEntries;
+use crate::consensus::transfer::NewestLeader;
 use crate::format::entry::{to_raft, to_stored};
 use crate::format::types::{LeaderId, RaftEntry, RaftLogId, RaftVote, Types, raft_id, stored_id};
 use crate::replica::clock::LogClock;
@@ -26,6 +27,7 @@ pub(crate) struct Log {
     clock: Arc<LogClock>,
     measures: Arc<Measures>,
     own: OwnEntries,
+    newest_leader: NewestLeader,
 }
 
 impl Log {
@@ -35,7 +37,12 @@ impl Log {
         measures: Arc<Measures>,
         own: OwnEntries,
     ) -> Self {
-        Self { store, clock, measures, own }
+        let stored = store.state().vote.map(|vote| to_raft_vote(vote).leader_id);
+        Self { store, clock, measures, own, newest_leader: NewestLeader::new(stored) }
+    }
+
+    pub fn newest_leader(&self) -> NewestLeader {
+        self.newest_leader.clone()
     }
 
     fn read(
@@ -117,6 +124,9 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
+        if vote.committed {
+            self.newest_leader.record(vote.leader_id);
+        }
         let vote = Vote {
             term: vote.leader_id.term,
             node: vote.leader_id.node_id,

@@ -10,3 +10,7 @@ pub(crate) mod receive;
 pub(crate) mod reversion;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;
+pub(crate) mod transfer;
+
+#[cfg(test)]
+mod tests;

@@ -22,7 +22,7 @@ use crate::caps;
 use crate::consensus::abstention::Abstention;
 use crate::consensus::reversion::Acknowledged;
 use crate::consensus::snapshot::{self, SnapshotData};
-use crate::format::types::{RaftVote, Snapshot, Types};
+use crate::format::types::{RaftVote, Snapshot, Types, without_later_commit};
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
 use crate::transport::{self, Lane, Responses, Target, Transport, TransportError};
@@ -291,13 +291,15 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                     }
                 }
                 Step::Answer(Some(Err(error))) => Err(rpc_error(error)),
-                Step::Append(Some(append)) => match Request::Append(append).encode() {
-                    Ok(frame) => {
-                        self.ready = Some(frame);
-                        continue;
+                Step::Append(Some(append)) => {
+                    match Request::Append(without_later_commit(append)).encode() {
+                        Ok(frame) => {
+                            self.ready = Some(frame);
+                            continue;
+                        }
+                        Err(error) => Err(broken(error)),
                     }
-                    Err(error) => Err(broken(error)),
-                },
+                }
                 Step::Append(None) => {
                     self.frames = None;
                     continue;

@@ -6,9 +6,11 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
+    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, VoteRequest,
 };
+use openraft::type_config::TypeConfigExt;
 
+use crate::caps;
 use crate::checkpoint::slots::Slots;
 use crate::consensus::abstention::Abstention;
 use crate::consensus::error::SnapshotError;
@@ -16,9 +18,12 @@ use crate::consensus::fetch;
 use crate::consensus::snapshot::{self, SnapshotData};
 use crate::consensus::state_machine;
 use crate::consensus::state_machine::Raft;
-use crate::format::types::{Snapshot, Types};
+use crate::consensus::transfer::NewestLeader;
+use crate::format::types::{Snapshot, Types, without_later_commit};
 use crate::format::wire::{Request, Response};
 use crate::replica::Replica;
+
+const JUST_STARTED: &str = "this node has just started and does not vote yet";
 
 /// Answers one frame.
 pub(crate) async fn one(
@@ -26,20 +31,25 @@ pub(crate) async fn one(
     replica: &Arc<Replica>,
     slots: &Arc<Slots>,
     abstention: Abstention,
+    newest_leader: &NewestLeader,
     frame: Bytes,
 ) -> Bytes {
-    let response = match Request::decode(frame) {
-        Ok(Request::Page(asked)) => fetch::answer(replica, slots, asked)
-            .await
-            .map_or_else(|error| Response::Refused(error.to_string()), Response::Page),
-        Ok(Request::Vote(vote) | Request::PreVote(vote))
-            if abstention.left().is_some() && !vote.leadership_transfer =>
-        {
-            Response::Refused("this node has just started, and does not vote yet".to_owned())
+    let answered = match Request::decode(frame) {
+        Ok(Request::Page(asked)) => {
+            fetch::answer(replica, slots, asked).await.map(Response::Page).map_err(text)
         }
-        Ok(request) => answer(raft, request).await,
-        Err(error) => Response::Refused(error.to_string()),
+        Ok(Request::Vote(request)) => vote(raft, abstention, newest_leader, request).await,
+        Ok(Request::PreVote(_)) if abstention.left().is_some() => Err(JUST_STARTED.to_owned()),
+        Ok(Request::PreVote(request)) => {
+            raft.pre_vote(request).await.map(Response::Vote).map_err(text)
+        }
+        Ok(Request::Append(request)) => append(raft, request).await.map(Response::Append),
+        Ok(Request::TransferLeader(request)) => {
+            raft.handle_transfer_leader(request).await.map(Response::of_transfer).map_err(text)
+        }
+        Err(error) => Err(text(error)),
     };
+    let response = answered.unwrap_or_else(Response::Refused);
     note_leader(replica, &response);
     response.encode()
 }
@@ -51,41 +61,64 @@ fn note_leader(replica: &Replica, response: &Response) {
     }
 }
 
-async fn answer(raft: &Raft, request: Request) -> Response {
-    let answered = match request {
-        Request::Vote(vote) => {
-            raft.vote(vote).await.map(Response::Vote).map_err(|error| error.to_string())
-        }
-        Request::PreVote(vote) => {
-            raft.pre_vote(vote).await.map(Response::Vote).map_err(|error| error.to_string())
-        }
-        Request::Append(append) => {
-            let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
-            let prev = append.prev_log_id;
-            match raft.append_entries(append).await {
-                Ok(AppendEntriesResponse::Success) => Ok(Response::Append(Ok(last))),
-                Ok(AppendEntriesResponse::PartialSuccess(matching)) => {
-                    Ok(Response::Append(Ok(matching)))
-                }
-                Ok(AppendEntriesResponse::HigherVote(vote)) => {
-                    Ok(Response::Append(Err(StreamAppendError::HigherVote(vote))))
-                }
-                Ok(AppendEntriesResponse::Conflict) => match prev {
-                    Some(prev) => Ok(Response::Append(Err(StreamAppendError::Conflict(prev)))),
-                    None => Err("a conflict at the very start of the log".to_owned()),
-                },
-                Err(error) => Err(error.to_string()),
-            }
-        }
-        Request::TransferLeader(transfer) => raft
-            .handle_transfer_leader(transfer)
-            .await
-            .map(Response::of_transfer)
-            .map_err(|error| error.to_string()),
-        Request::Page(_) => Err("this is not for the consensus core".to_owned()),
+fn text(error: impl std::error::Error) -> String {
+    error.to_string()
+}
+
+async fn vote(
+    raft: &Raft,
+    abstention: Abstention,
+    newest_leader: &NewestLeader,
+    mut request: VoteRequest<Types>,
+) -> Result<Response, String> {
+    request.leadership_transfer &= newest_leader.allows_transfer(&request);
+    if abstention.left().is_some() && !request.leadership_transfer {
+        return Err(JUST_STARTED.to_owned());
+    }
+    let response = raft.vote(request.clone()).await.map_err(text)?;
+
+    // Another leader may have been acknowledged since the first check. The vote is cast by now, but
+    // the candidate cannot count a response that it never gets.
+    if request.leadership_transfer && !newest_leader.allows_transfer(&request) {
+        return Err("a later leader has superseded this leadership transfer".to_owned());
+    }
+    Ok(Response::Vote(response))
+}
+
+async fn append(
+    raft: &Raft,
+    request: AppendEntriesRequest<Types>,
+) -> Result<StreamAppendResult<Types>, String> {
+    let (vote, prev, received) = (request.vote, request.prev_log_id, Types::now());
+    let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+
+    // openraft acknowledges a request only after all earlier entries are synced, so a slow disk
+    // would look like a lost quorum. An acknowledgement promises less: the vote and the log up to
+    // `last` are durable, and the leader's lease was renewed after the request arrived.
+    let is_acknowledged = async {
+        tokio::time::sleep(caps::HEARTBEAT_FSYNC_WAIT).await;
+        let renewed = raft.with_raft_state(move |state| {
+            *state.vote_ref() == vote && state.vote_last_modified() >= Some(received)
+        });
+        renewed.await.unwrap_or(false)
+            && (raft.watch_log_progress().get())
+                .is_some_and(|synced| synced.vote == vote && synced.last_log_id >= last)
+    };
+    let is_heartbeat = request.entries.is_empty();
+    let response = tokio::select! {
+        biased;
+        response = raft.append_entries(without_later_commit(request)) => response.map_err(text)?,
+        true = is_acknowledged, if is_heartbeat => AppendEntriesResponse::Success,
     };
 
-    answered.unwrap_or_else(Response::Refused)
+    Ok(match response {
+        AppendEntriesResponse::Success => Ok(last),
+        AppendEntriesResponse::PartialSuccess(matching) => Ok(matching),
+        AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+        AppendEntriesResponse::Conflict => {
+            Err(StreamAppendError::Conflict(prev.ok_or("conflict at the start of the log")?))
+        }
+    })
 }
 
 /// Answers a stream of appends, in order. It ends with the first frame that is not one, or cannot
@@ -110,7 +143,7 @@ pub(crate) fn appends(
 
 fn to_append(frame: Bytes) -> Option<AppendEntriesRequest<Types>> {
     match Request::decode(frame) {
-        Ok(Request::Append(append)) => Some(append),
+        Ok(Request::Append(append)) => Some(without_later_commit(append)),
         Ok(
             Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) | Request::Page(_),
         ) => None,

@@ -8,7 +8,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use ratequeue_limiter::Command;
 use ratequeue_storage::{Header, LogId, LogStore};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::slots::Slots;
@@ -32,6 +32,8 @@ pub(crate) struct Applier {
     slots: Arc<Slots>,
     log: LogStore,
     health: watch::Sender<Health>,
+    /// The commit index that is known to be on disk.
+    synced_commit: Option<LogId>,
 }
 
 impl Applier {
@@ -41,7 +43,8 @@ impl Applier {
         log: LogStore,
         health: watch::Sender<Health>,
     ) -> Self {
-        Self { replica, slots, log, health }
+        let synced_commit = log.state().committed;
+        Self { replica, slots, log, health, synced_commit }
     }
 
     /// Nothing of a higher level than this node follows is applied.
@@ -61,13 +64,34 @@ impl Applier {
         io::Error::new(io::ErrorKind::Unsupported, detail)
     }
 
-    fn apply_one(&self, id: &RaftLogId, payload: Payload) -> io::Result<Outcomes> {
+    /// Makes the commit index durable before an entry changes an API key or the feature level.
+    ///
+    /// The commit index is normally written with the next entry, and a restarted node learns the
+    /// rest from its leader. Keys and the level are read locally, also without a leader, so they
+    /// must not revert in a crash.
+    async fn sync_commit(&mut self, id: LogId, batch: &EntryBatch) -> io::Result<()> {
+        let is_read_locally =
+            |command: &Command| matches!(command, Command::ChangeKey(_) | Command::RaiseLevel(_));
+        if Some(id) <= self.synced_commit || !batch.commands.iter().any(is_read_locally) {
+            return Ok(());
+        }
+        self.log.save_committed(id)?;
+        let committed = self.log.state().committed;
+        let (done, synced) = oneshot::channel();
+        self.log.append(Vec::new(), Box::new(move |result| drop(done.send(result))))?;
+        synced.await.map_err(io::Error::other)??;
+        self.synced_commit = committed;
+        Ok(())
+    }
+
+    async fn apply_one(&mut self, id: &RaftLogId, payload: Payload) -> io::Result<Outcomes> {
         let stored = stored_id(id);
         match payload {
             EntryPayload::Normal(data) => {
                 let batch =
                     batch::decode(&data.bytes).map_err(|error| unreadable(stored, &error))?;
                 self.check_level(&batch)?;
+                self.sync_commit(stored, &batch).await?;
                 let outcomes = self.replica.apply(stored, batch);
                 // Only now: a checkpoint that is cut in between has the entry, and at worst one
                 // more follows it.
@@ -107,7 +131,7 @@ impl RaftStateMachine<Types> for Applier {
     {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            let outcomes = self.apply_one(&entry.log_id, entry.payload)?;
+            let outcomes = self.apply_one(&entry.log_id, entry.payload).await?;
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }

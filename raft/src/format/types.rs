@@ -5,6 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, InlineBatch, TokioRuntime, leader_id_adv};
+use openraft::raft::AppendEntriesRequest;
 use openraft::raft::responder::Responder;
 use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
 use ratequeue_limiter::Outcome;
@@ -97,4 +98,17 @@ pub(crate) fn stored_id(id: &RaftLogId) -> LogId {
 /// As openraft wants it.
 pub(crate) fn raft_id(id: LogId) -> RaftLogId {
     RaftLogId::new(LeaderId { term: id.term, node_id: id.node }, id.index)
+}
+
+/// Removes a commit index that belongs to a later term than the request.
+///
+/// A replication stream of openraft that is descheduled while its node loses and regains leadership
+/// can combine the old term's entries with the new term's commit index. A follower still in the old
+/// term would then apply entries that were never committed. Both ends check, because either may run
+/// an older release.
+pub(crate) fn without_later_commit(
+    mut request: AppendEntriesRequest<Types>,
+) -> AppendEntriesRequest<Types> {
+    request.leader_commit.take_if(|commit| commit.leader_id > request.vote.leader_id);
+    request
 }

@@ -230,13 +230,14 @@ impl Group {
 
     /// Longer than the leader may take to answer, and the way there and back: what it says for
     /// certain is not to be taken for lost.
-    fn forward_timeout(&self) -> Duration {
+    fn forward_timeout(&self, question: &Question) -> Duration {
         let timing = self.timing();
         let answer = timing.election_max * 2
             + caps::SUBMIT_GRACE
             + timing.round_trip * 2
             + caps::SUBMIT_GRACE;
-        caps::FORWARD_TIMEOUT.max(answer)
+        let writes = matches!(question, Question::Submit(_) | Question::SubmitAll(_));
+        answer.max(if writes { caps::FORWARD_COMMAND_TIMEOUT } else { caps::FORWARD_TIMEOUT })
     }
 
     async fn submit_to(&self, leader: NodeId, command: &Command) -> Result<Applied, SubmitError> {
@@ -318,7 +319,7 @@ impl Group {
         let to = Target { group: self.name().to_owned(), node, address };
         let call = self.transport().call(&to, Lane::Forward, frame.into());
 
-        let answer = match tokio::time::timeout(self.forward_timeout(), call).await {
+        let answer = match tokio::time::timeout(self.forward_timeout(question), call).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(TransportError::Unreachable(_))) => {
                 return Err(SubmitError::NotLeader { leader: Some(node) });

@@ -72,6 +72,7 @@ impl Group {
     /// # Errors
     /// [`SubmitError`] says whether anything may have happened.
     pub async fn submit_local(&self, command: Command) -> Result<Applied, SubmitError> {
+        self.wait_for_initial_level().await?;
         let (answer, answered) = oneshot::channel();
         self.enqueue(Submitted { command, answer: Answer::Alone(answer), since: Instant::now() });
         // Every command is answered. If the proposer is gone, no answer comes and the outcome is
@@ -88,6 +89,9 @@ impl Group {
         &self,
         commands: Vec<Command>,
     ) -> Vec<Result<Applied, SubmitError>> {
+        if let Err(error) = self.wait_for_initial_level().await {
+            return vec![Err(error); commands.len()];
+        }
         let (count, since) = (commands.len(), Instant::now());
         let (answers, answered) = Together::answers(count);
         for (command, answer) in commands.into_iter().zip(answers) {
@@ -121,6 +125,8 @@ impl Group {
     /// # Errors
     /// [`SubmitError::NotLeader`], [`SubmitError::NoQuorum`], or [`SubmitError::ShuttingDown`].
     pub async fn read_barrier_local(&self) -> Result<(), SubmitError> {
+        self.wait_for_initial_level().await?;
+
         // A majority that answered this recently cannot have elected another leader, not even one
         // whose nodes have shorter timeouts than this. The tenth is for clocks of unequal
         // speed.
@@ -143,6 +149,18 @@ impl Group {
             }
             Err(RaftError::Fatal(_)) => Err(SubmitError::ShuttingDown),
         }
+    }
+
+    /// Like [`Group::read_barrier_local`], for reads that promise how much time a lease has left.
+    ///
+    /// A restarted node's clock is behind the others'. Committing one timestamp sets the clock of
+    /// every possible successor back to it, so that none expires a lease earlier than promised.
+    pub(super) async fn lease_read_barrier(&self) -> Result<(), SubmitError> {
+        self.read_barrier_local().await?;
+        if self.inner.replica.has_unshared_clock() {
+            Box::pin(self.submit_local(Command::Tick)).await?;
+        }
+        Ok(())
     }
 
     /// Reads the state of this node, which may lag behind the group's. To be kept short: it holds up
@@ -226,8 +244,8 @@ impl Group {
 
     /// Answers a frame that [`Transport::call`] brought from another node of the group.
     pub async fn receive(&self, frame: Bytes) -> Bytes {
-        let Inner { raft, replica, slots, abstention, .. } = &*self.inner;
-        receive::one(raft, replica, slots, *abstention, frame).await
+        let Inner { raft, replica, slots, abstention, newest_leader, .. } = &*self.inner;
+        receive::one(raft, replica, slots, *abstention, newest_leader, frame).await
     }
 
     /// Answers the frames that [`Transport::stream`] brings from another node of the group. They

@@ -11,6 +11,8 @@ use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
 use crate::consensus::abstention::Abstention;
 use crate::consensus::state_machine::Raft;
+use crate::consensus::transfer::NewestLeader;
+use crate::group::options::LevelCeiling;
 use crate::health::Health;
 use crate::propose::proposal::Submitted;
 use crate::propose::space::Space;
@@ -33,6 +35,8 @@ pub(crate) struct Inner {
     pub timing: Timing,
     pub transport: Arc<dyn Transport>,
     pub abstention: Abstention,
+    pub newest_leader: NewestLeader,
+    pub ceiling: LevelCeiling,
     /// Aborted with the last handle.
     pub tasks: Mutex<JoinSet<()>>,
     pub checkpointer: Mutex<Option<Checkpointer>>,

@@ -94,6 +94,7 @@ impl Inner {
             self.raft.clone(),
             Arc::clone(&self.replica),
             Arc::clone(&self.transport),
+            self.ceiling.clone(),
             own.clone(),
         );
 

@@ -21,6 +21,6 @@ pub use copy::NotCopied;
 pub use handle::Group;
 pub use lifecycle::ShutdownError;
 pub use members::{ChangeError, VoterChange, tolerated_losses};
-pub use options::GroupOptions;
+pub use options::{GroupOptions, LevelCeiling};
 pub use read::LeaseRead;
 pub use status::{CheckpointStatus, GroupMeasures, GroupStatus, NodeRole, Progress};

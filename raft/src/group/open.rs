@@ -24,6 +24,7 @@ use crate::consensus::log::Log;
 use crate::consensus::network::Network;
 use crate::consensus::reversion::OwnEntries;
 use crate::consensus::state_machine::{Applier, Raft};
+use crate::consensus::transfer::NewestLeader;
 use crate::error::{FormError, OpenError};
 use crate::format::membership::check_size;
 use crate::format::types::Types;
@@ -100,12 +101,13 @@ async fn consensus(
     slots: &Arc<Slots>,
     log: &LogStore,
     health: &watch::Sender<Health>,
-) -> Result<Raft, OpenError> {
+) -> Result<(Raft, NewestLeader), OpenError> {
     let group = options.name.clone();
     let applier = Applier::new(Arc::clone(replica), Arc::clone(slots), log.clone(), health.clone());
     let own = OwnEntries::new(replica.group.clone(), replica.node);
     let log_adapter =
         Log::new(log.clone(), Arc::clone(&replica.clock), Arc::clone(&replica.measures), own);
+    let newest_leader = log_adapter.newest_leader();
     let network = Network {
         group: group.clone(),
         transport: Arc::clone(&options.transport),
@@ -114,7 +116,7 @@ async fn consensus(
     };
 
     let raft = Raft::new(options.node, config, network, log_adapter, applier).await;
-    raft.map_err(|error| match &*health.borrow() {
+    raft.map(|raft| (raft, newest_leader)).map_err(|error| match &*health.borrow() {
         Health::Outdated(detail) => OpenError::Outdated { group, detail: detail.clone() },
         Health::Running | Health::Stopped | Health::Failed(_) => {
             OpenError::Io { group, detail: error.to_string() }
@@ -183,7 +185,8 @@ impl Group {
             Some(_) => Abstention::for_a_voter(options.timing.election_max),
             None => Abstention::none(),
         };
-        let raft = consensus(&options, config, abstention, &replica, &slots, &log, &health).await?;
+        let (raft, newest_leader) =
+            consensus(&options, config, abstention, &replica, &slots, &log, &health).await?;
 
         let (queue, commands) = mpsc::channel(caps::COMMANDS_WAITING_MAX);
         let space = Arc::new(Space::new(options.log_dir, Arc::clone(&replica), Arc::clone(&slots)));
@@ -200,6 +203,8 @@ impl Group {
             timing: options.timing,
             transport: options.transport,
             abstention,
+            newest_leader,
+            ceiling: options.level_ceiling,
             tasks: Mutex::new(JoinSet::new()),
             checkpointer: Mutex::new(Some(checkpointer)),
         };

@@ -4,11 +4,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ratequeue_storage::StateStore;
+use tokio::sync::watch;
 
 use crate::node::{Address, NodeId};
 use crate::replica::growth::CheckpointPolicy;
 use crate::timing::Timing;
 use crate::transport::Transport;
+
+/// The highest feature level to which a group may be raised for now, or `None` while that is
+/// unknown. The last value stays in force when the sender is dropped.
+pub type LevelCeiling = watch::Receiver<Option<u32>>;
 
 /// What a group needs to be opened.
 #[derive(Debug, Clone)]
@@ -26,6 +31,8 @@ pub struct GroupOptions {
     /// The highest feature level that it follows: 1 to
     /// [`LEVEL_MAX`](ratequeue_limiter::LEVEL_MAX).
     pub level_max: u32,
+    /// Limits raises of the feature level that this node proposes.
+    pub level_ceiling: LevelCeiling,
     /// When checkpoints are made.
     pub checkpoint: CheckpointPolicy,
     /// How the other nodes are reached.

@@ -50,7 +50,7 @@ impl Group {
 
     /// On the leader.
     pub(super) async fn look_here(&self, lease: LeaseId) -> Result<LeaseRead, SubmitError> {
-        self.read_barrier_local().await?;
+        self.lease_read_barrier().await?;
         Ok(self.looked(lease))
     }
 

@@ -45,9 +45,11 @@ pub(crate) async fn tick(
     while wait_to_lead(&mut roles).await {
         // What is due at the beginning of time is work that is left over.
         let due = replica.due.arm();
-        let forgets = forgets_at(&replica, room()).max(forgets_from);
+        let room = room();
+        let forgets = forgets_at(&replica, room).max(forgets_from);
         let now = replica.clock.now();
-        let next = due.map_or(forgets, |due| due.min(forgets));
+        let next =
+            [due, clock_tick_at(&replica, room)].into_iter().flatten().fold(forgets, Ord::min);
         if next > now {
             tokio::select! {
                 () = tokio::time::sleep(Duration::from_micros(next.since_us(now))) => {}
@@ -78,6 +80,15 @@ fn forgets_at(replica: &Replica, room: DiskPressure) -> LogTime {
     }
 }
 
+/// Returns when a tick should record the current time: while leases are live, unless the disk is
+/// nearly full.
+fn clock_tick_at(replica: &Replica, room: DiskPressure) -> Option<LogTime> {
+    replica.read(|state| {
+        let is_needed = state.leases_live() > 0 && room == DiskPressure::Enough;
+        is_needed.then(|| after(state.now(), caps::CLOCK_TICK_INTERVAL))
+    })
+}
+
 fn after(at: LogTime, pause: Duration) -> LogTime {
     at.after_us(u64::try_from(pause.as_micros()).unwrap_or(u64::MAX))
 }
@@ -89,7 +100,8 @@ pub(crate) async fn keep_alive(replica: Arc<Replica>, group: WeakGroup) {
         replica.attachments.any().await;
         let next = tokio::time::Instant::now() + caps::KEEPALIVE_INTERVAL;
         let Some(group) = group.upgrade() else { return };
-        let alive = replica.attachments.take_alive();
+        let is_detached = |lease| replica.read(|state| state.is_detached(lease));
+        let alive = replica.attachments.take_alive(is_detached);
         let chunks = alive.chunks(core_caps::KEEPALIVE_LEASES_MAX);
 
         // Side by side: with many calls and a leader far away, one after the other would come too

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ratequeue_limiter::Command;
+use ratequeue_limiter::{Call, Command, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::caps;
@@ -116,15 +116,26 @@ impl Running {
     /// lost meanwhile.
     fn next_look(&mut self) -> Instant {
         let now = Instant::now();
-        let late = self.oldest().map_or(now, |oldest| oldest) + self.proposer.patience;
+        let late = self.oldest().map_or(now, |oldest| oldest) + self.timeout();
         late.min(now + self.proposer.lease)
+    }
+
+    /// Returns how long a command may wait. While a majority acknowledges heartbeats, a late commit
+    /// means a slow disk and is worth waiting for: a retry would only queue behind it.
+    fn timeout(&self) -> Duration {
+        let Proposer { raft, patience, lease, .. } = &self.proposer;
+        if quorum_silence(raft).is_some_and(|silence| silence <= *lease) {
+            caps::SLOW_COMMIT_TIMEOUT.max(*patience)
+        } else {
+            *patience
+        }
     }
 
     /// Answers all who have waited for too long, and those who would wait in vain.
     fn give_up(&mut self) {
         self.refuse_without_quorum();
         let now = Instant::now();
-        let patience = self.proposer.patience;
+        let patience = self.timeout();
         let late = |since: Instant| now.saturating_duration_since(since) >= patience;
         for callers in self.proposed.iter().take_while(|callers| late(callers.since)) {
             callers.refuse(SubmitError::UnknownOutcome);
@@ -256,7 +267,11 @@ impl Running {
         if room == DiskPressure::Enough {
             return;
         }
-        self.refuse_if(SubmitError::StorageFull, |command| room < room_for(command));
+        let replica = Arc::clone(&self.proposer.replica);
+        self.refuse_if(SubmitError::StorageFull, |command| {
+            room < room_for(command)
+                && (room < DiskPressure::Low || !replica.read(|state| is_retry(command, state)))
+        });
     }
 
     /// Refuses what some members of the group could not read.
@@ -295,6 +310,15 @@ impl Running {
         // What is not applied by then is answered as unknown when the core drops it.
         let _ = tokio::time::timeout(caps::SHUTDOWN_DRAIN, self.in_flight.acquire_many(all)).await;
     }
+}
+
+/// Returns true for an acquire whose lease already exists. It adds nothing to the state, and it is
+/// how a waiter keeps its position and learns of its grant.
+fn is_retry(command: &Command, state: &State) -> bool {
+    let (Command::Acquire(acquire) | Command::Call(Call { acquire, .. })) = command else {
+        return false;
+    };
+    state.has_lease_for(&acquire.request)
 }
 
 /// How much room there must be for a command: least for what gives something back.

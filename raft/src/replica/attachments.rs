@@ -92,9 +92,11 @@ impl Attachments {
     }
 
     /// The leases for which a call waits here, or waited since this was asked last, in order.
-    pub fn take_alive(&self) -> Vec<LeaseId> {
+    pub fn take_alive(&self, is_detached: impl Fn(LeaseId) -> bool) -> Vec<LeaseId> {
         let mut leases: Vec<LeaseId> = self.waiting.lock().keys().copied().collect();
-        leases.extend(self.departed.lock().drain(..));
+        let departed = std::mem::take(&mut *self.departed.lock());
+        // Detaching a lease counts as its last keepalive.
+        leases.extend(departed.into_iter().filter(|lease| !is_detached(*lease)));
         leases.sort_unstable();
         leases.dedup();
         leases

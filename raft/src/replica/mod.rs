@@ -11,10 +11,10 @@ pub(crate) mod role;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ratequeue_limiter::{LeaseId, LogTime, Outcome, State};
+use ratequeue_limiter::{LEVEL_FIRST, LeaseId, LogTime, Outcome, State};
 use ratequeue_storage::LogId;
 
 use crate::format::batch::EntryBatch;
@@ -40,6 +40,11 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
+    /// Returns true if no command has been applied.
+    fn is_new(&self) -> bool {
+        self.state.feature_level() == LEVEL_FIRST && self.state.now() == LogTime::default()
+    }
+
     /// Whether an entry comes after what was applied.
     fn is_next(&self, id: LogId) -> bool {
         self.applied.is_none_or(|last| last.index < id.index && last.term <= id.term)
@@ -75,6 +80,10 @@ pub(crate) struct Replica {
     level: AtomicU32,
     /// The highest one that this node follows.
     pub level_max: u32,
+    /// True until the first command is applied.
+    is_new: AtomicBool,
+    /// Term of the last applied entry whose timestamp came from this node.
+    stamped_term: AtomicU64,
 }
 
 impl Replica {
@@ -96,6 +105,8 @@ impl Replica {
         Self {
             level,
             level_max,
+            is_new: AtomicBool::new(machine.is_new()),
+            stamped_term: AtomicU64::new(0),
             group,
             node,
             machine: RwLock::new(machine),
@@ -118,6 +129,10 @@ impl Replica {
             machine.applied = Some(id);
             let applied = machine.state.apply(id.index, batch.stamp, batch.commands);
             self.level.store(machine.state.feature_level(), Ordering::Relaxed);
+            self.is_new.store(false, Ordering::Release);
+            if id.node == self.node {
+                self.stamped_term.store(id.term, Ordering::Relaxed);
+            }
             (applied, machine.state.next_tick())
         };
 
@@ -160,6 +175,7 @@ impl Replica {
         self.clock.restart(machine.state.now());
         let due = machine.state.next_tick();
         self.level.store(machine.state.feature_level(), Ordering::Relaxed);
+        self.is_new.store(machine.is_new(), Ordering::Release);
         let applied = machine.applied.map_or(0, |id| id.index);
         let before = std::mem::replace(&mut *self.machine.write(), machine);
         self.journal.restart(applied);
@@ -181,6 +197,20 @@ impl Replica {
     /// The feature level of the group, as far as this node has applied.
     pub fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the group has not applied any command on this node.
+    pub fn is_new(&self) -> bool {
+        self.is_new.load(Ordering::Acquire)
+    }
+
+    /// Returns true if leases are live and this leader has not committed a timestamp in its term.
+    /// A successor's clock may then be ahead of this node's.
+    pub fn has_unshared_clock(&self) -> bool {
+        let machine = self.machine.read();
+        let stamped = (self.stamped_term.load(Ordering::Relaxed), self.node);
+        machine.state.leases_live() > 0
+            && machine.applied.is_none_or(|id| (id.term, id.node) != stamped)
     }
 
     pub fn is_waiting(&self, lease: LeaseId) -> bool {

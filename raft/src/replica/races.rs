@@ -113,7 +113,7 @@ fn a_call_that_goes_is_in_the_keepalive_of_that_moment() {
         let (replica, lease) = one_waits();
         let (other, call) = (Arc::clone(&replica), replica.attachments.add(lease));
         let going = spawn(move || other.attachments.remove(lease, &call));
-        assert_eq!(replica.attachments.take_alive(), [lease]);
+        assert_eq!(replica.attachments.take_alive(|_| false), [lease]);
         going.join().unwrap();
     });
 }

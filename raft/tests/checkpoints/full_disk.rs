@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ratequeue_limiter::{Command, Metadata};
-use ratequeue_raft::{Group, SubmitError};
+use ratequeue_raft::{DiskPressure, Group, SubmitError};
 use ratequeue_storage::SpaceProbe;
 
 use crate::common::*;
@@ -98,4 +98,21 @@ async fn a_stop_without_room_for_a_checkpoint_is_a_clean_one() {
     drop(group);
     let group = reopened_is_equal(dir.path(), digest).await;
     assert_eq!(group.status().checkpoint, None);
+}
+
+#[tokio::test]
+async fn a_waiter_can_retry_its_acquire_below_the_reserve() {
+    let dir = tempfile::tempdir().unwrap();
+    let (opening, free) = disk();
+    let group = open_alone_with(dir.path(), &opening).await;
+    group.submit_local(put("r", 1)).await.unwrap().outcome.unwrap();
+    let held = acquired(&group, acquire("r", "holder")).await;
+    let waiting = acquired(&group, acquire("r", "waiter")).await;
+
+    free.store(30 * 1024 * 1024, Ordering::SeqCst);
+    eventually("low", || group.disk().filter(|disk| disk.room == DiskPressure::Low)).await;
+    assert_eq!(group.submit_local(acquire("r", "new")).await, Err(SubmitError::StorageFull));
+    assert_eq!(acquired(&group, acquire("r", "waiter")).await.id, waiting.id);
+    group.submit_local(release(held.id)).await.unwrap().outcome.unwrap();
+    assert!(is_held(&acquired(&group, acquire("r", "waiter")).await));
 }

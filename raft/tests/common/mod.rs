@@ -23,7 +23,7 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::{
     Address, Attachment, CheckpointPolicy, EventBatch, Group, GroupOptions, JournalEntry,
-    NoTransport, OpenError, Timing, Transport, Woken,
+    LevelCeiling, NoTransport, OpenError, Timing, Transport, Woken,
 };
 use ratequeue_storage::{SpaceProbe, StateOptions, StateStore};
 
@@ -137,6 +137,7 @@ pub struct Opening {
     pub transport: Arc<dyn Transport>,
     pub others: Vec<(u64, Address)>,
     pub space: SpaceProbe,
+    pub level_ceiling: LevelCeiling,
     /// Where its log is, if not in `log`.
     pub log_dir: Option<PathBuf>,
 }
@@ -153,6 +154,7 @@ impl Default for Opening {
             transport: Arc::new(NoTransport),
             others: Vec::new(),
             space: SpaceProbe::default(),
+            level_ceiling: tokio::sync::watch::channel(Some(LEVEL_MAX)).1,
             log_dir: None,
         }
     }
@@ -185,6 +187,7 @@ pub async fn try_open(dir: &Path, opening: &Opening) -> Result<Group, OpenError>
     init_log();
     let options = GroupOptions {
         level_max: LEVEL_MAX,
+        level_ceiling: opening.level_ceiling.clone(),
         name: "test".into(),
         node: opening.node,
         log_dir: opening.log_dir.clone().unwrap_or_else(|| dir.join("log")),

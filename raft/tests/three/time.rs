@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ratequeue_limiter::LogTime;
+use ratequeue_limiter::{LogTime, Phase};
 use ratequeue_raft::Woken;
 
 use crate::common::*;
@@ -92,4 +92,36 @@ async fn leases_expire_after_a_failover_without_any_call() {
     assert_eq!(soon("granted", attachment.ended_waiting()).await, Woken::NoLongerWaiting);
     assert!(begun.elapsed() >= Duration::from_millis(1_500), "{:?}", begun.elapsed());
     assert!(is_held(&lease(cluster.group(leader), waiting).unwrap()));
+}
+
+/// A restarted node's clock lags by the time for which the group was idle.
+#[tokio::test]
+async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
+    let mut cluster = three().await;
+    cluster.submit(put("api", 1)).await.outcome.unwrap();
+    let held = acquire_anywhere(&cluster, "a").await;
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+
+    let first = cluster.leader().await;
+    let restarted = cluster.followers(first)[0];
+    cluster.kill(restarted);
+    cluster.open(restarted).await;
+
+    let time_left_at = async |node| {
+        soon("the transfer", async {
+            while !cluster.group(node).is_leader() {
+                let _ = cluster.group(cluster.leader().await).hand_over(Some(node)).await;
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        let before = Instant::now();
+        let view = cluster.group(node).look(held).await.unwrap().view.unwrap();
+        let Phase::Held(grant) = view.phase else { panic!("{view:?}") };
+        let left = Duration::from_millis(grant.expires_in_ms);
+        (before + left, Instant::now() + left + Duration::from_millis(1))
+    };
+    let (promised, _) = time_left_at(restarted).await;
+    let (_, expires) = time_left_at(first).await;
+    assert!(expires >= promised, "it expires {:?} early", promised - expires);
 }

@@ -114,8 +114,14 @@ async fn heals(cluster: &Cluster) {
 fn failed_for_a_reason(story: &Story) {
     // A node that was asked when the links were cut may not have said in time what it does not
     // know.
-    let reasons =
-        ["no-quorum", "unknown-outcome", "it is not known whether", "lease-ended", "lease-expired"];
+    let reasons = [
+        "no-quorum",
+        "unknown-outcome",
+        "it is not known whether",
+        "outcome unknown",
+        "lease-ended",
+        "lease-expired",
+    ];
     let reason = |text: &String| reasons.iter().any(|code| text.contains(code));
     let other = story.failures.iter().find(|failure| !reason(failure));
     assert!(other.is_none(), "{other:?}");

@@ -328,3 +328,27 @@ async fn a_lost_region_is_shown_and_drained_leaders_go_elsewhere() {
     let cells: Vec<&str> = row.split_whitespace().collect();
     assert_eq!(cells, [AP, "lost", "3", "0", "-", "eu-west-1,", "us-east-1"], "{table}");
 }
+
+#[tokio::test]
+async fn slow_fencing_tokens_keep_rising_after_a_second_region_is_lost() {
+    let _turn = Turn::shared();
+    let mut cluster = near(&[("a", 1), ("b", 1), ("c", 1), ("d", 1)]).await;
+    let lose = async |cluster: &mut Cluster, id| {
+        let (region, text) = (cluster.region_of(id).to_owned(), format!("{id}"));
+        cluster.node_mut(id).kill().await;
+        knows_to_be_lost(cluster, 3, &region).await;
+        done(&cluster.cli(&["remove-node", "--shrink", "--id", &text]).await);
+    };
+    cluster.at(1).create("y", concurrency(9)).await;
+    cluster.at(2).create("x", concurrency(9)).await;
+
+    // Recreating `y` in region b raises the counter that `x` uses too.
+    lose(&mut cluster, 1).await;
+    cluster.at(2).create("y", concurrency(9)).await;
+    let before = cluster.at(2).granted("x", json!({})).await.u64("fencing_token");
+
+    lose(&mut cluster, 2).await;
+    cluster.at(3).create("x", concurrency(9)).await;
+    let after = cluster.at(3).granted("x", json!({})).await.u64("fencing_token");
+    assert!(after > before, "{after} after {before}");
+}
