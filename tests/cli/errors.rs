@@ -42,7 +42,7 @@ async fn without_a_server_the_error_says_what_to_do() {
     }
 
     for (output, code) in running.join_all().await {
-        said(&output, code, &[&url, "Is one running", "nothing happened", "Connection refused"]);
+        said(&output, code, &[&format!("cannot connect to {url}"), "Connection refused"]);
     }
 
     assert!(start.elapsed() < SOON, "a dead node has cost {:?}", start.elapsed());
@@ -66,7 +66,7 @@ async fn a_server_of_something_else_is_named() {
     let stderr = text(&output.stderr);
 
     assert!(
-        stderr.contains(&url) && stderr.contains("does not answer like a RateQueue node"),
+        stderr.contains(&url) && stderr.contains("does not respond like a RateQueue node"),
         "{stderr}"
     );
 }
@@ -87,7 +87,7 @@ async fn a_connection_that_fails_names_its_cause() {
         ("http://127.0.0.1:1", &["Connection refused"]),
         (&not_http, &["HTTP"]),
         (&not_http.replace("http", "https"), &["does not speak TLS", "http://"]),
-        ("http://127.0.0.1:7600/v1", &["has the path", "give http://127.0.0.1:7600"]),
+        ("http://127.0.0.1:7600/v1", &["includes the API path", "use http://127.0.0.1:7600"]),
     ] {
         let output = run(&["resource", "list"], &[("RATEQUEUE_URL", url)]).await;
         let said = text(&output.stderr);

@@ -127,5 +127,5 @@ async fn without_a_terminal_it_says_what_to_use() {
     assert_eq!((&seen["leaders"]["local"], &seen["total"]["held"]), (&json!(1), &json!(1)));
 
     let nobody = run(&["top", "--once"], &[("RATEQUEUE_URL", "http://127.0.0.1:1")]).await;
-    said(&nobody, 1, &["no node decided the call in time"]);
+    said(&nobody, 1, &["cannot connect to"]);
 }

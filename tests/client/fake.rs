@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
-use serde_json::{Map, Value};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use parking_lot::Mutex;
+use serde_json::{Map, Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
 /// The cases in a file of `sdk/conformance`.
@@ -71,4 +73,35 @@ impl Request {
         body.remove("hold_ms");
         (self.headers["idempotency-key"].clone(), Value::Object(body).to_string())
     }
+}
+
+/// The requests that a [`serve`] node has received.
+pub type Log = Arc<Mutex<Vec<Request>>>;
+
+/// Starts a node that responds with the status and body that `respond` returns. A string body is
+/// sent as it is.
+pub fn serve(respond: impl Fn(&Request) -> (u16, Value) + Send + Sync + 'static) -> (String, Log) {
+    let ((socket, url), respond, log) = (port(), Arc::new(respond), Log::default());
+    let received = Arc::clone(&log);
+    listen(socket, move |stream| {
+        let (respond, log) = (Arc::clone(&respond), Arc::clone(&received));
+        async move {
+            let mut stream = BufReader::new(stream);
+            while let Some(request) = Request::read(&mut stream).await? {
+                let (status, body) = respond(&request);
+                log.lock().push(request);
+                let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
+                let head = format!("HTTP/1.1 {status} X\r\ncontent-length: {}", body.len());
+                stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await?;
+            }
+            Ok(())
+        }
+    });
+    (url, log)
+}
+
+/// An error response with this status and code.
+pub fn problem(status: u16, code: &str) -> (u16, Value) {
+    let kind = format!("/problems/{code}");
+    (status, json!({"type": kind, "title": "t", "status": status, "code": code, "detail": "d"}))
 }

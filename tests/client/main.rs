@@ -1,14 +1,4 @@
 //! The Rust client, against real nodes and against servers that misbehave.
-//!
-//! ```text
-//!   by_chance.rs  nodes whose replies are drawn
-//!   fake.rs       what a node is made of that answers as it is told
-//!   in_queue.rs   behind a proxy that cuts calls, interrupted, without a node
-//!   rules.rs      the table of rules for all clients
-//!   scenarios.rs  the longer stories for all clients
-//!   together.rs   calls that begin at the same time
-//!   urls.rs       what a URL may look like
-//! ```
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -17,12 +7,14 @@
     missing_docs
 )]
 
+mod batch;
 mod by_chance;
+mod credentials;
 mod fake;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod in_queue;
 mod rules;
 mod scenarios;
-mod together;
 mod urls;
+mod versions;

@@ -1,62 +1,56 @@
-//! Acquiring: from the first call to a held lease, or to one that is given up.
+//! The acquire loop, from the first request to a held or abandoned lease.
 //!
-//! ```text
-//!   nothing ──call──> doubt ──answered: waiting──> lease in the queue ──answered: held──> Held
-//!      ^                │                             │   ^ │
-//!      └── no effect ───┘                  cut, 503 ──┘   └─┘ the same call, the same key
-//! ```
-//! Until the caller has a [`Held`], it is known at every instant what may have been left behind at
-//! the nodes: nothing, a lease with its id, or one that only the key can find. Giving up takes care
-//! of exactly that.
+//! Until the caller has a [`Held`], the acquisition tracks what may exist on the server: nothing, a
+//! lease with a known id, or a lease that only the idempotency key can find. Giving up cleans up
+//! exactly that.
 
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
 
-use super::attempt::{Answer, Call, Cause, Share, Trouble};
+use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
+use super::batch::Item;
 use super::error::Unavailable;
-use super::held::{Held, settle};
+use super::held::{Held, confirm};
 use super::nodes::{group_subject, subject_of};
-use super::retry::{self, Tries};
-use super::together::Item;
-use super::{Client, ClientError};
+use super::retry::{self, Retries};
+use super::{Client, ClientError, Report};
 use crate::batch::AcquireItem;
-use crate::lease::{AcquireRequest, Lease, LeaseState, Load, ReleaseRequest};
+use crate::lease::{AcquireRequest, Lease, LeaseState, Load};
 use crate::path;
 
-/// How long a waiting acquire goes on beyond its own wait.
+/// Time beyond `wait_ms` for which a queued acquire keeps polling.
 const WAIT_GRACE: Duration = Duration::from_secs(5);
-/// The longest that a call in the queue is held open. A place that nobody asks for is kept for 15
-/// s: two nodes may hang for as long as an attempt takes, and the third is asked in time.
+/// Maximum length of a long poll. The server keeps an unpolled queue position for 15 s, which
+/// leaves time to reach a third node after two have hung.
 const HOLD_MAX: Duration = Duration::from_secs(5);
-/// The shortest time from one call in the queue to the next, where the server does not hold them
-/// open.
+/// Minimum interval between polls when long polling is off.
 const POLL_MIN: Duration = Duration::from_millis(50);
-/// The longest such time; a place that nobody asks for is kept for 15 s.
+/// Maximum interval between such polls, well below the 15 s for which a position is kept.
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// With less time than this left, an answer that the lease is still in the queue is the last one.
+/// No further poll is made with less time than this left.
 const LAST_POLL: Duration = Duration::from_secs(1);
-/// How long giving up may take.
+/// Time limit for giving up.
 const GIVE_UP_MAX: Duration = Duration::from_secs(5);
 
-/// One acquire, until its lease is held or given up.
+/// An acquire in progress.
 ///
 /// A caller that may be interrupted drops the future of [`Acquisition::hold`] and awaits
-/// [`Acquisition::give_up`]. Dropping the acquisition itself gives up in the background, as best it
-/// can.
+/// [`Acquisition::give_up`]. Dropping the acquisition gives up in the background, on a best-effort
+/// basis.
 #[derive(Debug)]
 pub struct Acquisition {
-    ask: Ask,
-    left: Left,
-    /// The attempts since a node has decided.
-    tries: Tries,
-    /// When it gives up in the queue.
+    target: Target,
+    pending: Pending,
+    /// Retry state since the last successful poll.
+    retries: Retries,
+    /// Deadline for waiting in the queue.
     wait_until: Instant,
 }
 
-/// What is asked for.
+/// The parts of an acquire that never change.
 #[derive(Debug, Clone)]
-struct Ask {
+struct Target {
     client: Client,
     resource: String,
     path: String,
@@ -65,32 +59,31 @@ struct Ask {
     request: AcquireRequest,
 }
 
-/// What an acquire may have left behind at the nodes.
+/// State that an acquire may have created on the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Left {
+enum Pending {
     Nothing,
-    /// A call was sent, and its outcome is unknown: the key finds it.
-    Doubt,
-    /// A lease, in the queue or held.
+    /// A request was sent and its outcome is unknown. The idempotency key can find the lease.
+    Unknown,
+    /// A queued or held lease.
     Lease(String),
 }
 
-/// A lease that was granted.
 #[derive(Debug)]
 struct Granted {
     lease: Lease,
-    /// When the attempt was sent that was answered with it.
+    /// When the successful attempt was sent.
     sent: Instant,
 }
 
 impl Client {
-    /// An acquire in steps. Its time begins now.
+    /// Prepares an acquire that can be interrupted. Its timeouts start now.
     #[must_use]
     pub fn acquisition(&self, resource: &str, request: &AcquireRequest, key: &str) -> Acquisition {
         let path = format!("/v1/resources/{}/acquire", path::segment(resource));
         let now = Instant::now();
         Acquisition {
-            ask: Ask {
+            target: Target {
                 client: self.clone(),
                 resource: resource.to_owned(),
                 subject: subject_of(&path),
@@ -98,55 +91,50 @@ impl Client {
                 key: key.to_owned(),
                 request: request.clone(),
             },
-            left: Left::Nothing,
-            tries: self.first_tries(Duration::from_millis(request.wait_ms)),
+            pending: Pending::Nothing,
+            retries: self.new_retries(Duration::from_millis(request.wait_ms)),
             wait_until: now + Duration::from_millis(request.wait_ms) + WAIT_GRACE,
         }
     }
 }
 
 impl Acquisition {
-    /// Acquires, waits in the queue as long as the request says, and holds the lease from then on.
-    /// `on_wait` is told each time that the lease is still in the queue. Needs a tokio runtime.
+    /// Acquires, waits in the queue for up to `wait_ms`, and keeps the lease renewed. `on_wait` is
+    /// called after each poll that finds the lease still queued. Requires a Tokio runtime.
     ///
-    /// A request with `hold_ms` 0 asks again after the server's estimate, but at least 50 ms and at
-    /// most 1 s. No call is held open for more than 5 s, so that a place outlives nodes that
-    /// hang.
+    /// With `hold_ms` 0 the client polls at the server's estimate, clamped to between 50 ms and 1
+    /// s. A long poll lasts at most 5 s, so that the queue position survives a hung node.
     ///
-    /// # Errors
-    /// The server's refusal, that the wait ran out, or that no node answered. There may be
-    /// something to give up then.
+    /// After an error, call [`Acquisition::give_up`].
     pub async fn hold(&mut self, on_wait: impl FnMut(&Lease)) -> Result<Held, ClientError> {
         let Granted { lease, sent } = self.grant(on_wait).await?;
-        let trusted_until = settle(&self.ask.client, &self.ask.request, &lease, sent).await?;
+        let trusted_until =
+            confirm(&self.target.client, &self.target.request, &lease, sent).await?;
 
-        self.left = Left::Nothing;
-        Ok(Held::start(&self.ask.client, &self.ask.request, lease, trusted_until))
+        self.pending = Pending::Nothing;
+        Ok(Held::start(&self.target.client, &self.target.request, lease, trusted_until))
     }
 
-    /// Gives up what was got: a place in the queue, or a lease that nobody works under. Takes 5 s
-    /// at most.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered: what is left ends by itself then.
+    /// Gives up the queue position or the unused lease, within 5 s. If that fails, it expires on
+    /// the server.
     pub async fn give_up(&mut self) -> Result<(), ClientError> {
-        let outcome = self.ask.give_up(&self.left).await;
-        self.left = Left::Nothing;
+        let outcome = self.target.give_up(&self.pending).await;
+        self.pending = Pending::Nothing;
         outcome
     }
 
-    /// Acquires, and gives up what is left when that fails.
+    /// Acquires, and cleans up on failure.
     pub(super) async fn finish(
         mut self,
         on_wait: impl FnMut(&Lease),
     ) -> Result<Lease, ClientError> {
         match self.grant(on_wait).await {
             Ok(granted) => {
-                self.left = Left::Nothing;
+                self.pending = Pending::Nothing;
                 Ok(granted.lease)
             }
             Err(error) => {
-                // The caller learns why it failed. What cannot be given up ends by itself.
+                // Return the original error. Anything left behind expires on the server.
                 let _ = self.give_up().await;
                 Err(error)
             }
@@ -154,128 +142,133 @@ impl Acquisition {
     }
 
     async fn grant(&mut self, mut on_wait: impl FnMut(&Lease)) -> Result<Granted, ClientError> {
-        // The first call is not held open, so that a caller that must wait learns its place at
-        // once.
+        // The first request is not a long poll, so that a waiter learns its position at once.
         let mut hold = Duration::ZERO;
-        let mut hold_max = Duration::from_millis(self.ask.request.hold_ms).min(HOLD_MAX);
+        let mut hold_max = Duration::from_millis(self.target.request.hold_ms).min(HOLD_MAX);
 
         loop {
-            let url = self.ask.client.nodes.first(self.ask.subject.as_deref());
-            let answer = match self.poll(&url, hold).await {
-                Ok(answer) => answer,
-                Err(trouble) => {
-                    if matches!(trouble.cause, Cause::Cut | Cause::Gateway) && !hold.is_zero() {
-                        hold_max = retry::hold_after_cut(hold_max, trouble.lived);
+            let url = self.target.client.nodes.first(self.target.subject.as_deref());
+            let response = match self.poll(&url, hold).await {
+                Ok(response) => response,
+                Err(failure) => {
+                    if matches!(failure.cause, Cause::Disconnected | Cause::Gateway)
+                        && !hold.is_zero()
+                    {
+                        hold_max = retry::hold_after_disconnect(hold_max, failure.elapsed);
                         hold = hold_max;
                     }
-                    if trouble.cause == Cause::TimedOut {
-                        // It may be its turn: the next node says so at once.
+                    if failure.cause == Cause::TimedOut {
+                        // The lease may have been granted meanwhile, so do not long-poll the next
+                        // node.
                         hold = Duration::ZERO;
                     }
-                    self.recover(&url, trouble).await?;
+                    self.recover(&url, failure).await?;
                     continue;
                 }
             };
 
-            let lease = self.read(&answer)?;
+            let lease = self.read(&response)?;
             if lease.state == LeaseState::Held {
-                return Ok(Granted { lease, sent: answer.sent });
+                return Ok(Granted { lease, sent: response.sent });
             }
             if Instant::now() + LAST_POLL >= self.wait_until {
-                return Err(self.wait_over("it is still in the queue"));
+                return Err(self.wait_over("it is still queued"));
             }
 
             on_wait(&lease);
             let is_to_be_held = hold.is_zero() && !hold_max.is_zero();
             if !is_to_be_held {
-                tokio::time::sleep(poll_every(&lease).saturating_sub(answer.sent.elapsed())).await;
+                tokio::time::sleep(poll_every(&lease).saturating_sub(response.sent.elapsed()))
+                    .await;
             }
             hold = hold_max;
-            self.tries = Tries::new(self.wait_until);
+            self.retries = Retries::new(self.wait_until);
         }
     }
 
-    /// Sends the acquire once, and keeps account of what that may leave behind.
-    async fn poll(&mut self, url: &str, hold: Duration) -> Result<Answer, Trouble> {
-        let call = self.ask.call(hold, self.is_queued())?;
-        let timeout = self.tries.timeout(&call);
+    /// Sends the acquire once, and records what it may have created.
+    async fn poll(&mut self, url: &str, hold: Duration) -> Result<Response, AttemptError> {
+        let call = self.target.call(hold, self.is_queued())?;
+        let timeout = self.retries.timeout(&call);
 
-        let is_first = self.left == Left::Nothing;
+        let is_first = self.pending == Pending::Nothing;
         if is_first {
-            // Also if this future is dropped before the answer.
-            self.left = Left::Doubt;
+            // Set before sending, in case this future is dropped.
+            self.pending = Pending::Unknown;
         }
-        let outcome = self.ask.client.attempt(&call, url, timeout).await;
-        if is_first && outcome.as_ref().is_err_and(|trouble| trouble.cause.no_effect()) {
-            self.left = Left::Nothing;
+        let outcome = self.target.client.attempt(&call, url, timeout).await;
+        if is_first && outcome.as_ref().is_err_and(|failure| failure.cause.no_effect()) {
+            self.pending = Pending::Nothing;
         }
         outcome
     }
 
-    /// Waits until the call may be repeated, or fails.
-    async fn recover(&mut self, url: &str, trouble: Trouble) -> Result<(), ClientError> {
-        let call = self.ask.call(Duration::ZERO, self.is_queued())?;
-        let again = self.tries.again(&self.ask.client, &call, url, trouble).await;
+    /// Waits until the next retry, or fails.
+    async fn recover(&mut self, url: &str, failure: AttemptError) -> Result<(), ClientError> {
+        let call = self.target.call(Duration::ZERO, self.is_queued())?;
+        let wait_to_retry =
+            self.retries.wait_to_retry(&self.target.client, &call, url, failure).await;
 
-        again.map_err(|mut error| {
+        wait_to_retry.map_err(|mut error| {
             if let ClientError::Unavailable(unavailable) = &mut error {
-                // A place in the queue is an effect, whatever the last attempts came to.
-                unavailable.no_effect &= self.left == Left::Nothing;
+                // A queue position is an effect, whatever the latest attempts returned.
+                unavailable.no_effect &= self.pending == Pending::Nothing;
             } else if error.is_end_of_acquire() {
-                self.left = Left::Nothing;
+                self.pending = Pending::Nothing;
             }
             error
         })
     }
 
-    /// The lease in an answer. From now on its group is asked about where its resource is.
-    fn read(&mut self, answer: &Answer) -> Result<Lease, ClientError> {
-        let lease: Lease = answer.read()?;
-        self.ask.prefer_group_of(&lease);
+    /// Parses the lease, and routes later requests for its group to the resource's leader.
+    fn read(&mut self, response: &Response) -> Result<Lease, ClientError> {
+        let lease: Lease = response.read()?;
+        self.target.prefer_group_of(&lease);
         if lease.state == LeaseState::Held || lease.state == LeaseState::Waiting {
-            self.left = Left::Lease(lease.id.clone());
+            self.pending = Pending::Lease(lease.id.clone());
             return Ok(lease);
         }
 
-        self.left = Left::Nothing;
-        let state =
-            format!("an acquire was answered with a lease that is over ({:?})", lease.state);
-        Err(ClientError::Foreign(self.ask.client.nodes.all(), state))
+        self.pending = Pending::Nothing;
+        let state = format!("an acquire returned a lease that has ended ({:?})", lease.state);
+        Err(ClientError::Foreign(self.target.client.nodes.all(), state))
     }
 
     fn is_queued(&self) -> bool {
-        matches!(self.left, Left::Lease(_))
+        matches!(self.pending, Pending::Lease(_))
     }
 
     fn wait_over(&self, why: &str) -> ClientError {
-        ClientError::WaitOver(format!("{} was not granted in time: {why}", self.ask.resource))
+        ClientError::WaitOver(format!("{} was not granted in time: {why}", self.target.resource))
     }
 }
 
 impl Drop for Acquisition {
     fn drop(&mut self) {
-        if self.left == Left::Nothing {
+        if self.pending == Pending::Nothing {
             return;
         }
-        let (ask, left) = (self.ask.clone(), std::mem::replace(&mut self.left, Left::Nothing));
+        let (target, pending) =
+            (self.target.clone(), std::mem::replace(&mut self.pending, Pending::Nothing));
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            // Nobody is left to be told; what remains ends by itself.
-            runtime.spawn(async move { drop(ask.give_up(&left).await) });
+            // There is no caller to report to. Anything left behind expires on the server.
+            runtime.spawn(async move { drop(target.give_up(&pending).await) });
         }
     }
 }
 
-impl Ask {
-    fn call(&self, hold: Duration, is_queued: bool) -> Result<Call<'_>, ClientError> {
+impl Target {
+    fn call(&self, hold: Duration, is_queued: bool) -> Result<Request<'_>, ClientError> {
         let hold_ms = u64::try_from(hold.as_millis()).unwrap_or(self.request.hold_ms);
         let request = AcquireRequest { hold_ms, ..self.request.clone() };
-        let call = Call::new(Method::POST, &self.path, &self.key, Some(&request), Share::Half)?;
-        // One that is held open would keep the others waiting.
+        let call =
+            Request::new(Method::POST, &self.path, &self.key, Some(&request), TimeShare::Half)?;
+        // A long poll would delay the rest of a batch.
         let item = hold.is_zero().then(|| {
             let item = AcquireItem::new(&self.resource, &self.key, request);
             Item::new("/v1/acquire:batch", &item)
         });
-        Ok(Call { hold, is_queued, item: item.transpose()?, ..call })
+        Ok(Request { hold, is_queued, item: item.transpose()?, ..call })
     }
 
     fn prefer_group_of(&self, lease: &Lease) {
@@ -285,12 +278,12 @@ impl Ask {
         }
     }
 
-    async fn give_up(&self, left: &Left) -> Result<(), ClientError> {
+    async fn give_up(&self, pending: &Pending) -> Result<(), ClientError> {
         let giving_up = async {
-            let id = match left {
-                Left::Nothing => None,
-                Left::Doubt => self.find().await?,
-                Left::Lease(id) => Some(id.clone()),
+            let id = match pending {
+                Pending::Nothing => None,
+                Pending::Unknown => self.find().await?,
+                Pending::Lease(id) => Some(id.clone()),
             };
             let Some(id) = id else { return Ok(()) };
 
@@ -306,40 +299,39 @@ impl Ask {
 
         let outcome = tokio::time::timeout(GIVE_UP_MAX, giving_up).await;
         outcome.unwrap_or_else(|_| {
-            let why = format!("no answer in {} s", GIVE_UP_MAX.as_secs());
+            let why = format!("no response in {} s", GIVE_UP_MAX.as_secs());
             Err(ClientError::Unavailable(Unavailable::silent(false, why, self.client.nodes.all())))
         })
     }
 
-    /// Finds the lease that the key has got. The call is the acquire again: there is no other way
-    /// to ask for a key.
+    /// Finds the lease of the idempotency key by repeating the acquire, the only lookup by key.
     async fn find(&self) -> Result<Option<String>, ClientError> {
         let call = self.call(Duration::ZERO, false)?;
-        let answer = match self.client.tries(&call, Tries::new(Instant::now() + GIVE_UP_MAX)).await
-        {
-            Ok(answer) => answer,
-            Err(error) if error.is_end_of_acquire() => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let response =
+            match self.client.retry(&call, Retries::new(Instant::now() + GIVE_UP_MAX)).await {
+                Ok(response) => response,
+                Err(error) if error.is_end_of_acquire() => return Ok(None),
+                Err(error) => return Err(error),
+            };
 
-        let lease: Lease = answer.read()?;
+        let lease: Lease = response.read()?;
         self.prefer_group_of(&lease);
         Ok(Some(lease.id))
     }
 }
 
-/// What a lease used that was never worked under, in the form of its load.
-pub(super) fn nothing_used(load: &Load) -> ReleaseRequest {
+/// Returns a report of zero usage, in the shape of the load.
+pub(super) fn nothing_used(load: &Load) -> Report {
     let used = match load {
         Load::One(_) => Load::One(0),
         Load::Map(loads) => {
             Load::Map(loads.keys().map(|dimension| (dimension.clone(), 0)).collect())
         }
     };
-    ReleaseRequest { used: Some(used) }
+    Report::default().used(used)
 }
 
-/// How long after a call in the queue the next one is sent.
+/// Returns the interval until the next poll.
 fn poll_every(lease: &Lease) -> Duration {
     Duration::from_millis(lease.retry_after_ms.unwrap_or_default()).clamp(POLL_MIN, POLL_MAX)
 }

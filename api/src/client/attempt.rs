@@ -1,94 +1,102 @@
-//! One attempt of a call: sent to one node, once.
+//! A single attempt of a request, sent to one node.
 
 use std::time::{Duration, Instant};
 
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::batch::Item;
 use super::error::Unavailable;
 use super::nodes::{Nodes, subject_of};
-use super::tls::reason;
-use super::together::Item;
+use super::tls::is_certificate_error;
 use super::{Client, ClientError};
 use crate::error::{ErrorCode, Problem};
 use crate::header;
 
-/// An attempt that is left unanswered after this time, and the time for which it is held open, was
-/// sent to a node that hangs.
+/// A node that has not responded this long after the end of a long poll counts as hung.
 const HUNG_AFTER: Duration = Duration::from_millis(500);
 
-/// One call, as it is sent in each attempt.
+/// A request, identical in every attempt.
 #[derive(Debug)]
-pub(super) struct Call<'a> {
+pub(super) struct Request<'a> {
     pub method: Method,
     pub path: &'a str,
-    /// What it is about.
+    /// The resource or group, for routing.
     pub subject: Option<String>,
     pub key: &'a str,
     pub body: Option<Vec<u8>>,
-    /// How long one attempt may take.
-    pub share: Share,
-    /// For how long the server may hold it open.
+    pub share: TimeShare,
+    /// How long the server may keep the request open.
     pub hold: Duration,
-    /// The lease has its place, which is kept while this call is repeated.
+    /// The lease is queued, and retries keep its position.
     pub is_queued: bool,
-    /// The same call as one of several; none when it has to go alone.
+    /// The request as a batch item, if it may be batched.
     pub item: Option<Item>,
+    /// Sends `If-None-Match: *`.
+    pub create_only: bool,
 }
 
-/// How much of the time that is left one attempt may take, so that another node can be tried in the
-/// rest.
+/// The share of the remaining time that one attempt may use, leaving the rest for other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Share {
+pub(super) enum TimeShare {
     Half,
-    /// For a lease that ends when no attempt succeeds.
+    /// For extends, where a failure of all attempts loses the lease.
     Third,
-    /// As long as a change of members takes. One node is asked for it, and no other.
+    /// A fixed timeout, for cluster operations that only one node can perform.
     OneNode,
 }
 
-impl<'a> Call<'a> {
+impl<'a> Request<'a> {
     pub fn new<B: Serialize>(
         method: Method,
         path: &'a str,
         key: &'a str,
         body: Option<&B>,
-        share: Share,
+        share: TimeShare,
     ) -> Result<Self, ClientError> {
         let body = body.map(serde_json::to_vec).transpose();
         let body = body.map_err(|error| ClientError::Configuration(error.to_string()))?;
         let subject = subject_of(path);
         let hold = Duration::ZERO;
-        Ok(Self { method, path, subject, key, body, share, hold, is_queued: false, item: None })
+        Ok(Self {
+            method,
+            path,
+            subject,
+            key,
+            body,
+            share,
+            hold,
+            is_queued: false,
+            item: None,
+            create_only: false,
+        })
     }
 }
 
-/// What came of an attempt.
-pub(super) type Outcome = Result<Answer, Trouble>;
+pub(super) type AttemptResult = Result<Response, AttemptError>;
 
-/// A successful answer.
+/// A successful response.
 #[derive(Debug, Clone)]
-pub(super) struct Answer {
+pub(super) struct Response {
     url: String,
     status: StatusCode,
-    body: Vec<u8>,
-    /// When the attempt was sent that it answers.
+    pub body: Vec<u8>,
+    /// When the attempt was sent.
     pub sent: Instant,
 }
 
-impl Answer {
+impl Response {
     pub fn read<A: DeserializeOwned>(&self) -> Result<A, ClientError> {
-        // An answer without a body stands for the unit type.
+        // An empty response parses as `()`.
         let body: &[u8] = if self.status == StatusCode::NO_CONTENT { b"null" } else { &self.body };
         serde_json::from_slice(body)
             .map_err(|error| ClientError::Foreign(self.url.clone(), error.to_string()))
     }
 
-    /// What came of one of the calls that this answers, as if it had gone alone.
-    pub fn part(&self, item: &RawValue) -> Outcome {
+    /// Converts one item of a batch response to the result of a single request.
+    pub fn part(&self, item: &RawValue) -> AttemptResult {
         #[derive(Deserialize)]
         struct Part {
             status: u16,
@@ -99,31 +107,30 @@ impl Answer {
     }
 }
 
-/// Why an attempt failed.
+/// The reason an attempt failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// There was no connection: nothing was sent.
+    /// No connection was made, so nothing was sent.
     NotConnected,
-    /// No answer came within the time of the attempt.
+    /// No response arrived in time.
     TimedOut,
-    /// The connection ended before the answer.
-    Cut,
-    /// What stands before the node answered in its place.
+    /// The connection closed before the response.
+    Disconnected,
+    /// A proxy responded instead of the node.
     Gateway,
-    /// A node answered with an error that may pass.
-    Passing { no_effect: bool, is_busy: bool },
-    /// A node answered with an error that stays, or what answered is no node, or the call cannot be
-    /// made at all.
+    /// A node returned a transient error.
+    Transient { no_effect: bool, is_busy: bool },
+    /// A permanent error, a response that is not from a node, or an invalid request.
     Final { no_effect: bool },
 }
 
 impl Cause {
-    /// True when the attempt certainly changed nothing.
+    /// Returns true if the attempt certainly had no effect.
     pub fn no_effect(self) -> bool {
         match self {
             Self::NotConnected => true,
-            Self::Passing { no_effect, .. } | Self::Final { no_effect } => no_effect,
-            Self::TimedOut | Self::Cut | Self::Gateway => false,
+            Self::Transient { no_effect, .. } | Self::Final { no_effect } => no_effect,
+            Self::TimedOut | Self::Disconnected | Self::Gateway => false,
         }
     }
 
@@ -133,7 +140,7 @@ impl Cause {
         } else if error.is_timeout() {
             Self::TimedOut
         } else {
-            Self::Cut
+            Self::Disconnected
         }
     }
 
@@ -141,14 +148,14 @@ impl Cause {
         let (no_effect, is_busy) =
             (problem.no_effect(), problem.code == ErrorCode::TooManyRequests);
         if problem.status >= 500 || is_busy {
-            Self::Passing { no_effect, is_busy }
+            Self::Transient { no_effect, is_busy }
         } else {
             Self::Final { no_effect }
         }
     }
 
-    /// The cause of a failure without a problem in its body. A 4xx or a redirection was refused
-    /// before it came to a node.
+    /// Classifies a failure without a problem body. A 3xx or 4xx was rejected before it reached a
+    /// node.
     fn of_status(status: StatusCode) -> Self {
         if status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT {
             Self::Gateway
@@ -158,113 +165,161 @@ impl Cause {
     }
 }
 
-/// An attempt that failed.
+/// A failed attempt.
 #[derive(Debug, Clone)]
-pub(super) struct Trouble {
+pub(super) struct AttemptError {
     pub cause: Cause,
-    /// How long it took to fail.
-    pub lived: Duration,
+    /// Time until the failure.
+    pub elapsed: Duration,
     pub error: ClientError,
+    /// The HTTP status, if there was a response.
+    pub status: Option<StatusCode>,
 }
 
-impl From<ClientError> for Trouble {
+impl From<ClientError> for AttemptError {
     fn from(error: ClientError) -> Self {
-        Self { cause: Cause::Final { no_effect: true }, lived: Duration::ZERO, error }
+        Self {
+            cause: Cause::Final { no_effect: true },
+            elapsed: Duration::ZERO,
+            error,
+            status: None,
+        }
     }
 }
 
-/// An attempt that is under way. One that is dropped long after it was sent, as by a timeout of its
-/// caller, tells that the node hangs, so that the next call does not find it out again.
-struct Asking<'a> {
+/// Marks a node as down when an overdue attempt is dropped, as by the caller's timeout, so that the
+/// next request avoids the node.
+struct HangDetector<'a> {
     nodes: &'a Nodes,
     url: &'a str,
-    patient_until: Instant,
+    hung_at: Instant,
     is_over: bool,
 }
 
-impl Drop for Asking<'_> {
+impl Drop for HangDetector<'_> {
     fn drop(&mut self) {
-        if !self.is_over && Instant::now() >= self.patient_until {
+        if !self.is_over && Instant::now() >= self.hung_at {
             self.nodes.silent(self.url);
         }
     }
 }
 
 impl Client {
-    /// Sends a call to one node, once.
-    pub(super) async fn attempt(&self, call: &Call<'_>, url: &str, timeout: Duration) -> Outcome {
+    /// Sends a request to one node, once.
+    pub(super) async fn attempt(
+        &self,
+        call: &Request<'_>,
+        url: &str,
+        timeout: Duration,
+    ) -> AttemptResult {
         let sent = Instant::now();
-        let patient_until = sent + call.hold + HUNG_AFTER;
-        let mut asking = Asking { nodes: &self.nodes, url, patient_until, is_over: false };
+        let hung_at = sent + call.hold + HUNG_AFTER;
+        let mut detector = HangDetector { nodes: &self.nodes, url, hung_at, is_over: false };
         let outcome = match &call.item {
-            Some(item) => self.exchange_together(call, item, url, timeout, sent).await,
+            Some(item) => self.exchange_batched(call, item, url, timeout, sent).await,
             None => self.exchange(call, url, timeout, sent).await,
         };
-        asking.is_over = true;
+        detector.is_over = true;
+        if let Ok(response) = &outcome {
+            self.warnings.emit_from(&response.body);
+        }
         outcome
     }
 
-    /// Sends a call alone.
+    /// Sends a request without batching.
     pub(super) async fn exchange(
         &self,
-        call: &Call<'_>,
+        call: &Request<'_>,
         url: &str,
         timeout: Duration,
         sent: Instant,
-    ) -> Outcome {
-        let trouble =
-            |cause: Cause, error: ClientError| Trouble { cause, lived: sent.elapsed(), error };
+    ) -> AttemptResult {
+        let failure = |cause: Cause, error: ClientError| AttemptError {
+            cause,
+            elapsed: sent.elapsed(),
+            error,
+            status: None,
+        };
         let lost = |error: reqwest::Error| {
             let cause = Cause::of_transport(&error);
-            let why = Unavailable::silent(cause.no_effect(), reason(&error), url.to_owned());
-            trouble(cause, ClientError::Unavailable(why))
+            let why = Unavailable::from_transport(cause.no_effect(), &error, url);
+            failure(cause, ClientError::Unavailable(why))
         };
 
-        let answer = self.request(call, url, timeout).send().await.map_err(lost)?;
-        let leader = answer
+        let response = self.send(|http| build(http, call, url, timeout)).await.map_err(lost)?;
+        let leader = response
             .headers()
             .get(header::LEADER)
             .and_then(|value| value.to_str().ok())
             .map(str::to_owned);
-        let status = answer.status();
-        let body = answer.bytes().await.map_err(lost)?.to_vec();
+        let status = response.status();
+        let body = response.bytes().await.map_err(lost)?.to_vec();
 
-        self.nodes.answered(url);
+        self.nodes.mark_up(url);
         if let (Some(leader), Some(subject)) = (leader, &call.subject) {
             self.nodes.prefer(subject, &leader);
         }
         outcome(url, status, body, sent)
     }
 
-    fn request(&self, call: &Call<'_>, url: &str, timeout: Duration) -> reqwest::RequestBuilder {
-        let mut request = self
-            .http
-            .request(call.method.clone(), format!("{url}{}", call.path))
-            .timeout(timeout)
-            .header(header::IDEMPOTENCY_KEY, call.key);
-
-        if let Some(api_key) = &self.api_key {
-            request = request.bearer_auth(api_key.expose());
+    /// Sends a request with the API key. If the key or the node's certificate is rejected and the
+    /// corresponding file has changed, sends it again; the first attempt had no effect.
+    pub(super) async fn send(
+        &self,
+        build: impl Fn(&reqwest::Client) -> reqwest::RequestBuilder,
+    ) -> reqwest::Result<reqwest::Response> {
+        let mut reloads_left = 2;
+        loop {
+            let ((trust, http), api_key) = (self.connector.get(), self.api_key.get());
+            let result = match &api_key {
+                Some(api_key) => build(&http).bearer_auth(api_key.expose()).send().await,
+                None => build(&http).send().await,
+            };
+            let reloaded = match &result {
+                Ok(response) => {
+                    response.status() == StatusCode::UNAUTHORIZED
+                        && self.api_key.reload(api_key.as_ref())
+                }
+                Err(error) => is_certificate_error(error) && self.connector.reload(&trust),
+            };
+            if !reloaded || reloads_left == 0 {
+                return result;
+            }
+            reloads_left -= 1;
         }
-        if let Some(body) = &call.body {
-            request = request.header("content-type", "application/json").body(body.clone());
-        }
-        request
     }
 }
 
-/// What came of an attempt that was answered so.
-fn outcome(url: &str, status: StatusCode, body: Vec<u8>, sent: Instant) -> Outcome {
+fn build(
+    http: &reqwest::Client,
+    call: &Request<'_>,
+    url: &str,
+    timeout: Duration,
+) -> reqwest::RequestBuilder {
+    let mut request = http
+        .request(call.method.clone(), format!("{url}{}", call.path))
+        .timeout(timeout)
+        .header(header::IDEMPOTENCY_KEY, call.key);
+    if call.create_only {
+        request = request.header("if-none-match", "*");
+    }
+    if let Some(body) = &call.body {
+        request = request.header("content-type", "application/json").body(body.clone());
+    }
+    request
+}
+
+fn outcome(url: &str, status: StatusCode, body: Vec<u8>, sent: Instant) -> AttemptResult {
     if status.is_success() {
-        return Ok(Answer { url: url.to_owned(), status, body, sent });
+        return Ok(Response { url: url.to_owned(), status, body, sent });
     }
-    let (cause, error) = refusal(url, status, &body);
-    Err(Trouble { cause, lived: sent.elapsed(), error })
+    let (cause, error) = rejection(url, status, &body);
+    Err(AttemptError { cause, elapsed: sent.elapsed(), error, status: Some(status) })
 }
 
-/// Why a call failed whose answer is no success.
-pub(super) fn refusal(url: &str, status: StatusCode, body: &[u8]) -> (Cause, ClientError) {
-    match problem(body) {
+/// Classifies an error response.
+pub(super) fn rejection(url: &str, status: StatusCode, body: &[u8]) -> (Cause, ClientError) {
+    match serde_json::from_slice::<Problem>(body).ok() {
         Some(problem) => (Cause::of_problem(&problem), ClientError::Problem(Box::new(problem))),
         None => {
             let error = ClientError::Foreign(url.to_owned(), format!("status {status}"));
@@ -273,37 +328,9 @@ pub(super) fn refusal(url: &str, status: StatusCode, body: &[u8]) -> (Cause, Cli
     }
 }
 
-/// The problem in the body of an answer. A node of a later version may know states that this client
-/// does not: such a lease is over, whatever its state is called.
-fn problem(body: &[u8]) -> Option<Problem> {
-    let mut value = serde_json::from_slice::<Value>(body).ok()?;
-    if let Ok(problem) = Problem::deserialize(&value) {
-        return Some(problem);
-    }
-
-    value.as_object_mut()?.remove("state");
-    Problem::deserialize(&value).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_problem_is_read_without_what_is_not_known() {
-        let known = Problem::new(ErrorCode::LeaseEnded, "over");
-        let mut body = serde_json::to_value(&known).unwrap();
-        assert_eq!(problem(body.to_string().as_bytes()), Some(known.clone()));
-        body["state"] = "of_a_later_version".into();
-        assert_eq!(problem(body.to_string().as_bytes()), Some(known));
-
-        body["code"] = "made-up".into();
-        assert_eq!(
-            problem(body.to_string().as_bytes()).map(|problem| problem.code),
-            Some(ErrorCode::Unknown)
-        );
-        assert_eq!(problem(b"<html>"), None);
-    }
 
     #[test]
     fn what_answers_in_the_place_of_a_node_counts_by_its_status() {

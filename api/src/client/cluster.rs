@@ -1,4 +1,4 @@
-//! Calls that show a cluster and change its members.
+//! Cluster status and membership requests.
 
 use std::time::Duration;
 
@@ -7,83 +7,71 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::attempt::Share;
+use super::attempt::TimeShare;
 use super::stream::{ByteStream, unavailable};
 use super::{Client, ClientError};
 use crate::{cluster, path};
 
-/// How long a node waits for another that does not answer.
+/// How long a node waits for an unresponsive peer.
 const SILENT_NODE: Duration = Duration::from_secs(2);
-/// How long a node may take to open its groups, on a machine that starts many at once.
+/// Time allowed for opening the Raft groups, on a machine that starts many nodes at once.
 const OPENING_GROUPS: Duration = Duration::from_secs(20);
 
-/// The same when they begin with a backup, which may be large.
+/// The same when restoring from a backup, which may be large.
 const RESTORING_GROUPS: Duration = Duration::from_secs(600);
-/// How long a node may take to make the checkpoint that it sends a copy of.
+/// Time allowed for creating the checkpoint that a copy is made from.
 const COPY_BEGINS_WITHIN: Duration = Duration::from_secs(300);
 
 impl Client {
-    /// The cluster as one of its nodes sees it.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered.
+    /// Returns the cluster as one node sees it.
     pub async fn cluster(&self) -> Result<cluster::ClusterView, ClientError> {
-        self.call_sharing::<(), _>(Share::OneNode, Method::GET, "/v1/cluster", None).await
+        self.call_with::<(), _>(
+            TimeShare::OneNode,
+            Duration::ZERO,
+            Method::GET,
+            "/v1/cluster",
+            None,
+        )
+        .await
     }
 
-    /// All nodes of the cluster, and what each says of itself: one that does not answer costs 2 s.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered.
+    /// Returns every node's status report. An unresponsive node delays the response by 2 s.
     pub async fn nodes(&self) -> Result<cluster::NodesView, ClientError> {
-        // One that waits for a dead node is not dead itself.
-        let (share, path) = (Share::Half, "/v1/cluster/nodes");
-        self.call_holding::<(), _>(share, SILENT_NODE, Method::GET, path, None).await
+        // Do not mistake a node that waits for a dead peer for a dead node.
+        let (share, path) = (TimeShare::Half, "/v1/cluster/nodes");
+        self.call_with::<(), _>(share, SILENT_NODE, Method::GET, path, None).await
     }
 
-    /// A copy of all that a group of the asked node has: frames, each behind its length in 4 bytes,
-    /// little endian.
-    ///
-    /// # Errors
-    /// The server's refusal, or that the node did not answer.
+    /// Streams a copy of one group's state, as frames with a 4-byte little-endian length prefix.
     pub async fn copy(&self, group: &str) -> Result<ByteStream, ClientError> {
         let url = self.nodes.first(None);
         let path = format!("/v1/cluster/groups/{}/copy", path::segment(group));
         match timeout(COPY_BEGINS_WITHIN, self.stream(&url, &path, None)).await {
             Ok(opened) => opened.map_err(|(_, error)| error),
-            Err(_elapsed) => Err(unavailable("no answer in time", &url)),
+            Err(_elapsed) => Err(unavailable("request timed out", &url)),
         }
     }
 
-    /// Makes an empty node part of a cluster, and says of which cluster it is part now.
-    ///
-    /// # Errors
-    /// The server's refusal, or that the node did not answer.
+    /// Joins an empty node to a cluster, and returns the cluster that it now belongs to.
     pub async fn adopt(
         &self,
         request: &cluster::AdoptRequest,
     ) -> Result<cluster::AdoptAnswer, ClientError> {
-        let (share, path) = (Share::OneNode, "/v1/cluster/adopt");
+        let (share, path) = (TimeShare::OneNode, "/v1/cluster/adopt");
         let is_restored =
             request.founding.as_ref().is_some_and(|founding| founding.restored.is_some());
         let within = if is_restored { RESTORING_GROUPS } else { OPENING_GROUPS };
-        self.call_holding(share, within, Method::POST, path, Some(request)).await
+        self.call_with(share, within, Method::POST, path, Some(request)).await
     }
 
-    /// Has the asked node form the cluster of its file with the other nodes, and says how far that is. To
-    /// be repeated until it is formed.
-    ///
-    /// # Errors
-    /// The server's refusal, or that the node did not answer.
+    /// Asks a node to bootstrap the cluster in its cluster file, and returns the progress. Repeat
+    /// until it is complete.
     pub async fn form(&self) -> Result<cluster::FormAnswer, ClientError> {
         self.post("/v1/cluster/form", &serde_json::Map::new()).await
     }
 
-    /// Asks for a change of members, and how far it is. The leader of the global group must be
-    /// asked. Repeating it changes nothing.
-    ///
-    /// # Errors
-    /// The server's refusal, or that the node did not answer.
+    /// Requests a membership change from the leader of the global group, and returns its progress.
+    /// The request is idempotent.
     pub async fn change_members(
         &self,
         request: &cluster::ChangeRequest,
@@ -91,10 +79,7 @@ impl Client {
         self.post("/v1/cluster/changes", request).await
     }
 
-    /// Hands leadership over. The leader must be asked.
-    ///
-    /// # Errors
-    /// The server's refusal, or that the node did not answer.
+    /// Transfers leadership. Must be sent to the leader.
     pub async fn transfer_leader(
         &self,
         request: &cluster::TransferLeaderRequest,
@@ -107,6 +92,6 @@ impl Client {
         path: &str,
         body: &B,
     ) -> Result<A, ClientError> {
-        self.call_sharing(Share::OneNode, Method::POST, path, Some(body)).await
+        self.call_with(TimeShare::OneNode, Duration::ZERO, Method::POST, path, Some(body)).await
     }
 }

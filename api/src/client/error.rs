@@ -1,82 +1,82 @@
-//! Why a call of the client failed.
+//! Client errors.
 
+use super::tls::reason;
 use crate::error::{ErrorCode, Problem};
 
-/// Why a call failed.
+/// The reason a request failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
-    /// A node refused the call, for good.
+    /// The server rejected the request.
     #[error("{0}")]
     Problem(Box<Problem>),
-    /// No node decided the call in time.
+    /// No node completed the request in time.
     #[error("{0}")]
     Unavailable(Unavailable),
-    /// A node answered something that is not RateQueue's.
-    #[error("{0} does not answer like a RateQueue node: {1}")]
+    /// The response did not come from a RateQueue node.
+    #[error("{0} does not respond like a RateQueue node: {1}")]
     Foreign(String, String),
-    /// The time to wait is over, and the lease was not granted.
-    #[error("the wait ran out: {0}")]
+    /// The lease was not granted within the wait.
+    #[error("wait timed out: {0}")]
     WaitOver(String),
-    /// The client was set up wrongly.
+    /// The client configuration is invalid.
     #[error("{0}")]
     Configuration(String),
 }
 
-/// The end of a call that no node decided in time.
+/// A request that no node completed in time.
 #[derive(Debug, Clone)]
 pub struct Unavailable {
-    /// True when no attempt can have had an effect. Once one may have had, this stays false,
-    /// whatever later ones say.
+    /// True if no attempt can have had an effect.
     pub no_effect: bool,
-    /// The code of the last answer, if a node gave one.
+    /// The error code of the last response, if there was one.
     code: Option<ErrorCode>,
+    /// The last attempt failed to connect.
+    not_connected: bool,
     why: String,
     nodes: String,
 }
 
 impl Unavailable {
     pub(super) fn new(no_effect: bool, last: &ClientError, nodes: String) -> Self {
-        let why = if let ClientError::Unavailable(last) = last {
-            last.why.clone()
-        } else {
-            last.to_string()
-        };
-        Self { no_effect, code: last.code(), why, nodes }
+        if let ClientError::Unavailable(failure) = last {
+            return Self { no_effect, code: last.code(), nodes, ..failure.clone() };
+        }
+        Self { no_effect, code: last.code(), not_connected: false, why: last.to_string(), nodes }
     }
 
-    /// What came of the last attempt.
+    pub(super) fn from_transport(no_effect: bool, error: &reqwest::Error, url: &str) -> Self {
+        let not_connected = error.is_connect();
+        Self { not_connected, ..Self::silent(no_effect, reason(error), url.to_owned()) }
+    }
+
+    /// Returns the error of the last attempt.
     #[must_use]
     pub fn why(&self) -> &str {
         &self.why
     }
 
-    /// No answer came, for this reason.
+    /// A failure without a response.
     pub(super) fn silent(no_effect: bool, why: impl Into<String>, nodes: String) -> Self {
-        Self { no_effect, code: None, why: why.into(), nodes }
+        Self { no_effect, code: None, not_connected: false, why: why.into(), nodes }
     }
 }
 
 impl std::fmt::Display for Unavailable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let happened = if self.no_effect {
-            "nothing happened"
-        } else {
-            "it is not known whether the call took effect"
-        };
-        let advice = if self.code.is_none() { "Is one running at" } else { "Asked:" };
-        write!(
-            f,
-            "no node decided the call in time ({happened}): {}. {advice} {}",
-            self.why, self.nodes
-        )?;
-        if self.code.is_none() { write!(f, "?") } else { Ok(()) }
+        let Self { why, nodes, .. } = self;
+        let why = why.trim_end_matches('.');
+        match (self.not_connected, self.no_effect) {
+            (true, true) => write!(f, "cannot connect to {nodes}: {why}"),
+            (true, false) => write!(f, "cannot connect to {nodes} (outcome unknown): {why}"),
+            (false, true) => write!(f, "request to {nodes} failed (no changes made): {why}"),
+            (false, false) => write!(f, "request to {nodes} failed (outcome unknown): {why}"),
+        }
     }
 }
 
 impl ClientError {
-    /// The server's error code, if it was the server's error. Not one that says more than is known
-    /// of the whole call: after an attempt that may have had an effect, none that says that
-    /// nothing happened.
+    /// Returns the server's error code, if any. A code that promises that nothing happened is
+    /// omitted when an earlier attempt may have had an effect.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -88,7 +88,7 @@ impl ClientError {
         }
     }
 
-    /// True when the server says that a lease is neither held nor in the queue.
+    /// Returns true if the lease is neither held nor queued.
     pub(super) fn is_end_of_lease(&self) -> bool {
         use ErrorCode::{LeaseEnded, LeaseExpired, LeaseNotFound, LeaseNotHeld, ResourceDeleted};
         matches!(
@@ -97,7 +97,7 @@ impl ClientError {
         )
     }
 
-    /// True when the server says that the key of an acquire has no lease, or one that is over.
+    /// Returns true if the acquire's idempotency key has no live lease.
     pub(super) fn is_end_of_acquire(&self) -> bool {
         use ErrorCode::{
             LimitExceeded, LoadExceedsCapacity, QueueFull, ResourceNotFound, WaitTimeout,

@@ -1,9 +1,10 @@
-//! Events as they happen, across the loss of nodes.
+//! Event streams that resume across node failures.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use futures::stream::{BoxStream, StreamExt};
+use serde_json::from_str;
 use sse_stream::{Sse, SseStream};
 use tokio::time::{sleep, timeout};
 
@@ -11,28 +12,30 @@ use super::attempt::Cause;
 use super::error::Unavailable;
 use super::stream::unavailable;
 use super::{Client, ClientError};
-use crate::event::{Event, EventKind, EventsGap, EventsLagged, EventsReady};
+use crate::detail::EventDetail;
+use crate::event::{Event, EventKind, EventType, EventsGap, EventsLagged, EventsReady};
 use crate::path;
 
-/// The shortest and the longest pause before a node is tried again.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Minimum and maximum delay before reconnecting.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Which events are wanted.
+/// An event filter.
 #[derive(Debug, Clone, Default)]
 pub struct EventsRequest {
-    /// Of these resources; all when empty.
+    /// Resource names. Empty means all.
     pub resources: Vec<String>,
-    /// Of these kinds; all when empty.
+    /// Event kinds. Empty means all.
     pub kinds: Vec<EventKind>,
-    /// Of this region, or `global`; of both groups of the asked node when absent.
+    /// A region or `global`. Defaults to both groups of the connected node.
     pub region: Option<String>,
 }
 
 impl EventsRequest {
-    fn path(&self) -> String {
+    fn path(&self, more_kinds: &[EventType]) -> String {
         let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join("%2C"));
         let names = self.resources.iter().map(|name| path::segment(name));
         let kinds = self.kinds.iter().map(|kind| kind.as_str().to_owned());
+        let kinds = kinds.chain(more_kinds.iter().map(|kind| kind.as_str().to_owned()));
         let params = [
             ("resource", list(names.collect())),
             ("kinds", list(kinds.collect())),
@@ -44,27 +47,40 @@ impl EventsRequest {
     }
 }
 
-/// A stream as it comes over the wire.
 type Messages = BoxStream<'static, Result<Sse, sse_stream::Error>>;
 
-/// What a stream of events tells.
+/// A message of an event stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventMessage {
-    /// A stream begins: at first, and whenever its node was lost.
+    /// The stream has started, or resumed on another node.
     Ready(EventsReady),
-    /// Something happened.
+    /// An event.
     Event(Box<Event>),
-    /// Some events are not known any more.
+    /// Some events are no longer retained.
     Gap(EventsGap),
-    /// This reader was too slow. It goes on with what happens from now on.
+    /// The reader fell behind. The stream continues with new events.
     Lagged(EventsLagged),
 }
 
-/// Reads events. When its node is lost it goes on at the next one, where it was.
+/// Like [`EventMessage`], with events of every kind and all their fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StreamMessage {
+    /// The stream has started, or resumed on another node.
+    Ready(EventsReady),
+    /// An event.
+    Event(Box<EventDetail>),
+    /// Some events are no longer retained.
+    Gap(EventsGap),
+    /// The reader fell behind. The stream continues with new events.
+    Lagged(EventsLagged),
+}
+
+/// An event stream that resumes on the next node when its node fails.
 pub struct EventReader {
     client: Client,
     path: String,
-    /// Where to go on.
+    /// The position to resume from.
     last_id: Option<String>,
     open: Option<(String, Messages)>,
 }
@@ -76,58 +92,98 @@ impl fmt::Debug for EventReader {
 }
 
 impl Client {
-    /// Reads events, from now on. Nothing is asked for before the first
-    /// [`EventReader::next`].
+    /// Subscribes to new events. The first [`EventReader::next`] opens the connection.
     #[must_use]
     pub fn events(&self, request: &EventsRequest) -> EventReader {
-        EventReader { client: self.clone(), path: request.path(), last_id: None, open: None }
+        self.events_of_kinds(request, &[])
+    }
+
+    /// Like [`Client::events`], selecting further kinds, such as `Paused`. Read those with
+    /// [`EventReader::next_detail`].
+    #[must_use]
+    pub fn events_of_kinds(&self, request: &EventsRequest, kinds: &[EventType]) -> EventReader {
+        EventReader { client: self.clone(), path: request.path(kinds), last_id: None, open: None }
     }
 }
 
 impl EventReader {
-    /// What is told next. Waits until there is something.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered for as long as the client is patient. It may
-    /// be called again.
+    /// Waits for the next message, skipping events of unknown kinds. May be called again after an
+    /// error.
     pub async fn next(&mut self) -> Result<EventMessage, ClientError> {
+        loop {
+            let (name, data) = self.next_raw().await?;
+            let message = match name.as_str() {
+                "ready" => from_str(&data).map(EventMessage::Ready),
+                "gap" => from_str(&data).map(EventMessage::Gap),
+                "lagged" => from_str(&data).map(EventMessage::Lagged),
+                kind if kind.parse::<EventKind>().is_err() => continue,
+                _ => from_str(&data).map(EventMessage::Event),
+            };
+            return message.map_err(|error| self.malformed(&error));
+        }
+    }
+
+    /// Like [`EventReader::next`], but returns events of every kind, with all their fields.
+    pub async fn next_detail(&mut self) -> Result<StreamMessage, ClientError> {
+        loop {
+            let (name, data) = self.next_raw().await?;
+            let message = match name.as_str() {
+                "ready" => from_str(&data).map(StreamMessage::Ready),
+                "gap" => from_str(&data).map(StreamMessage::Gap),
+                "lagged" => from_str(&data).map(StreamMessage::Lagged),
+                _ => from_str(&data).map(StreamMessage::Event),
+            };
+            // A message with an unknown name need not be an event.
+            if message.is_ok()
+                || ["ready", "gap", "lagged"].contains(&&*name)
+                || name.parse::<EventType>().is_ok()
+            {
+                return message.map_err(|error| self.malformed(&error));
+            }
+        }
+    }
+
+    fn malformed(&self, error: &serde_json::Error) -> ClientError {
+        ClientError::Foreign(self.client.nodes.all(), error.to_string())
+    }
+
+    /// Returns the name and data of the next message, reconnecting as needed.
+    async fn next_raw(&mut self) -> Result<(String, String), ClientError> {
         let mut give_up = None;
-        let mut pause = PAUSES.0;
+        let mut pause = BACKOFF.0;
         loop {
             let Some((url, stream)) = &mut self.open else {
-                let give_up = give_up.get_or_insert_with(|| Instant::now() + self.client.patience);
+                let give_up = give_up.get_or_insert_with(|| Instant::now() + self.client.timeout);
                 self.open = self.try_open(*give_up, &mut pause).await?;
                 continue;
             };
-            let told = match stream.next().await {
-                Some(Ok(told)) => told,
-                // The node is lost, or has closed the stream.
+            let sse = match stream.next().await {
+                Some(Ok(sse)) => sse,
+                // The node failed or closed the stream.
                 Some(Err(_)) | None => {
                     let url = url.clone();
                     self.open = None;
-                    self.client.nodes.move_on(None, &url);
+                    self.client.nodes.try_next(None, &url);
                     continue;
                 }
             };
 
-            if told.data.is_none() {
-                // It says only how far the stream is.
-                self.last_id = told.id.or(self.last_id.take());
+            let Some(data) = sse.data else {
+                // A message without data only advances the position.
+                self.last_id = sse.id.or(self.last_id.take());
                 continue;
-            }
-            let foreign =
-                |error: serde_json::Error| ClientError::Foreign(url.clone(), error.to_string());
-            let read = read(&told).map_err(foreign)?;
-            if let EventMessage::Lagged(_) = read {
+            };
+            let name = sse.event.unwrap_or_default();
+            if name == "lagged" {
                 (self.last_id, self.open) = (None, None);
-            } else if told.id.is_some() {
-                self.last_id = told.id;
+            } else if sse.id.is_some() {
+                self.last_id = sse.id;
             }
-            return Ok(read);
+            return Ok((name, data));
         }
     }
 
-    /// Opens the stream at the node that is first in turn; `None` when the next one may do.
+    /// Opens the stream on the preferred node. Returns `None` to try the next one.
     async fn try_open(
         &mut self,
         give_up: Instant,
@@ -135,20 +191,20 @@ impl EventReader {
     ) -> Result<Option<(String, Messages)>, ClientError> {
         let url = self.client.nodes.first(None);
         let left = give_up.saturating_duration_since(Instant::now());
-        let failed = match timeout(left.max(PAUSES.0), self.open_at(&url)).await {
+        let failed = match timeout(left.max(BACKOFF.0), self.open_at(&url)).await {
             Ok(Ok(stream)) => return Ok(Some((url, stream))),
             Ok(Err((Cause::Final { .. }, error))) => return Err(error),
             Ok(Err((_, error))) => error,
-            Err(_elapsed) => unavailable("no answer in time", &url),
+            Err(_elapsed) => unavailable("request timed out", &url),
         };
         if left.is_zero() {
             let all = self.client.nodes.all();
             return Err(ClientError::Unavailable(Unavailable::new(true, &failed, all)));
         }
 
-        self.client.nodes.move_on(None, &url);
+        self.client.nodes.try_next(None, &url);
         sleep((*pause).min(left)).await;
-        *pause = (*pause * 2).min(PAUSES.1);
+        *pause = (*pause * 2).min(BACKOFF.1);
         Ok(None)
     }
 
@@ -157,16 +213,6 @@ impl EventReader {
         let bytes = self.client.stream(url, &self.path, resumed).await?;
         Ok(SseStream::from_bytes_stream(bytes).boxed())
     }
-}
-
-fn read(told: &Sse) -> serde_json::Result<EventMessage> {
-    let data = told.data.as_deref().unwrap_or_default();
-    Ok(match told.event.as_deref() {
-        Some("ready") => EventMessage::Ready(serde_json::from_str(data)?),
-        Some("gap") => EventMessage::Gap(serde_json::from_str(data)?),
-        Some("lagged") => EventMessage::Lagged(serde_json::from_str(data)?),
-        Some(_) | None => EventMessage::Event(serde_json::from_str(data)?),
-    })
 }
 
 #[cfg(test)]
@@ -180,7 +226,7 @@ mod tests {
             kinds: vec![EventKind::Granted, EventKind::TimedOut],
             region: None,
         };
-        assert_eq!(request.path(), "/v1/events?resource=a%2Fb%2Cc&kinds=granted%2Ctimed_out");
-        assert_eq!(EventsRequest::default().path(), "/v1/events?");
+        assert_eq!(request.path(&[]), "/v1/events?resource=a%2Fb%2Cc&kinds=granted%2Ctimed_out");
+        assert_eq!(EventsRequest::default().path(&[]), "/v1/events?");
     }
 }

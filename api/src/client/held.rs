@@ -1,4 +1,4 @@
-//! A lease that looks after itself while it is held.
+//! A held lease with automatic renewal.
 
 use std::time::{Duration, Instant};
 
@@ -7,46 +7,42 @@ use tokio::task::JoinHandle;
 
 use super::acquire::nothing_used;
 use super::error::Unavailable;
-use super::{Client, ClientError};
+use super::{Client, ClientError, Report};
 use crate::lease::{AcquireRequest, ExtendRequest, Lease, LeaseState, ReleaseRequest, Released};
 
-/// A lease is extended when this part of its time has passed.
+/// A lease is renewed after this fraction (1/n) of its remaining time.
 const EXTEND_AFTER: u32 = 3;
-/// Tries are at least this far apart.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// What is taken off the time that the server gives.
+const RENEW_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Safety margin subtracted from the server's TTL.
 const MARGIN: Duration = Duration::from_millis(50);
-/// Clocks differ by less than one part in this.
+/// Clock rates are assumed to differ by less than 1/n.
 const DRIFT: u32 = 2_500;
-/// The margin is at most this part of the time.
+/// The margin is at most 1/n of the TTL.
 const MARGIN_PART_MAX: u32 = 4;
-/// How long a lease that cannot be trusted yet may take to be confirmed.
+/// Time allowed for confirming a lease that has little trusted time left.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
-/// For so long beyond the time of a lease its release is tried: then it has ended by itself.
+/// How long after expiry a release is still retried.
 const RELEASE_GRACE: Duration = Duration::from_secs(1);
 
-/// A held lease: extended in the background, released at the end.
+/// A held lease, renewed in the background and released on drop.
 ///
-/// It is lost when the server says so, or when no extend was answered in time; the time counts from
-/// when the attempt was sent that was answered, so this side always stops trusting the lease before
-/// the server does.
+/// The lease is lost when the server says so, or when no extend succeeds in time. Its TTL counts
+/// from when the successful attempt was sent, so the client always stops trusting a lease before
+/// the server expires it.
 #[derive(Debug)]
 pub struct Held {
     client: Client,
     lease: Lease,
-    unused: ReleaseRequest,
-    /// Until when the lease may be trusted; none once it is lost.
+    unused: Report,
+    /// The local deadline, or `None` once the lease is lost.
     trusted_until: watch::Receiver<Option<Instant>>,
-    extending: JoinHandle<()>,
+    renewer: JoinHandle<()>,
     released: bool,
 }
 
 impl Client {
-    /// Acquires as [`Client::acquire`] does, and holds the lease until it is released or dropped.
-    /// Needs a tokio runtime.
-    ///
-    /// # Errors
-    /// The server's refusal, that the wait ran out, or that no node answered.
+    /// Acquires like [`Client::acquire`], and renews the lease until it is released or dropped.
+    /// Requires a Tokio runtime.
     pub async fn hold(
         &self,
         resource: &str,
@@ -58,7 +54,7 @@ impl Client {
         match acquisition.hold(on_wait).await {
             Ok(held) => Ok(held),
             Err(error) => {
-                // The caller learns why it failed. What cannot be given up ends by itself.
+                // Return the original error. Anything left behind expires on the server.
                 let _ = acquisition.give_up().await;
                 Err(error)
             }
@@ -66,15 +62,15 @@ impl Client {
     }
 }
 
-/// How long a lease may be trusted from the time its call was sent.
+/// Returns how long a lease may be trusted, counted from when its request was sent.
 fn trusted(lease: &Lease) -> Duration {
     let whole = Duration::from_millis(lease.expires_in_ms.unwrap_or_default());
     whole.saturating_sub((MARGIN + whole / DRIFT).min(whole / MARGIN_PART_MAX))
 }
 
-/// Until when a granted lease may be trusted. After a call that was held open little may be left of
-/// that, since nobody here knows when in that time it was granted: a new deadline makes it certain.
-pub(super) async fn settle(
+/// Returns the local deadline of a granted lease. A long poll hides when the grant happened, so
+/// little time may be certain; the lease is then extended first.
+pub(super) async fn confirm(
     client: &Client,
     request: &AcquireRequest,
     lease: &Lease,
@@ -96,7 +92,7 @@ pub(super) async fn settle(
         }
         Ok(Err(error)) => error,
         Ok(Ok(_)) | Err(_) => {
-            let why = "the lease was granted, and could not be confirmed in time";
+            let why = "the lease was granted but could not be confirmed in time";
             ClientError::Unavailable(Unavailable::silent(false, why, client.nodes.all()))
         }
     };
@@ -107,7 +103,7 @@ pub(super) async fn settle(
     }
 }
 
-async fn extend_for_ever(
+async fn renew(
     client: Client,
     lease: Lease,
     request: ExtendRequest,
@@ -116,18 +112,18 @@ async fn extend_for_ever(
 ) {
     loop {
         let left = trusted_until.saturating_duration_since(Instant::now());
-        tokio::time::sleep((left / EXTEND_AFTER).max(PAUSE_MIN).min(left)).await;
+        tokio::time::sleep((left / EXTEND_AFTER).max(RENEW_INTERVAL_MIN).min(left)).await;
 
         let left = trusted_until.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, client.extend_within(left, &lease.id, &request)).await {
-            // What was lost stays so, whatever answer is read afterwards.
+            // A lost lease stays lost, even if a late response says otherwise.
             Ok(Ok((lease, sent)))
                 if lease.state == LeaseState::Held && Instant::now() < trusted_until =>
             {
                 trusted_until = sent + trusted(&lease);
                 trust.send_replace(Some(trusted_until));
             }
-            // Whatever else was in the way, there may be time for another try.
+            // There may be time for another attempt.
             Ok(Err(error)) if !left.is_zero() && !error.is_end_of_lease() => {}
             Ok(Ok(_) | Err(_)) | Err(_) => {
                 trust.send_replace(None);
@@ -138,7 +134,7 @@ async fn extend_for_ever(
 }
 
 impl Held {
-    /// Begins to extend a lease that was granted.
+    /// Starts renewing a granted lease.
     pub(super) fn start(
         client: &Client,
         request: &AcquireRequest,
@@ -147,13 +143,8 @@ impl Held {
     ) -> Self {
         let (trust, trusted) = watch::channel(Some(trusted_until));
         let extend = ExtendRequest { ttl_ms: request.ttl_ms };
-        let extending = tokio::spawn(extend_for_ever(
-            client.clone(),
-            lease.clone(),
-            extend,
-            trusted_until,
-            trust,
-        ));
+        let renewer =
+            tokio::spawn(renew(client.clone(), lease.clone(), extend, trusted_until, trust));
 
         let unused = nothing_used(&request.load);
         Self {
@@ -161,38 +152,49 @@ impl Held {
             lease,
             unused,
             trusted_until: trusted,
-            extending,
+            renewer,
             released: false,
         }
     }
 
-    /// The lease as it was granted.
+    /// Returns the lease as it was granted.
     #[must_use]
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// True once the lease may no longer be trusted.
+    /// Returns true once the lease can no longer be trusted.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        // By the clock: the task that extends may not have had its turn.
+        // Check the clock, because the renewal task may not have run yet.
         self.trusted_until.borrow().is_none_or(|until| until <= Instant::now())
     }
 
-    /// Resolves once the lease may no longer be trusted.
+    /// Resolves once the lease can no longer be trusted.
     pub async fn lost(&mut self) {
-        // The sender ends only after it has said so, or with this.
+        // The sender is dropped only after it has reported the loss.
         let _ = self.trusted_until.wait_for(Option::is_none).await;
     }
 
-    /// Gives the lease back.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered: it then ends when its time runs out.
-    pub async fn release(mut self, request: &ReleaseRequest) -> Result<Released, ClientError> {
-        self.extending.abort();
+    /// Releases the lease. If that fails, it expires at its deadline.
+    pub async fn release(self, request: &ReleaseRequest) -> Result<Released, ClientError> {
+        self.release_with(&request.into()).await
+    }
+
+    /// Reports usage or provider feedback while the lease is held. See [`Client::report`].
+    pub async fn report(&self, report: &Report) -> Result<(), ClientError> {
+        // An empty report would reset the TTL without the renewer knowing.
+        if report.is_empty() {
+            return Ok(());
+        }
+        self.client.report(&self.lease.id, report).await.map(drop)
+    }
+
+    /// Releases the lease with usage and provider feedback. See [`Client::release_with`].
+    pub async fn release_with(mut self, report: &Report) -> Result<Released, ClientError> {
+        self.renewer.abort();
         self.released = true;
-        self.client.release_within(self.release_budget(), &self.lease.id, request).await
+        self.client.release_within(self.release_budget(), &self.lease.id, report).await
     }
 
     fn release_budget(&self) -> Duration {
@@ -200,32 +202,29 @@ impl Held {
         let left = trusted_until
             .map(|until| until.saturating_duration_since(Instant::now()))
             .unwrap_or_default();
-        self.client.patience.min(left + RELEASE_GRACE)
+        self.client.timeout.min(left + RELEASE_GRACE)
     }
 
-    /// Gives the lease back without having worked under it.
-    ///
-    /// # Errors
-    /// As for [`Held::release`].
+    /// Releases the lease with a usage of zero.
     pub async fn release_unused(self) -> Result<Released, ClientError> {
         let unused = self.unused.clone();
-        self.release(&unused).await
+        self.release_with(&unused).await
     }
 }
 
 impl Drop for Held {
-    /// Gives the lease back in the background, as best it can.
+    /// Releases the lease in the background, on a best-effort basis.
     fn drop(&mut self) {
-        self.extending.abort();
+        self.renewer.abort();
         if self.released || self.is_lost() {
             return;
         }
         let (client, id, budget) =
             (self.client.clone(), self.lease.id.clone(), self.release_budget());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            // Nobody is left to be told; the lease ends by itself when its time runs out.
+            // There is no caller to report to. On failure the lease expires.
             runtime.spawn(async move {
-                drop(client.release_within(budget, &id, &ReleaseRequest::default()).await)
+                drop(client.release_within(budget, &id, &Report::default()).await)
             });
         }
     }

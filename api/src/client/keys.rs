@@ -1,48 +1,33 @@
-//! API keys: make, list, rotate, revoke.
+//! API key management.
 
 use reqwest::Method;
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, param};
 use crate::key::{CreateKeyRequest, KeyView, NewKey, RotateKeyRequest};
 use crate::path;
 use crate::resource::List;
 
 impl Client {
-    /// Makes an API key. Its secret is in the answer, and nowhere else.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered.
+    /// Creates an API key. Its secret is returned only once.
     pub async fn create_key(&self, request: &CreateKeyRequest) -> Result<NewKey, ClientError> {
         self.call(Method::POST, "/v1/keys", Some(request)).await
     }
 
-    /// One page of the API keys, in the order of their ids.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered.
+    /// Returns one page of API keys, ordered by id.
     pub async fn keys(
         &self,
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<List<KeyView>, ClientError> {
-        let cursor =
-            cursor.map(|cursor| format!("&cursor={}", path::segment(cursor))).unwrap_or_default();
-        let path = format!("/v1/keys?limit={limit}{cursor}");
-        self.call::<(), _>(Method::GET, &path, None).await
+        self.get(&format!("/v1/keys?limit={limit}{}", param("cursor", cursor))).await
     }
 
-    /// The API key of this client.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered.
+    /// Returns the API key that this client uses.
     pub async fn own_key(&self) -> Result<KeyView, ClientError> {
-        self.call::<(), _>(Method::GET, "/v1/keys/self", None).await
+        self.get("/v1/keys/self").await
     }
 
-    /// Gives an API key a new secret, which is in the answer and nowhere else.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered.
+    /// Replaces the secret of an API key. The new secret is returned only once.
     pub async fn rotate_key(
         &self,
         id: &str,
@@ -52,10 +37,7 @@ impl Client {
         self.call(Method::POST, &path, Some(request)).await
     }
 
-    /// Ends an API key.
-    ///
-    /// # Errors
-    /// The server's refusal, or that no node answered.
+    /// Revokes an API key.
     pub async fn revoke_key(&self, id: &str) -> Result<(), ClientError> {
         let path = format!("/v1/keys/{}", path::segment(id));
         self.call::<(), ()>(Method::DELETE, &path, None).await

@@ -1,17 +1,17 @@
-//! The nodes that a client knows, and which of them is asked first about what.
+//! Node selection: leader hints and failure tracking.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Subjects whose leaders are remembered. Forgetting one costs a call that is passed on, no more.
+/// Maximum number of cached leader hints. An eviction costs one forwarded request.
 const SUBJECTS_MAX: usize = 1_024;
-/// For so long a node that did not answer is not taken for a leader, whoever says so.
+/// How long leader hints that name an unresponsive node are ignored.
 const SUSPECT_FOR: Duration = Duration::from_secs(2);
 
-/// The nodes of a cluster. A *subject* is a resource, or the group of a lease: each may have its
-/// leader in another region, so the leader that an answer names is kept for what that answer was
-/// about. What is not known yet goes to the first node that works: any node answers any call.
+/// The nodes of a cluster. A *subject* is a resource or the group of a lease. Subjects may have
+/// leaders in different regions, so each has its own hint. Without a hint a request goes to the
+/// default node, since any node can serve any request.
 #[derive(Debug)]
 pub(super) struct Nodes {
     urls: Vec<String>,
@@ -20,16 +20,16 @@ pub(super) struct Nodes {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Place in the list of the node that works.
-    works: usize,
+    /// Index of the default node.
+    default: usize,
     leaders: BTreeMap<String, usize>,
-    /// Subjects in the order in which they became known.
+    /// Subjects in insertion order, for eviction.
     order: VecDeque<String>,
-    /// Until when nodes that did not answer are suspect.
+    /// Unresponsive nodes, and until when they are avoided.
     suspect: BTreeMap<usize, Instant>,
 }
 
-/// What a path is about: a resource by its name, or a lease by its group; nothing of the rest.
+/// Returns the subject of a path: a resource name, a lease's group, or nothing.
 pub(super) fn subject_of(path: &str) -> Option<String> {
     let path = path.split('?').next().unwrap_or_default();
     let mut parts = path.split('/').skip(1);
@@ -44,12 +44,11 @@ pub(super) fn subject_of(path: &str) -> Option<String> {
     }
 }
 
-/// The host and port of a URL.
-fn place_of(url: &str) -> &str {
+/// Returns a URL without its scheme.
+fn authority(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, place)| place).trim_end_matches('/')
 }
 
-/// The subject of the leases of a group.
 pub(super) fn group_subject(group: &str) -> String {
     format!("group {group}")
 }
@@ -71,18 +70,18 @@ impl Nodes {
         self.urls.join(",")
     }
 
-    /// The node to ask first.
+    /// Returns the node to try first.
     pub fn first(&self, subject: Option<&str>) -> String {
         let at = self.state.lock().map(|state| state.at(subject)).unwrap_or_default();
         self.urls.get(at).cloned().unwrap_or_default()
     }
 
-    /// Asks the leader first about this from now on, if it is one of these nodes and did answer
-    /// lately. While a cluster is being switched over to TLS, the leader may name itself by `https`
-    /// where it is called by `http`.
+    /// Records a leader hint, unless the node is unknown or recently unresponsive. The scheme is
+    /// ignored, because during a migration to TLS a leader may advertise `https` and be reached by
+    /// `http`.
     pub fn prefer(&self, subject: &str, leader: &str) {
-        let leader = place_of(leader);
-        let at = self.urls.iter().position(|url| place_of(url) == leader);
+        let leader = authority(leader);
+        let at = self.urls.iter().position(|url| authority(url) == leader);
         if let (Some(at), Ok(mut state)) = (at, self.state.lock())
             && state.suspect.get(&at).is_none_or(|until| Instant::now() >= *until)
         {
@@ -90,15 +89,15 @@ impl Nodes {
         }
     }
 
-    pub fn answered(&self, url: &str) {
+    pub fn mark_up(&self, url: &str) {
         let at = self.urls.iter().position(|other| other == url);
         if let (Some(at), Ok(mut state)) = (at, self.state.lock()) {
             state.suspect.remove(&at);
         }
     }
 
-    /// Asks the node after this one first, unless an answer has just named another.
-    pub fn move_on(&self, subject: Option<&str>, url: &str) {
+    /// Prefers the node after `url`, unless a hint has already named another.
+    pub fn try_next(&self, subject: Option<&str>, url: &str) {
         let Ok(mut state) = self.state.lock() else { return };
         let Some(at) = self.urls.iter().position(|other| other == url) else { return };
         let next = (at + 1) % self.urls.len().max(1);
@@ -107,12 +106,12 @@ impl Nodes {
         }
         match subject {
             Some(subject) => state.keep(subject, next),
-            None => state.works = next,
+            None => state.default = next,
         }
     }
 
-    /// A node did not answer: another is asked about all that it led, so that one call finds out
-    /// and not each.
+    /// Marks a node as unresponsive and moves all its subjects to the next one, so that only one
+    /// request pays for the discovery.
     pub fn silent(&self, url: &str) {
         let Ok(mut state) = self.state.lock() else { return };
         let Some(at) = self.urls.iter().position(|other| other == url) else { return };
@@ -123,15 +122,15 @@ impl Nodes {
             .values_mut()
             .filter(|leader| **leader == at)
             .for_each(|leader| *leader = next);
-        if state.works == at {
-            state.works = next;
+        if state.default == at {
+            state.default = next;
         }
     }
 }
 
 impl State {
     fn at(&self, subject: Option<&str>) -> usize {
-        subject.and_then(|subject| self.leaders.get(subject)).copied().unwrap_or(self.works)
+        subject.and_then(|subject| self.leaders.get(subject)).copied().unwrap_or(self.default)
     }
 
     fn keep(&mut self, subject: &str, at: usize) {
@@ -178,9 +177,9 @@ mod tests {
             (nodes.first(Some("resource x")), nodes.first(None)),
             ("http://b".to_owned(), "http://b".to_owned())
         );
-        nodes.move_on(Some("resource x"), "http://a");
+        nodes.try_next(Some("resource x"), "http://a");
         assert_eq!(nodes.first(Some("resource x")), "http://b", "another was named meanwhile");
-        nodes.move_on(Some("resource x"), "http://b");
+        nodes.try_next(Some("resource x"), "http://b");
         assert_eq!(nodes.first(Some("resource x")), "http://c");
     }
 
@@ -190,7 +189,7 @@ mod tests {
         nodes.silent("http://a");
         nodes.prefer("resource x", "http://a");
         assert_eq!(nodes.first(Some("resource x")), "http://b");
-        nodes.answered("http://a");
+        nodes.mark_up("http://a");
         nodes.prefer("resource x", "http://a");
         assert_eq!(nodes.first(Some("resource x")), "http://a");
     }

@@ -1,191 +1,213 @@
-//! Retry policy: after which failures a call is repeated, where, how soon, and what is known of it
-//! then.
+//! Retry policy: which failures are retried, on which node, and how soon.
 //!
-//! The rules are those of the table in `sdk/conformance`, which is run against every client.
+//! The rules are those of `sdk/conformance`, which every client is tested against.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
 
-use super::attempt::{Answer, Call, Cause, Share, Trouble};
+use super::attempt::{AttemptError, Cause, Request, Response, TimeShare};
 use super::error::Unavailable;
 use super::{Client, ClientError};
+use crate::error::ErrorCode;
 
-/// The first pause before a call is repeated; it doubles, and is spread by chance.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The longest pause before a call is repeated.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A call in the queue that was cut after at least this time was cut because it was quiet, and is
-/// repeated at once.
-const QUIET_MIN: Duration = Duration::from_millis(500);
-/// The shortest time for which a call is held open after one was cut.
+/// Initial delay of the exponential backoff.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// A long poll that is disconnected after at least this time hit an idle timeout, and is retried at
+/// once.
+const IDLE_MIN: Duration = Duration::from_millis(500);
+/// Minimum length of a long poll after such a disconnect.
 const HOLD_MIN: Duration = Duration::from_secs(1);
-/// The longest that an attempt may take beyond the time for which it is held open.
+/// Maximum timeout of an attempt, excluding the long poll.
 const TRY_MAX: Duration = Duration::from_secs(4);
-/// What an attempt is given even of little time.
+/// Minimum timeout of an attempt.
 const TRY_MIN: Duration = Duration::from_millis(200);
-/// With less time than this left, nobody is asked any more.
+/// No attempt starts with less time than this left.
 const LAST_TRY_MIN: Duration = Duration::from_millis(50);
-/// How long a node may take that alone can do what it is asked for.
+/// Timeout of a request that only one node can serve.
 const ONE_NODE_MAX: Duration = Duration::from_secs(10);
 
-/// Which node is asked next.
+/// The node for the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Node {
+pub(super) enum RetryTarget {
     Same,
-    /// Another one about this subject.
+    /// Another node, for this subject only.
     Other,
-    /// Another one about everything: this one is silent.
+    /// Another node for all subjects, because this one is unresponsive.
     Silent,
 }
 
-/// Decides whether a call is repeated after an attempt that failed so, and at which node.
-pub(super) fn repeat_at(cause: Cause, lived: Duration, is_queued: bool) -> Option<Node> {
+/// Returns where to retry a failed attempt, or `None` if the failure is final.
+pub(super) fn retry_target(
+    cause: Cause,
+    elapsed: Duration,
+    is_queued: bool,
+) -> Option<RetryTarget> {
     match cause {
-        Cause::Cut | Cause::Gateway if is_queued && lived >= QUIET_MIN => Some(Node::Same),
-        Cause::NotConnected | Cause::TimedOut | Cause::Cut => Some(Node::Silent),
-        Cause::Gateway | Cause::Passing { .. } => Some(Node::Other),
+        Cause::Disconnected | Cause::Gateway if is_queued && elapsed >= IDLE_MIN => {
+            Some(RetryTarget::Same)
+        }
+        Cause::NotConnected | Cause::TimedOut | Cause::Disconnected => Some(RetryTarget::Silent),
+        Cause::Gateway | Cause::Transient { .. } => Some(RetryTarget::Other),
         Cause::Final { .. } => None,
     }
 }
 
-/// How long the next call is held open, after one was cut that had lived so long: short enough to
-/// be answered before the next cut. One that was cut at once says nothing about how long calls may
-/// be quiet.
-pub(super) fn hold_after_cut(hold: Duration, lived: Duration) -> Duration {
-    if lived < QUIET_MIN { hold } else { hold.min((lived * 3 / 4).max(HOLD_MIN)) }
+/// Shortens the long poll so that it ends before the idle timeout that disconnected the last one.
+/// An immediate disconnect says nothing about that timeout.
+pub(super) fn hold_after_disconnect(hold: Duration, elapsed: Duration) -> Duration {
+    if elapsed < IDLE_MIN { hold } else { hold.min((elapsed * 3 / 4).max(HOLD_MIN)) }
 }
 
-/// How long one attempt may take of the time that is left. Never all of it, but for the last one.
-fn try_timeout(share: Share, hold: Duration, left: Duration) -> Duration {
+/// Returns the timeout of one attempt. Only the last attempt gets all the remaining time.
+fn try_timeout(share: TimeShare, hold: Duration, left: Duration) -> Duration {
     let part = match share {
-        Share::Half => left / 2,
-        Share::Third => left / 3,
-        Share::OneNode => return ONE_NODE_MAX + hold,
+        TimeShare::Half => left / 2,
+        TimeShare::Third => left / 3,
+        TimeShare::OneNode => return ONE_NODE_MAX + hold,
     };
     (hold + part.clamp(TRY_MIN, TRY_MAX)).min(left.max(LAST_TRY_MIN))
 }
 
-/// Pauses that double up to a maximum, each spread by half of itself.
+/// Returns the delay that a `too-many-requests` response asks for.
+fn required_delay(error: &ClientError) -> Duration {
+    if let ClientError::Problem(problem) = error
+        && problem.code == ErrorCode::TooManyRequests
+    {
+        return Duration::from_millis(problem.retry_after_ms.unwrap_or_default());
+    }
+    Duration::ZERO
+}
+
+/// Exponential backoff with 50 % jitter.
 #[derive(Debug)]
 struct Backoff(Duration);
 
 impl Backoff {
     fn pause(&mut self) -> Duration {
         let pause = self.0.mul_f64(rand::rng().random_range(0.5..1.5));
-        self.0 = (self.0 * 2).min(PAUSE_MAX);
+        self.0 = (self.0 * 2).min(BACKOFF_MAX);
         pause
     }
 }
 
-/// The attempts of one call so far.
+/// The retry state of one request.
 #[derive(Debug)]
-pub(super) struct Tries {
+pub(super) struct Retries {
     until: Instant,
     backoff: Backoff,
-    asked: BTreeSet<String>,
-    /// False for good once one of them may have had an effect.
+    tried: BTreeSet<String>,
+    /// False once any attempt may have had an effect.
     no_effect: bool,
-    /// What the last attempt came to that had time for an answer.
+    /// The error of the last attempt that had time for a response.
     why: Option<ClientError>,
-    /// True while no node could even be connected to.
-    is_alone: bool,
-    haste: Option<Haste>,
+    /// True until a connection succeeds.
+    never_connected: bool,
+    failover: Option<Failover>,
+    fail_if_too_new: bool,
 }
 
-/// What a dead node may cost.
+/// Limits on the time spent on dead nodes.
 #[derive(Debug, Clone, Copy)]
-struct Haste {
-    /// An attempt, while there is a node that was not asked.
+struct Failover {
+    /// Timeout of an attempt while untried nodes remain.
     attempt: Duration,
-    /// Until then a node is looked for that can be connected to.
+    /// Deadline for connecting to any node.
     until: Instant,
     nodes: usize,
 }
 
-impl Tries {
+impl Retries {
     pub fn new(until: Instant) -> Self {
-        let asked = BTreeSet::new();
+        let tried = BTreeSet::new();
         Self {
             until,
-            backoff: Backoff(PAUSE_MIN),
-            asked,
+            backoff: Backoff(BACKOFF_MIN),
+            tried,
             no_effect: true,
             why: None,
-            is_alone: true,
-            haste: None,
+            never_connected: true,
+            failover: None,
+            fail_if_too_new: false,
         }
     }
 
-    /// The same, at so many nodes: with less time for one of them while there is another, and for
-    /// finding one at all.
-    pub fn hasty(self, attempt: Duration, until: Instant, nodes: usize) -> Self {
-        Self { haste: Some(Haste { attempt, until, nodes }), ..self }
+    /// Treats `feature-not-enabled` as final, for a request that has a fallback.
+    pub fn fail_if_too_new(self) -> Self {
+        Self { fail_if_too_new: true, ..self }
     }
 
-    /// How long the next attempt may take.
-    pub fn timeout(&self, call: &Call<'_>) -> Duration {
+    /// Applies a failover timeout for a list of `nodes` nodes.
+    pub fn with_failover(self, attempt: Duration, until: Instant, nodes: usize) -> Self {
+        Self { failover: Some(Failover { attempt, until, nodes }), ..self }
+    }
+
+    /// Returns the timeout of the next attempt.
+    pub fn timeout(&self, call: &Request<'_>) -> Duration {
         let timeout = try_timeout(
             call.share,
             call.hold,
             self.until.saturating_duration_since(Instant::now()),
         );
-        match self.haste {
-            Some(haste) if self.asked.len() + 1 < haste.nodes => {
-                timeout.min(call.hold + haste.attempt)
+        match self.failover {
+            Some(failover) if self.tried.len() + 1 < failover.nodes => {
+                timeout.min(call.hold + failover.attempt)
             }
             Some(_) | None => timeout,
         }
     }
 
-    /// When it is given up: sooner while there is no node at all.
+    /// Returns the deadline, which is earlier while no node accepts connections.
     fn give_up_at(&self) -> Instant {
-        match self.haste {
-            Some(haste) if self.is_alone && self.asked.len() >= haste.nodes => {
-                haste.until.min(self.until)
+        match self.failover {
+            Some(failover) if self.never_connected && self.tried.len() >= failover.nodes => {
+                failover.until.min(self.until)
             }
             Some(_) | None => self.until,
         }
     }
 
-    /// Waits until the call may be repeated.
-    ///
-    /// # Errors
-    /// What stays, or [`ClientError::Unavailable`] when there is no time for another attempt.
-    pub async fn again(
+    /// Sleeps until the next attempt. Fails if the error is final or there is no time left.
+    pub async fn wait_to_retry(
         &mut self,
         client: &Client,
-        call: &Call<'_>,
+        call: &Request<'_>,
         url: &str,
-        trouble: Trouble,
+        failure: AttemptError,
     ) -> Result<(), ClientError> {
-        let Some(node) = repeat_at(trouble.cause, trouble.lived, call.is_queued) else {
-            return Err(trouble.error);
+        let Some(node) = retry_target(failure.cause, failure.elapsed, call.is_queued) else {
+            return Err(failure.error);
         };
-        self.no_effect &= trouble.cause.no_effect();
-        self.is_alone &= trouble.cause == Cause::NotConnected;
-        let had_no_time = trouble.cause == Cause::TimedOut && trouble.lived < TRY_MIN;
-        if !had_no_time || self.why.is_none() {
-            self.why = Some(trouble.error);
+        if self.fail_if_too_new && failure.error.code() == Some(ErrorCode::FeatureNotEnabled) {
+            return Err(failure.error);
         }
-        self.asked.insert(url.to_owned());
+        let delay = required_delay(&failure.error);
+        self.no_effect &= failure.cause.no_effect();
+        self.never_connected &= failure.cause == Cause::NotConnected;
+        let had_no_time = failure.cause == Cause::TimedOut && failure.elapsed < TRY_MIN;
+        if !had_no_time || self.why.is_none() {
+            self.why = Some(failure.error);
+        }
+        self.tried.insert(url.to_owned());
 
         let subject = call.subject.as_deref();
         match node {
-            Node::Same => self.backoff = Backoff(PAUSE_MIN),
-            Node::Other => client.nodes.move_on(subject, url),
-            Node::Silent => client.nodes.silent(url),
+            RetryTarget::Same => self.backoff = Backoff(BACKOFF_MIN),
+            RetryTarget::Other => client.nodes.try_next(subject, url),
+            RetryTarget::Silent => client.nodes.silent(url),
         }
 
         let left = self.give_up_at().saturating_duration_since(Instant::now());
-        if left <= LAST_TRY_MIN {
+        if left <= delay.saturating_add(LAST_TRY_MIN) {
             return Err(self.unavailable(client));
         }
-        let pause = if self.is_at_once(client, node, trouble.cause) {
+        let pause = if self.skips_backoff(client, node, failure.cause) {
             Duration::ZERO
         } else {
-            self.backoff.pause()
+            // The jitter on top keeps throttled clients from retrying all at once.
+            delay + self.backoff.pause()
         };
         tokio::time::sleep(pause.min(left - LAST_TRY_MIN)).await;
         Ok(())
@@ -195,32 +217,31 @@ impl Tries {
         let all = client.nodes.all();
         ClientError::Unavailable(match &self.why {
             Some(why) => Unavailable::new(self.no_effect, why, all),
-            None => Unavailable::silent(self.no_effect, "no node was asked", all),
+            None => Unavailable::silent(self.no_effect, "no node was tried", all),
         })
     }
 
-    /// A place in the queue is kept for who comes back. And where nothing happened, a node that was
-    /// not asked yet may know better, but not if there is too much to do for all.
-    fn is_at_once(&self, client: &Client, node: Node, cause: Cause) -> bool {
-        let is_busy = matches!(cause, Cause::Passing { is_busy: true, .. });
-        node == Node::Same
-            || (cause.no_effect() && !is_busy && self.asked.len() < client.nodes.len())
+    /// A waiter reconnects at once to keep its position. After an attempt without effect, an
+    /// untried node is tried at once, unless the cluster is overloaded.
+    fn skips_backoff(&self, client: &Client, node: RetryTarget, cause: Cause) -> bool {
+        let is_busy = matches!(cause, Cause::Transient { is_busy: true, .. });
+        node == RetryTarget::Same
+            || (cause.no_effect() && !is_busy && self.tried.len() < client.nodes.len())
     }
 }
 
 impl Client {
-    /// Makes attempts at one node after the other until one is answered for good, or the time is
-    /// up.
-    pub(super) async fn tries(
+    /// Tries one node after another until the request succeeds, fails for good, or times out.
+    pub(super) async fn retry(
         &self,
-        call: &Call<'_>,
-        mut tries: Tries,
-    ) -> Result<Answer, ClientError> {
+        call: &Request<'_>,
+        mut retries: Retries,
+    ) -> Result<Response, ClientError> {
         loop {
             let url = self.nodes.first(call.subject.as_deref());
-            match self.attempt(call, &url, tries.timeout(call)).await {
-                Ok(answer) => return Ok(answer),
-                Err(trouble) => tries.again(self, call, &url, trouble).await?,
+            match self.attempt(call, &url, retries.timeout(call)).await {
+                Ok(response) => return Ok(response),
+                Err(failure) => retries.wait_to_retry(self, call, &url, failure).await?,
             }
         }
     }
@@ -229,20 +250,21 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::{ErrorCode, Problem};
+    use crate::error::Problem;
 
     #[test]
     fn a_call_is_repeated_as_the_table_says() {
         let (short, long) = (Duration::from_millis(10), Duration::from_secs(5));
-        let (same, other, silent) = (Some(Node::Same), Some(Node::Other), Some(Node::Silent));
+        let (same, other, silent) =
+            (Some(RetryTarget::Same), Some(RetryTarget::Other), Some(RetryTarget::Silent));
 
         // cause, after; for anything, for a call in the queue
         let mut table = vec![
             (Cause::NotConnected, short, silent, silent),
             (Cause::NotConnected, long, silent, silent),
             (Cause::TimedOut, long, silent, silent),
-            (Cause::Cut, short, silent, silent),
-            (Cause::Cut, long, silent, same),
+            (Cause::Disconnected, short, silent, silent),
+            (Cause::Disconnected, long, silent, same),
             (Cause::Gateway, short, other, other),
             (Cause::Gateway, long, other, same),
             (Cause::Final { no_effect: true }, short, None, None),
@@ -258,12 +280,16 @@ mod tests {
             table.push((cause, long, repeated, repeated));
         }
 
-        for (cause, lived, anything, in_queue) in table {
-            assert_eq!(repeat_at(cause, lived, false), anything, "{cause:?} after {lived:?}");
+        for (cause, elapsed, anything, in_queue) in table {
             assert_eq!(
-                repeat_at(cause, lived, true),
+                retry_target(cause, elapsed, false),
+                anything,
+                "{cause:?} after {elapsed:?}"
+            );
+            assert_eq!(
+                retry_target(cause, elapsed, true),
                 in_queue,
-                "in the queue: {cause:?} after {lived:?}"
+                "in the queue: {cause:?} after {elapsed:?}"
             );
         }
     }
@@ -271,28 +297,29 @@ mod tests {
     /// Whatever comes after it: all sequences of three attempts.
     #[tokio::test]
     async fn an_attempt_that_may_have_had_an_effect_is_not_forgotten() {
-        let passing = |no_effect| Cause::Passing { no_effect, is_busy: false };
+        let passing = |no_effect| Cause::Transient { no_effect, is_busy: false };
         let causes =
             [Cause::NotConnected, Cause::TimedOut, Cause::Gateway, passing(true), passing(false)];
         let url = "http://127.0.0.1:1";
         let client = Client::new(url, None, Duration::from_secs(5)).unwrap();
-        let call =
-            Call::new::<()>(reqwest::Method::POST, "/v1/x", "key", None, Share::Half).unwrap();
+        let call = Request::new::<()>(reqwest::Method::POST, "/v1/x", "key", None, TimeShare::Half)
+            .unwrap();
 
         for first in causes {
             for second in causes {
                 for third in causes {
-                    let mut tries = Tries::new(Instant::now() + Duration::from_secs(5));
+                    let mut retries = Retries::new(Instant::now() + Duration::from_secs(5));
                     let mut outcome = Ok(());
                     for (nth, cause) in [first, second, third].into_iter().enumerate() {
                         if nth == 2 {
-                            tries.until = Instant::now();
+                            retries.until = Instant::now();
                         }
                         // So that a pause is no more than the least there is.
-                        tries.backoff = Backoff(Duration::ZERO);
+                        retries.backoff = Backoff(Duration::ZERO);
                         let error = ClientError::Configuration("an attempt".to_owned());
-                        let trouble = Trouble { cause, lived: Duration::ZERO, error };
-                        outcome = tries.again(&client, &call, url, trouble).await;
+                        let failure =
+                            AttemptError { cause, elapsed: Duration::ZERO, error, status: None };
+                        outcome = retries.wait_to_retry(&client, &call, url, failure).await;
                     }
 
                     let Err(ClientError::Unavailable(why)) = outcome else { panic!("{outcome:?}") };
@@ -307,14 +334,14 @@ mod tests {
     fn an_attempt_never_takes_the_whole_time() {
         let ms = Duration::from_millis;
         for (share, hold, left, timeout) in [
-            (Share::Half, 0, 10_000, 4_000),
-            (Share::Half, 0, 4_000, 2_000),
-            (Share::Half, 0, 300, 200),
-            (Share::Half, 0, 10, 50),
-            (Share::Half, 5_000, 60_000, 9_000),
-            (Share::Third, 0, 6_000, 2_000),
-            (Share::OneNode, 0, 2_000, 10_000),
-            (Share::OneNode, 20_000, 2_000, 30_000),
+            (TimeShare::Half, 0, 10_000, 4_000),
+            (TimeShare::Half, 0, 4_000, 2_000),
+            (TimeShare::Half, 0, 300, 200),
+            (TimeShare::Half, 0, 10, 50),
+            (TimeShare::Half, 5_000, 60_000, 9_000),
+            (TimeShare::Third, 0, 6_000, 2_000),
+            (TimeShare::OneNode, 0, 2_000, 10_000),
+            (TimeShare::OneNode, 20_000, 2_000, 30_000),
         ] {
             assert_eq!(
                 try_timeout(share, ms(hold), ms(left)),
@@ -327,22 +354,22 @@ mod tests {
     #[test]
     fn a_cut_makes_the_next_hold_shorter_and_never_longer() {
         let ms = Duration::from_millis;
-        for (hold, lived, next) in [
+        for (hold, elapsed, next) in [
             (30_000, 10_000, 7_500),
             (30_000, 600, 1_000),
             (30_000, 400, 30_000),
             (7_500, 20_000, 7_500),
             (200, 600, 200),
         ] {
-            assert_eq!(hold_after_cut(ms(hold), ms(lived)), ms(next), "{hold}, {lived}");
+            assert_eq!(hold_after_disconnect(ms(hold), ms(elapsed)), ms(next), "{hold}, {elapsed}");
         }
     }
 
     #[test]
     fn pauses_double_up_to_a_second() {
-        let mut backoff = Backoff(PAUSE_MIN);
+        let mut backoff = Backoff(BACKOFF_MIN);
         for nth in 0..12 {
-            let whole = (PAUSE_MIN * (1 << nth)).min(PAUSE_MAX);
+            let whole = (BACKOFF_MIN * (1 << nth)).min(BACKOFF_MAX);
             let pause = backoff.pause();
             assert!(pause >= whole / 2 && pause <= whole * 3 / 2, "pause {nth}: {pause:?}");
         }

@@ -1,4 +1,4 @@
-//! Answers that come for as long as somebody reads them.
+//! Streaming responses.
 
 use std::io;
 use std::time::Duration;
@@ -8,58 +8,57 @@ use futures::Stream;
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::timeout;
 
-use super::attempt::{Cause, refusal};
+use super::attempt::{Cause, rejection};
 use super::error::Unavailable;
-use super::tls::reason;
 use super::{Client, ClientError};
 
-/// A stream in which nothing has come for so long, not even a sign of life, has ended: two of those
-/// that a server sends every 15 s are missing.
-const SILENT_AFTER: Duration = Duration::from_secs(40);
+/// A stream that is silent for this long has missed two of the server's 15 s keepalives.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The bytes of an answer, in pieces of any size.
+/// A response body, in chunks of any size.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
 impl Client {
-    /// Opens an answer of one node, with this header if there is one.
+    /// Opens a streaming GET request to one node, with an optional header.
     pub(super) async fn stream(
         &self,
         url: &str,
         path: &str,
         header: Option<(&str, &str)>,
     ) -> Result<ByteStream, (Cause, ClientError)> {
-        let mut request = self.http.get(format!("{url}{path}"));
-        if let Some(api_key) = &self.api_key {
-            request = request.bearer_auth(api_key.expose());
-        }
-        if let Some((name, value)) = header {
-            request = request.header(name, value);
-        }
-
-        let lost = |error: reqwest::Error| (Cause::NotConnected, unavailable(&reason(&error), url));
-        let answer = request.send().await.map_err(lost)?;
-        let status = answer.status();
+        let build = |http: &reqwest::Client| {
+            let request = http.get(format!("{url}{path}"));
+            header.into_iter().fold(request, |request, (name, value)| request.header(name, value))
+        };
+        let lost = |error: reqwest::Error| {
+            (
+                Cause::NotConnected,
+                ClientError::Unavailable(Unavailable::from_transport(true, &error, url)),
+            )
+        };
+        let response = self.send(build).await.map_err(lost)?;
+        let status = response.status();
         if status.is_success() {
-            return Ok(until_silent(answer.bytes_stream()).boxed());
+            return Ok(with_idle_timeout(response.bytes_stream()).boxed());
         }
 
-        let body = answer.bytes().await.map_err(lost)?;
-        Err(refusal(url, status, &body))
+        let body = response.bytes().await.map_err(lost)?;
+        Err(rejection(url, status, &body))
     }
 }
 
-/// Nothing can have happened, for this reason.
+/// Returns an error for a request that had no effect.
 pub(super) fn unavailable(why: &str, url: &str) -> ClientError {
     ClientError::Unavailable(Unavailable::silent(true, why, url.to_owned()))
 }
 
-/// The same stream, which ends with an error when nothing comes for long.
-fn until_silent<T>(
+/// Ends a stream with an error after [`IDLE_TIMEOUT`] without data.
+fn with_idle_timeout<T>(
     stream: impl Stream<Item = Result<T, reqwest::Error>> + Send,
 ) -> impl Stream<Item = Result<T, io::Error>> + Send {
     stream::unfold(Some(Box::pin(stream)), async |stream| {
         let mut stream = stream?;
-        match timeout(SILENT_AFTER, stream.next()).await {
+        match timeout(IDLE_TIMEOUT, stream.next()).await {
             Ok(item) => Some((item?.map_err(io::Error::other), Some(stream))),
             Err(_elapsed) => Some((Err(io::ErrorKind::TimedOut.into()), None)),
         }

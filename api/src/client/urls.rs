@@ -1,44 +1,36 @@
-//! The URLs that a client is given, checked before the first call.
+//! Validation of node URLs.
 
 use reqwest::Url;
 
 use super::ClientError;
 
-/// Nodes that a client can be given.
 const URLS_MAX: usize = 64;
-/// What a URL of a node looks like.
-const EXAMPLE: &str = "give one like http://127.0.0.1:7600, several separated by commas";
+const EXAMPLE: &str = "use a URL such as http://127.0.0.1:7600, or several separated by commas";
 
-/// Parses the URLs of nodes, separated by commas. Hosts come out as nodes write them, in lower
-/// case: a name means the same in any. A path is that of a proxy below which it shows the node.
-///
-/// # Errors
-/// [`ClientError::Configuration`] for what can never lead to a node.
+/// Parses comma-separated node URLs. Hosts are lowercased to match leader hints. A path is the
+/// prefix under which a reverse proxy serves the node.
 pub(super) fn parse(urls: &str) -> Result<Vec<String>, ClientError> {
     let urls: Vec<&str> = urls.split(',').map(|url| url.trim().trim_end_matches('/')).collect();
     if urls.len() > URLS_MAX {
-        return Err(ClientError::Configuration(format!("at most {URLS_MAX} URLs")));
+        return Err(ClientError::Configuration(format!("at most {URLS_MAX} URLs are allowed")));
     }
 
     let checked = urls.into_iter().map(check).collect::<Result<_, _>>();
     checked.map_err(|error| ClientError::Configuration(error.to_string()))
 }
 
-/// Why a URL can never lead to a node.
 #[derive(Debug, thiserror::Error)]
 enum UrlError {
-    // A password is never printed.
-    #[error(
-        "a URL has a user or a password in it: give only the node, and a key in RATEQUEUE_API_KEY"
-    )]
+    // Never print the URL, because it contains a password.
+    #[error("a URL must not contain a user name or password: set RATEQUEUE_API_KEY instead")]
     Credentials,
     #[error("{0:?} is not a URL: {EXAMPLE}")]
     NoUrl(String),
-    #[error("{0:?} is not the URL of a node: {EXAMPLE}")]
+    #[error("{0:?} has an unsupported scheme: {EXAMPLE}")]
     Scheme(String),
-    #[error("{0:?} has the path of the API in it, which the client adds: give {1}")]
+    #[error("{0:?} includes the API path, which the client adds: use {1}")]
     Path(String, String),
-    #[error("{0:?} has a query or a fragment: give {1}")]
+    #[error("{0:?} has a query or fragment: use {1}")]
     Query(String, String),
 }
 
@@ -49,7 +41,7 @@ fn check(url: &str) -> Result<String, UrlError> {
     let named = url.to_owned();
     let Ok(parsed) = Url::parse(url) else { return Err(UrlError::NoUrl(named)) };
 
-    // As it was given: the parsed one lacks a port that its scheme has by itself.
+    // Keep the authority as given, because parsing drops a default port.
     let from = url.find("://").map_or(0, |at| at + 3);
     let end = url.get(from..).and_then(|rest| rest.find(['/', '?', '#']));
     let (place, _) = url.split_at(end.map_or(url.len(), |end| from + end));
@@ -92,13 +84,13 @@ mod tests {
             ("", &["not a URL", "http://127.0.0.1:7600"][..]),
             ("http://a:1,,http://b:1", &["not a URL"]),
             ("127.0.0.1:7600", &["not a URL", "http://127.0.0.1:7600"]),
-            ("localhost:7600", &["not the URL of a node", "http://127.0.0.1:7600"]),
+            ("localhost:7600", &["unsupported scheme", "http://127.0.0.1:7600"]),
             ("http://", &["not a URL"]),
-            ("ftp://a:1", &["not the URL of a node", "http://"]),
-            ("http://a:1/v1/", &["/v1", "give http://a:1"]),
-            ("http://a:1/x/v1/resources", &["give http://a:1/x"]),
-            ("http://a:1/?x=1", &["query", "give http://a:1"]),
-            ("http://a:1#x", &["fragment", "give http://a:1"]),
+            ("ftp://a:1", &["unsupported scheme", "http://"]),
+            ("http://a:1/v1/", &["/v1", "use http://a:1"]),
+            ("http://a:1/x/v1/resources", &["use http://a:1/x"]),
+            ("http://a:1/?x=1", &["query", "use http://a:1"]),
+            ("http://a:1#x", &["fragment", "use http://a:1"]),
             ("http://me:secret@a:1", &["user", "RATEQUEUE_API_KEY"]),
         ] {
             let error = parse(url).unwrap_err().to_string();

@@ -1,0 +1,91 @@
+//! The API key and the trusted CAs. Both may come from files that are replaced while the client
+//! runs, so a failure that a replaced file could explain makes the client read it again.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::ClientError;
+use super::tls::Trust;
+use crate::secret::Secret;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns a path under which a file can be read again, even from another working directory. A pipe
+/// has none.
+pub(super) fn reloadable(file: &Path) -> Option<PathBuf> {
+    std::path::absolute(file).ok().filter(|file| file.is_file())
+}
+
+/// The current API key, and the file it came from.
+#[derive(Debug)]
+pub(super) struct ApiKey {
+    file: Option<PathBuf>,
+    current: Mutex<Option<Secret>>,
+}
+
+impl ApiKey {
+    pub fn fixed(key: Option<Secret>) -> Self {
+        Self { file: None, current: Mutex::new(key) }
+    }
+
+    pub fn from_file(file: &Path) -> Result<Self, ClientError> {
+        let key = read_key(file).map_err(|error| {
+            ClientError::Configuration(format!("API key file {}: {error}", file.display()))
+        })?;
+        Ok(Self { file: reloadable(file), current: Mutex::new(Some(key)) })
+    }
+
+    pub fn get(&self) -> Option<Secret> {
+        lock(&self.current).clone()
+    }
+
+    /// Reads the file again. Returns true if it now holds a key other than `rejected`.
+    pub fn reload(&self, rejected: Option<&Secret>) -> bool {
+        // An empty or missing file is probably being replaced: keep the current key.
+        let key = self.file.as_deref().and_then(|file| read_key(file).ok());
+        let key = key.filter(|key| !key.expose().is_empty() && Some(key) != rejected);
+        key.map(|key| *lock(&self.current) = Some(key)).is_some()
+    }
+}
+
+fn read_key(file: &Path) -> std::io::Result<Secret> {
+    std::fs::read_to_string(file).map(|text| Secret::new(text.trim().to_owned()))
+}
+
+/// The connection pool, which is rebuilt when the CA file changes.
+#[derive(Debug)]
+pub(super) struct Connector {
+    pub ca_file: Option<PathBuf>,
+    pub connect_timeout: Duration,
+    current: Mutex<(Trust, reqwest::Client)>,
+}
+
+impl Connector {
+    pub fn new(
+        trust: Trust,
+        ca_file: Option<PathBuf>,
+        connect_timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let http = trust.http_client(connect_timeout)?;
+        Ok(Self { ca_file, connect_timeout, current: Mutex::new((trust, http)) })
+    }
+
+    pub fn get(&self) -> (Trust, reqwest::Client) {
+        lock(&self.current).clone()
+    }
+
+    /// Reads the CA file again. Returns true if it now differs from `rejected`.
+    pub fn reload(&self, rejected: &Trust) -> bool {
+        let trust = self.ca_file.as_deref().and_then(|file| Trust::read(file).ok());
+        let Some(trust) = trust.filter(|trust| trust != rejected) else { return false };
+        let mut current = lock(&self.current);
+        if current.0 != trust {
+            let Ok(http) = trust.http_client(self.connect_timeout) else { return false };
+            *current = (trust, http);
+        }
+        true
+    }
+}

@@ -1,0 +1,66 @@
+//! Reading leases and statistics.
+
+use serde::de::DeserializeOwned;
+
+use super::resources::resource_path;
+use super::{Client, ClientError, param};
+use crate::lease::{Lease, LeaseState};
+use crate::path;
+use crate::resource::List;
+use crate::series::StatsSeries;
+use crate::watch::ResourceStats;
+
+impl Client {
+    /// Returns per-second statistics of the last minute, as one node saw them, for the `limit`
+    /// resources with the longest queues. `region` is a region or `global`; without it, both groups
+    /// of that node are included.
+    pub async fn last_minute(
+        &self,
+        region: Option<&str>,
+        limit: u64,
+    ) -> Result<StatsSeries, ClientError> {
+        self.last_minute_as(region, limit).await
+    }
+
+    /// Like [`Client::last_minute`], parsed as `T`.
+    pub async fn last_minute_as<T: DeserializeOwned>(
+        &self,
+        region: Option<&str>,
+        limit: u64,
+    ) -> Result<T, ClientError> {
+        self.get(&format!("/v1/stats?range=1m&limit={limit}{}", param("region", region))).await
+    }
+
+    /// Returns the current statistics of a resource, as one node sees them.
+    pub async fn stats(&self, resource: &str) -> Result<ResourceStats, ClientError> {
+        self.stats_as(resource).await
+    }
+
+    /// Like [`Client::stats`], parsed as `T`.
+    pub async fn stats_as<T: DeserializeOwned>(&self, resource: &str) -> Result<T, ClientError> {
+        self.get(&resource_path(resource, "/stats")).await
+    }
+
+    /// Returns one page of a resource's leases: held leases first, then the queue. `state` filters
+    /// by `Held` or `Waiting`.
+    pub async fn leases(
+        &self,
+        resource: &str,
+        state: Option<LeaseState>,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<Lease>, ClientError> {
+        let state = match state {
+            Some(LeaseState::Held) => "&state=held",
+            Some(LeaseState::Waiting) => "&state=waiting",
+            Some(_) | None => "",
+        };
+        let query = format!("/leases?limit={limit}{state}{}", param("cursor", cursor));
+        self.get(&resource_path(resource, &query)).await
+    }
+
+    /// Returns a lease in any state. The server counts this as a keepalive from its client.
+    pub async fn lease(&self, id: &str) -> Result<Lease, ClientError> {
+        self.get(&format!("/v1/leases/{}", path::segment(id))).await
+    }
+}

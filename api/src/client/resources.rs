@@ -1,0 +1,130 @@
+//! Creating, changing, pausing and reading resources.
+//!
+//! [`Resource`] and [`ResourceView`] lack the newer settings. The generic methods take and return any
+//! serde type, typically [`crate::ResourceConfig`] and [`ResourceDetail`].
+
+use std::time::Duration;
+
+use reqwest::Method;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use super::attempt::{Request, TimeShare};
+use super::{Client, ClientError};
+use crate::detail::ResourceDetail;
+use crate::error::ErrorCode;
+use crate::feedback::PauseRequest;
+use crate::path;
+use crate::resource::{LeaseTimes, List, Queue, Resource, ResourceView};
+
+pub(super) fn resource_path(name: &str, suffix: &str) -> String {
+    format!("/v1/resources/{}{suffix}", path::segment(name))
+}
+
+impl Client {
+    /// Creates or replaces a resource. Queue and lease settings at their default are not sent, so
+    /// a server that predates one of them accepts the request.
+    pub async fn put_resource(
+        &self,
+        name: &str,
+        resource: &Resource,
+    ) -> Result<ResourceView, ClientError> {
+        let mut body = json!(resource);
+        let defaults =
+            [("queue", json!(Queue::default())), ("lease", json!(LeaseTimes::default()))];
+        for (section, default) in defaults {
+            if let Some(Value::Object(fields)) = body.get_mut(section) {
+                fields.retain(|field, value| default.get(field) != Some(value));
+            }
+        }
+        self.put_resource_as(name, &body).await
+    }
+
+    /// Creates or replaces a resource from any serializable definition.
+    pub async fn put_resource_as<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        resource: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        self.call(Method::PUT, &resource_path(name, ""), Some(resource)).await
+    }
+
+    /// Creates a resource. Fails with [`ErrorCode::VersionConflict`] if it exists.
+    pub async fn create_resource<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        resource: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let (path, key) = (resource_path(name, ""), Self::new_key());
+        let request = Request::new(Method::PUT, &path, &key, Some(resource), TimeShare::Half)?;
+        let request = Request { create_only: true, ..request };
+        self.retry(&request, self.new_retries(Duration::ZERO)).await?.read()
+    }
+
+    /// Changes a resource with a JSON merge patch (RFC 7396).
+    pub async fn patch_resource<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        patch: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        self.call(Method::PATCH, &resource_path(name, ""), Some(patch)).await
+    }
+
+    /// Stops all grants of a resource for `duration`, or until [`Client::resume`]. Requests that
+    /// may wait join the queue. Held leases are unaffected.
+    pub async fn pause(
+        &self,
+        name: &str,
+        duration: Option<Duration>,
+        reason: Option<&str>,
+    ) -> Result<ResourceDetail, ClientError> {
+        let for_ms = duration.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        let request = PauseRequest { for_ms, reason: reason.map(str::to_owned) };
+        self.call(Method::POST, &resource_path(name, "/pause"), Some(&request)).await
+    }
+
+    /// Ends a pause.
+    pub async fn resume(&self, name: &str) -> Result<ResourceDetail, ClientError> {
+        self.call(Method::POST, &resource_path(name, "/resume"), Some(&Map::new())).await
+    }
+
+    /// Returns a resource, or `None` if it does not exist.
+    pub async fn resource(&self, name: &str) -> Result<Option<ResourceView>, ClientError> {
+        self.resource_as(name).await
+    }
+
+    /// Like [`Client::resource`], parsed as `T`.
+    pub async fn resource_as<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Result<Option<T>, ClientError> {
+        match self.get(&resource_path(name, "")).await {
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Returns one page of resources, ordered by name.
+    pub async fn resources(
+        &self,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<ResourceView>, ClientError> {
+        self.resources_as(limit, cursor).await
+    }
+
+    /// Like [`Client::resources`], with each resource parsed as `T`.
+    pub async fn resources_as<T: DeserializeOwned>(
+        &self,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<T>, ClientError> {
+        self.get(&format!("/v1/resources?limit={limit}{}", super::param("cursor", cursor))).await
+    }
+
+    /// Deletes a resource.
+    pub async fn delete_resource(&self, name: &str) -> Result<(), ClientError> {
+        self.call::<(), ()>(Method::DELETE, &resource_path(name, ""), None).await
+    }
+}

@@ -1,0 +1,57 @@
+//! Key and CA files that are replaced while a client runs.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ratequeue_api::client::{Client, Report};
+use ratequeue_api::{AcquireRequest, ErrorCode};
+use serde_json::json;
+
+use crate::harness::{NodeInside, Start, Tree, concurrency, run};
+
+#[tokio::test]
+async fn rereads_the_key_file_after_a_rotation_and_keeps_its_lease() {
+    let (node, tree) = (NodeInside::with_keys().await, Tree::new());
+    node.client.create("r", concurrency(1)).await;
+    let key =
+        node.client.post("/v1/keys", json!({"name": "w", "scopes": [{"action": "acquire"}]})).await;
+    let file = tree.file("key", &format!("{}\n", key.str("key")));
+    let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
+    let client = client.with_api_key_file(&file).unwrap();
+    let held = client.hold("r", &AcquireRequest::default(), "a", |_| ()).await.unwrap();
+
+    let path = format!("/v1/keys/{}/rotate", key.id());
+    let rotated = node.client.post(&path, json!({"overlap_ms": 0})).await;
+    let error = client.lease(&held.lease().id).await.unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::Unauthenticated));
+
+    fs::write(&file, rotated.str("key")).unwrap();
+    held.release_with(&Report::default()).await.unwrap();
+    assert_eq!(node.client.stats("r").await["held"], 0);
+}
+
+async fn certificates(tree: &Tree, name: &str) -> PathBuf {
+    let directory = tree.path().join(name);
+    for args in [&["ca", "--name", "dev"][..], &["node", "--id", "1"]] {
+        let output =
+            run(&[&["cert"], args, &["--dir", directory.to_str().unwrap()]].concat(), &[]).await;
+        assert!(output.status.success(), "{output:?}");
+    }
+    directory
+}
+
+#[tokio::test]
+async fn rereads_the_ca_file_when_a_certificate_is_untrusted() {
+    let tree = Tree::new();
+    let (old, new) = (certificates(&tree, "old").await, certificates(&tree, "new").await);
+    let node = Start::dev().certs(&new).run().await;
+    let client = Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
+    let client = client.with_ca(&old.join("ca.crt")).unwrap();
+    let client = client.with_failover_timeout(Duration::from_secs(1)).unwrap();
+    let error = client.resources(1, None).await.unwrap_err().to_string();
+    assert!(error.contains("untrusted CA"), "{error}");
+
+    fs::copy(new.join("ca.crt"), old.join("ca.crt")).unwrap();
+    assert!(client.resources(1, None).await.unwrap().items.is_empty());
+}

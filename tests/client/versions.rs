@@ -1,0 +1,175 @@
+//! The client against servers that are newer or older than itself.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use ratequeue_api::client::{
+    Client, ClientError, EventMessage, EventsRequest, Report, StreamMessage,
+};
+use ratequeue_api::event::EventKind;
+use ratequeue_api::key::CreateKeyRequest;
+use ratequeue_api::{AcquireRequest, ErrorCode, LeaseState, Load, Resource};
+use serde_json::{Value, json};
+
+use crate::fake::{problem, serve};
+
+fn client(url: &str) -> Client {
+    Client::new(url, None, Duration::from_secs(10)).unwrap()
+}
+
+fn always(body: Value) -> Client {
+    client(&serve(move |_| (200, body.clone())).0)
+}
+
+fn held() -> Value {
+    json!({"id": "g.1", "resource": "r", "state": "held", "expires_in_ms": 60_000})
+}
+
+fn released() -> Value {
+    json!({"id": "g.1", "state": "released", "refunded": {}, "debited": {}})
+}
+
+fn future_resource() -> Value {
+    json!({
+        "name": "r", "placement": "g", "version": 1, "effective_index": 1, "new": 1,
+        "limits": {
+            "a": {"kind": "rate", "quota": 5, "window_ms": 1, "new": {}},
+            "b": {"kind": "new", "quota": 6},
+        },
+        "queue": {"max_waiting": 7, "new": 1},
+        "lease": {"default_ttl_ms": 8, "new": [1]},
+    })
+}
+
+#[tokio::test]
+async fn ignores_unknown_fields_and_enum_values_in_resources() {
+    let one = always(future_resource()).resource("r").await.unwrap().unwrap();
+    assert_eq!((one.queue.max_waiting, one.lease.default_ttl_ms), (7, 8));
+    assert_eq!(one.limits["a"].quota, 5);
+    assert!(!one.limits.contains_key("b"), "a limit of an unknown kind cannot be represented");
+
+    let page = json!({"items": vec![future_resource(); 3], "next_cursor": null});
+    assert_eq!(always(page).resources(3, None).await.unwrap().items, vec![one; 3]);
+}
+
+#[tokio::test]
+async fn a_malformed_response_is_still_an_error() {
+    let mut resource = future_resource();
+    resource.as_object_mut().unwrap().remove("version");
+    let error = always(resource).resource("r").await.unwrap_err();
+    assert!(matches!(&error, ClientError::Foreign(_, why) if why.contains("version")), "{error}");
+}
+
+#[tokio::test]
+async fn a_lease_in_an_unknown_state_has_ended() {
+    let lease = always(json!({"id": "g.1", "resource": "r", "state": "new"})).lease("g.1").await;
+    assert_eq!(lease.unwrap().state, LeaseState::Rejected);
+}
+
+#[tokio::test]
+async fn an_unknown_scope_does_not_lose_the_secret_of_a_new_key() {
+    let scopes = json!([{"action": "new"}, {"action": "read", "new": 1}]);
+    let key = json!({"key": "rq_1", "id": "1", "name": "k", "created_at_ms": 1, "scopes": scopes});
+    let request: CreateKeyRequest =
+        serde_json::from_value(json!({"name": "k", "scopes": []})).unwrap();
+    let key = always(key).create_key(&request).await.unwrap();
+    assert_eq!((key.key.expose(), key.view.scopes.len()), ("rq_1", 1));
+}
+
+#[tokio::test]
+async fn skips_events_of_unknown_kinds() {
+    let event = |kind: &str| {
+        let data = json!({"kind": kind, "group": "g", "log_index": 1, "ordinal": 1, "at_ms": 1});
+        format!("event: {kind}\ndata: {data}\n\n")
+    };
+    let client =
+        always(json!(format!("event: newer\ndata: {{}}\n\n{}{}", event("new"), event("granted"))));
+    let next = client.events(&EventsRequest::default()).next().await.unwrap();
+    assert!(matches!(next, EventMessage::Event(event) if event.kind == EventKind::Granted));
+    let next = client.events(&EventsRequest::default()).next_detail().await.unwrap();
+    assert!(matches!(next, StreamMessage::Event(event) if event.kind == "new"));
+}
+
+#[tokio::test]
+async fn does_not_send_default_settings() {
+    let (url, log) = serve(|_| (200, future_resource()));
+    let limits = json!({"a": {"kind": "concurrency", "quota": 1}});
+    let wanted = json!({"limits": limits, "queue": {"max_waiting": 3}, "lease": {}});
+    let resource: Resource = serde_json::from_value(wanted.clone()).unwrap();
+    client(&url).put_resource("r", &resource).await.unwrap();
+    assert_eq!(json!(log.lock()[0].body), wanted);
+}
+
+#[tokio::test]
+async fn sends_single_requests_when_there_is_no_batch_route() {
+    for missing in [problem(404, "not-found"), (405, json!("<html>")), (403, json!("<html>"))] {
+        let (url, log) =
+            serve(
+                move |request| {
+                    if request.path.ends_with(":batch") { missing.clone() } else { (200, held()) }
+                },
+            );
+        let (client, request) = (client(&url), AcquireRequest::default());
+        for keys in [["a", "b"], ["c", "d"]] {
+            for lease in join_all(keys.map(|key| client.acquire("r", &request, key, |_| ()))).await
+            {
+                assert_eq!(lease.unwrap().state, LeaseState::Held);
+            }
+        }
+        let batches = log.lock().iter().filter(|request| request.path.ends_with(":batch")).count();
+        assert_eq!((batches, log.lock().len()), (1, 5));
+    }
+}
+
+#[tokio::test]
+async fn releases_without_feedback_when_the_server_rejects_it() {
+    for rejection in [problem(400, "bad-request"), problem(503, "feature-not-enabled")] {
+        let (url, log) = serve(move |request| {
+            if request.body.contains_key("outcome") { rejection.clone() } else { (200, released()) }
+        });
+        let report = Report::default().used(Load::One(3)).throttled(Some(9)).observed("tpm", 7);
+        client(&url).release_with("g.1", &report).await.unwrap();
+
+        let sent: Vec<Value> = log.lock().iter().map(|request| json!(request.body)).collect();
+        let observed = json!({"tpm": {"remaining": 7}});
+        let full =
+            json!({"used": 3, "outcome": "throttled", "retry_after_ms": 9, "observed": observed});
+        assert_eq!(sent, [full, json!({"used": 3})]);
+    }
+}
+
+#[tokio::test]
+async fn reports_each_warning_once() {
+    let mut lease = held();
+    lease["warnings"] = json!(["first", "second"]);
+    let warnings = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&warnings);
+    let client = always(lease).with_warning_handler(move |text| seen.lock().push(text.to_owned()));
+    for key in ["a", "b"] {
+        client.acquire("r", &AcquireRequest::default(), key, |_| ()).await.unwrap();
+    }
+    assert_eq!(*warnings.lock(), ["first", "second"]);
+}
+
+#[tokio::test]
+async fn waits_for_the_delay_of_too_many_requests() {
+    let busy = |delay_ms: u64| {
+        let (status, mut body) = problem(429, "too-many-requests");
+        body["retry_after_ms"] = json!(delay_ms);
+        (status, body)
+    };
+    let first = Mutex::new(None);
+    let (url, log) = serve(move |_| {
+        let since = first.lock().get_or_insert_with(Instant::now).elapsed();
+        if since < Duration::from_millis(400) { busy(400) } else { (200, held()) }
+    });
+    client(&url).lease("g.1").await.unwrap();
+    assert_eq!(log.lock().len(), 2);
+
+    // A delay beyond the timeout fails the request without a retry.
+    let (url, log) = serve(move |_| busy(u64::MAX));
+    let error = client(&url).lease("g.1").await.unwrap_err();
+    assert_eq!((error.code(), log.lock().len()), (Some(ErrorCode::TooManyRequests), 1));
+}
