@@ -1,1 +1,53 @@
-//! An HTTP proxy that takes a RateQueue lease for each request.
+//! An HTTP proxy that holds a RateQueue lease for each request to one upstream.
+//!
+//! It sees prompts and provider keys, so it never logs bodies, headers or URLs.
+//!
+//! ```text
+//!   args.rs       command-line flags
+//!   server.rs     connections and graceful shutdown
+//!   handler.rs    one request: read the body, acquire, forward
+//!   admission.rs  acquiring, and the fallback when the cluster is unavailable
+//!   local.rs      the in-process limiter of that fallback
+//!   resources.rs  cached state per resource
+//!   upstream.rs   the HTTP client, and which headers are forwarded
+//!   exchange.rs   the response body, feedback and the release
+//!   rejection.rs  the proxy's own errors
+//!   provider/     parsers for requests, responses and headers, without I/O
+//! ```
+
+mod admission;
+mod args;
+mod exchange;
+mod handler;
+mod local;
+mod metrics;
+mod provider;
+mod rejection;
+mod resources;
+mod server;
+mod upstream;
+
+pub use args::Args;
+#[doc(hidden)]
+pub use provider::fuzz::fuzz;
+pub use server::run;
+
+/// A failure to start the proxy.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A flag is invalid.
+    #[error("{0}")]
+    Usage(String),
+    /// A system resource, such as the listening port, is unavailable.
+    #[error("{0}")]
+    Start(String),
+}
+
+impl Error {
+    /// Returns true if the command line is at fault.
+    #[must_use]
+    pub fn is_usage(&self) -> bool {
+        matches!(self, Self::Usage(_))
+    }
+}

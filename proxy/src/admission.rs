@@ -1,0 +1,157 @@
+//! Acquiring a lease, and the fallback while no node responds.
+
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+use ratequeue_api::client::{Acquisition, Client, Held};
+use ratequeue_api::lease::{AcquireRequest, Load};
+use tokio::sync::Notify;
+use tokio_util::task::TaskTracker;
+
+use crate::args::OnUnavailable;
+use crate::local::{Decision, Slots};
+use crate::rejection::Rejection;
+use crate::resources::Resource;
+use crate::server::Proxy;
+
+/// Length of a long poll, and the further silence after which the cluster counts as unavailable.
+const DENY_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(20));
+/// The same with a fallback, which should apply soon after a node hangs.
+const FALLBACK_TIMING: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
+/// Once the fallback applies, it does so immediately for this long.
+const DOWN: Duration = Duration::from_secs(5);
+
+/// The permission to send one request.
+#[derive(Debug)]
+pub enum Permit {
+    Lease(Box<Held>),
+    /// Granted by the fallback.
+    Degraded(Slots),
+}
+
+pub async fn admit(
+    proxy: &Proxy,
+    resource: &Resource,
+    load: &Load,
+    priority: u8,
+) -> Result<Permit, Rejection> {
+    let (began, choice) = (Instant::now(), proxy.args.on_unavailable);
+    loop {
+        let known = resource.down_until.lock().filter(|until| Instant::now() < *until);
+        let down_until = if let Some(until) = known {
+            until
+        } else {
+            let wait = proxy.args.wait.saturating_sub(began.elapsed());
+            let request = AcquireRequest {
+                load: load.clone(),
+                wait_ms: millis(wait),
+                priority: priority.into(),
+                ..AcquireRequest::default()
+            };
+            match acquire(proxy, &resource.name, request).await {
+                Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
+                    mark_down(resource, &error)
+                }
+                result => return result.map(|held| Permit::Lease(held.into())),
+            }
+        };
+
+        let OnUnavailable::Local(share) = choice else { return Ok(Permit::Degraded(Slots::new())) };
+        let max_wait = resource.definition().queue.max_wait_ms.map(Duration::from_millis);
+        let deadline = began + proxy.args.wait.min(max_wait.unwrap_or(Duration::MAX));
+        if let Some(slots) = wait_locally(resource, share, load, deadline, down_until).await? {
+            return Ok(Permit::Degraded(slots));
+        }
+    }
+}
+
+fn mark_down(resource: &Resource, error: &Rejection) -> Instant {
+    let now = Instant::now();
+    if resource.down_until.lock().replace(now + DOWN).is_none_or(|until| until <= now) {
+        tracing::warn!(resource = resource.name, "using the fallback: {}", error.message);
+    }
+    now + DOWN
+}
+
+/// Acquires from the cluster. If the future is dropped, the queue position is given up.
+async fn acquire(proxy: &Proxy, name: &str, request: AcquireRequest) -> Result<Held, Rejection> {
+    let is_deny = proxy.args.on_unavailable == OnUnavailable::Deny;
+    let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };
+    let request = AcquireRequest { hold_ms: millis(hold), ..request };
+    let mut pending = GiveUpOnDrop { acquisition: None, tasks: &proxy.tasks };
+    let acquisition =
+        pending.acquisition.insert(proxy.acquirer.acquisition(name, &request, &Client::new_key()));
+
+    // The client alone would keep a queued request going until its wait is over.
+    let progress = Notify::new();
+    let silence = async {
+        // With `deny` the client's own timeout comes first, and has the better message.
+        let mut limit = if is_deny { hold + patience } else { patience };
+        while tokio::time::timeout(limit, progress.notified()).await.is_ok() {
+            limit = hold + patience;
+        }
+    };
+    let held = tokio::select! {
+        held = acquisition.hold(|_| progress.notify_one()) => held?,
+        () = silence => {
+            let urls = proxy.client.urls().join(", ");
+            return Err(Rejection::unavailable(format!("no node completed the acquire: {urls}")));
+        }
+    };
+    pending.acquisition = None;
+    Ok(held)
+}
+
+/// Gives up in a tracked task, so that a shutdown waits for it.
+struct GiveUpOnDrop<'a> {
+    acquisition: Option<Acquisition>,
+    tasks: &'a TaskTracker,
+}
+
+impl Drop for GiveUpOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(mut acquisition) = self.acquisition.take() {
+            // If this fails, the position or lease expires on the server.
+            self.tasks.spawn(async move { drop(acquisition.give_up().await) });
+        }
+    }
+}
+
+/// Waits for the local limits. Returns `None` when it is time to try the cluster again.
+async fn wait_locally(
+    resource: &Resource,
+    share: f64,
+    load: &Load,
+    deadline: Instant,
+    down_until: Instant,
+) -> Result<Option<Slots>, Rejection> {
+    let explain = |why| format!("{}: the cluster is unavailable, and {why}", resource.name);
+    let definition = resource.definition();
+    if definition.limits.is_empty() {
+        return Err(Rejection::unavailable(explain("no limits are known for the local fallback")));
+    }
+    loop {
+        let now = Instant::now();
+        let decision = resource.local.lock().acquire(&definition.limits, share, load, now);
+        match decision {
+            Decision::Granted(slots) => return Ok(Some(slots)),
+            Decision::Never => {
+                return Err(Rejection::unavailable(explain("the load exceeds the local share")));
+            }
+            Decision::Wait(wait) if now >= deadline => {
+                let message = explain("the local share is exhausted");
+                let error = Rejection::new(StatusCode::TOO_MANY_REQUESTS, "wait-timeout", message);
+                return Err(Rejection { retry_after_ms: Some(millis(wait)), ..error });
+            }
+            Decision::Wait(_) if now >= down_until => return Ok(None),
+            Decision::Wait(wait) => {
+                tokio::time::sleep_until((now + wait).min(deadline).min(down_until).into()).await;
+            }
+        }
+    }
+}
+
+/// Rounds up, so that the time spent before the first attempt does not shorten `--wait`.
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,99 @@
+//! Command-line flags.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::PossibleValuesParser;
+
+use crate::provider::Provider;
+use crate::resources::{MODEL, is_valid_name};
+
+const DURATION_MS_MAX: u64 = 31 * 24 * 3_600_000;
+
+/// The flags of `ratequeue proxy`.
+#[derive(Debug, Clone, clap::Args)]
+#[group(id = "proxy-flags")]
+pub struct Args {
+    /// Base URL to forward to, such as `https://api.openai.com`
+    #[arg(long, value_name = "URL", env = "RATEQUEUE_PROXY_UPSTREAM", hide_env_values = true)]
+    pub(crate) upstream: String,
+    /// Resource to acquire for each request; `{model}` is filled from the request
+    #[arg(long, value_name = "NAME", env = "RATEQUEUE_PROXY_RESOURCE", value_parser = template)]
+    pub(crate) resource: String,
+    /// Address to listen on; the proxy does not authenticate its clients
+    #[arg(long, value_name = "HOST:PORT", env = "RATEQUEUE_PROXY_LISTEN")]
+    #[arg(default_value = "127.0.0.1:8787")]
+    pub(crate) listen: String,
+    /// Provider profile; by default it is detected from the URL and the SDK
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(Provider::names()))]
+    pub(crate) provider: Option<String>,
+    /// Priority of requests without a RateQueue-Priority header: 0 (first) to 9 (last)
+    #[arg(long, value_name = "N", default_value = "5")]
+    #[arg(value_parser = clap::value_parser!(u8).range(0..=9))]
+    pub(crate) priority: u8,
+    /// Maximum time in the queue; the resource's own maximum also applies
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
+    pub(crate) wait: Duration,
+    /// Behavior while no node responds: deny, allow, or local=FRACTION to enforce that share of
+    /// the last known limits in this process
+    #[arg(long, value_name = "CHOICE", default_value = "deny", value_parser = on_unavailable)]
+    pub(crate) on_unavailable: OnUnavailable,
+    /// Largest request body; a larger one gets 413
+    #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = size)]
+    pub(crate) max_body: u32,
+    /// Total size of all buffered request bodies; a request beyond it gets 503
+    #[arg(long, value_name = "SIZE", default_value = "512MiB", value_parser = size)]
+    pub(crate) max_buffered: u32,
+    /// PEM file with the only certificate authorities to trust for the upstream
+    #[arg(long, value_name = "FILE")]
+    pub(crate) upstream_ca: Option<PathBuf>,
+    /// Longest silence of the upstream, before or during its response
+    #[arg(long, value_name = "TIME", default_value = "15m", value_parser = duration)]
+    pub(crate) upstream_timeout: Duration,
+    /// Time that requests in flight get to finish after SIGTERM or SIGINT
+    #[arg(long, value_name = "TIME", default_value = "25s", value_parser = duration)]
+    pub(crate) drain: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum OnUnavailable {
+    Deny,
+    Allow,
+    /// The share of each limit that this process may use.
+    Local(f64),
+}
+
+fn template(text: &str) -> Result<String, &'static str> {
+    is_valid_name(&text.replace(MODEL, "model"))
+        .then(|| text.to_owned())
+        .ok_or("expected 1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], and optionally {model}")
+}
+
+fn on_unavailable(text: &str) -> Result<OnUnavailable, &'static str> {
+    match (text, text.strip_prefix("local=").and_then(|share| share.parse().ok())) {
+        ("deny", _) => Ok(OnUnavailable::Deny),
+        ("allow", _) => Ok(OnUnavailable::Allow),
+        (_, Some(share)) if share > 0.0 && share <= 1.0 => Ok(OnUnavailable::Local(share)),
+        _ => Err("expected deny, allow, or local=FRACTION with a fraction above 0 and at most 1"),
+    }
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    let ms = if text == "0" { Some(0) } else { scaled(text, &units) };
+    ms.filter(|ms| *ms <= DURATION_MS_MAX)
+        .map(Duration::from_millis)
+        .ok_or("expected a time such as 500ms, 30s, 10m or 1h, at most 31d")
+}
+
+fn size(text: &str) -> Result<u32, &'static str> {
+    scaled(text, &[("", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)])
+        .and_then(|bytes| u32::try_from(bytes).ok())
+        .ok_or("expected a size such as 65536, 512KiB or 32MiB, below 4GiB")
+}
+
+fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+    units.iter().find_map(|(unit, factor)| {
+        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*factor)
+    })
+}

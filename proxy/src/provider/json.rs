@@ -1,0 +1,131 @@
+//! Lenient JSON reading with bounded memory, and paths such as `choices.*.text`.
+
+use serde_json::{Map, Value};
+
+/// Bounds the size of a parsed tree, which can be many times that of its text.
+const NODES_MAX: usize = 200_000;
+
+/// Incrementally extracts selected top-level members of a JSON object, and skips the others
+/// without buffering them. A member that cannot be parsed does not affect its siblings.
+#[derive(Debug)]
+pub struct Members {
+    wanted: Vec<&'static str>,
+    member_bytes_max: usize,
+    found: Map<String, Value>,
+    state: State,
+    /// The text of the current key or value.
+    text: Vec<u8>,
+    nodes: usize,
+    depth: usize,
+    in_string: bool,
+    escaped: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Start,
+    Key,
+    Keep(&'static str),
+    Skip,
+    Complete,
+    NotAnObject,
+}
+
+impl Members {
+    /// Keeps the members at which `paths` start, unless they exceed `member_bytes_max`.
+    pub fn new(paths: impl Iterator<Item = &'static str>, member_bytes_max: usize) -> Self {
+        Self {
+            wanted: paths.filter_map(|path| path.split('.').next()).collect(),
+            member_bytes_max,
+            found: Map::new(),
+            state: State::Start,
+            text: Vec::new(),
+            nodes: 0,
+            depth: 0,
+            in_string: false,
+            escaped: false,
+        }
+    }
+
+    pub fn push(&mut self, bytes: &[u8]) {
+        for &byte in bytes {
+            match self.state {
+                State::Complete | State::NotAnObject => return,
+                State::Start if byte == b'{' => self.state = State::Key,
+                State::Start if byte.is_ascii_whitespace() => {}
+                State::Start => self.state = State::NotAnObject,
+                State::Key | State::Keep(_) | State::Skip => self.step(byte),
+            }
+        }
+    }
+
+    /// Returns the selected members if the input was a complete object, and starts over.
+    pub fn take(&mut self) -> Option<Value> {
+        let (found, state) = (std::mem::take(&mut self.found), self.state);
+        (self.state, self.text, self.nodes) = (State::Start, Vec::new(), 0);
+        (self.depth, self.in_string, self.escaped) = (0, false, false);
+        (state == State::Complete).then_some(Value::Object(found))
+    }
+
+    fn step(&mut self, byte: u8) {
+        if self.in_string {
+            self.in_string = self.escaped || byte != b'"';
+            self.escaped = !self.escaped && byte == b'\\';
+        } else {
+            match byte {
+                b':' if self.state == State::Key => return self.end_key(),
+                b',' if self.depth == 0 => return self.end_value(State::Key),
+                b'}' if self.depth == 0 => return self.end_value(State::Complete),
+                b'"' => self.in_string = true,
+                b'{' | b'[' => (self.depth, self.nodes) = (self.depth + 1, self.nodes + 1),
+                b'}' | b']' => self.depth = self.depth.saturating_sub(1),
+                b',' => self.nodes += 1,
+                _ => {}
+            }
+        }
+        if self.text.len() >= self.member_bytes_max {
+            (self.state, self.text) = (State::Skip, Vec::new());
+        } else if self.state != State::Skip {
+            self.text.push(byte);
+        }
+    }
+
+    fn end_key(&mut self) {
+        let key = serde_json::from_slice::<String>(&self.text).unwrap_or_default();
+        let wanted = self.wanted.iter().find(|name| **name == key);
+        self.state = wanted.map_or(State::Skip, |name| State::Keep(name));
+        self.text.clear();
+    }
+
+    fn end_value(&mut self, next: State) {
+        if let State::Keep(key) = self.state {
+            let parsed = (self.nodes <= NODES_MAX).then(|| serde_json::from_slice(&self.text).ok());
+            // A value that is too complex, or has an unpaired surrogate, still has a size.
+            let as_text = || Value::String(String::from_utf8_lossy(&self.text).into_owned());
+            self.found.insert(key.to_owned(), parsed.flatten().unwrap_or_else(as_text));
+        }
+        (self.state, self.nodes) = (next, 0);
+        self.text.clear();
+    }
+}
+
+pub fn select<'a>(root: &'a Value, path: &str) -> Vec<&'a Value> {
+    if path.is_empty() {
+        return vec![root];
+    }
+    match path.split_once('.').unwrap_or((path, "")) {
+        ("*", rest) => {
+            root.as_array().into_iter().flatten().flat_map(|each| select(each, rest)).collect()
+        }
+        (key, rest) => root.get(key).map_or_else(Vec::new, |member| select(member, rest)),
+    }
+}
+
+pub fn strings<'a>(root: &'a Value, path: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    select(root, path).into_iter().filter_map(Value::as_str)
+}
+
+/// Returns the integer from 0 to 2^53 - 1 at a path.
+pub fn count(root: &Value, path: &str) -> Option<u64> {
+    select(root, path).first()?.as_u64().filter(|n| *n < 1 << 53)
+}

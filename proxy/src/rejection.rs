@@ -1,0 +1,86 @@
+//! The proxy's own errors, in the provider's format.
+
+use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use hyper::{Response, StatusCode};
+use ratequeue_api::client::ClientError;
+use ratequeue_api::error::ErrorCode;
+
+use crate::provider::Provider;
+
+const UNAVAILABLE: &str = "unavailable";
+
+#[derive(Debug)]
+pub struct Rejection {
+    pub status: StatusCode,
+    pub code: &'static str,
+    pub message: String,
+    pub retry_after_ms: Option<u64>,
+    /// The value of `x-should-retry`, which the OpenAI and Anthropic SDKs obey.
+    pub should_retry: bool,
+}
+
+impl Rejection {
+    pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
+        Self { status, code, message: message.into(), retry_after_ms: None, should_retry: false }
+    }
+
+    pub fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "bad-request", message)
+    }
+
+    pub fn unavailable(message: String) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, UNAVAILABLE, message)
+    }
+
+    /// Marks a failure that an SDK would also retry without the proxy.
+    pub fn retryable(self) -> Self {
+        Self { should_retry: true, ..self }
+    }
+
+    pub fn is_unavailable(&self) -> bool {
+        self.code == UNAVAILABLE
+    }
+
+    pub fn response(&self, provider: &Provider) -> Response<String> {
+        let message = format!("RateQueue: {} ({})", self.message, self.code);
+        let mut response =
+            Response::new(provider.error_body(self.status.as_u16(), self.code, &message));
+        *response.status_mut() = self.status;
+        let should_retry = if self.should_retry { "true" } else { "false" };
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert("x-should-retry", HeaderValue::from_static(should_retry));
+        headers.insert("ratequeue-error", HeaderValue::from_static(self.code));
+        if let Some(ms) = self.retry_after_ms {
+            headers.insert(RETRY_AFTER, ms.div_ceil(1_000).into());
+        }
+        response
+    }
+}
+
+impl From<ClientError> for Rejection {
+    fn from(error: ClientError) -> Self {
+        let message = error.to_string();
+        let problem = match error {
+            ClientError::Problem(problem) => problem,
+            ClientError::Unavailable(_) => return Self::unavailable(message),
+            ClientError::WaitOver(_) => {
+                return Self::new(StatusCode::TOO_MANY_REQUESTS, "wait-timeout", message);
+            }
+            ClientError::Foreign(..) | ClientError::Configuration(_) => {
+                return Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message);
+            }
+        };
+        let status = match problem.status {
+            429 => StatusCode::TOO_MANY_REQUESTS,
+            400 | 422 => StatusCode::BAD_REQUEST,
+            // RateQueue's own 401 or 404 must not be mistaken for the provider's.
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        let is_pause = problem.code == ErrorCode::Unknown && problem.kind.ends_with("/paused");
+        let code = if is_pause { "paused" } else { problem.code.as_str() };
+        let resource = problem.resource.map(|name| format!("{name}: ")).unwrap_or_default();
+        let rejection = Self::new(status, code, format!("{resource}{}", problem.detail));
+        Self { retry_after_ms: problem.retry_after_ms, ..rejection }
+    }
+}

@@ -1,0 +1,235 @@
+//! Start-up, connections and graceful shutdown.
+
+use std::convert::Infallible;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use ratequeue_api::client::Client;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::Error;
+use crate::args::{Args, OnUnavailable};
+use crate::handler::handle;
+use crate::metrics::Metrics;
+use crate::rejection::Rejection;
+use crate::resources::{MODEL, Resources};
+use crate::upstream::Upstream;
+
+const CONNECTIONS_MAX: u64 = 10_000;
+/// A request needs sockets to its client, to a node and to the upstream.
+const FILES_PER_CONNECTION: u64 = 3;
+const FILES_RESERVED: u64 = 32;
+const BACKLOG: u32 = 4_096;
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// A client connection is closed after this long without a request head, or without accepting
+/// response data. The second case would otherwise hold a lease forever.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
+/// Bounds a request head, and the response data queued for a slow client.
+const CONNECTION_BUFFER_BYTES: usize = 128 << 10;
+/// Large request bodies that are parsed at once.
+const PARSERS: usize = 2;
+/// Time for the last releases at shutdown.
+const RELEASE_GRACE: Duration = Duration::from_secs(5);
+/// With a fallback, a hung node must not use up the time in which another could respond.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The shortest time between two logged errors.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// State shared by all connections.
+pub struct Proxy {
+    pub args: Args,
+    pub client: Client,
+    /// The client for acquires, which fails over sooner if there is a fallback.
+    pub acquirer: Client,
+    pub upstream: Upstream,
+    pub resources: Resources,
+    pub metrics: Metrics,
+    /// One permit per byte of `--max-buffered`.
+    pub buffer: Arc<Semaphore>,
+    pub parsers: Arc<Semaphore>,
+    /// Releases that a shutdown waits for.
+    pub tasks: TaskTracker,
+    pub stopping: CancellationToken,
+    last_logged: Mutex<Option<Instant>>,
+}
+
+impl Proxy {
+    fn new(args: Args, client: Client) -> Result<Self, Error> {
+        if args.max_body > args.max_buffered {
+            return Err(Error::Usage("--max-body exceeds --max-buffered".to_owned()));
+        }
+        let acquirer = match args.on_unavailable {
+            OnUnavailable::Deny => Ok(client.clone()),
+            OnUnavailable::Allow | OnUnavailable::Local(_) => {
+                client.clone().with_failover_timeout(FAILOVER_TIMEOUT)
+            }
+        };
+        Ok(Self {
+            acquirer: acquirer.map_err(|error| Error::Start(error.to_string()))?,
+            upstream: Upstream::new(&args)?,
+            resources: Resources::default(),
+            metrics: Metrics::new().map_err(|error| Error::Start(error.to_string()))?,
+            buffer: Semaphore::new(args.max_buffered as usize).into(),
+            parsers: Semaphore::new(PARSERS).into(),
+            tasks: TaskTracker::new(),
+            stopping: CancellationToken::new(),
+            last_logged: Mutex::default(),
+            args,
+            client,
+        })
+    }
+
+    /// Counts one of the proxy's own errors, and logs it unless the client is the cause.
+    pub fn record(&self, rejection: &Rejection) {
+        self.metrics.errors.with_label_values(&[rejection.code]).inc();
+        let mut last = self.last_logged.lock();
+        if rejection.status.is_server_error() && last.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
+        {
+            *last = Some(Instant::now());
+            tracing::warn!(code = rejection.code, cause = ?rejection.message, "request failed");
+        }
+    }
+}
+
+/// Runs the proxy until SIGTERM or SIGINT. A second signal skips the drain.
+///
+/// # Errors
+/// If a flag is invalid or the address cannot be bound.
+pub async fn run(args: Args, client: Client) -> Result<(), Error> {
+    let proxy = Arc::new(Proxy::new(args, client)?);
+    let mut signals = [SignalKind::terminate(), SignalKind::interrupt()]
+        .map(signal)
+        .into_iter()
+        .collect::<io::Result<Vec<_>>>()
+        .map_err(|error| Error::Start(format!("cannot handle signals: {error}")))?;
+    let listen = &proxy.args.listen;
+    let listener = bind(listen).await.map_err(|error| {
+        let message = format!("cannot listen on {listen}: {error}");
+        let is_usage = error.kind() == io::ErrorKind::InvalidInput;
+        if is_usage { Error::Usage(message) } else { Error::Start(message) }
+    })?;
+    if !proxy.args.resource.contains(MODEL)
+        && matches!(proxy.args.on_unavailable, OnUnavailable::Local(_))
+    {
+        proxy.resources.get(&proxy.args.resource).refresh(&proxy.client).await;
+    }
+    announce(&proxy, &listener);
+
+    let mut connections = JoinSet::new();
+    tokio::select! {
+        never = accept(&proxy, listener, &mut connections) => match never {},
+        () = next_signal(&mut signals) => {}
+    }
+
+    tracing::info!(in_flight = proxy.metrics.in_flight.get(), "shutting down");
+    proxy.stopping.cancel();
+    tokio::select! {
+        () = async { while connections.join_next().await.is_some() {} } => {}
+        () = sleep(proxy.args.drain) => {}
+        () = next_signal(&mut signals) => {}
+    }
+    connections.shutdown().await;
+    proxy.tasks.close();
+    if timeout(RELEASE_GRACE, proxy.tasks.wait()).await.is_err() {
+        tracing::warn!("some leases were not released, and will expire");
+    }
+    Ok(())
+}
+
+async fn next_signal(signals: &mut [Signal]) {
+    futures::future::select_all(signals.iter_mut().map(|signal| signal.recv().boxed())).await;
+}
+
+async fn bind(listen: &str) -> io::Result<TcpListener> {
+    let everywhere = listen.strip_prefix(':').map(|port| format!("0.0.0.0:{port}"));
+    let address = tokio::net::lookup_host(everywhere.as_deref().unwrap_or(listen)).await?.next();
+    let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+fn announce(proxy: &Proxy, listener: &TcpListener) {
+    let Ok(address) = listener.local_addr() else { return };
+    if !address.ip().is_loopback() {
+        tracing::warn!("the proxy is reachable from other hosts, without TLS or authentication");
+    }
+    let (upstream, resource) = (&proxy.upstream.base, &proxy.args.resource);
+    // A closed stdout is no reason to stop serving.
+    let _ = writeln!(
+        io::stdout(),
+        "RateQueue proxy listens on http://{address} and forwards to {upstream} under {resource}"
+    );
+}
+
+/// Raises the open-file limit as far as allowed, and returns the connections that fit in it.
+fn connections_max() -> usize {
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = (CONNECTIONS_MAX * FILES_PER_CONNECTION + FILES_RESERVED)
+        .min(limit.maximum.unwrap_or(u64::MAX));
+    let current = limit.current.unwrap_or(u64::MAX);
+    let is_raised = current < wanted
+        && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }).is_ok();
+    let files = if is_raised { wanted } else { current };
+    let connections = files.saturating_sub(FILES_RESERVED) / FILES_PER_CONNECTION;
+    if connections < CONNECTIONS_MAX {
+        tracing::info!(connections, open_files = files, "the open-file limit bounds connections");
+    }
+    usize::try_from(connections.clamp(1, CONNECTIONS_MAX)).unwrap_or(1)
+}
+
+async fn accept(proxy: &Arc<Proxy>, listener: TcpListener, open: &mut JoinSet<()>) -> Infallible {
+    let max = connections_max();
+    loop {
+        tokio::select! {
+            Some(_) = open.join_next() => {}
+            accepted = listener.accept(), if open.len() < max => match accepted {
+                Ok((stream, _)) => drop(open.spawn(serve(Arc::clone(proxy), stream))),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    sleep(ACCEPT_BACKOFF).await;
+                }
+            },
+        }
+    }
+}
+
+async fn serve(proxy: Arc<Proxy>, stream: TcpStream) {
+    // These fail only if the client is gone, which the first read reports.
+    let _ = stream.set_nodelay(true);
+    let _ =
+        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(CLIENT_TIMEOUT));
+    #[cfg(target_os = "linux")]
+    let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(CLIENT_TIMEOUT));
+
+    // Boxed, so that an open stream does not keep the memory of its handler.
+    let service =
+        service_fn(|request| handle(Arc::clone(&proxy), request).map(Ok::<_, Infallible>).boxed());
+    let mut connection = std::pin::pin!(
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(CLIENT_TIMEOUT)
+            .max_buf_size(CONNECTION_BUFFER_BYTES)
+            .serve_connection(TokioIo::new(stream), service)
+    );
+    // An error is a client's disconnect, or an upstream failure that is passed on as one.
+    if proxy.stopping.run_until_cancelled(connection.as_mut()).await.is_none() {
+        connection.as_mut().graceful_shutdown();
+        let _ = connection.await;
+    }
+}
