@@ -169,7 +169,7 @@ impl Group {
                 self.now = self.now.after_us(self.step_us);
                 self.apply(Command::Acquire(acquire));
                 if let Some(lease) = self.held.pop_front() {
-                    self.apply(Command::Release(Release { lease, used: None }));
+                    self.apply(Command::Release(Release::new(lease, None)));
                 }
             }
             took += start.elapsed();

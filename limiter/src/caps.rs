@@ -110,3 +110,25 @@ pub const DRAIN_RECORDS_MAX: usize = 512;
 /// Leases, fencing tokens and log entries of a group between two restores from a backup: 139 years
 /// of 1,000 a second. After a restore each goes on this far ahead.
 pub const EPOCH_NUMBERS: u64 = 1 << 42;
+/// Maximum bytes in the reason for a pause.
+pub const PAUSE_REASON_BYTES_MAX: usize = 256;
+/// The suggested retry delay during a pause without an end, in milliseconds.
+pub const RETRY_AFTER_PAUSED_MS: u64 = 60_000;
+/// The first pause after a `throttled` report without `retry_after_ms`, in milliseconds.
+pub const BACKOFF_FIRST_MS: u64 = 1_000;
+/// Such a pause doubles if the previous one ended at most this many milliseconds ago.
+pub const BACKOFF_MEMORY_MS: u64 = 10_000;
+/// A grant is late once it is older than its shortest charged window divided by this number.
+pub const LATE_WINDOW_DIVISOR: u64 = 20;
+/// No grant is late before this age in milliseconds, which covers a commit across regions.
+pub const LATE_MS_MIN: u64 = 250;
+/// Maximum recharges of one lease, so that a group that is always slow still delivers grants.
+pub const RECHARGES_MAX: u64 = 2;
+/// Maximum leases in one cancel command.
+pub const CANCEL_LEASES_MAX: usize = 1_000;
+/// Maximum retained responses to changes from level 4, where leases no longer share their budget.
+pub const REMEMBERED_CHANGES_MAX: usize = 250_000;
+/// A gap between entries that may mean the earlier one was committed late, in microseconds.
+pub const COMMIT_GAP_US: u64 = 5_000_000;
+/// Maximum changes whose retention restarts after such a gap: all that can have been in flight.
+pub const RENEWED_PER_ENTRY_MAX: usize = 16_384;

@@ -53,14 +53,16 @@ pub use commands::Applied;
 pub use limit::throttle::Throttle;
 pub use model::api_key::{Action, ApiKey, BadKeyId, KeyId, Scope, SecretDigest};
 pub use model::command::{
-    Acquire, Call, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach, Extend,
-    FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, PutClaimed, PutResource, Reattach,
-    Release, UnclaimName,
+    Acquire, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach,
+    Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
+    PutResource, Reattach, Recharge, Release, Resume, UnclaimName,
 };
 pub use model::event::{Corrections, Event, EventKind, QueueCounts, Rejection};
+pub use model::feedback::{Feedback, FeedbackSpec, PauseCause, PauseView, WorkOutcome};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
-    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX, LEVEL_NAMES,
+    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX,
+    LEVEL_NAMES,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
@@ -72,7 +74,7 @@ pub use model::outcome::{
     PastClaims, Phase, QueueHead, QueuePosition, Refusal, Released, Reply, ResourceUsage,
     ResourceView,
 };
-pub use model::patch::{LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch};
+pub use model::patch::{FeedbackPatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch};
 pub use model::spec::{
     Algorithm, Cost, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,
     ResourceSpec, Rule, TrueUp,

@@ -75,10 +75,7 @@ impl Group {
 
     fn release(&mut self, leases: Vec<LeaseId>) {
         self.apply(
-            leases
-                .into_iter()
-                .map(|lease| Command::Release(Release { lease, used: None }))
-                .collect(),
+            leases.into_iter().map(|lease| Command::Release(Release::new(lease, None))).collect(),
         );
     }
 

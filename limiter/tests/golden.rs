@@ -21,15 +21,15 @@ use std::path::{Path, PathBuf};
 use goldenscript::ArgumentConsumer;
 use language::{Result, print};
 use ratequeue_limiter::{
-    Acquire, Applied, Call, Command, Detach, Extend, Keepalive, LEVEL_MAX, LeaseId, LogTime,
-    Outcome, Reattach, Release, Reply, RequestId, ResourceName,
+    Acquire, Applied, Call, Cancel, Command, Detach, Extend, Keepalive, LEVEL_MAX, LeaseId,
+    LogTime, Outcome, Reattach, Recharge, Release, Reply, RequestId, ResourceName,
 };
 use twins::Twins;
 
 /// Outcomes of one entry that are listed; more are counted.
 const OUTCOMES_LISTED_MAX: usize = 12;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 185;
+const SCRIPTS: usize = 206;
 
 struct Script {
     twins: Twins,
@@ -96,6 +96,10 @@ impl Script {
         Ok(*self.keys.get(key).ok_or_else(|| format!("no lease of key {key}"))?)
     }
 
+    fn leases(&self, args: &mut ArgumentConsumer<'_>) -> Result<Vec<LeaseId>> {
+        args.rest_pos().iter().map(|arg| self.lease(&arg.value)).collect()
+    }
+
     fn next_lease(&self, args: &mut ArgumentConsumer<'_>) -> Result<(String, LeaseId)> {
         let key = args.next_pos().ok_or("which lease?")?.value.clone();
         Ok((key.clone(), self.lease(&key)?))
@@ -120,6 +124,15 @@ impl Script {
                 let level = u32::try_from(language::number_next(args)?)?;
                 ("raise".to_owned(), Command::RaiseLevel(level))
             }
+            "acquire" => {
+                let acquire = language::acquire(args, self.serial)?;
+                (acquire.request.to_string(), Command::Acquire(acquire))
+            }
+            "call" => {
+                let call = args.lookup("call").map_or(Ok(1), |arg| arg.value.parse())?;
+                let acquire = language::acquire(args, self.serial)?;
+                (acquire.request.to_string(), Command::Call(Call { acquire, call }))
+            }
             "tick" => ("tick".to_owned(), Command::Tick),
             "api_key" => {
                 let (subject, change) = language::api_key::change(args, self.serial)?;
@@ -135,17 +148,7 @@ impl Script {
         name: &str,
         args: &mut ArgumentConsumer<'_>,
     ) -> Result<Option<(String, Command)>> {
-        let serial = self.serial;
         Ok(Some(match name {
-            "acquire" => {
-                let acquire = language::acquire(args, serial)?;
-                (acquire.request.to_string(), Command::Acquire(acquire))
-            }
-            "call" => {
-                let call = args.lookup("call").map_or(Ok(1), |arg| arg.value.parse())?;
-                let acquire = language::acquire(args, serial)?;
-                (acquire.request.to_string(), Command::Call(Call { acquire, call }))
-            }
             "attend" => {
                 let (key, lease) = self.next_lease(args)?;
                 (
@@ -165,22 +168,33 @@ impl Script {
                 let (key, lease) = self.next_lease(args)?;
                 (
                     format!("release {key}"),
-                    Command::Release(Release { lease, used: language::used(args)? }),
+                    Command::Release(Release {
+                        lease,
+                        used: language::used(args)?,
+                        feedback: language::feedback(args)?,
+                    }),
                 )
             }
             "extend" => {
                 let (key, lease) = self.next_lease(args)?;
                 (
                     format!("extend {key}"),
-                    Command::Extend(Extend { lease, ttl_ms: language::ttl(args)? }),
+                    Command::Extend(Extend {
+                        lease,
+                        ttl_ms: language::ttl(args)?,
+                        used: language::used(args)?,
+                        feedback: language::feedback(args)?,
+                    }),
                 )
             }
-            "keepalive" => {
-                let keys = args.rest_pos();
-                let leases =
-                    keys.iter().map(|arg| self.lease(&arg.value)).collect::<Result<_>>()?;
-                ("keepalive".to_owned(), Command::Keepalive(Keepalive { leases }))
+            "recharge" => {
+                let (key, lease) = self.next_lease(args)?;
+                (format!("recharge {key}"), Command::Recharge(Recharge { lease }))
             }
+            "keepalive" => {
+                (name.to_owned(), Command::Keepalive(Keepalive { leases: self.leases(args)? }))
+            }
+            "cancel" => (name.to_owned(), Command::Cancel(Cancel { leases: self.leases(args)? })),
             _ => return Ok(None),
         }))
     }
@@ -208,7 +222,7 @@ impl Script {
 
         Ok(match name {
             "get" => state
-                .resource(&resource()?)
+                .resource_at(&resource()?, self.stamp)
                 .map_or("none".to_owned(), |view| print::resource(&view)),
             "list" => {
                 let views = state.resources(Bound::Unbounded, 100);
@@ -246,6 +260,11 @@ impl Script {
                     format!("{}; {}", print::lease(&v), print::said(&v))
                 });
                 format!("{key}: {text}")
+            }
+            "age" => {
+                let key = &args.next_pos().ok_or("which lease?")?.value;
+                let view = state.lease(*self.keys.get(key).ok_or("no such lease")?, self.stamp);
+                format!("{key}: {}", print::age(&view.ok_or("the lease is gone")?))
             }
             "due" => state
                 .next_due()
@@ -292,6 +311,14 @@ fn on_resource(
         "patch" => {
             let patch = language::patch(args, serial)?;
             (format!("patch {}", patch.resource), Command::PatchResource(patch))
+        }
+        "pause" => {
+            let pause = language::pause(args, serial)?;
+            (format!("pause {}", pause.resource), Command::Pause(pause))
+        }
+        "resume" => {
+            let resume = language::resume(args, serial)?;
+            (format!("resume {}", resume.resource), Command::Resume(resume))
         }
         "delete" => {
             let delete = language::delete(args, serial)?;

@@ -100,12 +100,9 @@ fn work(state: &mut State) -> Vec<u64> {
     );
     let leases = apply(state, acquire("c", Load::Scalar(20)));
 
-    apply(
-        state,
-        Command::Extend(Extend { lease: leases[1], ttl_ms: Some(TtlMs::new(30_000).unwrap()) }),
-    );
+    apply(state, Command::Extend(Extend::new(leases[1], Some(TtlMs::new(30_000).unwrap()))));
 
-    apply(state, Command::Release(Release { lease: leases[0], used: Some(Load::Scalar(5)) }));
+    apply(state, Command::Release(Release::new(leases[0], Some(Load::Scalar(5)))));
     let patch = ResourcePatch { lease: Patch::Reset, ..ResourcePatch::default() };
     let resource = ResourceName::new("api").unwrap();
 

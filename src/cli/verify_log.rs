@@ -220,6 +220,16 @@ fn words(decision: &Decision) -> String {
             write!(line, "limits changed, version {version}")
         }
         DecisionKind::Deleted => write!(line, "deleted"),
+        DecisionKind::Debited(to) => write!(line, "debited {}: {:?}", to.lease, to.units),
+        DecisionKind::Observed(by) => write!(line, "observed by {}: {:?}", by.lease, by.units),
+        DecisionKind::Deferred(late) => write!(line, "deferred {}: {:?}", late.lease, late.units),
+        DecisionKind::Recharged { lease, .. } => write!(line, "recharged {lease}"),
+        DecisionKind::Reported { lease, outcome, .. } => write!(line, "{outcome} {lease}"),
+        DecisionKind::Paused { remaining_ms: Some(ms), cause } => {
+            write!(line, "paused for {ms} ms ({cause})")
+        }
+        DecisionKind::Paused { remaining_ms: None, cause } => write!(line, "paused ({cause})"),
+        DecisionKind::Resumed => write!(line, "resumed"),
     };
     line
 }

@@ -82,6 +82,50 @@ pub enum DecisionKind {
     },
     /// The resource was deleted.
     Deleted,
+    /// A lease was debited other than at its end.
+    Debited(Correction),
+    /// Limits were debited to match what the provider has left.
+    Observed(Correction),
+    /// The rate charges of a late grant were refunded. The lease keeps its slots.
+    Deferred(Correction),
+    /// A deferred lease was charged its full cost under every rate limit.
+    Recharged {
+        /// The lease.
+        #[serde(skip)]
+        id: LeaseId,
+        /// The lease id as the API shows it.
+        lease: String,
+    },
+    /// A holder reported that its work failed or was throttled.
+    Reported {
+        /// The lease id as the API shows it.
+        lease: String,
+        /// `failed` or `throttled`.
+        outcome: &'static str,
+        /// The delay that the provider asked for.
+        retry_after_ms: Option<u64>,
+    },
+    /// A pause began or changed.
+    Paused {
+        /// The time left, rounded up; `None` until a resume.
+        remaining_ms: Option<u64>,
+        /// `manual` or `throttled`.
+        cause: &'static str,
+    },
+    /// A pause ended.
+    Resumed,
+}
+
+/// A refund or a debit on behalf of a lease.
+#[derive(Debug, Clone, Serialize)]
+pub struct Correction {
+    /// The lease.
+    #[serde(skip)]
+    pub id: LeaseId,
+    /// The lease id as the API shows it.
+    pub lease: String,
+    /// The units by limit.
+    pub units: BTreeMap<String, u64>,
 }
 
 impl Decision {
@@ -105,6 +149,11 @@ impl DecisionKind {
         let request = |id: LeaseId| state.request(id).map(|key| key.as_str().to_owned());
         let amounts = |amounts: &[(LimitName, u64)]| {
             amounts.iter().map(|(limit, amount)| (limit.to_string(), *amount)).collect()
+        };
+        let correction = |id: &LeaseId, units: &[(LimitName, u64)]| Correction {
+            id: *id,
+            lease: shown(*id),
+            units: amounts(units),
         };
 
         match &event.kind {
@@ -132,6 +181,19 @@ impl DecisionKind {
             EventKind::Refused { load, .. } => Self::Refused { load: *load },
             EventKind::LimitsChanged { version } => Self::LimitsChanged { version: *version },
             EventKind::Deleted => Self::Deleted,
+            EventKind::Debited { lease, debited } => Self::Debited(correction(lease, debited)),
+            EventKind::Observed { lease, debited } => Self::Observed(correction(lease, debited)),
+            EventKind::Deferred { lease, refunded } => Self::Deferred(correction(lease, refunded)),
+            EventKind::Recharged { lease } => Self::Recharged { id: *lease, lease: shown(*lease) },
+            EventKind::Reported { lease, outcome, retry_after_ms } => Self::Reported {
+                lease: shown(*lease),
+                outcome: outcome.as_str(),
+                retry_after_ms: *retry_after_ms,
+            },
+            EventKind::Paused(pause) => {
+                Self::Paused { remaining_ms: pause.remaining_ms, cause: pause.cause.as_str() }
+            }
+            EventKind::Resumed => Self::Resumed,
         }
     }
 }

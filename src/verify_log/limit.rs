@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use ratequeue_limiter::{LeaseId, LogTime, Rule};
+use ratequeue_limiter::{LeaseId, LimitSpec, LogTime, Rule};
 
 /// Whether a bound held.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct Most {
 #[derive(Debug)]
 pub struct Count {
     rule: Rule,
+    /// The largest grant. It exceeds the capacity for a bucket with overdraft.
+    max_cost: u64,
     used: Used,
     /// It is known exactly what had drained: what was charged was counted from the beginning, and the
     /// limit was never changed.
@@ -53,14 +55,16 @@ enum Used {
 #[derive(Debug)]
 struct Charge {
     at: LogTime,
-    lease: LeaseId,
+    /// `None` for a debit, which is never refunded.
+    lease: Option<LeaseId>,
     units: u64,
 }
 
 impl Count {
-    pub fn new(rule: Rule) -> Self {
-        let most = Most { bound: rule.capacity(), ..Most::default() };
-        Self { rule, used: Used::of(rule), is_exact: true, most }
+    pub fn new(limit: &LimitSpec) -> Self {
+        let (rule, max_cost) = (limit.rule, limit.max_cost());
+        let most = Most { bound: max_cost, ..Most::default() };
+        Self { rule, max_cost, used: Used::of(rule), is_exact: true, most }
     }
 
     /// The rule's name, as the API has it.
@@ -78,7 +82,8 @@ impl Count {
 
     /// Other bounds from now on. What was charged goes on to count where it can; a rate of another
     /// kind starts unused, and so does one whose limits had other bounds in between.
-    pub fn change(&mut self, rule: Rule, at: LogTime, is_known: bool) {
+    pub fn change(&mut self, limit: &LimitSpec, at: LogTime, is_known: bool, caps_backlog: bool) {
+        let rule = limit.rule;
         self.pass(at);
         self.is_exact &= is_known && rule == self.rule;
         let carried = is_known
@@ -97,8 +102,12 @@ impl Count {
         if !carried {
             self.used = Used::of(rule);
         }
-        self.rule = rule;
-        self.most.bound = self.most.bound.max(rule.capacity());
+        if let (true, Used::Bucket { excess, .. }) = (caps_backlog, &mut self.used) {
+            let most = u128::from(rule.capacity() + rule.quota()) * u128::from(window_us(rule));
+            *excess = most.min(*excess);
+        }
+        (self.rule, self.max_cost) = (rule, limit.max_cost());
+        self.most.bound = self.most.bound.max(self.max_cost);
     }
 
     /// Counts on from an instant before which it is not known what was charged.
@@ -122,8 +131,9 @@ impl Count {
         at: LogTime,
         is_judged: bool,
     ) -> Judged {
-        self.add(lease, units, at);
-        let (used, bound) = (self.used_units(), self.rule.capacity());
+        self.add(Some(lease), units, at);
+        // An overdraft needs a full bucket, so that nothing but the grant itself is in use.
+        let (used, bound) = (self.used_units(), self.rule.capacity().max(units.min(self.max_cost)));
         if used > self.most.units {
             (self.most.units, self.most.index) = (used, index);
         }
@@ -151,7 +161,7 @@ impl Count {
             Used::Held(_) => Judged::Held,
             Used::Window { charges, sum } => {
                 let from = charges.partition_point(|charge| charge.at < granted);
-                let found = charges.range_mut(from..).find(|charge| charge.lease == lease);
+                let found = charges.range_mut(from..).find(|charge| charge.lease == Some(lease));
                 if let Some(charge) = found {
                     let taken = units.min(charge.units);
                     charge.units -= taken;
@@ -172,11 +182,11 @@ impl Count {
     }
 
     /// Charges what a lease used beyond its grant.
-    pub fn debit(&mut self, lease: LeaseId, units: u64, at: LogTime) {
-        self.add(lease, units, at);
+    pub fn debit(&mut self, units: u64, at: LogTime) {
+        self.add(None, units, at);
     }
 
-    fn add(&mut self, lease: LeaseId, units: u64, at: LogTime) {
+    fn add(&mut self, lease: Option<LeaseId>, units: u64, at: LogTime) {
         self.pass(at);
         let window = u128::from(window_us(self.rule));
         match &mut self.used {

@@ -17,12 +17,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    LeaseId, Load, LogTime, Phase, ResourceName, ResourceSpec, State, caps as core_caps,
+    LEVEL_FEEDBACK, LeaseId, Load, LogTime, Phase, ResourceName, ResourceSpec, State,
+    caps as core_caps,
 };
 use ratequeue_raft::Replayed;
 use serde::Serialize;
 
-pub use decision::{Decision, DecisionKind};
+pub use decision::{Correction, Decision, DecisionKind};
 use limit::{Count, Judged};
 
 /// Breaches that are named one by one; further ones are counted.
@@ -49,6 +50,8 @@ struct Audited {
     held: HashMap<LeaseId, Held>,
     grants: u64,
     held_most: u64,
+    /// No grant is allowed before this time.
+    paused_until: LogTime,
 }
 
 #[derive(Debug)]
@@ -106,6 +109,9 @@ impl Audit {
             for view in page {
                 let mut audited = Audited::new(view.spec);
                 audited.limits.values_mut().for_each(Count::resume);
+                if let Some(pause) = view.paused {
+                    audited.pause(pause.remaining_ms, state.now());
+                }
                 audited.hold_those_of(state, &view.name);
                 audit.resources.insert(view.name, audited);
             }
@@ -138,7 +144,12 @@ impl Audit {
                 if let Some(view) = state.resource(name) {
                     let audited = self.resources.entry(name.clone());
                     let audited = audited.or_insert_with(|| Audited::new(view.spec.clone()));
-                    audited.change(view.spec, at, is_judged);
+                    audited.change(
+                        view.spec,
+                        at,
+                        is_judged,
+                        state.feature_level() >= LEVEL_FEEDBACK,
+                    );
                 }
             }
             DecisionKind::Deleted => self.forget(name),
@@ -149,6 +160,7 @@ impl Audit {
                     self.breach(decision, None, detail);
                 }
                 self.fencing_token = before.max(*fencing_token);
+                self.check_not_paused(decision);
                 let Some(load) = load else { return };
                 let broken = self
                     .resources
@@ -163,7 +175,41 @@ impl Audit {
                     .map(|audited| audited.end(*id, refunded, debited, at));
                 self.break_all(decision, broken);
             }
-            DecisionKind::Queued { .. } | DecisionKind::Refused { .. } => {}
+            DecisionKind::Debited(debit) | DecisionKind::Observed(debit) => {
+                if let Some(audited) = self.resources.get_mut(name) {
+                    audited.debit(&debit.units, at);
+                }
+            }
+            DecisionKind::Deferred(refund) => {
+                let audited = self.resources.get_mut(name);
+                let broken = audited.map(|audited| audited.refund(refund.id, &refund.units, at));
+                self.break_all(decision, broken);
+            }
+            DecisionKind::Recharged { id, .. } => {
+                self.check_not_paused(decision);
+                let audited = self.resources.get_mut(name);
+                let broken =
+                    audited.map(|audited| audited.recharge(*id, decision.index, at, is_judged));
+                self.break_all(decision, broken);
+            }
+            DecisionKind::Paused { remaining_ms, .. } => self.pause(name, *remaining_ms, at),
+            DecisionKind::Resumed => self.pause(name, Some(0), at),
+            DecisionKind::Queued { .. }
+            | DecisionKind::Refused { .. }
+            | DecisionKind::Reported { .. } => {}
+        }
+    }
+
+    fn pause(&mut self, name: &ResourceName, remaining_ms: Option<u64>, at: LogTime) {
+        if let Some(audited) = self.resources.get_mut(name) {
+            audited.pause(remaining_ms, at);
+        }
+    }
+
+    fn check_not_paused(&mut self, decision: &Decision) {
+        let audited = self.resources.get(&decision.resource);
+        if audited.is_some_and(|audited| decision.time_us < audited.paused_until.0) {
+            self.breach(decision, None, "granted during a pause".to_owned());
         }
     }
 
@@ -210,8 +256,20 @@ impl Audit {
 impl Audited {
     fn new(spec: Arc<ResourceSpec>) -> Self {
         let limits = spec.limits.iter();
-        let limits = limits.map(|(name, limit)| (name.to_string(), Count::new(limit.rule)));
-        Self { limits: limits.collect(), spec, held: HashMap::new(), grants: 0, held_most: 0 }
+        let limits = limits.map(|(name, limit)| (name.to_string(), Count::new(limit)));
+        Self {
+            limits: limits.collect(),
+            spec,
+            held: HashMap::new(),
+            grants: 0,
+            held_most: 0,
+            paused_until: LogTime(0),
+        }
+    }
+
+    fn pause(&mut self, remaining_ms: Option<u64>, at: LogTime) {
+        // The remaining time is rounded up, so its last millisecond is not checked.
+        self.paused_until = at.after_ms(remaining_ms.unwrap_or(u64::MAX).saturating_sub(1));
     }
 
     /// Counts the leases that are held before the first entry.
@@ -243,12 +301,14 @@ impl Audited {
         self.held_most = self.held_most.max(self.held.len() as u64);
     }
 
-    fn change(&mut self, spec: Arc<ResourceSpec>, at: LogTime, is_known: bool) {
+    fn change(&mut self, spec: Arc<ResourceSpec>, at: LogTime, is_known: bool, is_level_4: bool) {
         self.limits.retain(|name, _| spec.limits.keys().any(|kept| kept.as_str() == name));
         for (name, limit) in &spec.limits {
+            let has_new_cost = self.spec.limits.get(name).is_some_and(|old| old.cost != limit.cost);
+            let carries_over = is_known && !(is_level_4 && has_new_cost);
             match self.limits.get_mut(name.as_str()) {
-                Some(count) => count.change(limit.rule, at, is_known),
-                None => drop(self.limits.insert(name.to_string(), Count::new(limit.rule))),
+                Some(count) => count.change(limit, at, carries_over, is_level_4),
+                None => drop(self.limits.insert(name.to_string(), Count::new(limit))),
             }
         }
         self.spec = spec;
@@ -284,18 +344,59 @@ impl Audited {
         debited: &BTreeMap<String, u64>,
         at: LogTime,
     ) -> Vec<(String, String)> {
-        let Some(held) = self.held.remove(&id) else { return Vec::new() };
-        let mut broken = Vec::new();
+        let broken = self.refund(id, refunded, at);
+        self.debit(debited, at);
+        let Some(held) = self.held.remove(&id) else { return broken };
         for (name, limit) in &self.spec.limits {
-            let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
-            count.release(held.load.cost(&limit.cost));
-            if let Some(amount) = refunded.get(name.as_str())
-                && let Judged::Broken(detail) = count.refund(id, held.granted, *amount, at)
-            {
-                broken.push((name.to_string(), detail));
+            if let Some(count) = self.limits.get_mut(name.as_str()) {
+                count.release(held.load.cost(&limit.cost));
             }
-            if let Some(amount) = debited.get(name.as_str()) {
-                count.debit(id, *amount, at);
+        }
+        broken
+    }
+
+    fn refund(
+        &mut self,
+        id: LeaseId,
+        units: &BTreeMap<String, u64>,
+        at: LogTime,
+    ) -> Vec<(String, String)> {
+        let Some(held) = self.held.get(&id) else { return Vec::new() };
+        let mut broken = Vec::new();
+        for (name, units) in units {
+            if let Some(count) = self.limits.get_mut(name)
+                && let Judged::Broken(detail) = count.refund(id, held.granted, *units, at)
+            {
+                broken.push((name.clone(), detail));
+            }
+        }
+        broken
+    }
+
+    fn debit(&mut self, units: &BTreeMap<String, u64>, at: LogTime) {
+        for (name, units) in units {
+            if let Some(count) = self.limits.get_mut(name) {
+                count.debit(*units, at);
+            }
+        }
+    }
+
+    /// Charges a deferred lease again. It has kept its slots.
+    fn recharge(
+        &mut self,
+        id: LeaseId,
+        index: u64,
+        at: LogTime,
+        is_judged: bool,
+    ) -> Vec<(String, String)> {
+        let Some(held) = self.held.get_mut(&id) else { return Vec::new() };
+        held.granted = at;
+        let mut broken = Vec::new();
+        for (name, limit) in self.spec.limits.iter().filter(|(_, limit)| limit.rule.is_rate()) {
+            let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
+            let cost = held.load.cost(&limit.cost);
+            if let Judged::Broken(detail) = count.charge(id, cost, index, at, is_judged) {
+                broken.push((name.to_string(), detail));
             }
         }
         broken

@@ -4,9 +4,9 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Command, Condition, Cost, Event, EventKind, LEVEL_MAX, LeaseSpec, LimitName,
-    LimitSpec, Metadata, Priority, PutResource, QueueSpec, Release, Reply, RequestId, Rule, TrueUp,
-    TtlMs, WaitMs,
+    Acquire, Command, Condition, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec, LEVEL_MAX,
+    LeaseSpec, LimitName, LimitSpec, Metadata, Pause, Priority, PutResource, QueueSpec, Recharge,
+    Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs, WorkOutcome,
 };
 use ratequeue_storage::LogId;
 
@@ -40,13 +40,13 @@ impl Group {
     }
 
     fn put(&mut self, rules: [Rule; 3]) -> Command {
-        let limit = |rule| LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both };
         let limits = ["slots", "window", "bucket"].map(|name| LimitName::new(name).unwrap());
         let spec = ResourceSpec {
             limits: limits.into_iter().zip(rules.map(limit)).collect(),
             queue: QueueSpec::default(),
             // Never the same as before: it is always a change.
             lease: LeaseSpec { default_ttl_ms: 100 + self.requests, max_ttl_ms: 3_000 },
+            feedback: FeedbackSpec { max_pause_ms: 100, headroom_percent: 10 },
         };
         let request = self.request();
         let resource = api();
@@ -60,7 +60,7 @@ impl Group {
             load: Load::Scalar(load),
             priority: Priority::DEFAULT,
             wait_ms: WaitMs::new(2_000).unwrap(),
-            ttl_ms: Some(TtlMs::new(300).unwrap()),
+            ttl_ms: Some(TtlMs::new(400).unwrap()),
             metadata: Metadata::default(),
         })
     }
@@ -99,6 +99,27 @@ fn api() -> ResourceName {
     ResourceName::new("api").unwrap()
 }
 
+/// A bucket whose burst is below its quota has overdraft.
+fn limit(rule: Rule) -> LimitSpec {
+    let overdraft = rule.capacity() < rule.quota();
+    LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both, overdraft }
+}
+
+/// A running total with feedback, or a late delivery.
+fn report(random: &mut StdRng, lease: LeaseId) -> Command {
+    if random.random_bool(0.7) {
+        return Command::Recharge(Recharge { lease });
+    }
+    let limit = LimitName::new(if random.random_bool(0.5) { "window" } else { "bucket" }).unwrap();
+    let feedback = Feedback {
+        outcome: random.random_bool(0.2).then_some(WorkOutcome::Throttled),
+        retry_after_ms: None,
+        observed: [(limit, random.random_range(0..60))].into(),
+    };
+    let used = Some(Load::Scalar(random.random_range(0..12)));
+    Command::Extend(Extend { lease, ttl_ms: None, used, feedback })
+}
+
 fn rules(quota: u64, window_ms: u64) -> [Rule; 3] {
     [
         Rule::Concurrency { quota },
@@ -124,6 +145,9 @@ fn what_the_limiter_decides_holds_every_bound() {
                         let (quota, window_ms) =
                             (random.random_range(5..30), random.random_range(200..2_000));
                         let mut rules = rules(quota, window_ms);
+                        if random.random_bool(0.3) {
+                            rules[2] = Rule::TokenBucket { quota, window_ms, burst: Some(3) };
+                        }
                         if random.random_range(0..4) == 0 {
                             rules.swap(1, 2);
                         }
@@ -135,7 +159,11 @@ fn what_the_limiter_decides_holds_every_bound() {
                         let at = random.random_range(0..group.leases.len());
                         let used = random.random_bool(0.6).then(|| random.random_range(0..12));
                         let lease = group.leases.swap_remove(at);
-                        Command::Release(Release { lease, used: used.map(Load::Scalar) })
+                        Command::Release(Release::new(lease, used.map(Load::Scalar)))
+                    }
+                    8..11 if seed % 3 == 0 => {
+                        let held = group.state.held(&api(), None, 1, group.state.now()).unwrap();
+                        held.first().map_or(Command::Tick, |view| report(&mut random, view.id))
                     }
                     _ => group.acquire(random.random_range(0..8)),
                 });
@@ -180,6 +208,26 @@ fn a_grant_too_many_is_a_breach_of_every_limit_that_it_exceeds() {
 }
 
 #[test]
+fn a_grant_during_a_pause_is_a_breach() {
+    let mut group = Group::new();
+    let pause = Pause { request: group.request(), resource: api(), for_ms: None, reason: None };
+    let acquire = group.acquire(1);
+    group.apply(0, vec![Command::Pause(pause), acquire]);
+    let (lease, load, priority) = (group.leases[0], 1, 5);
+    group.granted(EventKind::Granted { lease, load, priority, fencing_token: 1, waited_us: 0 });
+    assert_eq!(group.audit.breaches().1[0].detail, "granted during a pause");
+}
+
+#[test]
+fn a_recharge_that_does_not_fit_is_a_breach_of_the_rates_only() {
+    let mut group = Group::new();
+    let acquire = group.acquire(QUOTA);
+    group.apply(0, vec![acquire]);
+    group.granted(EventKind::Recharged { lease: group.leases[0] });
+    assert_eq!(["slots", "window", "bucket"].map(|limit| group.report(limit).breaches), [0, 1, 1]);
+}
+
+#[test]
 fn a_fencing_token_that_does_not_grow_is_a_breach() {
     let mut group = Group::new();
     let acquire = group.acquire(1);
@@ -193,7 +241,7 @@ fn a_fencing_token_that_does_not_grow_is_a_breach() {
 
 #[test]
 fn a_refund_of_what_has_drained_is_a_breach() {
-    let mut count = Count::new(rules(QUOTA, 1_000)[2]);
+    let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     let lease = LeaseId { seq: 1, tag: 0 };
     assert_eq!(count.charge(lease, QUOTA, 1, LogTime(1), true), Judged::Held);
     // Half of it has drained after half of the window.
@@ -202,7 +250,7 @@ fn a_refund_of_what_has_drained_is_a_breach() {
     assert!(matches!(over, Judged::Broken(_)), "{over:?}");
 
     // Whoever counts from a checkpoint on does not know what was charged before it.
-    let mut count = Count::new(rules(QUOTA, 1_000)[2]);
+    let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     count.resume();
     assert_eq!(count.charge(lease, QUOTA, 1, LogTime(1), true), Judged::Held);
     assert_eq!(count.refund(lease, LogTime(1), QUOTA, LogTime(900_001)), Judged::Held);
@@ -210,12 +258,12 @@ fn a_refund_of_what_has_drained_is_a_breach() {
 
 #[test]
 fn a_window_counts_to_the_microsecond() {
-    let mut count = Count::new(rules(QUOTA, 1_000)[1]);
+    let mut count = Count::new(&limit(rules(QUOTA, 1_000)[1]));
     let [first, second] = [1, 2].map(|seq| LeaseId { seq, tag: 0 });
     assert_eq!(count.charge(first, QUOTA, 1, LogTime(5), true), Judged::Held);
     let early = count.charge(second, 1, 2, LogTime(1_000_004), true);
     assert!(matches!(early, Judged::Broken(_)), "{early:?}");
-    let mut count = Count::new(rules(QUOTA, 1_000)[1]);
+    let mut count = Count::new(&limit(rules(QUOTA, 1_000)[1]));
     assert_eq!(count.charge(first, QUOTA, 1, LogTime(5), true), Judged::Held);
     assert_eq!(count.charge(second, QUOTA, 2, LogTime(1_000_005), true), Judged::Held);
 }

@@ -16,12 +16,15 @@ pub(crate) struct LiveLeases(Option<Box<Leases>>);
 pub(crate) struct Leases {
     pub queue: Queue,
     pub held: BTreeSet<u64>,
+    /// Held leases that wait to be recharged. They go before the whole queue, oldest first.
+    pub deferred: BTreeSet<u64>,
     /// All of them by when time alone does something to them.
     pub timers: BTreeSet<(LogTime, u64)>,
 }
 
 static NONE: Leases = Leases {
-    queue: Queue { priorities: BTreeMap::new() },
+    queue: Queue { priorities: BTreeMap::new(), dimensions: BTreeMap::new() },
+    deferred: BTreeSet::new(),
     held: BTreeSet::new(),
     timers: BTreeSet::new(),
 };

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::model::name::LimitName;
+
 /// Queues of a priority shorter than this are not packed.
 const PACK_LEN_MIN: usize = 32;
 
@@ -14,6 +16,8 @@ const PACK_LEN_MIN: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     pub(crate) priorities: BTreeMap<u8, PriorityQueue>,
+    /// The same waiters, weighted by each dimension that a limit counts. Used for wait estimates.
+    pub(crate) dimensions: BTreeMap<LimitName, Queue>,
 }
 
 /// A count of leases and the sum of their loads.
@@ -38,26 +42,26 @@ impl Sum {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct QueuePosition {
+struct Slot {
     seq: u64,
     load: u64,
-    standing: QueueCounts,
+    status: Status,
 }
 
 /// Whether a place counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum QueueCounts {
-    In,
+enum Status {
+    Waiting,
     /// It is kept, and passed over.
-    Aside,
-    Gone,
+    Skipped,
+    Removed,
 }
 
-impl QueuePosition {
+impl Slot {
     fn sum(self) -> Sum {
-        match self.standing {
-            QueueCounts::In => Sum { count: 1, load: u128::from(self.load) },
-            QueueCounts::Aside | QueueCounts::Gone => Sum::default(),
+        match self.status {
+            Status::Waiting => Sum { count: 1, load: u128::from(self.load) },
+            Status::Skipped | Status::Removed => Sum::default(),
         }
     }
 }
@@ -65,7 +69,7 @@ impl QueuePosition {
 #[derive(Debug, Default)]
 pub(crate) struct PriorityQueue {
     /// In the order of `seq`.
-    places: Vec<QueuePosition>,
+    places: Vec<Slot>,
     /// `tree[i]` sums the places from `i + 1 - lowbit(i + 1)` to `i`.
     tree: Vec<Sum>,
     total: Sum,
@@ -78,7 +82,7 @@ fn lowbit(i: usize) -> usize {
 }
 
 impl PriorityQueue {
-    fn push(&mut self, place: QueuePosition) {
+    fn push(&mut self, place: Slot) {
         let i = self.places.len() + 1;
         let mut sum = place.sum();
         let mut step = 1;
@@ -110,27 +114,25 @@ impl PriorityQueue {
         self.places.binary_search_by_key(&seq, |place| place.seq).ok()
     }
 
-    /// Gives a place another standing; false when it is not there, or has gone already.
-    fn stand(&mut self, seq: u64, standing: QueueCounts) -> bool {
+    /// Gives a place another status; false when it is not there, or has gone already.
+    fn stand(&mut self, seq: u64, status: Status) -> bool {
         let Some(at) = self.find(seq) else { return false };
-        let Some(place) =
-            self.places.get_mut(at).filter(|place| place.standing != QueueCounts::Gone)
+        let Some(place) = self.places.get_mut(at).filter(|place| place.status != Status::Removed)
         else {
             return false;
         };
-        let (before, was_aside) = (place.sum(), place.standing == QueueCounts::Aside);
-        place.standing = standing;
+        let (before, was_aside) = (place.sum(), place.status == Status::Skipped);
+        place.status = status;
         let after = place.sum();
 
-        self.aside =
-            self.aside + usize::from(standing == QueueCounts::Aside) - usize::from(was_aside);
+        self.aside = self.aside + usize::from(status == Status::Skipped) - usize::from(was_aside);
         self.total = self.total.minus(before).plus(after);
         let mut i = at + 1;
         while let Some(node) = self.tree.get_mut(i - 1) {
             *node = node.minus(before).plus(after);
             i += lowbit(i);
         }
-        if standing == QueueCounts::Gone {
+        if status == Status::Removed {
             self.pack();
         }
         true
@@ -145,7 +147,7 @@ impl PriorityQueue {
             return;
         }
         let mut packed = Self { aside: self.aside, ..Self::default() };
-        for place in self.places.iter().filter(|place| place.standing != QueueCounts::Gone) {
+        for place in self.places.iter().filter(|place| place.status != Status::Removed) {
             packed.push(*place);
         }
         *self = packed;
@@ -183,13 +185,14 @@ impl Queue {
             queue.places.last().is_none_or(|last| last.seq < seq),
             "who comes later stands behind"
         );
-        queue.push(QueuePosition { seq, load, standing: QueueCounts::In });
+        queue.push(Slot { seq, load, status: Status::Waiting });
     }
 
     /// Leaves the queue; false when it was not in it.
     pub fn remove(&mut self, priority: u8, seq: u64) -> bool {
+        self.dimensions.values_mut().for_each(|queue| _ = queue.remove(priority, seq));
         let Some(queue) = self.priorities.get_mut(&priority) else { return false };
-        let removed = queue.stand(seq, QueueCounts::Gone);
+        let removed = queue.stand(seq, Status::Removed);
         if queue.kept() == 0 {
             self.priorities.remove(&priority);
         }
@@ -198,19 +201,21 @@ impl Queue {
 
     /// Is passed over from now on, and keeps its place.
     pub fn step_aside(&mut self, priority: u8, seq: u64) {
-        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, QueueCounts::Aside));
+        self.dimensions.values_mut().for_each(|queue| queue.step_aside(priority, seq));
+        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Status::Skipped));
     }
 
     /// Has its turn again, at its old place.
     pub fn step_back(&mut self, priority: u8, seq: u64) {
-        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, QueueCounts::In));
+        self.dimensions.values_mut().for_each(|queue| queue.step_back(priority, seq));
+        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Status::Waiting));
     }
 
     /// True when it keeps a place, with a turn or without.
     pub fn keeps(&self, priority: u8, seq: u64) -> bool {
         let place =
             self.priorities.get(&priority).and_then(|queue| queue.places.get(queue.find(seq)?));
-        place.is_some_and(|place| place.standing != QueueCounts::Gone)
+        place.is_some_and(|place| place.status != Status::Removed)
     }
 
     /// All that keep a place, with a turn or without.
@@ -248,14 +253,7 @@ impl Queue {
 
     /// Somebody who keeps a place, with a turn or without.
     pub fn any(&self) -> Option<u64> {
-        let kept = |queue: &PriorityQueue| {
-            queue
-                .places
-                .iter()
-                .find(|place| place.standing != QueueCounts::Gone)
-                .map(|place| place.seq)
-        };
-        self.head().or_else(|| self.priorities.values().find_map(kept))
+        self.head().or_else(|| self.kept_from(0, 0).next())
     }
 
     /// True when a newcomer of this priority would have somebody before it.
@@ -282,6 +280,16 @@ impl Queue {
         same.map(|seq| (priority, seq)).or_else(|| {
             let mut lower = self.priorities.range(priority.saturating_add(1)..);
             lower.find_map(|(priority, queue)| queue.nth(0).map(|seq| (*priority, seq)))
+        })
+    }
+
+    /// All waiters from this position on, in order, including the skipped ones.
+    pub fn kept_from(&self, priority: u8, seq: u64) -> impl Iterator<Item = u64> {
+        self.priorities.range(priority..).flat_map(move |(at, queue)| {
+            let first = if *at == priority { seq } else { 0 };
+            let from = queue.places.partition_point(|place| place.seq < first);
+            let places = queue.places.iter().skip(from);
+            places.filter(|place| place.status != Status::Removed).map(|place| place.seq)
         })
     }
 

@@ -1,6 +1,8 @@
 //! Acquire: asks for a lease, and is granted, put into the queue, or refused.
 
 use crate::caps;
+use crate::collections::hash::hash_of;
+use crate::lease::access::Legacy;
 use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
@@ -19,31 +21,39 @@ enum Turn {
 
 impl State {
     /// Decides an acquire, made by a call that has a number, or by one that has none ([`NO_CALL`]).
-    pub(crate) fn acquire(&mut self, entry: &mut Entry, acquire: Acquire, call: u64) -> Outcome {
-        let body = acquire.body();
+    pub(crate) fn acquire(
+        &mut self,
+        entry: &mut Entry,
+        mut acquire: Acquire,
+        call: u64,
+    ) -> Outcome {
+        let body = hash_of(&acquire);
         match self.recall(&acquire.request)? {
             Some(Remembered::Lease(seq)) => return self.acquire_again(entry, seq, body, call),
             Some(Remembered::Change(_)) => return Err(Refusal::IdempotencyConflict),
             None => {}
         }
 
-        // No decision sees capacity that is already free again.
-        let id = self.find_resource(&acquire.resource).ok_or(Refusal::ResourceNotFound)?;
-        self.settle_due(entry, id)?;
-        let turn = match self.turn_of(id, &acquire, entry.now) {
-            Ok(turn) => turn,
-            Err(refusal) => {
-                self.emit_refused(entry, id, &acquire, &refusal)?;
-                return Err(refusal);
-            }
-        };
-
-        let seq = self.admit(entry, id, acquire, body, call)?;
-        match turn {
-            Turn::Granted => self.grant(entry, seq)?,
-            Turn::Queued => self.enqueue(entry, seq)?,
+        let id = self.existing(&acquire.resource)?;
+        if self.level().aliases_dimensions() {
+            let spec = &self.records.resource(id)?.spec;
+            acquire.load = acquire.load.aliased(|name| spec.counts(name));
         }
-        self.reschedule(id);
+        let seq = self.with_resource(entry, id, Legacy::Settles, |state, entry| {
+            let turn = match state.turn_of(id, &acquire, entry.now) {
+                Ok(turn) => turn,
+                Err(refusal) => {
+                    state.emit_refused(entry, id, &acquire, &refusal)?;
+                    return Err(refusal);
+                }
+            };
+            let seq = state.admit(entry, id, acquire, body, call)?;
+            match turn {
+                Turn::Granted => state.grant(entry, seq)?,
+                Turn::Queued => state.enqueue(entry, seq)?,
+            }
+            Ok(seq)
+        })?;
         self.lease_reply(seq, entry.now).map(Reply::Acquired)
     }
 
@@ -68,15 +78,12 @@ impl State {
             return Err(Refusal::IdempotencyConflict);
         }
 
-        let resource = lease.resource;
-        self.settle_due(entry, resource)?;
-        self.end_overdue(entry, seq)?;
-        self.call_for(entry, seq, call)?;
-        if call != NO_CALL {
-            // It may have been passed over until now.
-            self.settle_now(entry, resource)?;
-        }
-        self.reschedule(resource);
+        self.with_resource(entry, lease.resource, Legacy::Settles, |state, entry| {
+            state.end_overdue(entry, seq)?;
+            // The waiter may have been skipped until now.
+            entry.settle_on_exit |= call != NO_CALL;
+            Ok(state.call_for(entry, seq, call)?)
+        })?;
 
         let lease = self.records.lease(seq)?;
         match &lease.stage {
@@ -100,14 +107,17 @@ impl State {
         }
 
         let queue = &resource.live.queue;
-        let is_behind = queue.blocks(acquire.priority.get());
+        let is_behind = queue.blocks(acquire.priority.get()) || !resource.live.deferred.is_empty();
         let turn = if !is_behind && resource.fits(&acquire.load, now, level) {
             Turn::Granted
         } else {
             let blocked =
                 || blocked(resource, &acquire.load, acquire.priority.get(), None, now, level);
             if acquire.wait_ms.get().min(resource.spec.queue.max_wait_ms) == 0 {
-                return Err(Refusal::LimitExceeded(blocked()));
+                return Err(match resource.paused(now) {
+                    Some(pause) => Refusal::Paused { retry_after_ms: pause.retry_after_ms() },
+                    None => Refusal::LimitExceeded(blocked()),
+                });
             }
             if queue.kept() >= u64::from(resource.spec.queue.max_waiting) {
                 return Err(Refusal::QueueFull(blocked()));

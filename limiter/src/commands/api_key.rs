@@ -10,28 +10,26 @@ use crate::state::records::RecordKey;
 use crate::state::{Entry, State};
 
 impl State {
-    pub(crate) fn change_key(&mut self, entry: &Entry, change: ChangeKey) -> Outcome {
+    pub(crate) fn change_key(&mut self, entry: &mut Entry, change: ChangeKey) -> Outcome {
         let body = change.body();
-        if let Some(answer) = self.answered(&change.request, body)? {
-            return answer;
-        }
-
-        let key = match change.change {
-            KeyChange::Create { key, is_first } => self.create_key(&key, is_first)?,
-            KeyChange::Rotate { id, secret, now_ms, previous_until_ms } => {
-                self.rotate_key(id, secret, now_ms, previous_until_ms)?
-            }
-            KeyChange::Revoke(id) => self.remove_key(id)?,
-        };
-        Ok(self.remember(entry, change.request, body, Reply::Key(Arc::new(key))))
+        self.once(entry, change.request, body, |state, _| {
+            let key = match change.change {
+                KeyChange::Create { key, is_first } => state.create_key(&key, is_first),
+                KeyChange::Rotate { id, secret, now_ms, previous_until_ms } => {
+                    state.rotate_key(id, secret, now_ms, previous_until_ms)
+                }
+                KeyChange::Revoke(id) => state.revoke_key(id, None),
+                KeyChange::RevokeAt { id, now_ms } => state.revoke_key(id, Some(now_ms)),
+            };
+            key.map(|key| Reply::Key(Arc::new(key)))
+        })
     }
 
     fn create_key(&mut self, key: &ApiKey, is_first: bool) -> Result<ApiKey, Refusal> {
-        let keys = &mut self.records.api_keys;
-        if is_first && !keys.is_empty() {
+        if is_first && self.has_api_keys() {
             return Err(Refusal::KeysExist);
         }
-        if keys.len() >= caps::API_KEYS_MAX {
+        if self.records.api_keys.len() >= caps::API_KEYS_MAX {
             self.forget_ended_keys(key.created_at_ms);
         }
         let keys = &mut self.records.api_keys;
@@ -56,7 +54,8 @@ impl State {
         now_ms: u64,
         previous_until_ms: u64,
     ) -> Result<ApiKey, Refusal> {
-        let key = self.records.api_keys.get_mut(&id.0).ok_or(Refusal::KeyNotFound)?;
+        let key = self.records.api_keys.get_mut(&id.0).filter(|key| !key.is_revoked());
+        let key = key.ok_or(Refusal::KeyNotFound)?;
         let counts = |until_ms: u64| until_ms > now_ms;
         let mut previous = Vec::new();
         if counts(previous_until_ms) {
@@ -87,17 +86,27 @@ impl State {
         }
     }
 
-    fn remove_key(&mut self, id: KeyId) -> Result<ApiKey, Refusal> {
-        let can_administer = |key: &ApiKey| key.allows_on_some(Action::Cluster);
-        let mut others = self.records.api_keys.iter().filter(|(other, _)| **other != id.0);
-        let is_last = !others.any(|(_, key)| can_administer(key));
-        // Without any key the cluster would be open to whoever comes first.
-        if is_last && self.records.api_keys.get(&id.0).is_some_and(|key| can_administer(key)) {
+    /// Revokes a key. With the time, the record stays as a tombstone, so that a node without a
+    /// quorum can tell a revoked key from one that it has not heard of yet.
+    fn revoke_key(&mut self, id: KeyId, now_ms: Option<u64>) -> Result<ApiKey, Refusal> {
+        let keys = &mut self.records.api_keys;
+        let key = keys.get(&id.0).filter(|key| !key.is_revoked()).ok_or(Refusal::KeyNotFound)?;
+        let is_successor = |other: &ApiKey| {
+            other.id != id
+                && other.allows_on_some(Action::Cluster)
+                && !now_ms.is_some_and(|now_ms| other.has_ended(now_ms))
+        };
+        if key.allows_on_some(Action::Cluster) && !keys.values().any(|other| is_successor(other)) {
             return Err(Refusal::LastAdministrator);
         }
-        let key = self.records.api_keys.remove(&id.0).ok_or(Refusal::KeyNotFound)?;
-        let revoked = (*key).clone();
-        self.records.changes.remove(RecordKey::ApiKey(id.0), key);
+
+        let revoked = (**key).clone();
+        if let (Some(_), Some(key)) = (now_ms, keys.get_mut(&id.0)) {
+            let key = self.records.changes.edit(RecordKey::ApiKey(id.0), key);
+            (key.expires_at_ms, key.scopes) = (Some(0), Arc::default());
+        } else if let Some(key) = keys.remove(&id.0) {
+            self.records.changes.remove(RecordKey::ApiKey(id.0), key);
+        }
         Ok(revoked)
     }
 }

@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use crate::caps;
 use crate::collections::paged::Paged;
-use crate::limit::Counter;
+use crate::lease::access::Legacy;
+use crate::limit::{Counter, HeldCost};
 use crate::model::command::Condition;
 use crate::model::event::EventKind;
+use crate::model::feedback::FeedbackSpec;
+use crate::model::level::Level;
 use crate::model::name::{LimitName, RequestId, ResourceName};
-use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};
+use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::{Cost, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
@@ -22,31 +25,26 @@ use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::{Entry, State};
 
 impl State {
-    /// The answer this request got before, or that its id stands for something else.
-    pub(crate) fn answered(
+    /// Runs a change at most once per request id. A retry gets the first response; a refused
+    /// change is not retained.
+    pub(crate) fn once(
         &mut self,
-        request: &RequestId,
+        entry: &mut Entry,
+        request: RequestId,
         body: u64,
-    ) -> Result<Option<Outcome>, InvariantViolation> {
-        let answer = match self.recall(request)? {
-            None => return Ok(None),
+        change: impl FnOnce(&mut Self, &mut Entry) -> Outcome,
+    ) -> Outcome {
+        match self.recall(&request)? {
+            None => change(self, entry).map(|reply| self.remember(entry, request, body, reply)),
             Some(Remembered::Change(id)) => match self.records.remembered.get(id) {
                 Some(remembered) if remembered.body == body => Ok(remembered.reply.clone()),
                 Some(_) | None => Err(Refusal::IdempotencyConflict),
             },
             Some(Remembered::Lease(_)) => Err(Refusal::IdempotencyConflict),
-        };
-        Ok(Some(answer))
+        }
     }
 
-    pub(crate) fn remember(
-        &mut self,
-        entry: &Entry,
-        request: RequestId,
-        body: u64,
-        reply: Reply,
-    ) -> Reply {
-        debug_assert!(self.find_request(&request).is_none(), "a request has one answer");
+    fn remember(&mut self, entry: &Entry, request: RequestId, body: u64, reply: Reply) -> Reply {
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.requests_remembered += 1;
         let id = meta.requests_remembered;
@@ -54,7 +52,13 @@ impl State {
         let request_hash = self.indexes.requests.hash(request.as_str());
         self.indexes.requests.insert(request_hash, Remembered::Change(id).number());
         self.indexes.remembered_bytes += caps::REMEMBERED_CHANGE_BYTES;
-        let remembered = RememberedRequest { request, body, at: entry.now, reply: reply.clone() };
+        let remembered = RememberedRequest {
+            request,
+            body,
+            at: entry.now,
+            reply: reply.clone(),
+            renewed: false,
+        };
         self.records
             .remembered
             .insert(id, self.records.changes.create(RecordKey::RememberedRequest(id), remembered));
@@ -95,6 +99,7 @@ impl State {
             limits: BTreeMap::new(),
             queue: QueueSpec::default(),
             lease: LeaseSpec::default(),
+            feedback: FeedbackSpec::default(),
         };
         let record = ResourceRecord {
             name: name.clone(),
@@ -105,6 +110,7 @@ impl State {
             limits_made: 0,
             sweep: None,
             deleted: false,
+            pause: None,
         };
         self.indexes.name_index.insert(self.indexes.name_index.hash(name.as_str()), id);
         self.indexes.names.insert(name, id);
@@ -120,15 +126,30 @@ impl State {
         entry: &mut Entry,
         id: u64,
         spec: ResourceSpec,
+    ) -> Result<(), Refusal> {
+        self.with_resource(entry, id, Legacy::Skips, |state, entry| {
+            entry.settle_on_exit = true;
+            Ok(state.replace_spec(entry, id, spec)?)
+        })
+    }
+
+    fn replace_spec(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        spec: ResourceSpec,
     ) -> Result<(), InvariantViolation> {
+        let level = self.level();
         let spec = self.specs.share(Arc::new(spec));
         let Some(resource) = self.records.resources.get_mut(id) else {
             return Err(InvariantViolation::new("a resource is changed that is gone"));
         };
+        let has_new_dimensions =
+            resource.has_waiting() && resource.spec.dimensions() != spec.dimensions();
         let Resource { record, live, .. } = resource;
-        let held_cost = |cost: &Cost| held_cost(&live.held, &self.records.leases, cost);
+        let held_cost = |cost: &Cost| held_cost(&live.held, &self.records.leases, cost, level);
         let record = self.records.changes.edit(RecordKey::Resource(id), record);
-        let is_tightened = respec(record, spec, entry.now, &held_cost);
+        let is_tightened = respec(record, spec, entry.now, level, &held_cost);
         record.version += 1;
         record.effective_index = entry.index;
         if is_tightened {
@@ -137,8 +158,15 @@ impl State {
         let version = record.version;
         entry.emit(resource, EventKind::LimitsChanged { version });
 
-        self.reschedule(id);
-        self.settle_now(entry, id)
+        // The queue sums only the dimensions that are counted, so it is rebuilt: O(waiters).
+        if has_new_dimensions {
+            for seq in std::mem::take(&mut resource.live.queue).kept_from(0, 0) {
+                if let Some(lease) = self.records.leases.get(seq) {
+                    resource.push_waiter(seq, lease);
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -147,7 +175,8 @@ fn respec(
     record: &mut ResourceRecord,
     spec: Arc<ResourceSpec>,
     now: LogTime,
-    held_cost: &impl Fn(&Cost) -> u64,
+    level: Level,
+    held_cost: &impl Fn(&Cost) -> HeldCost,
 ) -> bool {
     let mut is_tightened = false;
     let before = std::mem::replace(&mut record.spec, spec);
@@ -159,18 +188,22 @@ fn respec(
         .map(|((name, before), counter)| (name, (before, counter)))
         .collect();
 
-    let mut counter_of = |(name, spec): (&LimitName, &LimitSpec)| match known.remove(name) {
-        Some((before, mut counter)) => {
-            is_tightened |=
-                spec.rule.capacity() < before.rule.capacity() || spec.cost != before.cost;
-            counter.respec(before, spec, now, held_cost);
-            counter
-        }
-        None => {
+    let mut counter_of = |(name, spec): (&LimitName, &LimitSpec)| {
+        // Usage counted under one cost means nothing under another.
+        let carried = known.remove(name).filter(|(before, _)| {
+            before.cost == spec.cost || !spec.rule.is_rate() || !level.bounds_carry_over()
+        });
+        let Some((before, mut counter)) = carried else {
             is_tightened = true;
             record.limits_made += 1;
-            Counter::new(record.limits_made, spec, now, held_cost)
+            return Counter::new(record.limits_made, spec, now, held_cost);
+        };
+        is_tightened |= spec.max_cost() < before.max_cost() || spec.cost != before.cost;
+        counter.respec(before, spec, now, held_cost);
+        if level.bounds_carry_over() {
+            counter.cap_backlog(spec.rule);
         }
+        counter
     };
     record.counters = record.spec.limits.iter().map(&mut counter_of).collect();
     is_tightened
@@ -178,12 +211,13 @@ fn respec(
 
 /// The cost that the held leases of a resource have under `cost`, summed up. O(held): for changes
 /// of limits only.
-fn held_cost(held: &BTreeSet<u64>, leases: &Paged<Tracked<LeaseRecord>>, cost: &Cost) -> u64 {
+fn held_cost(
+    held: &BTreeSet<u64>,
+    leases: &Paged<Tracked<LeaseRecord>>,
+    cost: &Cost,
+    level: Level,
+) -> HeldCost {
     let costs = held.iter().filter_map(|seq| leases.get(*seq)).map(|lease| lease.load.cost(cost));
-    costs.fold(0, u64::saturating_add)
-}
-
-/// A resource as the answer to a change shows it.
-pub(crate) fn answer_of(resource: &ResourceRecord) -> Arc<ResourceView> {
-    Arc::new(resource.view())
+    let sum: u128 = costs.map(u128::from).sum();
+    HeldCost(if level.bounds_carry_over() { sum } else { sum.min(u64::MAX.into()) })
 }

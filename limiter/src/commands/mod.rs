@@ -3,20 +3,15 @@
 
 pub(crate) mod acquire;
 pub(crate) mod api_key;
-pub(crate) mod attend;
 pub(crate) mod change;
 pub(crate) mod claim;
-pub(crate) mod delete;
-pub(crate) mod detach;
-pub(crate) mod extend;
-pub(crate) mod keepalive;
-pub(crate) mod patch;
-pub(crate) mod put;
+pub(crate) mod holder;
 pub(crate) mod raise;
-pub(crate) mod release;
+pub(crate) mod resource;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tick;
+pub(crate) mod waiter;
 
 use crate::caps;
 use crate::model::command::{Command, NO_CALL};
@@ -45,6 +40,7 @@ impl State {
     pub fn apply(&mut self, index: u64, stamp: LogTime, commands: Vec<Command>) -> Applied {
         let now = self.records.meta.now.max(stamp);
         if now > self.records.meta.now {
+            self.renew_after_gap(self.records.meta.now, now);
             self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).now = now;
         }
 
@@ -54,6 +50,7 @@ impl State {
             events: Vec::new(),
             work_left: caps::WORK_PER_ENTRY_MAX,
             defects: 0,
+            settle_on_exit: false,
         };
         self.pass_time(&mut entry);
         let outcomes: Vec<_> =
@@ -94,9 +91,13 @@ impl State {
             Command::PutClaimed(put) => self.put_claimed(entry, put),
             Command::RaiseLevel(level) => Ok(self.raise_level(level)),
             Command::Call(call) => self.acquire(entry, call.acquire, call.call),
-            Command::Reattach(attend) => self.attend(entry, attend),
+            Command::Reattach(attend) => self.reattach(entry, attend),
             Command::Detach(detach) => self.detach(entry, &detach),
             Command::ChangeKey(change) => self.change_key(entry, change),
+            Command::Pause(pause) => self.pause(entry, pause),
+            Command::Resume(resume) => self.resume(entry, resume),
+            Command::Cancel(cancel) => self.cancel(entry, &cancel),
+            Command::Recharge(recharge) => self.recharge(entry, recharge),
         }
     }
 }

@@ -61,7 +61,7 @@ fn broken() -> (State, LeaseId) {
 #[test]
 fn what_cannot_be_is_refused_and_counted() {
     let (mut state, held) = broken();
-    let release = Command::Release(Release { lease: held, used: None });
+    let release = Command::Release(Release::new(held, None));
     let released = catch_unwind(AssertUnwindSafe(|| apply(&mut state, 4, release)));
     if cfg!(debug_assertions) {
         assert!(released.is_err(), "the assertion is silent: {released:?}");

@@ -53,7 +53,9 @@ impl State {
 
     /// Settles a resource that nobody asks for; returns what is left of the budget.
     fn visit(&mut self, entry: &mut Entry, id: u64, budget: usize) -> usize {
-        self.settle(entry, id, budget).unwrap_or_else(|defect| {
+        let left = self.settle(entry, id, budget);
+        self.reschedule(id);
+        left.unwrap_or_else(|defect| {
             entry.note(defect);
             budget
         })

@@ -12,10 +12,12 @@
 //! told late. Once another call comes for a lease that is held and claimed, no end counts any more:
 //! either caller may have been told, and works. An attached caller pays nothing for all this.
 
+use crate::caps;
 use crate::lease::transitions::Ending;
 use crate::model::command::NO_CALL;
 use crate::model::outcome::LeaseState;
 use crate::state::defect::InvariantViolation;
+use crate::state::estimate::late_after_ms;
 use crate::state::lease::{Caller, LeaseStage, Presence};
 use crate::state::records::EditLease;
 use crate::state::{Entry, State};
@@ -113,9 +115,16 @@ impl State {
     pub(crate) fn claim_lease(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let caller = Caller { call: NO_CALL, presence: Presence::Attached, claim_until: None };
-        if !lease.is_held() || lease.caller == caller {
+        let may_be_late =
+            late_after_ms(self.records.resource(lease.resource)?, lease, self.level()).is_some();
+        if !lease.is_held() || (lease.caller == caller && !may_be_late) {
             return Ok(());
         }
-        self.edit_live(seq, |lease| lease.caller = caller)
+        self.edit_live(seq, |lease| {
+            lease.caller = caller;
+            if may_be_late {
+                lease.progress.get_or_insert_default().recharges = caps::RECHARGES_MAX;
+            }
+        })
     }
 }

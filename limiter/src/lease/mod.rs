@@ -1,12 +1,17 @@
-//! The life of a lease. `transitions.rs` has its picture and every change of its stage; the other
-//! files say when one is made: when its time is over (`overdue.rs`), when its turn comes
-//! (`settle.rs`), when its caller goes or comes back (`caller.rs`), when it is given back
-//! (`release.rs`), and when it is forgotten (`retention.rs`).
+//! The lifecycle of a lease.
+//!
+//! Commands reach a resource through `access`, and `transitions` makes every change of stage. The
+//! other modules decide when: on a timer (`overdue`), when capacity is free (`settle`), when a
+//! client disconnects or returns (`caller`), on a report (`usage`, `feedback`), on late delivery
+//! (`recharge`), and when an ended lease is evicted (`retention`).
 
+pub(crate) mod access;
 pub(crate) mod caller;
-pub(crate) mod find;
+pub(crate) mod feedback;
 pub(crate) mod overdue;
+pub(crate) mod recharge;
 pub(crate) mod release;
 pub(crate) mod retention;
 pub(crate) mod settle;
 pub(crate) mod transitions;
+pub(crate) mod usage;

@@ -39,11 +39,16 @@ impl State {
                 self.end(entry, seq, Ending::of(LeaseState::Cancelled))?
             }
             LeaseStage::Held(holding)
-                if lease.caller.claim_until.is_some_and(|at| at < holding.deadline) =>
+                if lease.caller.claim_until.is_some_and(|at| {
+                    at < holding.deadline || self.level().refunds_undelivered()
+                }) =>
             {
                 self.lapse(entry, seq)?;
             }
-            LeaseStage::Held(_) => self.end(entry, seq, Ending::of(LeaseState::Expired))?,
+            LeaseStage::Held(_) => {
+                self.abort_deferral(entry, seq)?;
+                self.end(entry, seq, Ending::of(LeaseState::Expired))?;
+            }
             LeaseStage::Ended(_) => {
                 return Err(InvariantViolation::new("an ended lease has a timer"));
             }
@@ -54,7 +59,7 @@ impl State {
 
     /// Ends a lease that nobody has claimed. Nothing was done for it, so its charges are given back
     /// as far as they count.
-    fn lapse(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn lapse(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let LeaseStage::Held(holding) = &lease.stage else {
             return Err(InvariantViolation::new("a lease lapses that is not held"));
@@ -63,15 +68,9 @@ impl State {
         let mut ending = Ending::of(LeaseState::Lapsed);
         let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
         for mut limit in record.limits_mut() {
-            let Some(charge) = holding.charges.iter().find(|charge| charge.id == limit.counter.id)
-            else {
-                continue;
-            };
-            let refunded = limit.give_back(charge, entry.now);
-            debug_assert!(refunded <= charge.amount, "no more is given back than was charged");
-            if refunded > 0 {
-                ending.corrections.refunded.push((limit.name.clone(), refunded));
-            }
+            let Some(charge) = limit.charge_in(&holding.charges) else { continue };
+            let refunded = limit.refund(charge, charge.amount, entry.now);
+            limit.list(refunded, &mut ending.corrections.refunded);
         }
         self.end(entry, seq, ending)
     }

@@ -16,6 +16,75 @@ impl State {
         now: LogTime,
         events: usize,
     ) -> Result<(), InvariantViolation> {
+        if self.level().retains_changes_apart() {
+            let budget = caps::FORGOTTEN_PER_ENTRY_MORE + events;
+            self.evict_changes(now, budget);
+            return self.evict_leases(now, budget);
+        }
+        self.evict_from_shared_budget(now, events)
+    }
+
+    /// Restarts the retention of the changes made just before a gap in the log. They may have been
+    /// committed, and their retries may arrive, only at its end. Each change is renewed once.
+    pub(crate) fn renew_after_gap(&mut self, before: LogTime, now: LogTime) {
+        if now.since_us(before) <= caps::COMMIT_GAP_US || !self.level().retains_changes_apart() {
+            return;
+        }
+        let newest = self.records.meta.requests_remembered;
+        for id in (1..=newest).rev().take(caps::RENEWED_PER_ENTRY_MAX) {
+            let Some(change) = self.records.remembered.get_mut(id) else { return };
+            if change.renewed || before.since_us(change.at) > caps::COMMIT_GAP_US {
+                return;
+            }
+            let change = self.records.changes.edit(RecordKey::RememberedRequest(id), change);
+            (change.at, change.renewed) = (now, true);
+        }
+    }
+
+    fn evict_changes(&mut self, now: LogTime, budget: usize) {
+        for _ in 0..budget {
+            let Some((id, change)) = self.records.remembered.first() else { return };
+            if !is_past(change.at, now) {
+                if self.records.remembered.len() <= caps::REMEMBERED_CHANGES_MAX {
+                    return;
+                }
+                self.count_early_eviction();
+            }
+            self.forget_change(id);
+        }
+    }
+
+    fn evict_leases(&mut self, now: LogTime, budget: usize) -> Result<(), InvariantViolation> {
+        let of_changes = caps::REMEMBERED_CHANGE_BYTES * self.records.remembered.len() as u64;
+        for _ in 0..budget {
+            let Some((at, seq)) = self.indexes.ended.first() else { break };
+            if !is_past(at, now) {
+                let is_large =
+                    self.indexes.remembered_bytes > caps::REMEMBERED_BYTES_MAX + of_changes;
+                if !is_large && self.indexes.ended.len() <= caps::REMEMBERED_MAX {
+                    break;
+                }
+                if is_large && self.strip_oldest()? {
+                    continue;
+                }
+                self.count_early_eviction();
+            }
+            self.indexes.ended.pop_first();
+            self.forget(seq)?;
+        }
+        Ok(())
+    }
+
+    fn count_early_eviction(&mut self) {
+        self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).forgotten_early += 1;
+    }
+
+    /// The rule of levels 1 to 3, where leases and changes compete for one budget.
+    fn evict_from_shared_budget(
+        &mut self,
+        now: LogTime,
+        events: usize,
+    ) -> Result<(), InvariantViolation> {
         let bounds_bytes = self.level().bounds_bytes();
         let more = if bounds_bytes {
             caps::FORGOTTEN_PER_ENTRY_MORE
@@ -24,7 +93,7 @@ impl State {
         };
         for _ in 0..more + events {
             let Some((at, oldest)) = self.oldest_remembered() else { return Ok(()) };
-            let is_past = at.after_us(caps::REMEMBERED_US_MIN) <= now;
+            let is_past = is_past(at, now);
             let is_large =
                 bounds_bytes && self.indexes.remembered_bytes > caps::REMEMBERED_BYTES_MAX;
             let remembered = self.indexes.ended.len() + self.records.remembered.len();
@@ -36,10 +105,7 @@ impl State {
                 if is_large && self.strip_oldest()? {
                     continue;
                 }
-                self.records
-                    .changes
-                    .edit(RecordKey::Meta, &mut self.records.meta)
-                    .forgotten_early += 1;
+                self.count_early_eviction();
             }
             match oldest {
                 Remembered::Lease(seq) => {
@@ -92,4 +158,9 @@ impl State {
         self.records.changes.edit(RecordKey::Lease(seq), lease).metadata.clear();
         Ok(true)
     }
+}
+
+/// Returns true if the retention that began at `since` is over.
+fn is_past(since: LogTime, now: LogTime) -> bool {
+    since.after_us(caps::REMEMBERED_US_MIN) <= now
 }

@@ -1,8 +1,8 @@
 //! Settles a resource: ends what is overdue in it, ends what has become impossible, and grants its
 //! queue what fits. Bounded work at a time; what is left over follows in later entries.
 
-use crate::caps;
 use crate::lease::transitions::Ending;
+use crate::model::event::EventKind;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::state::defect::InvariantViolation;
 use crate::state::lease::Presence;
@@ -10,32 +10,6 @@ use crate::state::records::RecordKey;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Does what is due in one resource, before a command in it is decided.
-    pub(crate) fn settle_due(
-        &mut self,
-        entry: &mut Entry,
-        id: u64,
-    ) -> Result<(), InvariantViolation> {
-        if self.records.resources.get(id).is_some_and(|resource| resource.is_due(entry.now)) {
-            self.settle_now(entry, id)?;
-        }
-        Ok(())
-    }
-
-    /// Does what is due in one resource for the sake of a command, and grants its queue what fits.
-    pub(crate) fn settle_now(
-        &mut self,
-        entry: &mut Entry,
-        id: u64,
-    ) -> Result<(), InvariantViolation> {
-        if self.level().shares_work() {
-            entry.work_left = self.settle(entry, id, entry.work_left)?;
-        } else {
-            self.settle(entry, id, caps::WORK_PER_COMMAND_MAX)?;
-        }
-        Ok(())
-    }
-
     /// Does what is due in one resource, and grants its queue what fits; returns what is left of
     /// the budget. A resource that is gone has nothing to settle.
     pub(crate) fn settle(
@@ -48,19 +22,30 @@ impl State {
         if resource.deleted {
             return self.dissolve(entry, id, budget);
         }
-        let was_due = resource.is_due(entry.now);
-        if resource.live.queue.is_empty() && !was_due {
+        if resource.live.queue.is_empty()
+            && resource.live.deferred.is_empty()
+            && !resource.is_due(entry.now)
+        {
             return Ok(budget);
         }
 
+        self.end_pause(entry, id);
         let mut left = self.expire(entry, id, budget)?;
         left = self.sweep(entry, id, left)?;
-        left = self.grant_queue(entry, id, left)?;
-        debug_assert!(left <= budget, "work does not pay");
-        if left != budget || was_due {
-            self.reschedule(id);
+        left = self.recharge_deferred(entry, id, left)?;
+        self.grant_queue(entry, id, left)
+    }
+
+    /// Reports the end of a pause that has run out.
+    fn end_pause(&mut self, entry: &mut Entry, id: u64) {
+        if let Some(resource) = self.records.resources.get_mut(id)
+            && resource.resumes_at().is_some_and(|at| at <= entry.now)
+        {
+            let record = self.records.changes.edit(RecordKey::Resource(id), &mut resource.record);
+            let pause = record.pause.get_or_insert_default();
+            (pause.is_active, pause.reason) = (false, None);
+            entry.emit(resource, EventKind::Resumed);
         }
-        Ok(left)
     }
 
     fn expire(
@@ -123,7 +108,8 @@ impl State {
         let level = self.level();
         while budget > 0 {
             let resource = self.records.resource(id)?;
-            let Some(seq) = resource.live.queue.head() else { break };
+            let head = resource.live.queue.head();
+            let Some(seq) = head.filter(|_| resource.live.deferred.is_empty()) else { break };
             let lease = self.records.lease(seq)?;
             if lease.caller.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {
                 self.pass_over(seq)?;
@@ -166,8 +152,6 @@ impl State {
             }
             budget -= 1;
         }
-
-        self.reschedule(id);
         Ok(budget)
     }
 

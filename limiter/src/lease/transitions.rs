@@ -38,12 +38,14 @@ pub(crate) struct Ending {
     pub state: LeaseState,
     pub refusal: Option<Box<Refusal>>,
     pub corrections: Corrections,
+    /// The scalar usage reported by the release.
+    pub used: Option<u64>,
 }
 
 impl Ending {
     /// An end that is told by its state alone.
     pub fn of(state: LeaseState) -> Self {
-        Self { state, refusal: None, corrections: Corrections::default() }
+        Self { state, refusal: None, corrections: Corrections::default(), used: None }
     }
 
     /// An end that the server makes, and why.
@@ -92,6 +94,7 @@ impl State {
                 alive_until: entry.now.after_us(caps::KEEPALIVE_US),
             },
             caller: Caller::of_call(call),
+            progress: None,
         };
         let request_hash = self.indexes.requests.hash(lease.request.as_str());
         self.indexes.requests.insert(request_hash, Remembered::Lease(seq).number());
@@ -114,7 +117,7 @@ impl State {
         debug_assert!(!resource.live.queue.keeps(lease.priority, seq), "it joins the queue once");
 
         let load = lease.load.total();
-        resource.live.queue.push(lease.priority, seq, load);
+        resource.push_waiter(seq, lease);
         resource.live.timers.extend(lease.timer().map(|at| (at, seq)));
         let (lease, priority) = (LeaseId { seq, tag: lease.tag }, lease.priority);
         entry.emit(resource, EventKind::Queued { lease, load, priority });
@@ -163,6 +166,9 @@ impl State {
             .limits_mut()
             .map(|mut limit| limit.charge(limit.cost(&lease.load), entry.now))
             .collect();
+        if level.bounds_carry_over() {
+            lease.ttl_ms = lease.ttl_ms.min(record.spec.lease.max_ttl_ms);
+        }
         let deadline = entry.now.after_ms(lease.ttl_ms);
         lease.stage = LeaseStage::Held(Holding {
             fencing_token,
@@ -256,6 +262,7 @@ impl State {
             LeaseStage::Held(holding) => {
                 let was_there = resource.live.held.remove(&seq);
                 debug_assert!(was_there, "a held lease is listed");
+                resource.live.deferred.remove(&seq);
                 let record =
                     changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
@@ -278,6 +285,10 @@ impl State {
             corrections: corrections.clone(),
         });
         lease.caller = Caller::default();
+        let used = ending.used.or_else(|| lease.progress.as_ref()?.usage.total);
+        if state != LeaseState::Expired {
+            lease.progress = None;
+        }
         debug_assert!(lease.timer().is_none(), "time does nothing to an ended lease");
         self.indexes.remembered_bytes += lease.remembered_bytes();
         self.indexes.ended.push(entry.now, seq);
@@ -289,6 +300,7 @@ impl State {
             state,
             rejection,
             corrections,
+            used,
         };
         entry.emit(resource, ended);
         Ok(())
@@ -313,6 +325,7 @@ impl State {
             "the holders of a resource that is there are not forgotten"
         );
         resource.live.held.remove(&seq);
+        resource.live.deferred.remove(&seq);
         lease.timer().map(|at| resource.live.timers.remove(&(at, seq)));
         resource.live.tidy();
         self.remove_lease(seq);

@@ -109,6 +109,22 @@ impl Bucket {
         amount
     }
 
+    /// Refunds up to `amount` from the backlog, whichever charges it consists of. Returns the units
+    /// refunded.
+    pub fn refill(&mut self, rates: BucketRates, amount: u64, now: LogTime) -> u64 {
+        self.drain(rates, now);
+        let backlog = (self.tail - self.head) / u128::from(rates.window_us.max(1));
+        let amount = amount.min(u64::try_from(backlog).unwrap_or(u64::MAX));
+        self.head += rates.scaled(amount);
+        amount
+    }
+
+    /// Drops the backlog beyond `burst + quota`, the most that debts can reach.
+    pub fn cap_backlog(&mut self, rates: BucketRates) {
+        let most = rates.scaled(rates.burst) + rates.scaled(rates.quota);
+        self.head = self.tail.saturating_sub(most).max(self.head);
+    }
+
     /// Charges up to `amount` of debt, as long as no more than a burst and a quota is owed; returns
     /// how much.
     pub fn debit(&mut self, rates: BucketRates, amount: u64, now: LogTime) -> u64 {

@@ -43,7 +43,19 @@ pub(crate) struct Limit<'a, C = &'a Counter> {
 pub(crate) enum Usage {
     Bucket(Bucket),
     Window(Window),
-    Concurrency(u64),
+    Concurrency(HeldCost),
+}
+
+/// The total cost of the held leases, which can exceed 64 bits after a change of `cost`. Postcard
+/// encodes it like the `u64` of earlier releases. Packed to keep counters small.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[repr(Rust, packed(8))]
+pub(crate) struct HeldCost(pub u128);
+
+impl HeldCost {
+    fn fits(self, cost: u128, rule: Rule) -> bool {
+        self.0.saturating_add(cost) <= u128::from(rule.quota())
+    }
 }
 
 /// What one lease was charged under one rate.
@@ -55,6 +67,13 @@ pub(crate) struct Charge {
     pub amount: u64,
     /// Where the charge lies in its limit's state; zero for concurrency.
     pub mark: u128,
+}
+
+impl Charge {
+    /// Prevents any further refund of this charge.
+    pub fn close(&mut self) {
+        self.epoch = self.epoch.wrapping_sub(1);
+    }
 }
 
 /// When a cost fits.
@@ -83,7 +102,7 @@ impl Usage {
         match rule {
             Rule::TokenBucket { .. } => Self::Bucket(Bucket::holding(bucket_rates(rule), 0, now)),
             Rule::SlidingWindow { .. } => Self::Window(Window::default()),
-            Rule::Concurrency { .. } => Self::Concurrency(0),
+            Rule::Concurrency { .. } => Self::Concurrency(HeldCost(0)),
         }
     }
 
@@ -91,7 +110,7 @@ impl Usage {
         match self {
             Self::Bucket(bucket) => bucket.used(bucket_rates(rule), now),
             Self::Window(window) => window.used(window_rates(rule), now),
-            Self::Concurrency(used) => *used,
+            Self::Concurrency(held) => u64::try_from(held.0).unwrap_or(u64::MAX),
         }
     }
 }
@@ -99,7 +118,12 @@ impl Usage {
 impl Counter {
     /// Of a limit under which nothing is in use. `held` sums what the held leases cost under it, if
     /// it is concurrency.
-    pub fn new(id: u32, spec: &LimitSpec, now: LogTime, held: impl FnOnce(&Cost) -> u64) -> Self {
+    pub fn new(
+        id: u32,
+        spec: &LimitSpec,
+        now: LogTime,
+        held: impl FnOnce(&Cost) -> HeldCost,
+    ) -> Self {
         let usage = match spec.rule {
             Rule::Concurrency { .. } => Usage::Concurrency(held(&spec.cost)),
             Rule::TokenBucket { .. } | Rule::SlidingWindow { .. } => Usage::empty(spec.rule, now),
@@ -115,7 +139,7 @@ impl Counter {
         before: &LimitSpec,
         spec: &LimitSpec,
         now: LogTime,
-        held: impl FnOnce(&Cost) -> u64,
+        held: impl FnOnce(&Cost) -> HeldCost,
     ) {
         let (old, new) = (before.rule, spec.rule);
         if let Usage::Bucket(bucket) = &mut self.usage {
@@ -152,6 +176,13 @@ impl Counter {
             self.epoch = self.epoch.wrapping_add(1);
         }
     }
+
+    /// Drops the usage that a token bucket could not have accumulated under `rule`.
+    pub fn cap_backlog(&mut self, rule: Rule) {
+        if let Usage::Bucket(bucket) = &mut self.usage {
+            bucket.cap_backlog(bucket_rates(rule));
+        }
+    }
 }
 
 impl<C: Deref<Target = Counter>> Limit<'_, C> {
@@ -166,6 +197,8 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         let cost = self.cost(load);
         if cost == 0 && level.gates_empty_loads() && load.mentions(&self.spec.cost) {
             1
+        } else if self.spec.overdraft {
+            cost.min(self.spec.rule.capacity())
         } else {
             cost
         }
@@ -177,7 +210,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             || match &self.counter.usage {
                 Usage::Bucket(bucket) => bucket.fits(bucket_rates(self.spec.rule), cost, now),
                 Usage::Window(window) => window.fits(window_rates(self.spec.rule), cost, now),
-                Usage::Concurrency(used) => used.saturating_add(cost) <= self.spec.rule.quota(),
+                Usage::Concurrency(held) => held.fits(cost.into(), self.spec.rule),
             }
     }
 
@@ -189,7 +222,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         match &self.counter.usage {
             Usage::Bucket(bucket) => Fit::At(bucket.fits_at(bucket_rates(self.spec.rule), cost)),
             Usage::Window(window) => Fit::At(window.fits_at(window_rates(self.spec.rule), cost)),
-            Usage::Concurrency(used) if used.saturating_add(cost) <= self.spec.rule.quota() => {
+            Usage::Concurrency(held) if held.fits(cost.into(), self.spec.rule) => {
                 Fit::At(LogTime(0))
             }
             Usage::Concurrency(_) => Fit::OnRelease,
@@ -206,20 +239,19 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             Usage::Window(window) => {
                 Some(window.fits_in_us(window_rates(self.spec.rule), amount, now))
             }
-            Usage::Concurrency(used) => (u128::from(*used).saturating_add(amount)
-                <= u128::from(self.spec.rule.quota()))
-            .then_some(0),
+            Usage::Concurrency(held) => held.fits(amount, self.spec.rule).then_some(0),
         }
     }
 
-    /// What `used` says was really used under this limit; `None` when it says nothing about it.
-    pub fn really_used(&self, used: &Load) -> Option<u64> {
-        if !self.spec.rule.is_rate() {
-            return None;
-        }
-        match (&self.spec.cost, used) {
-            (Cost::One, _) | (Cost::Dimension(_), Load::Scalar(_)) => None,
-            (Cost::Load, _) | (Cost::Dimension(_), Load::Map(_)) => Some(self.cost(used)),
+    /// Finds this limit's charge among those of a lease. A limit added after the grant has none.
+    pub fn charge_in<'c>(&self, charges: &'c [Charge]) -> Option<&'c Charge> {
+        charges.iter().find(|charge| charge.id == self.counter.id)
+    }
+
+    /// Appends this limit's name and `units` to a list of corrections, unless `units` is 0.
+    pub fn list(&self, units: u64, corrections: &mut Vec<(LimitName, u64)>) {
+        if units > 0 {
+            corrections.push((self.name.clone(), units));
         }
     }
 
@@ -237,6 +269,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             capacity: rule.capacity(),
             quota: rule.quota(),
             window_ms: rule.window_ms(),
+            cost: self.spec.cost.clone(),
             used,
             remaining: rule.capacity().saturating_sub(used),
             next_in_ms: next_us.map(|us| us.div_ceil(1000)),
@@ -250,8 +283,8 @@ impl Limit<'_, &mut Counter> {
         let mark = match &mut self.counter.usage {
             Usage::Bucket(bucket) => bucket.charge(bucket_rates(rule), amount, now),
             Usage::Window(window) => window.charge(window_rates(rule), amount, now),
-            Usage::Concurrency(used) => {
-                *used = used.saturating_add(amount);
+            Usage::Concurrency(held) => {
+                *held = HeldCost(held.0.saturating_add(amount.into()));
                 0
             }
         };
@@ -264,57 +297,60 @@ impl Limit<'_, &mut Counter> {
         }
     }
 
-    /// Gives back all of a charge that is still counted, since nothing was done for it; returns how
-    /// much.
-    pub fn give_back(&mut self, charge: &Charge, now: LogTime) -> u64 {
+    /// Refunds up to `amount` of a charge, as far as it still counts. Returns the units refunded.
+    pub fn refund(&mut self, charge: &Charge, amount: u64, now: LogTime) -> u64 {
         if charge.epoch != self.counter.epoch {
             return 0;
         }
         let rule = self.spec.rule;
         match &mut self.counter.usage {
             Usage::Bucket(b) => {
-                b.refund(bucket_rates(rule), charge.amount, charge.mark, charge.amount, now)
+                b.refund(bucket_rates(rule), charge.amount, charge.mark, amount, now)
             }
-            Usage::Window(w) => w.refund(window_rates(rule), charge.mark, charge.amount, now),
+            Usage::Window(w) => w.refund(window_rates(rule), charge.mark, amount, now),
             Usage::Concurrency(_) => 0,
         }
     }
 
-    /// Frees the concurrency that a held lease of this load holds. Rates are left alone.
-    pub fn free(&mut self, load: &Load) {
-        let cost = self.cost(load);
-        if let Usage::Concurrency(used) = &mut self.counter.usage {
-            *used = used.saturating_sub(cost);
+    /// Refunds the unused part of a charge if `true_up` allows it. Returns the units refunded.
+    pub fn refund_unused(&mut self, charge: &Charge, unused: u64, now: LogTime) -> u64 {
+        if self.spec.true_up != TrueUp::Both || charge.epoch != self.counter.epoch {
+            return 0;
+        }
+        if let (true, Usage::Bucket(bucket)) = (self.spec.overdraft, &mut self.counter.usage) {
+            return bucket.refill(bucket_rates(self.spec.rule), unused, now);
+        }
+        self.refund(charge, unused, now)
+    }
+
+    /// Charges a rate limit even if the amount does not fit, up to the cap on debt. Returns the
+    /// units charged.
+    pub fn debit(&mut self, amount: u64, now: LogTime) -> u64 {
+        let rule = self.spec.rule;
+        match &mut self.counter.usage {
+            Usage::Bucket(bucket) => bucket.debit(bucket_rates(rule), amount, now),
+            Usage::Window(window) => window.debit(window_rates(rule), amount, now),
+            Usage::Concurrency(_) => 0,
         }
     }
 
-    /// Corrects a charge to what was really used. Returns what was given back and what was charged
-    /// on top.
-    pub fn true_up(&mut self, charge: &Charge, really: u64, now: LogTime) -> (u64, u64) {
-        let (rule, policy) = (self.spec.rule, self.spec.true_up);
-        let less = charge.amount.saturating_sub(really);
-        let more = really.saturating_sub(charge.amount);
-
-        if less > 0 && policy == TrueUp::Both && charge.epoch == self.counter.epoch {
-            let back = match &mut self.counter.usage {
-                Usage::Bucket(b) => {
-                    b.refund(bucket_rates(rule), charge.amount, charge.mark, less, now)
-                }
-                Usage::Window(w) => w.refund(window_rates(rule), charge.mark, less, now),
-                Usage::Concurrency(_) => 0,
-            };
-            return (back, 0);
+    /// Debits the limit until at most `remaining`, less the headroom, is free. That is a debt when
+    /// the headroom is the larger. Returns the units debited.
+    pub fn observe(&mut self, remaining: u64, headroom_percent: u64, now: LogTime) -> u64 {
+        let rule = self.spec.rule;
+        let headroom = rule.quota().saturating_mul(headroom_percent) / 100;
+        let target = rule.capacity().saturating_add(headroom).saturating_sub(remaining);
+        match target.saturating_sub(self.counter.usage.used(rule, now)) {
+            0 => 0,
+            missing => self.debit(missing, now),
         }
+    }
 
-        if more > 0 && policy != TrueUp::None {
-            let owed = match &mut self.counter.usage {
-                Usage::Bucket(bucket) => bucket.debit(bucket_rates(rule), more, now),
-                Usage::Window(window) => window.debit(window_rates(rule), more, now),
-                Usage::Concurrency(_) => 0,
-            };
-            return (0, owed);
+    /// Frees the concurrency that a lease with this load holds. Rate limits are unaffected.
+    pub fn free(&mut self, load: &Load) {
+        let cost = self.cost(load);
+        if let Usage::Concurrency(held) = &mut self.counter.usage {
+            *held = HeldCost(held.0.saturating_sub(cost.into()));
         }
-
-        (0, 0)
     }
 }

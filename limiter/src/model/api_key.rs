@@ -118,6 +118,12 @@ impl ApiKey {
         self.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms)
     }
 
+    /// Returns true for the tombstone of a revoked key, which has expired and allows nothing.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        self.expires_at_ms == Some(0) && self.scopes.is_empty()
+    }
+
     fn patterns(&self, action: Action) -> impl Iterator<Item = &NamePattern> {
         let scopes = self.scopes.iter().filter(move |scope| scope.action == action);
         scopes.flat_map(|scope| &scope.resources)

@@ -6,13 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId, SecretDigest};
+use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FIRST, LEVEL_KEYS};
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS};
 use crate::model::load::Load;
 use crate::model::name::{Placement, RequestId, ResourceName};
-use crate::model::numbers::{Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
-use crate::model::patch::{Patch, ResourcePatch};
+use crate::model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
+use crate::model::patch::ResourcePatch;
 use crate::model::spec::ResourceSpec;
+use crate::model::stored::{Extensible, stored};
 
 /// One command. Deciding it always gives an [`crate::Outcome`]; it cannot fail otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +53,14 @@ pub enum Command {
     Detach(Detach),
     /// Creates, rotates or revokes an API key.
     ChangeKey(ChangeKey),
+    /// Stops granting leases of a resource.
+    Pause(Pause),
+    /// Ends the pause of a resource.
+    Resume(Resume),
+    /// Ends leases that no client is using.
+    Cancel(Cancel),
+    /// Charges a late grant again.
+    Recharge(Recharge),
 }
 
 impl Command {
@@ -70,12 +80,17 @@ impl Command {
     pub fn validate(&self) -> Result<(), OutOfBounds> {
         match self {
             Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.validate(),
-            Self::Release(Release { used: Some(used), .. }) => {
-                used.validate().map_err(|bad| OutOfBounds(format!("used: {bad}")))
+            Self::Release(Release { used, feedback, .. }) => {
+                validate_report(used.as_ref(), feedback)
             }
-            Self::Extend(Extend { ttl_ms: Some(ttl_ms), .. }) => ttl_ms.check(),
-            Self::Release(_)
-            | Self::Extend(_)
+            Self::Extend(Extend { ttl_ms, used, feedback, .. }) => {
+                ttl_ms.map_or(Ok(()), TtlMs::check)?;
+                validate_report(used.as_ref(), feedback)
+            }
+            Self::Pause(pause) => pause.validate(),
+            Self::Resume(_)
+            | Self::Cancel(_)
+            | Self::Recharge(_)
             | Self::PutResource(_)
             | Self::PutClaimed(_)
             | Self::PatchResource(_)
@@ -93,18 +108,13 @@ impl Command {
     }
 
     fn level_of_form(&self) -> u32 {
-        let of_queue = |claims: bool| if claims { LEVEL_CALLERS } else { LEVEL_FIRST };
         match self {
-            Self::PutResource(put) | Self::PutClaimed(PutClaimed { put, .. }) => {
-                of_queue(put.spec.queue.claim_ms != caps::CLAIM_MS_DEFAULT)
-            }
-            Self::PatchResource(patch) => of_queue(
-                matches!(&patch.patch.queue, Patch::Set(queue) if queue.claim_ms != Patch::Keep),
-            ),
+            Self::PutResource(put) | Self::PutClaimed(PutClaimed { put, .. }) => put.spec.level(),
+            Self::PatchResource(patch) => patch.patch.level(),
+            Self::Release(release) => release.extension_level(),
+            Self::Extend(extend) => extend.extension_level(),
             Self::DeleteResource(_)
             | Self::Acquire(_)
-            | Self::Release(_)
-            | Self::Extend(_)
             | Self::Keepalive(_)
             | Self::Tick
             | Self::Claim(_)
@@ -112,6 +122,13 @@ impl Command {
             | Self::Fence(_)
             | Self::RaiseLevel(_) => LEVEL_FIRST,
             Self::Call(_) | Self::Reattach(_) | Self::Detach(_) => LEVEL_CALLERS,
+            Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Cancel(_)
+            | Self::Recharge(_)
+            | Self::ChangeKey(ChangeKey { change: KeyChange::RevokeAt { .. }, .. }) => {
+                LEVEL_FEEDBACK
+            }
             Self::ChangeKey(_) => LEVEL_KEYS,
         }
     }
@@ -128,7 +145,11 @@ impl Command {
             Self::Claim(claim) => Some(&claim.resource),
             Self::Unclaim(unclaim) => Some(&unclaim.resource),
             Self::Fence(fence) => Some(&fence.resource),
+            Self::Pause(pause) => Some(&pause.resource),
+            Self::Resume(resume) => Some(&resume.resource),
             Self::Release(_)
+            | Self::Cancel(_)
+            | Self::Recharge(_)
             | Self::Extend(_)
             | Self::Keepalive(_)
             | Self::Tick
@@ -138,6 +159,11 @@ impl Command {
             | Self::ChangeKey(_) => None,
         }
     }
+}
+
+fn validate_report(used: Option<&Load>, feedback: &Feedback) -> Result<(), OutOfBounds> {
+    used.map_or(Ok(()), Load::validate).map_err(|bad| OutOfBounds(format!("used: {bad}")))?;
+    feedback.validate()
 }
 
 /// Which version of a resource a change is meant for.
@@ -222,23 +248,99 @@ impl Acquire {
     }
 }
 
-/// Ends a held lease, or gives a place in the queue up.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Ends a held lease, or cancels a waiting one.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {
-    /// Which lease.
+    /// The lease.
     pub lease: LeaseId,
-    /// What was really used; `None` leaves the charge as it is.
+    /// The actual usage; `None` keeps the charges.
     pub used: Option<Load>,
+    /// The provider's response.
+    pub feedback: Feedback,
+}
+stored!(Release: [lease] used [] { 1: feedback since LEVEL_FEEDBACK });
+
+impl Release {
+    /// A release without feedback.
+    #[must_use]
+    pub fn new(lease: LeaseId, used: Option<Load>) -> Self {
+        Self { lease, used, feedback: Feedback::default() }
+    }
 }
 
-/// Gives a held lease a new deadline.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// Sets a new deadline for a held lease, or reports on its progress.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Extend {
-    /// Which lease.
+    /// The lease.
     pub lease: LeaseId,
-    /// From now, 1 ms to 31 days, lowered to the resource's `max_ttl_ms`; `None` is the resource's
-    /// default.
+    /// The new TTL from now, capped at `max_ttl_ms`. `None` keeps the deadline if the command
+    /// reports anything, and means the resource's default TTL otherwise.
     pub ttl_ms: Option<TtlMs>,
+    /// The usage so far, as a running total.
+    pub used: Option<Load>,
+    /// The provider's response.
+    pub feedback: Feedback,
+}
+stored!(Extend: [lease] ttl_ms [] { 1: used since LEVEL_FEEDBACK, 2: feedback since LEVEL_FEEDBACK });
+
+impl Extend {
+    /// An extend that reports nothing.
+    #[must_use]
+    pub fn new(lease: LeaseId, ttl_ms: Option<TtlMs>) -> Self {
+        Self { lease, ttl_ms, used: None, feedback: Feedback::default() }
+    }
+
+    pub(crate) fn keeps_deadline(&self) -> bool {
+        let Feedback { outcome, observed, .. } = &self.feedback;
+        self.ttl_ms.is_none() && (self.used.is_some() || outcome.is_some() || !observed.is_empty())
+    }
+}
+
+/// Stops granting leases of a resource. Replaces an earlier manual pause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pause {
+    /// The idempotency key.
+    pub request: RequestId,
+    /// The resource.
+    pub resource: ResourceName,
+    /// The duration, 1 ms to 31 days; `None` lasts until a resume.
+    pub for_ms: Option<u64>,
+    /// A reason to display, at most 256 bytes.
+    pub reason: Option<String>,
+}
+
+impl Pause {
+    fn validate(&self) -> Result<(), OutOfBounds> {
+        let max = caps::PAUSE_REASON_BYTES_MAX;
+        if self.reason.as_ref().is_some_and(|reason| reason.len() > max) {
+            return Err(OutOfBounds(format!("reason must be at most {max} bytes")));
+        }
+        self.for_ms.map_or(Ok(()), |for_ms| Bounds::DURATION_MS.check("for_ms", for_ms))
+    }
+}
+
+/// Ends the pause of a resource, whatever its cause, and resets the backoff.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resume {
+    /// The idempotency key.
+    pub request: RequestId,
+    /// The resource.
+    pub resource: ResourceName,
+}
+
+/// Cancels waiting leases and lapses unclaimed grants. Other leases are left unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cancel {
+    /// At most 1,000 leases.
+    pub leases: Vec<LeaseId>,
+}
+
+/// Refunds the rate charges of a late grant and charges them again, ahead of the queue. Has no
+/// effect on a lease that is not late (see [`crate::Grant::is_late`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recharge {
+    /// The lease.
+    pub lease: LeaseId,
 }
 
 /// The number of no call: one whose end is not told, or does not count.
@@ -357,4 +459,11 @@ pub enum KeyChange {
     },
     /// Ends it.
     Revoke(KeyId),
+    /// Revokes the key and leaves a tombstone. Expired keys do not count as other administrators.
+    RevokeAt {
+        /// The key.
+        id: KeyId,
+        /// The time of the request, in Unix milliseconds.
+        now_ms: u64,
+    },
 }

@@ -1,5 +1,6 @@
 //! Events: what an applied entry did, for whoever watches the group.
 
+use crate::model::feedback::{PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::name::{LimitName, ResourceName};
 use crate::model::outcome::{LeaseState, Refusal};
@@ -63,6 +64,8 @@ pub enum EventKind {
         rejection: Option<Rejection>,
         /// How its charges were corrected; `None` when they were not.
         corrections: Option<Box<Corrections>>,
+        /// The total usage, if any was reported. Unreported dimensions count as charged.
+        used: Option<u64>,
     },
     /// An acquire was refused and left no lease.
     Refused {
@@ -80,6 +83,46 @@ pub enum EventKind {
     },
     /// The resource was deleted.
     Deleted,
+    /// A lease was debited other than at its end: by a running total, by a release after its
+    /// expiry, or because its deferral was aborted (then the list may be empty).
+    Debited {
+        /// The lease.
+        lease: LeaseId,
+        /// The units by limit.
+        debited: Vec<(LimitName, u64)>,
+    },
+    /// Limits were debited to match what the provider has left.
+    Observed {
+        /// The reporting lease.
+        lease: LeaseId,
+        /// The units by limit.
+        debited: Vec<(LimitName, u64)>,
+    },
+    /// A holder reported that its work failed or was throttled.
+    Reported {
+        /// The reporting lease.
+        lease: LeaseId,
+        /// `Failed` or `Throttled`.
+        outcome: WorkOutcome,
+        /// The delay that the provider asked for.
+        retry_after_ms: Option<u64>,
+    },
+    /// A pause began or changed.
+    Paused(PauseView),
+    /// A pause ran out or was ended by a resume.
+    Resumed,
+    /// A late grant was refunded, and waits to be charged again. The lease keeps its slots.
+    Deferred {
+        /// The lease.
+        lease: LeaseId,
+        /// The units by limit.
+        refunded: Vec<(LimitName, u64)>,
+    },
+    /// A deferred lease was charged its full cost under every rate limit.
+    Recharged {
+        /// The lease.
+        lease: LeaseId,
+    },
 }
 
 /// How the end of a lease corrected its charges: units by limit, without zeros, in name order.
@@ -114,6 +157,8 @@ pub enum Rejection {
     TooManyLeases,
     /// Its resource was deleted.
     ResourceDeleted,
+    /// The resource is paused, and the request does not wait.
+    Paused,
 }
 
 impl Rejection {
@@ -126,6 +171,7 @@ impl Rejection {
             Refusal::DimensionNeeded { .. } => Self::DimensionNeeded,
             Refusal::TooManyLeases => Self::TooManyLeases,
             Refusal::ResourceDeleted => Self::ResourceDeleted,
+            Refusal::Paused { .. } => Self::Paused,
             Refusal::ResourceNotFound
             | Refusal::InvalidResource(_)
             | Refusal::VersionConflict { .. }

@@ -1,11 +1,5 @@
-//! The form in which values are stored and hashed, where it is not simply that of the type.
-//!
-//! The bytes of a value must not change when a type gets a field: records of before have to be
-//! read, hashes of before have to be equal, and replicas of two versions have to agree. So a value
-//! that does not use the new field has the bytes that it always had, and one that does says so
-//! where the old form could say nothing: by a variant that is new, or by a number that
-//! is out of bounds. Each such form of a value in a command is here; those of records are in
-//! `state/forms/`.
+//! Stored forms of the queue settings. They gained `claim_ms` before `stored.rs` existed, and mark
+//! its presence with an impossible `max_waiting`. New fields use [`stored!`](super::stored) instead.
 
 use std::fmt;
 
@@ -15,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::model::patch::{Patch, QueuePatch};
 use crate::model::spec::QueueSpec;
+use crate::model::stored::next;
 
 /// Stands where a number of waiting leases is, which is never so large: the form with a version
 /// follows.
@@ -114,13 +109,6 @@ impl<'de> Visitor<'de> for QueuePatchForm {
             (next(&mut form)?, next(&mut form)?, next(&mut form)?);
         Ok(QueuePatch { max_waiting, max_wait_ms, claim_ms })
     }
-}
-
-/// The next element of a form.
-pub(crate) fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
-    form: &mut A,
-) -> Result<T, A::Error> {
-    form.next_element()?.ok_or_else(|| A::Error::custom("it is cut"))
 }
 
 fn check_version<E: Error>(version: u8) -> Result<(), E> {

@@ -1,86 +1,87 @@
-//! The feature level: which rules a group follows.
+//! Feature levels: the rules that a group follows.
 //!
-//! All replicas must decide alike, whatever version of RateQueue each of them runs. So the rules
-//! are no property of the program but of the state: a number in it, which a command raises once
-//! every member can follow ([`crate::Command::RaiseLevel`]). A rule that is new is asked for by
-//! name here, and nowhere by number.
+//! All replicas must decide alike, whichever version they run. The rules therefore depend on a
+//! replicated number, which [`crate::Command::RaiseLevel`] raises once every member supports it.
+//! Other modules test for a rule by name, never by number.
 //!
-//! | level | brings |
+//! | Level | Adds |
 //! |---|---|
-//! | 1 | all that commit 66656ad did |
-//! | 2 | detached leases and `claim_ms`; a load of 0 is gated; work is bounded per entry, and left-over work waits its turn; an identical put changes nothing; estimates are no part of the state; remembered leases are bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; a name that was given back is remembered for a while |
-//! | 3 | API keys; commands that are forwarded together |
+//! | 1 | The rules of release 66656ad |
+//! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work budget per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
+//! | 3 | API keys; forwarding commands in batches |
+//! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained |
 
 use serde::{Deserialize, Serialize};
 
-/// The level of a group that never raised it.
+/// The level of a group that has never raised it.
 pub const LEVEL_FIRST: u32 = 1;
-
-/// The level that brings callers: calls with a number, looks that say whose a lease is, and
-/// `claim_ms`.
+/// Adds numbered requests, detached leases and `claim_ms`.
 pub const LEVEL_CALLERS: u32 = 2;
-
-/// The level that brings longer names, of more characters.
+/// Adds longer resource names and more characters in them.
 pub const LEVEL_NAMES: u32 = 2;
-
-/// The level that brings API keys.
+/// Adds API keys.
 pub const LEVEL_KEYS: u32 = 3;
-
-/// The level that brings commands which a node forwards together.
+/// Adds forwarding commands in batches.
 pub const LEVEL_BATCH: u32 = 3;
-
-/// The highest level that this version can follow.
-pub const LEVEL_MAX: u32 = LEVEL_KEYS;
+/// Adds usage reports, pauses, provider feedback and recharging.
+pub const LEVEL_FEEDBACK: u32 = 4;
+/// The highest level that this version supports.
+pub const LEVEL_MAX: u32 = LEVEL_FEEDBACK;
 
 /// The feature level of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Level(pub u32);
 
-impl Level {
-    /// A load of 0 is granted only while its limits have a unit free.
-    pub fn gates_empty_loads(self) -> bool {
-        self.0 >= 2
-    }
-
-    /// All commands of an entry share one budget of work, and left-over work does not go first.
-    pub fn shares_work(self) -> bool {
-        self.0 >= 2
-    }
-
-    /// A put that changes nothing makes no version.
-    pub fn keeps_identical(self) -> bool {
-        self.0 >= 2
-    }
-
-    /// Estimates are made when they are shown, and not kept.
-    pub fn keeps_no_estimates(self) -> bool {
-        self.0 >= 2
-    }
-
-    /// What is remembered is bounded in bytes.
-    pub fn bounds_bytes(self) -> bool {
-        self.0 >= 2
-    }
-
-    /// A name that was given back is claimed again only by who knows where it was.
-    pub fn remembers_past_claims(self) -> bool {
-        self.0 >= 2
-    }
-
-    /// A left-over waiting lease of a deleted resource ends as its queue did, whoever ends it.
-    pub fn rejects_left_over(self) -> bool {
-        self.0 >= 2
-    }
+/// Declares a predicate for each rule, true from the given level on.
+macro_rules! rules {
+    ($($(#[$doc:meta])* $rule:ident since $level:literal;)+) => {
+        impl Level {
+            $($(#[$doc])* pub fn $rule(self) -> bool {
+                self.0 >= $level
+            })+
+        }
+    };
 }
 
-/// The record of the level. Not there before it is raised.
+rules! {
+    /// A load of 0 is granted only while its limits have a unit free.
+    gates_empty_loads since 2;
+    /// The commands of an entry share one work budget, and leftover work does not go first.
+    shares_work since 2;
+    /// A put that changes nothing keeps the version.
+    keeps_identical since 2;
+    /// Wait estimates are computed when they are read, and never stored.
+    keeps_no_estimates since 2;
+    /// Retained records are bounded in bytes.
+    bounds_bytes since 2;
+    /// Reserving a recently released name requires the number of its last reservation.
+    remembers_past_claims since 2;
+    /// A leftover waiter of a deleted resource ends as rejected, even if it is released first.
+    rejects_left_over since 2;
+    /// Every command settles its resource on entry and on exit.
+    always_settles since 4;
+    /// An unreported dimension keeps its charge, and an expired lease can still report usage.
+    counts_all_usage since 4;
+    /// The dimensions `input` and `output` match limits on `input_tokens` and `output_tokens`.
+    aliases_dimensions since 4;
+    /// A grant reports its age, and can be recharged when it is delivered late.
+    recharges_late_grants since 4;
+    /// Every grant that no client received ends as lapsed, with a refund.
+    refunds_undelivered since 4;
+    /// A changed resource keeps only the usage and the TTLs that its new settings allow.
+    bounds_carry_over since 4;
+    /// Responses to changes have their own retention budget, counted from the commit.
+    retains_changes_apart since 4;
+}
+
+/// The record of the feature level. Absent until the level is first raised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Features {
     pub(crate) level: u32,
 }
 
 impl Features {
-    /// The level that the group has reached.
+    /// The group's feature level.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.level

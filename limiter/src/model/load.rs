@@ -53,6 +53,35 @@ impl Load {
         }
     }
 
+    /// Renames `input` and `output` to `input_tokens` and `output_tokens` where only the long name
+    /// is known, so that clients need not know which spelling a resource uses.
+    pub(crate) fn aliased(&self, is_known: impl Fn(&str) -> bool) -> Self {
+        let mut load = self.clone();
+        let Self::Map(map) = &mut load else { return load };
+        for (short, long) in [("input", "input_tokens"), ("output", "output_tokens")] {
+            let find = |name: &str| map.keys().find(|key| key.as_str() == name).cloned();
+            if let (Some(from), None) = (find(short), find(long))
+                && is_known(long)
+                && !is_known(short)
+                && let Ok(to) = LimitName::new(long)
+            {
+                let map = Arc::make_mut(map);
+                let units = map.remove(&from);
+                map.extend(units.map(|units| (to, units)));
+            }
+        }
+        load
+    }
+
+    /// The entries of a map; none for a scalar.
+    pub(crate) fn dimensions(&self) -> impl Iterator<Item = (&LimitName, u64)> {
+        let map = match self {
+            Self::Map(map) => Some(map.iter()),
+            Self::Scalar(_) => None,
+        };
+        map.into_iter().flatten().map(|(name, units)| (name, *units))
+    }
+
     /// Whether this load says how much it weighs under a limit that counts `cost`: a dimension that
     /// is missing says nothing.
     #[must_use]

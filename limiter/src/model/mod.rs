@@ -4,6 +4,7 @@
 pub(crate) mod api_key;
 pub(crate) mod command;
 pub(crate) mod event;
+pub(crate) mod feedback;
 pub(crate) mod forms;
 pub(crate) mod lease_id;
 pub(crate) mod level;
@@ -13,4 +14,5 @@ pub(crate) mod numbers;
 pub(crate) mod outcome;
 pub(crate) mod patch;
 pub(crate) mod spec;
+pub(crate) mod stored;
 pub(crate) mod time;

@@ -42,6 +42,17 @@ impl Bounds {
     pub const PRIORITY: Self = Self { min: 0, max: caps::PRIORITY_MAX as u64 };
     /// Bounds of the number of limits of a resource.
     pub const LIMITS: Self = Self { min: 1, max: caps::LIMITS_PER_RESOURCE_MAX as u64 };
+    /// Bounds of `feedback.headroom_percent`.
+    pub const HEADROOM_PERCENT: Self = Self { min: 0, max: 50 };
+
+    /// Checks the value of a field.
+    pub(crate) fn check(self, field: impl fmt::Display, number: u64) -> Result<(), OutOfBounds> {
+        if self.contains(number) {
+            Ok(())
+        } else {
+            Err(OutOfBounds(format!("{field} must be {self}")))
+        }
+    }
 
     /// True when a number is within them.
     #[must_use]

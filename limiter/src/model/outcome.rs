@@ -5,11 +5,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::api_key::ApiKey;
+use crate::model::feedback::PauseView;
 use crate::model::lease_id::LeaseId;
+use crate::model::level::LEVEL_FEEDBACK;
 use crate::model::load::Load;
 use crate::model::name::{LimitName, Placement, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
-use crate::model::spec::{InvalidResource, ResourceSpec};
+use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
 
 /// What a command came to. A refusal is an answer too: the same on every replica, and, but for
@@ -159,6 +162,12 @@ pub enum Refusal {
     /// Without it nobody could change the cluster, or make another key.
     #[error("no other API key may change the cluster")]
     LastAdministrator,
+    /// The resource is paused, and the request does not wait.
+    #[error("the resource is paused")]
+    Paused {
+        /// The rest of the pause, or 60 s if it has no end.
+        retry_after_ms: u64,
+    },
 }
 
 impl From<OutOfBounds> for Refusal {
@@ -217,7 +226,7 @@ impl LeaseState {
 }
 
 /// A resource as it is shown.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceView {
     /// Its name.
     pub name: ResourceName,
@@ -227,7 +236,10 @@ pub struct ResourceView {
     pub version: u64,
     /// The log index from which this version is in effect.
     pub effective_index: u64,
+    /// The active pause, if any.
+    pub paused: Option<PauseView>,
 }
+stored!(ResourceView: [name, spec] version [effective_index] { 1: paused since LEVEL_FEEDBACK });
 
 /// A claim as it is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -295,7 +307,7 @@ pub struct QueuePosition {
 }
 
 /// A grant.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     /// Higher than that of every earlier grant of the group.
     pub fencing_token: u64,
@@ -309,6 +321,33 @@ pub struct Grant {
     pub waited_ms: u64,
     /// The log index at which it was granted.
     pub log_index: u64,
+    /// The time since the grant or its last recharge. Always 0 below level 4.
+    pub granted_ago_ms: u64,
+    /// The age beyond which the lease must be recharged before it is delivered; `None` if never.
+    pub late_after_ms: Option<u64>,
+    /// False below level 4, where older peers could not decode an age.
+    pub has_age: bool,
+}
+stored!(Grant: [] fencing_token [charged, deadline, expires_in_ms, waited_ms, log_index] {
+    1: granted_ago_ms since LEVEL_FEEDBACK,
+    2: late_after_ms since LEVEL_FEEDBACK,
+    3: has_age since LEVEL_FEEDBACK,
+});
+
+impl Grant {
+    /// Accounts for time that has passed since this view was taken.
+    pub fn age_by(&mut self, ms: u64) {
+        self.expires_in_ms = self.expires_in_ms.saturating_sub(ms);
+        if self.has_age {
+            self.granted_ago_ms = self.granted_ago_ms.saturating_add(ms);
+        }
+    }
+
+    /// Returns true if delivering the grant now could exceed a rate limit as the provider sees it.
+    #[must_use]
+    pub fn is_late(&self) -> bool {
+        self.late_after_ms.is_some_and(|margin_ms| self.granted_ago_ms > margin_ms)
+    }
 }
 
 /// The end of a lease.
@@ -348,6 +387,8 @@ pub struct LimitUsage {
     pub quota: u64,
     /// The window, for a rate.
     pub window_ms: Option<u64>,
+    /// The part of a load that the limit counts.
+    pub cost: Cost,
     /// In use now, rounded up.
     pub used: u64,
     /// Free now, rounded down.
@@ -401,6 +442,11 @@ pub struct ResourceUsage {
     pub oldest_wait_ms: u64,
     /// Leases held.
     pub held: u64,
+    /// Waiters that are skipped because their client is away. They count towards `max_waiting`,
+    /// but not towards `queue_depth`.
+    pub skipped: u64,
+    /// The active pause, if any.
+    pub paused: Option<PauseView>,
     /// Each limit, in name order.
     pub limits: Vec<LimitUsage>,
 }

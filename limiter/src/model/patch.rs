@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::{Error, SeqAccess};
 use serde::{Deserialize, Serialize};
 
+use crate::model::feedback::FeedbackSpec;
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK};
 use crate::model::name::LimitName;
 use crate::model::spec::{
     Algorithm, Cost, InvalidResource, Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec, TrueUp,
 };
+use crate::model::stored::{Anchor, Extensible, next, stored};
 
 /// A field of a patch: left alone, back to its default (`null`), or set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +23,17 @@ pub enum Patch<T> {
     Reset,
     /// A value.
     Set(T),
+}
+
+impl<'de, T: Deserialize<'de>> Anchor<'de> for Patch<T> {
+    fn finish<A: SeqAccess<'de>>(tag: u64, rest: &mut A) -> Result<Self, A::Error> {
+        match tag {
+            0 => Ok(Self::Keep),
+            1 => Ok(Self::Reset),
+            2 => next(rest).map(Self::Set),
+            _ => Err(Error::custom("invalid patch tag")),
+        }
+    }
 }
 
 impl<T: Clone> Patch<T> {
@@ -40,7 +55,7 @@ impl<T: Clone> Patch<T> {
 }
 
 /// A change of one limit. On a name that has no limit yet it makes one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of LimitDraft")]
 pub struct LimitPatch {
     pub kind: Patch<Kind>,
@@ -50,6 +65,18 @@ pub struct LimitPatch {
     pub burst: Patch<u64>,
     pub cost: Patch<Cost>,
     pub true_up: Patch<TrueUp>,
+    pub overdraft: Patch<bool>,
+}
+stored!(LimitPatch: [] kind [algorithm, quota, window_ms, burst, cost, true_up] {
+    1: overdraft since LEVEL_FEEDBACK,
+});
+
+/// A change to the feedback settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are those of FeedbackSpec")]
+pub struct FeedbackPatch {
+    pub max_pause_ms: Patch<u64>,
+    pub headroom_percent: Patch<u64>,
 }
 
 /// A change of the queue's bounds. Its stored form is in `model/forms.rs`.
@@ -70,7 +97,7 @@ pub struct LeasePatch {
 }
 
 /// A change of a resource.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResourcePatch {
     /// Limits to change or make; `None` removes one.
     pub limits: BTreeMap<LimitName, Option<LimitPatch>>,
@@ -78,6 +105,18 @@ pub struct ResourcePatch {
     pub queue: Patch<QueuePatch>,
     /// The leases' times; reset puts the defaults back.
     pub lease: Patch<LeasePatch>,
+    /// The feedback settings.
+    pub feedback: Patch<FeedbackPatch>,
+}
+stored!(ResourcePatch: [] limits [queue, lease] { 1: feedback since LEVEL_FEEDBACK });
+
+impl ResourcePatch {
+    /// The feature level needed to decode this patch.
+    pub(crate) fn level(&self) -> u32 {
+        let claims = matches!(&self.queue, Patch::Set(queue) if queue.claim_ms != Patch::Keep);
+        let limits = self.limits.values().flatten().map(Extensible::extension_level);
+        limits.chain(claims.then_some(LEVEL_CALLERS)).fold(self.extension_level(), u32::max)
+    }
 }
 
 impl LimitDraft {
@@ -89,10 +128,12 @@ impl LimitDraft {
             self.window_ms = None;
             self.burst = None;
             self.true_up = None;
+            self.overdraft = None;
         }
 
         if let Patch::Set(Algorithm::SlidingWindow) = patch.algorithm {
             self.burst = None;
+            self.overdraft = None;
         }
 
         patch.kind.apply(&mut self.kind);
@@ -101,8 +142,8 @@ impl LimitDraft {
         patch.window_ms.apply(&mut self.window_ms);
         patch.burst.apply(&mut self.burst);
         patch.cost.apply(&mut self.cost);
-
         patch.true_up.apply(&mut self.true_up);
+        patch.overdraft.apply(&mut self.overdraft);
         self
     }
 }
@@ -151,6 +192,18 @@ impl ResourceSpec {
                     .default_ttl_ms
                     .apply_or_default(&mut next.lease.default_ttl_ms, default.default_ttl_ms);
                 change.max_ttl_ms.apply_or_default(&mut next.lease.max_ttl_ms, default.max_ttl_ms);
+            }
+        }
+
+        match &patch.feedback {
+            Patch::Keep => {}
+            Patch::Reset => next.feedback = FeedbackSpec::default(),
+            Patch::Set(change) => {
+                let (to, default) = (&mut next.feedback, FeedbackSpec::default());
+                change.max_pause_ms.apply_or_default(&mut to.max_pause_ms, default.max_pause_ms);
+                change
+                    .headroom_percent
+                    .apply_or_default(&mut to.headroom_percent, default.headroom_percent);
             }
         }
 

@@ -5,16 +5,21 @@
 //! holes and is the one place that decides what a valid limit is. A replacement, a patch and a file
 //! all pass through it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde::de::SeqAccess;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::model::feedback::FeedbackSpec;
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK};
+use crate::model::load::Load;
 use crate::model::name::LimitName;
 use crate::model::numbers::Bounds;
+use crate::model::stored::{Anchor, Extensible, stored, unit_variant};
 
 /// A resource as its user wrote it, complete and valid.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceSpec {
     /// 1 to 16 limits. An acquire is charged to all of them, or to none.
     pub limits: BTreeMap<LimitName, LimitSpec>,
@@ -22,10 +27,13 @@ pub struct ResourceSpec {
     pub queue: QueueSpec,
     /// The times of its leases.
     pub lease: LeaseSpec,
+    /// The feedback settings.
+    pub feedback: FeedbackSpec,
 }
+stored!(ResourceSpec: [] limits [queue, lease] { 1: feedback since LEVEL_FEEDBACK });
 
 /// One limit, complete and valid.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitSpec {
     /// What is limited, and how.
     pub rule: Rule,
@@ -33,6 +41,25 @@ pub struct LimitSpec {
     pub cost: Cost,
     /// Which corrections a release may make.
     pub true_up: TrueUp,
+    /// Token buckets only: a full bucket grants a cost of up to `quota` and goes into debt, and
+    /// unused units are refunded however long ago they were charged.
+    pub overdraft: bool,
+}
+stored!(LimitSpec: [rule, cost] true_up [] { 1: overdraft since LEVEL_FEEDBACK });
+
+impl LimitSpec {
+    /// The largest cost that can ever be granted.
+    #[must_use]
+    pub fn max_cost(&self) -> u64 {
+        let capacity = self.rule.capacity();
+        if self.overdraft { capacity.max(self.rule.quota()) } else { capacity }
+    }
+}
+
+impl<'de> Anchor<'de> for TrueUp {
+    fn finish<A: SeqAccess<'de>>(tag: u64, _: &mut A) -> Result<Self, A::Error> {
+        unit_variant(tag)
+    }
 }
 
 /// What a limit limits, and how.
@@ -108,6 +135,15 @@ pub enum Cost {
     Load,
     /// Each acquire costs this dimension of its load map.
     Dimension(LimitName),
+}
+
+impl Cost {
+    pub(crate) fn dimension(&self) -> Option<&LimitName> {
+        match self {
+            Self::Dimension(name) => Some(name),
+            Self::One | Self::Load => None,
+        }
+    }
 }
 
 /// Which corrections a release with `used` may make to a rate.
@@ -191,6 +227,8 @@ pub struct LimitDraft {
     pub cost: Option<Cost>,
     /// For rates; both when absent.
     pub true_up: Option<TrueUp>,
+    /// Token buckets only. Defaults to false.
+    pub overdraft: Option<bool>,
 }
 
 /// Why a resource is invalid: the field, and what is allowed there.
@@ -219,6 +257,7 @@ impl From<&LimitSpec> for LimitDraft {
             window_ms: spec.rule.window_ms(),
             cost: Some(spec.cost.clone()),
             true_up: Some(spec.true_up),
+            overdraft: spec.overdraft.then_some(true),
             ..Self::default()
         };
 
@@ -291,8 +330,12 @@ impl LimitDraft {
             }
         };
 
+        let overdraft = self.overdraft.unwrap_or_default();
+        if overdraft && !matches!(rule, Rule::TokenBucket { .. }) {
+            return Err(bad("overdraft", "is only for the algorithm token_bucket"));
+        }
         let cost = self.cost.unwrap_or(if rule.is_rate() { Cost::Load } else { Cost::One });
-        Ok(LimitSpec { rule, cost, true_up: self.true_up.unwrap_or_default() })
+        Ok(LimitSpec { rule, cost, true_up: self.true_up.unwrap_or_default(), overdraft })
     }
 }
 
@@ -310,9 +353,48 @@ impl ResourceSpec {
             .into_iter()
             .map(|(name, draft)| draft.finish(&name).map(|spec| (name, spec)))
             .collect::<Result<_, _>>()?;
-        let spec = Self { limits, queue, lease };
+        let spec = Self { limits, queue, lease, feedback: FeedbackSpec::default() };
         spec.validate()?;
         Ok(spec)
+    }
+
+    /// Replaces the feedback settings.
+    ///
+    /// # Errors
+    /// [`InvalidResource`] if a setting is out of bounds.
+    pub fn with_feedback(self, feedback: FeedbackSpec) -> Result<Self, InvalidResource> {
+        let spec = Self { feedback, ..self };
+        spec.validate().map(|()| spec)
+    }
+
+    /// The feature level needed to decode this spec.
+    pub(crate) fn level(&self) -> u32 {
+        let claims = self.queue.claim_ms != caps::CLAIM_MS_DEFAULT;
+        let limits = self.limits.values().map(Extensible::extension_level);
+        limits.chain(claims.then_some(LEVEL_CALLERS)).fold(self.extension_level(), u32::max)
+    }
+
+    /// The dimensions that the limits count.
+    #[must_use]
+    pub fn dimensions(&self) -> BTreeSet<&LimitName> {
+        self.limits.values().filter_map(|limit| limit.cost.dimension()).collect()
+    }
+
+    /// Returns true if a limit counts this dimension.
+    pub(crate) fn counts(&self, dimension: &str) -> bool {
+        let mut counted = self.limits.values().filter_map(|limit| limit.cost.dimension());
+        counted.any(|name| name.as_str() == dimension)
+    }
+
+    /// Returns true if the resource has dimension limits, yet no limit counts any part of this
+    /// non-empty map. That usually means a misspelled dimension.
+    #[must_use]
+    pub fn ignores(&self, load: &Load) -> bool {
+        let Load::Map(map) = load.aliased(|name| self.counts(name)) else { return false };
+        !map.is_empty()
+            && !self.dimensions().is_empty()
+            && !map.keys().any(|name| self.counts(name.as_str()))
+            && !self.limits.values().any(|limit| limit.cost == Cost::Load)
     }
 
     /// Checks what concerns the resource as a whole; its limits are valid by construction.
@@ -332,6 +414,8 @@ impl ResourceSpec {
             ("queue.max_wait_ms", self.queue.max_wait_ms, Bounds::WAIT_MS),
             ("queue.claim_ms", self.queue.claim_ms, Bounds::CLAIM_MS),
             ("lease.max_ttl_ms", self.lease.max_ttl_ms, Bounds::DURATION_MS),
+            ("feedback.max_pause_ms", self.feedback.max_pause_ms, Bounds::WAIT_MS),
+            ("feedback.headroom_percent", self.feedback.headroom_percent, Bounds::HEADROOM_PERCENT),
         ] {
             if !bounds.contains(number) {
                 return Err(InvalidResource::new(field, must_be(bounds)));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::caps;
 use crate::limit::Usage;
 use crate::model::outcome::LeaseState;
-use crate::model::spec::Rule;
+use crate::model::spec::{Cost, Rule};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lease::{Caller, LeaseStage, Presence};
@@ -41,6 +41,7 @@ impl State {
             self.check_queue(resource, leases.get(&id).map_or(&[], Vec::as_slice))?;
             self.check_schedule(id, resource, due.get(&id).map_or(&[], Vec::as_slice))?;
             self.check_work_conserving(resource)?;
+            self.check_deferred_and_dimensions(resource)?;
         }
         self.check_leases()?;
         self.check_remembered()?;
@@ -85,8 +86,9 @@ impl State {
                 continue;
             };
             let held = resource.live.held.iter().filter_map(|seq| self.records.leases.get(*seq));
-            let cost: u64 = held.clone().map(|lease| limit.cost(&lease.load)).sum();
-            ensure(*used == cost, || {
+            let cost: u128 = held.clone().map(|lease| u128::from(limit.cost(&lease.load))).sum();
+            let used = used.0;
+            ensure(used == cost, || {
                 format!("{}/{}: counts {used}, held {cost}", resource.name, limit.name)
             })?;
 
@@ -95,7 +97,8 @@ impl State {
                     if holding.log_index > resource.effective_index)
             });
             ensure(
-                cost <= quota || granted_since.all(|lease| limit.cost(&lease.load) == 0),
+                cost <= u128::from(quota)
+                    || granted_since.all(|lease| limit.cost(&lease.load) == 0),
                 || format!("{}/{}: {cost} are granted of {quota}", resource.name, limit.name),
             )?;
         }
@@ -147,6 +150,29 @@ impl State {
         })
     }
 
+    /// The deferred set and the per-dimension queues match the lease records.
+    fn check_deferred_and_dimensions(&self, resource: &Resource) -> Result<(), Broken> {
+        let lease = |seq: u64| self.records.leases.get(seq);
+        let held = resource.live.held.iter();
+        let deferred = held.filter(|seq| lease(**seq).is_some_and(|lease| lease.is_deferred()));
+        ensure(deferred.eq(&resource.live.deferred), || {
+            format!("{}: the deferred set does not match the leases", resource.name)
+        })?;
+
+        let queue = &resource.live.queue;
+        for name in resource.spec.dimensions() {
+            let cost = Cost::Dimension(name.clone());
+            let waiters = queue.kept_from(0, 0).filter_map(lease);
+            let waiters = waiters.filter(|lease| lease.caller.presence != Presence::PassedOver);
+            let load: u128 = waiters.map(|lease| u128::from(lease.load.cost(&cost))).sum();
+            ensure(
+                load == queue.dimensions.get(name).map_or(0, |queue| queue.total().load),
+                || format!("{}: the queue's sum of {name} is not {load}", resource.name),
+            )?;
+        }
+        Ok(())
+    }
+
     /// Whatever time will change has its place in the order of due work.
     fn check_schedule(
         &self,
@@ -184,7 +210,9 @@ impl State {
     fn check_work_conserving(&self, resource: &Resource) -> Result<(), Broken> {
         let head = resource.live.queue.head().and_then(|seq| self.records.leases.get(seq));
         let fits = head.is_some_and(|lease| {
-            !resource.deleted && resource.fits(&lease.load, self.now(), self.level())
+            !resource.deleted
+                && resource.live.deferred.is_empty()
+                && resource.fits(&lease.load, self.now(), self.level())
         });
         let left_over = resource.is_due(self.now());
         ensure(!fits || left_over, || {

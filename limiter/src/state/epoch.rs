@@ -48,7 +48,9 @@ impl State {
     #[must_use]
     pub fn is_of_earlier_epoch(&self, lease: LeaseId) -> bool {
         let first = self.records.catalog.as_ref().map_or(0, |catalog| catalog.fencing_token);
-        first >= caps::EPOCH_NUMBERS && lease.seq <= first
+        // The catalog's token also jumps when a region is removed, but lease numbers do not.
+        let is_restored = self.records.meta.leases_made >= caps::EPOCH_NUMBERS;
+        is_restored && first >= caps::EPOCH_NUMBERS && lease.seq <= first
     }
 }
 

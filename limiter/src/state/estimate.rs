@@ -6,6 +6,7 @@ use crate::model::load::Load;
 use crate::model::outcome::Blocked;
 use crate::model::spec::Cost;
 use crate::model::time::LogTime;
+use crate::state::lease::LeaseRecord;
 use crate::state::resource::Resource;
 
 /// What stands in the way of a load, as a newcomer or as the lease `seq`.
@@ -35,13 +36,16 @@ pub(crate) fn estimate_ms(
     now: LogTime,
     level: Level,
 ) -> u64 {
-    let ahead = resource.live.queue.ahead(priority, seq.unwrap_or(u64::MAX));
-    let mut estimate_ms = 1;
+    let (queue, seq) = (&resource.live.queue, seq.unwrap_or(u64::MAX));
+    let ahead = queue.ahead(priority, seq);
+    let mut estimate_ms = resource.paused(now).map_or(1, |pause| pause.retry_after_ms());
     for limit in resource.limits() {
-        let cost_ahead = match limit.spec.cost {
+        let cost_ahead = match &limit.spec.cost {
             Cost::One => u128::from(ahead.count),
-            // Of a dimension the queue knows only the sum of all: later than it will be, rather
-            // than too early.
+            // Level 1 stores its estimates, so it must go on summing all dimensions.
+            Cost::Dimension(name) if level.keeps_no_estimates() => {
+                queue.dimensions.get(name).map_or(0, |queue| queue.ahead(priority, seq).load)
+            }
             Cost::Load | Cost::Dimension(_) => ahead.load,
         };
         let needed = cost_ahead.saturating_add(u128::from(limit.needed(load, level)));
@@ -52,4 +56,15 @@ pub(crate) fn estimate_ms(
     }
 
     estimate_ms.min(caps::DURATION_MS_MAX)
+}
+
+/// The age beyond which a held lease must be recharged before it is delivered; `None` if never.
+pub(crate) fn late_after_ms(resource: &Resource, lease: &LeaseRecord, level: Level) -> Option<u64> {
+    let recharges = lease.progress.as_ref().map_or(0, |progress| progress.recharges);
+    if !level.recharges_late_grants() || recharges >= caps::RECHARGES_MAX {
+        return None;
+    }
+    let charged = resource.limits().filter(|limit| limit.cost(&lease.load) > 0);
+    let window_ms = charged.filter_map(|limit| limit.spec.rule.window_ms()).min()?;
+    Some((window_ms / caps::LATE_WINDOW_DIVISOR).max(caps::LATE_MS_MIN))
 }

@@ -13,7 +13,7 @@ use crate::collections::past::PastClaimIndex;
 use crate::model::name::ResourceName;
 use crate::model::time::LogTime;
 use crate::state::defect::Inconsistent;
-use crate::state::lease::{LeaseRecord, LeaseStage, Presence};
+use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::records::Records;
 use crate::state::resource::Resource;
 
@@ -133,13 +133,11 @@ fn link_lease(
 
     resource.live.timers.insert((at, seq));
     match &lease.stage {
-        LeaseStage::Waiting { .. } => {
-            resource.live.queue.push(lease.priority, seq, lease.load.total());
-            if lease.caller.presence == Presence::PassedOver {
-                resource.live.queue.step_aside(lease.priority, seq);
-            }
+        LeaseStage::Waiting { .. } => resource.push_waiter(seq, lease),
+        LeaseStage::Held(_) => {
+            resource.live.held.insert(seq);
+            resource.live.deferred.extend(lease.is_deferred().then_some(seq));
         }
-        LeaseStage::Held(_) => _ = resource.live.held.insert(seq),
         LeaseStage::Ended(_) => {}
     }
     Ok(())

@@ -1,12 +1,14 @@
 //! The record of a lease: what was asked for, the stage that it is in, and who calls for it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::limit::Charge;
 use crate::model::event::Corrections;
 use crate::model::load::Load;
-use crate::model::name::{RequestId, ResourceName};
+use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
@@ -30,6 +32,46 @@ pub struct LeaseRecord {
     pub(crate) stage: LeaseStage,
     /// Who calls for it, while it waits and until it was claimed.
     pub(crate) caller: Caller,
+    /// Boxed because most leases have none.
+    pub(crate) progress: Option<Box<Progress>>,
+}
+
+/// The reports and recharges of a lease since its grant. An expired lease keeps them for a late
+/// release; any other end drops them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The recharges so far. An extend proves delivery, and sets this to the maximum.
+    pub recharges: u64,
+    pub recharged_at: Option<LogTime>,
+    pub deferral: Option<Deferral>,
+    pub usage: ReportedUsage,
+    /// The last `throttled` report: the end of the pause after it, and its `retry_after_ms`.
+    pub throttled: Option<(LogTime, Option<u64>)>,
+    /// True once the lease has been released after its expiry.
+    pub is_released: bool,
+}
+
+/// The state of a held lease that waits to be recharged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deferral {
+    /// The TTL that was left. It does not run while the lease is deferred.
+    pub ttl_left_us: u64,
+    /// The refunds by counter id.
+    pub refunded: BTreeMap<u32, u64>,
+}
+
+/// The running totals of a lease.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReportedUsage {
+    /// The highest scalar report.
+    pub scalar: u64,
+    /// The highest report of each dimension.
+    pub dimensions: BTreeMap<LimitName, u64>,
+    /// The usage already debited for, by counter id. It includes what the cap on debt dropped, so
+    /// that a retry debits nothing.
+    pub counted: BTreeMap<u32, u64>,
+    /// The scalar usage according to the last report.
+    pub total: Option<u64>,
 }
 
 /// Who calls for a lease. Before feature level 2, and once the lease has ended, nobody says.
@@ -115,6 +157,15 @@ impl LeaseRecord {
 
     pub(crate) fn is_held(&self) -> bool {
         matches!(self.stage, LeaseStage::Held(_))
+    }
+
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.progress.as_ref().is_some_and(|progress| progress.deferral.is_some())
+    }
+
+    /// Returns true if the lease was granted and no client has received it.
+    pub(crate) fn is_unclaimed(&self) -> bool {
+        self.caller.claim_until.is_some()
     }
 
     pub(crate) fn is_ended(&self) -> bool {

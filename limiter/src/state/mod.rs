@@ -14,6 +14,7 @@ pub(crate) mod forms;
 pub(crate) mod indexes;
 pub(crate) mod lease;
 pub(crate) mod load;
+pub(crate) mod pause;
 pub(crate) mod records;
 pub(crate) mod requests;
 pub(crate) mod resource;
@@ -65,6 +66,8 @@ pub(crate) struct Entry {
     pub work_left: usize,
     /// Defects met by what no command asked for.
     pub defects: u64,
+    /// Below level 4, a command sets this to have its resource settled on exit.
+    pub settle_on_exit: bool,
 }
 
 impl Entry {

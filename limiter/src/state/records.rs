@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::collections::paged::Paged;
 use crate::model::api_key::ApiKey;
-use crate::model::level::Features;
+use crate::model::level::{Features, LEVEL_FEEDBACK};
 use crate::model::name::RequestId;
 use crate::model::outcome::Reply;
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::changes::{ChangeTracker, Extent, Next, NotCut, Period, Tracked};
 use crate::state::claim::{Catalog, Claim};
@@ -267,6 +268,13 @@ impl Records {
             .ok_or_else(|| InvariantViolation::new("a resource is gone that has leases"))
     }
 
+    /// The record of a resource that must exist, for editing.
+    pub fn edit_resource(&mut self, id: u64) -> Result<&mut ResourceRecord, InvariantViolation> {
+        let resource = self.resources.get_mut(id);
+        let resource = resource.ok_or_else(|| InvariantViolation::new("a resource is missing"))?;
+        Ok(self.changes.edit(RecordKey::Resource(id), &mut resource.record))
+    }
+
     /// A lease that must be there.
     pub fn lease(&self, seq: u64) -> Result<&LeaseRecord, InvariantViolation> {
         self.leases
@@ -309,10 +317,13 @@ pub struct Meta {
 }
 
 /// A remembered change of a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RememberedRequest {
     pub(crate) request: RequestId,
     pub(crate) body: u64,
     pub(crate) at: LogTime,
     pub(crate) reply: Reply,
+    /// True once `at` has been moved past a gap in the log.
+    pub(crate) renewed: bool,
 }
+stored!(RememberedRequest: [request, body] at [reply] { 1: renewed since LEVEL_FEEDBACK });

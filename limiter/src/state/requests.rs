@@ -1,49 +1,14 @@
-//! What a request id stands for, and what the request asked for: the same request again must ask
-//! for the same.
+//! Looks up resources by name, and earlier requests by idempotency key.
 //!
-//! The hashes are part of the state, so they must not change with the types. A field that is new is
-//! hashed after these, and only when it is not what it was before there was such a field.
+//! A retry must have the same body as the first attempt. The body of a request is the hash of its
+//! stored form, which is stable across versions (see `model/stored.rs`).
 
 use crate::collections::hash::hash_of;
 use crate::model::api_key::ApiKey;
-use crate::model::command::{
-    Acquire, ChangeKey, DeleteResource, KeyChange, PatchResource, PutResource,
-};
+use crate::model::command::{ChangeKey, KeyChange};
 use crate::model::name::{RequestId, ResourceName};
-use crate::model::patch::ResourcePatch;
-use crate::model::spec::ResourceSpec;
 use crate::state::State;
 use crate::state::indexes::Remembered;
-
-impl Acquire {
-    pub(crate) fn body(&self) -> u64 {
-        let Self { request, resource, load, priority, wait_ms, ttl_ms, metadata } = self;
-        hash_of(&(request, resource, load, priority, wait_ms, ttl_ms, metadata))
-    }
-}
-
-impl PutResource {
-    pub(crate) fn body(&self) -> u64 {
-        let Self { request, resource, spec, condition } = self;
-        let ResourceSpec { limits, queue, lease } = spec;
-        hash_of(&(request, resource, (limits, queue, lease), condition))
-    }
-}
-
-impl PatchResource {
-    pub(crate) fn body(&self) -> u64 {
-        let Self { request, resource, patch, condition } = self;
-        let ResourcePatch { limits, queue, lease } = patch;
-        hash_of(&(request, resource, (limits, queue, lease), condition))
-    }
-}
-
-impl DeleteResource {
-    pub(crate) fn body(&self) -> u64 {
-        let Self { request, resource, condition } = self;
-        hash_of(&(request, resource, condition))
-    }
-}
 
 impl ChangeKey {
     /// Id and secret of a new key are made up for each call, also for one that is repeated.
@@ -55,7 +20,7 @@ impl ChangeKey {
                 hash_of(&(request, 0_u8, name, scopes, requests_per_s, is_first))
             }
             KeyChange::Rotate { id, .. } => hash_of(&(request, 1_u8, id)),
-            KeyChange::Revoke(id) => hash_of(&(request, 2_u8, id)),
+            KeyChange::Revoke(id) | KeyChange::RevokeAt { id, .. } => hash_of(&(request, 2_u8, id)),
         }
     }
 }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use crate::collections::live::LiveLeases;
 use crate::limit::{Counter, Fit, Limit};
+use crate::model::feedback::PauseView;
 use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::ResourceName;
@@ -16,6 +17,8 @@ use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
 use crate::state::forms::resource::StoredResource;
+use crate::state::lease::{LeaseRecord, Presence};
+use crate::state::pause::{INDEFINITE, PauseState};
 
 /// A resource. Its stored form is in `state/forms/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -34,6 +37,8 @@ pub struct ResourceRecord {
     pub(crate) sweep: Option<Box<(u8, u64)>>,
     /// Its name is free again; its leases are being ended.
     pub(crate) deleted: bool,
+    /// `None` unless the resource has been paused since its last resume.
+    pub(crate) pause: Option<Box<PauseState>>,
 }
 
 impl ResourceRecord {
@@ -49,12 +54,28 @@ impl ResourceRecord {
         limits.map(|((name, spec), counter)| Limit { name, spec, counter })
     }
 
-    pub(crate) fn view(&self) -> ResourceView {
+    /// The end of the last pause, which may be in the past.
+    pub(crate) fn paused_until(&self) -> LogTime {
+        self.pause.as_ref().map_or(LogTime(0), |pause| pause.until())
+    }
+
+    pub(crate) fn paused(&self, now: LogTime) -> Option<PauseView> {
+        self.pause.as_ref()?.view(now)
+    }
+
+    /// The time at which the `Resumed` event of the active pause is due.
+    pub(crate) fn resumes_at(&self) -> Option<LogTime> {
+        let pause = self.pause.as_ref().filter(|pause| pause.is_active)?;
+        Some(pause.until()).filter(|until| *until != INDEFINITE)
+    }
+
+    pub(crate) fn view(&self, now: LogTime) -> ResourceView {
         ResourceView {
             name: self.name.clone(),
             spec: self.spec.clone(),
             version: self.version,
             effective_index: self.effective_index,
+            paused: self.paused(now),
         }
     }
 
@@ -73,19 +94,38 @@ impl ResourceRecord {
         let (cost, limit) = self
             .limits()
             .map(|limit| (limit.cost(load), limit))
-            .find(|(cost, limit)| *cost > limit.spec.rule.capacity())?;
-        let capacity = limit.spec.rule.capacity();
+            .find(|(cost, limit)| *cost > limit.spec.max_cost())?;
+        let capacity = limit.spec.max_cost();
         Some(Refusal::LoadExceedsCapacity { limit: limit.name.clone(), cost, capacity })
     }
 
     pub(crate) fn fits(&self, load: &Load, now: LogTime, level: Level) -> bool {
-        self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
+        self.paused_until() <= now
+            && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
     }
 
     /// When a load fits if nothing else happens; `None` when only a release makes it fit.
     pub(crate) fn fits_at(&self, load: &Load, level: Level) -> Option<LogTime> {
-        let mut latest = LogTime(0);
-        for limit in self.limits() {
+        self.fits_under(self.limits(), load, level)
+    }
+
+    /// The time at which a deferred lease can be recharged. It holds its slots already, and does
+    /// not wait at all if the limits have become too small for it.
+    pub(crate) fn recharge_at(&self, load: &Load, level: Level) -> Option<LogTime> {
+        if self.impossible(load).is_some() {
+            return Some(LogTime(0));
+        }
+        self.fits_under(self.limits().filter(|limit| limit.spec.rule.is_rate()), load, level)
+    }
+
+    fn fits_under<'a>(
+        &self,
+        limits: impl Iterator<Item = Limit<'a>>,
+        load: &Load,
+        level: Level,
+    ) -> Option<LogTime> {
+        let mut latest = Some(self.paused_until()).filter(|until| *until != INDEFINITE)?;
+        for limit in limits {
             match limit.fit(limit.needed(load, level)) {
                 Fit::At(at) => latest = latest.max(at),
                 Fit::OnRelease => return None,
@@ -112,7 +152,21 @@ impl Resource {
 
     /// True when the queue is not empty.
     pub fn has_waiting(&self) -> bool {
-        self.live.queue.kept() > 0
+        self.live.queue.kept() > 0 || !self.live.deferred.is_empty()
+    }
+
+    /// Appends a waiting lease to the queue.
+    pub fn push_waiter(&mut self, seq: u64, lease: &LeaseRecord) {
+        let queue = &mut self.live.queue;
+        queue.push(lease.priority, seq, lease.load.total());
+        for (name, units) in lease.load.dimensions() {
+            if self.record.spec.counts(name.as_str()) {
+                queue.dimensions.entry(name.clone()).or_default().push(lease.priority, seq, units);
+            }
+        }
+        if lease.caller.presence == Presence::PassedOver {
+            queue.step_aside(lease.priority, seq);
+        }
     }
 
     /// True when work was left over here because there was too much of it.

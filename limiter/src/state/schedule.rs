@@ -96,9 +96,10 @@ fn due_of(
     }
 
     let timer = resource.live.timers.first().map(|(at, _)| *at);
-    let head = resource.live.queue.head().and_then(|seq| leases.get(seq));
-    match (timer, head.and_then(|lease| resource.fits_at(&lease.load, level))) {
-        (Some(timer), Some(head)) => Some(timer.min(head)),
-        (timer, head) => timer.or(head),
-    }
+    let load = |seq: u64| leases.get(seq).map(|lease| &lease.load);
+    let next_grant = match resource.live.deferred.first() {
+        Some(seq) => load(*seq).and_then(|load| resource.recharge_at(load, level)),
+        None => resource.live.queue.head().and_then(|seq| resource.fits_at(load(seq)?, level)),
+    };
+    [timer, next_grant, resource.resumes_at()].into_iter().flatten().min()
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId};
 use crate::model::lease_id::LeaseId;
 use crate::model::level::Level;
@@ -12,9 +13,9 @@ use crate::model::outcome::{
 };
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::estimate::estimate_ms;
+use crate::state::estimate::{estimate_ms, late_after_ms};
 use crate::state::indexes::Remembered;
-use crate::state::lease::{LeaseRecord, LeaseStage, Presence};
+use crate::state::lease::{Holding, LeaseRecord, LeaseStage, Presence};
 use crate::state::resource::Resource;
 
 impl State {
@@ -27,7 +28,7 @@ impl State {
     /// Whether there is any API key.
     #[must_use]
     pub fn has_api_keys(&self) -> bool {
-        !self.records.api_keys.is_empty()
+        self.records.api_keys.values().any(|key| !key.is_revoked())
     }
 
     /// Up to `max` API keys in the order of their ids, from the first one after `after` on.
@@ -35,8 +36,11 @@ impl State {
     pub fn api_keys(&self, after: Option<KeyId>, max: usize) -> Vec<ApiKey> {
         use std::ops::Bound::{Excluded, Unbounded};
         let from = after.map_or(Unbounded, |id| Excluded(id.0));
-        let keys = self.records.api_keys.range((from, Unbounded)).take(max);
-        keys.map(|(_, key)| (**key).clone()).collect()
+        let keys = self.records.api_keys.range((from, Unbounded));
+        keys.filter(|(_, key)| !key.is_revoked())
+            .take(max)
+            .map(|(_, key)| (**key).clone())
+            .collect()
     }
 
     /// The request that made a lease, and the resource that it is of. O(log n).
@@ -49,8 +53,14 @@ impl State {
     /// A resource by name. O(log n).
     #[must_use]
     pub fn resource(&self, name: &ResourceName) -> Option<ResourceView> {
+        self.resource_at(name, self.now())
+    }
+
+    /// Like [`State::resource`], with the pause as of log time `at`.
+    #[must_use]
+    pub fn resource_at(&self, name: &ResourceName, at: LogTime) -> Option<ResourceView> {
         let id = self.find_resource(name)?;
-        self.records.resources.get(id).map(|resource| resource.view())
+        self.records.resources.get(id).map(|resource| resource.view(at.max(self.now())))
     }
 
     /// Whether there is a resource of this name. O(1) on average.
@@ -62,10 +72,21 @@ impl State {
     /// Up to `max` resources in name order, from a name on.
     #[must_use]
     pub fn resources(&self, from: Bound<&ResourceName>, max: usize) -> Vec<ResourceView> {
+        self.resources_at(from, max, self.now())
+    }
+
+    /// Like [`State::resources`], with the pauses as of log time `at`.
+    #[must_use]
+    pub fn resources_at(
+        &self,
+        from: Bound<&ResourceName>,
+        max: usize,
+        at: LogTime,
+    ) -> Vec<ResourceView> {
         let names = self.indexes.names.range::<ResourceName, _>((from, Bound::Unbounded));
         let ids = names.take(max).map(|(_, id)| id);
         ids.filter_map(|id| self.records.resources.get(*id))
-            .map(|resource| resource.view())
+            .map(|resource| resource.view(at.max(self.now())))
             .collect()
     }
 
@@ -121,13 +142,19 @@ impl State {
         if deleted && matches!(lease.stage, LeaseStage::Held(_)) {
             return None;
         }
-        self.lease_view(id.seq, lease, at)
+        self.client_view(id.seq, lease, at)
     }
 
     /// True while a lease is in the queue. O(log n).
     #[must_use]
     pub fn is_waiting(&self, id: LeaseId) -> bool {
-        self.lease_record(id).is_some_and(LeaseRecord::is_waiting)
+        self.lease_record(id).is_some_and(|lease| lease.is_waiting() || lease.is_deferred())
+    }
+
+    /// Returns true if the queue skips this waiter because its client is away. O(log n).
+    #[must_use]
+    pub fn is_skipped(&self, id: LeaseId) -> bool {
+        self.lease_record(id).is_some_and(|lease| lease.caller.presence == Presence::PassedOver)
     }
 
     /// Returns true if an acquire with this request id would be a retry. O(1) on average.
@@ -197,6 +224,8 @@ impl State {
             queue_load: u64::try_from(total.load).unwrap_or(u64::MAX),
             oldest_wait_ms: oldest.map_or(0, |arrived| at.since_us(arrived) / 1000),
             held: u64::try_from(resource.live.held.len()).unwrap_or(u64::MAX),
+            skipped: resource.live.queue.aside() as u64,
+            paused: resource.paused(at),
             limits: resource.limits().map(|limit| limit.view(at)).collect(),
         })
     }
@@ -238,18 +267,13 @@ impl State {
         at: LogTime,
     ) -> Option<Vec<LeaseView>> {
         let resource = self.records.resources.get(self.find_resource(name)?)?;
-        let mut place = after.map_or((0, 0), |(priority, seq)| (priority, seq.saturating_add(1)));
-        let mut views = Vec::new();
-        while views.len() < max {
-            let Some((priority, seq)) = resource.live.queue.at_or_after(place.0, place.1) else {
-                break;
-            };
-            views.extend(
-                self.records.leases.get(seq).and_then(|lease| self.lease_view(seq, lease, at)),
-            );
-            place = (priority, seq.saturating_add(1));
-        }
-        Some(views)
+        let (priority, seq) =
+            after.map_or((0, 0), |(priority, seq)| (priority, seq.saturating_add(1)));
+        let seqs = resource.live.queue.kept_from(priority, seq).take(max);
+        Some(
+            seqs.filter_map(|seq| self.lease_view(seq, self.records.leases.get(seq)?, at))
+                .collect(),
+        )
     }
 
     /// Up to `max` held leases of a resource in the order in which they arrived, from the first one
@@ -281,7 +305,7 @@ impl State {
 
     pub(crate) fn lease_reply(&self, seq: u64, now: LogTime) -> Result<LeaseView, Refusal> {
         let lease = self.records.leases.get(seq).ok_or(Refusal::LeaseNotFound)?;
-        self.lease_view(seq, lease, now).ok_or(Refusal::LeaseNotFound)
+        self.client_view(seq, lease, now).ok_or(Refusal::LeaseNotFound)
     }
 
     /// Why a lease has ended, with the estimate that is not kept: when a newcomer with its load
@@ -314,6 +338,43 @@ impl State {
         refusal
     }
 
+    /// The lease as its client sees it: a deferred lease is waiting, although it holds its slots.
+    fn client_view(&self, seq: u64, lease: &LeaseRecord, at: LogTime) -> Option<LeaseView> {
+        let mut view = self.lease_view(seq, lease, at)?;
+        if let (true, Phase::Held(grant)) = (lease.is_deferred(), &view.phase) {
+            let resource = self.records.resources.get(lease.resource)?;
+            let recharge_at = resource.recharge_at(&lease.load, self.level());
+            let in_ms = recharge_at.map(|recharge_at| recharge_at.in_ms(at.max(self.now())));
+            view.phase = Phase::Waiting(QueuePosition {
+                position: 1,
+                load_ahead: 0,
+                retry_after_ms: in_ms.unwrap_or(caps::RETRY_AFTER_PAUSED_MS).max(1),
+                waits_until: grant.deadline,
+            });
+        }
+        Some(view)
+    }
+
+    /// The grant of a held lease as of log time `at`.
+    pub(crate) fn grant_view(&self, lease: &LeaseRecord, holding: &Holding, at: LogTime) -> Grant {
+        let charges = holding.charges.iter().filter(|charge| charge.amount > 0);
+        let recharged_at = lease.progress.as_ref().and_then(|progress| progress.recharged_at);
+        let age_ms = at.since_us(recharged_at.unwrap_or(holding.granted)) / 1000;
+        let (resource, level) = (self.records.resources.get(lease.resource), self.level());
+        let has_age = level.recharges_late_grants();
+        Grant {
+            fencing_token: holding.fencing_token,
+            charged: charges.map(|charge| (charge.limit.clone(), charge.amount)).collect(),
+            deadline: holding.deadline,
+            expires_in_ms: holding.deadline.since_us(at) / 1000,
+            waited_ms: holding.granted.since_us(lease.arrived) / 1000,
+            log_index: holding.log_index,
+            granted_ago_ms: if has_age { age_ms } else { 0 },
+            late_after_ms: resource.and_then(|resource| late_after_ms(resource, lease, level)),
+            has_age,
+        }
+    }
+
     fn lease_view(&self, seq: u64, lease: &LeaseRecord, at: LogTime) -> Option<LeaseView> {
         let at = at.max(self.now());
         let phase = match &lease.stage {
@@ -325,19 +386,7 @@ impl State {
                 at,
                 self.level(),
             )),
-            LeaseStage::Held(holding) => Phase::Held(Grant {
-                fencing_token: holding.fencing_token,
-                charged: holding
-                    .charges
-                    .iter()
-                    .filter(|c| c.amount > 0)
-                    .map(|c| (c.limit.clone(), c.amount))
-                    .collect(),
-                deadline: holding.deadline,
-                expires_in_ms: holding.deadline.since_us(at) / 1000,
-                waited_ms: holding.granted.since_us(lease.arrived) / 1000,
-                log_index: holding.log_index,
-            }),
+            LeaseStage::Held(holding) => Phase::Held(self.grant_view(lease, holding, at)),
             LeaseStage::Ended(end) => Phase::Ended(End {
                 state: end.state,
                 ended_index: end.log_index,

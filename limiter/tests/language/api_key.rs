@@ -27,7 +27,7 @@ pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, C
                 secret,
                 previous: Vec::new(),
                 created_at_ms: 0,
-                expires_at_ms: None,
+                expires_at_ms: take(args, "expires").map(number).transpose()?,
             };
             let is_first = take(args, "first").is_some();
             KeyChange::Create { key: Arc::new(key), is_first }
@@ -37,7 +37,10 @@ pub fn change(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<(String, C
             let now_ms = take(args, "now").map(number).transpose()?.unwrap_or(0);
             KeyChange::Rotate { id, secret, now_ms, previous_until_ms }
         }
-        "revoke" => KeyChange::Revoke(id),
+        "revoke" => match take(args, "now").map(number).transpose()? {
+            Some(now_ms) => KeyChange::RevokeAt { id, now_ms },
+            None => KeyChange::Revoke(id),
+        },
         _ => return Err(format!("nothing that is done to a key: {verb}").into()),
     };
     Ok((format!("{verb} key {}", id.0), ChangeKey { request, change }))

@@ -8,12 +8,15 @@
 //! acquire NAME [load=N|DIM.N/DIM.N] [wait=T] [prio=N] [ttl=T] [key=REQUEST] [meta.NAME=VALUE]
 //! call NAME [call=N] [as acquire]: in a call of this number      attend KEY N      detach KEY N      raise LEVEL
 //! release KEY [used=LOAD]      extend KEY [ttl=T]      keepalive KEY...      tick
-//! api_key create ID NAME [secret=N] [scope=ACTION/PATTERN] [first=yes] [id=REQUEST]
-//! api_key rotate ID secret=N until=N [id=REQUEST]      api_key revoke ID [id=REQUEST]
+//!     release and extend: [used=LOAD|{}] [outcome=ok|failed|throttled] [retry=T] [observed=LIMIT.N/LIMIT.N]
+//! pause NAME [for=T] [reason=TEXT] [id=REQUEST]      resume NAME [id=REQUEST]      recharge KEY      cancel KEY...
+//!     put and patch: [max_pause=T] [headroom=PERCENT]
+//! api_key create ID NAME [secret=N] [scope=ACTION/PATTERN] [first=yes] [expires=N] [id=REQUEST]
+//! api_key rotate ID secret=N until=N [id=REQUEST]      api_key revoke ID [now=N] [id=REQUEST]
 //! claim NAME PLACEMENT [after=N]      unclaim NAME NUMBER [token=N]      fence NAME NUMBER
 //! ```
 //! `RULE` is `window/10/60s`, `bucket/10/60s`, `concurrency/2` or `rate/10/60s`, and then fields:
-//! `/burst.5`, `/cost.input`, `/true_up.none`. `CHANGE` is fields: `quota.20/burst.null`. A lease
+//! `/burst.5`, `/cost.input`, `/true_up.none`, `/overdraft.true`. `CHANGE` is fields: `quota.20/burst.null`. A lease
 //! is named by the key of its request.
 
 pub mod api_key;
@@ -24,10 +27,11 @@ use std::error::Error;
 
 use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
-    Acquire, Algorithm, ClaimName, Command, Condition, Cost, DeleteResource, FenceClaims, Kind,
-    LeasePatch, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata, Patch,
-    PatchResource, Placement, PutClaimed, PutResource, QueuePatch, QueueSpec, RequestId,
-    ResourceName, ResourcePatch, ResourceSpec, TrueUp, TtlMs, UnclaimName,
+    Acquire, Algorithm, ClaimName, Command, Condition, Cost, DeleteResource, Feedback,
+    FeedbackPatch, FeedbackSpec, FenceClaims, Kind, LeasePatch, LeaseSpec, LimitDraft, LimitName,
+    LimitPatch, Load, LogTime, Metadata, Patch, PatchResource, Pause, Placement, PutClaimed,
+    PutResource, QueuePatch, QueueSpec, RequestId, ResourceName, ResourcePatch, ResourceSpec,
+    Resume, TrueUp, TtlMs, UnclaimName, WorkOutcome,
 };
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
@@ -76,7 +80,7 @@ fn load(text: &str) -> Result<Load> {
         return Ok(Load::Scalar(number));
     }
     let mut map = BTreeMap::new();
-    for part in text.split('/') {
+    for part in text.split('/').filter(|part| *part != "{}") {
         let (dimension, number) = part.split_once('.').ok_or_else(|| format!("no load: {text}"))?;
         map.insert(LimitName::new(dimension)?, number.parse()?);
     }
@@ -137,6 +141,7 @@ fn limit_patch(text: &str) -> Result<LimitPatch> {
             "window" => patch.window_ms = set(value, time_ms)?,
             "burst" => patch.burst = set(value, number)?,
             "cost" => patch.cost = set(value, cost)?,
+            "overdraft" => patch.overdraft = set(value, number)?,
             "true_up" => patch.true_up = set(value, true_up)?,
             _ => return Err(format!("no field of a limit: {field}").into()),
         }
@@ -159,6 +164,7 @@ fn limit_draft(text: &str) -> Result<LimitDraft> {
             "window" => draft.window_ms = Some(time_ms(value)?),
             "burst" => draft.burst = Some(number(value)?),
             "cost" => draft.cost = Some(cost(value)?),
+            "overdraft" => draft.overdraft = Some(number(value)?),
             "true_up" => draft.true_up = Some(true_up(value)?),
             "algorithm" => draft.algorithm = self::kind(value)?.1,
             _ => return Err(format!("no field of a limit: {field}").into()),
@@ -195,8 +201,13 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
     let (resource, request, condition) =
         (resource(args)?, request(args, serial)?, condition(args)?);
     let (mut queue, mut lease) = (QueueSpec::default(), LeaseSpec::default());
+    let mut feedback = FeedbackSpec {
+        headroom_percent: take(args, "headroom").map_or(Ok(0), number)?,
+        ..FeedbackSpec::default()
+    };
 
     for (key, field) in [
+        ("max_pause", &mut feedback.max_pause_ms),
         ("max_wait", &mut queue.max_wait_ms),
         ("claim_within", &mut queue.claim_ms),
         ("ttl", &mut lease.default_ttl_ms),
@@ -212,7 +223,8 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
         limits.insert(limit_name(arg)?, limit_draft(&arg.value)?);
     }
 
-    Ok(PutResource { request, resource, spec: ResourceSpec::new(limits, queue, lease)?, condition })
+    let spec = ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?;
+    Ok(PutResource { request, resource, spec, condition })
 }
 
 /// The claim, and the fencing token, of a put that needs one.
@@ -271,6 +283,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
         (resource(args)?, request(args, serial)?, condition(args)?);
     let mut patch = ResourcePatch::default();
     let (mut queue, mut lease) = (QueuePatch::default(), LeasePatch::default());
+    let mut feedback = FeedbackPatch::default();
 
     for arg in args.rest_key() {
         let value = arg.value.as_str();
@@ -280,6 +293,9 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
             "claim_within" => queue.claim_ms = set(value, time_ms)?,
             "ttl" => lease.default_ttl_ms = set(value, time_ms)?,
             "max_ttl" => lease.max_ttl_ms = set(value, time_ms)?,
+            "max_pause" => feedback.max_pause_ms = set(value, time_ms)?,
+            "headroom" => feedback.headroom_percent = set(value, number)?,
+            "feedback" => patch.feedback = Patch::Reset,
             "queue" => patch.queue = Patch::Reset,
             "lease" => patch.lease = Patch::Reset,
             _ if value == "null" => _ = patch.limits.insert(limit_name(arg)?, None),
@@ -293,6 +309,10 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
 
     if lease != LeasePatch::default() {
         patch.lease = Patch::Set(lease);
+    }
+
+    if feedback != FeedbackPatch::default() {
+        patch.feedback = Patch::Set(feedback);
     }
 
     Ok(PatchResource { request, resource, patch, condition })
@@ -349,4 +369,34 @@ pub fn used(args: &mut ArgumentConsumer<'_>) -> Result<Option<Load>> {
 /// The `ttl` of an acquire or an extend.
 pub fn ttl(args: &mut ArgumentConsumer<'_>) -> Result<Option<TtlMs>> {
     take(args, "ttl").map(|text| logged(time_ms(text)?)).transpose()
+}
+
+/// The feedback of a release or an extend.
+pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
+    let outcomes = [WorkOutcome::Ok, WorkOutcome::Failed, WorkOutcome::Throttled];
+    let outcome = take(args, "outcome")
+        .map(|text| outcomes.into_iter().find(|one| one.as_str() == text).ok_or("no such outcome"));
+    let Load::Map(observed) = load(take(args, "observed").unwrap_or("{}"))? else {
+        return Err("observed is LIMIT.N".into());
+    };
+    Ok(Feedback {
+        outcome: outcome.transpose()?,
+        retry_after_ms: take(args, "retry").map(time_ms).transpose()?,
+        observed: (*observed).clone(),
+    })
+}
+
+/// A pause.
+pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
+    Ok(Pause {
+        resource: resource(args)?,
+        request: request(args, serial)?,
+        for_ms: take(args, "for").map(time_ms).transpose()?,
+        reason: take(args, "reason").map(str::to_owned),
+    })
+}
+
+/// A resume.
+pub fn resume(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Resume> {
+    Ok(Resume { resource: resource(args)?, request: request(args, serial)? })
 }

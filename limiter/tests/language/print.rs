@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Blocked, ClaimView, Cost, Event, EventKind, LeaseId, LeaseView, LimitName, Load, Outcome,
-    Phase, Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule, TrueUp, caps,
+    Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, LeaseId, LeaseView, LimitName, Load,
+    Outcome, PauseView, Phase, Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule,
+    TrueUp, caps,
 };
 
 /// More events than this are counted rather than listed.
@@ -65,6 +66,9 @@ pub fn refusal(refusal: &Refusal) -> String {
         Refusal::LeaseNotHeld(now) => format!("lease-not-held: {}", now.as_str()),
         Refusal::LeaseEnded(now) => format!("lease-ended: {}", now.as_str()),
         Refusal::Internal(what) => format!("internal: {what}"),
+        Refusal::Paused { retry_after_ms } => {
+            format!("paused, retry after {}", ms(*retry_after_ms))
+        }
         Refusal::KeyNotFound => "key-not-found".to_owned(),
         Refusal::KeysExist => "keys-exist".to_owned(),
         Refusal::TooManyKeys => "too-many-keys".to_owned(),
@@ -112,6 +116,26 @@ pub fn lease(view: &LeaseView) -> String {
             format!("{} @{}{token}{why}", end.state.as_str(), end.ended_index)
         }
     }
+}
+
+/// The age of a grant, and whether it is late.
+pub fn age(view: &LeaseView) -> String {
+    let Phase::Held(grant) = &view.phase else { return view.state().as_str().to_owned() };
+    let margin =
+        grant.late_after_ms.map_or("never".to_owned(), |after| format!("after {}", ms(after)));
+    format!("granted {} ago, late {margin}: {}", ms(grant.granted_ago_ms), grant.is_late())
+}
+
+fn pause(pause: &PauseView) -> String {
+    let end =
+        pause.remaining_ms.map_or("until resumed".to_owned(), |left| format!("for {}", ms(left)));
+    let reason = pause.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
+    format!("paused {end} ({}{reason})", pause.cause.as_str())
+}
+
+/// The pause, if any, after a comma.
+fn paused(paused: Option<&PauseView>) -> String {
+    paused.map_or(String::new(), |view| format!(", {}", pause(view)))
 }
 
 /// What a caller said of a lease, for the view of one.
@@ -181,15 +205,24 @@ pub fn resource(view: &ResourceView) -> String {
             TrueUp::DebitOnly => ", true_up debit_only",
             TrueUp::None => ", true_up none",
         };
-        lines.push(format!("  {name}: {rule}, cost {cost}{true_up}"));
+        let overdraft = if spec.overdraft { ", overdraft" } else { "" };
+        lines.push(format!("  {name}: {rule}, cost {cost}{true_up}{overdraft}"));
     }
+    let FeedbackSpec { max_pause_ms, headroom_percent } = view.spec.feedback;
+    if view.spec.feedback != FeedbackSpec::default() {
+        lines.push(format!("  max_pause {}, headroom {headroom_percent}%", ms(max_pause_ms)));
+    }
+    lines[0] += &paused(view.paused.as_ref());
 
     lines.join("\n")
 }
 
 /// How a resource stands.
 pub fn usage(usage: &ResourceUsage) -> String {
-    let mut line = format!("held {}", usage.held);
+    let mut line = format!("held {}{}", usage.held, paused(usage.paused.as_ref()));
+    if usage.skipped > 0 {
+        line += &format!(", skipped {}", usage.skipped);
+    }
     if usage.queue_depth > 0 {
         line += &format!(
             ", waiting {} (load {}), oldest {}",
@@ -218,7 +251,8 @@ pub fn outcome(outcome: &Outcome) -> String {
             format!("{verb}, version {} @{}", resource.version, resource.effective_index)
         }
         Ok(Reply::Patched(resource)) => {
-            format!("patched, version {} @{}", resource.version, resource.effective_index)
+            let paused = paused(resource.paused.as_ref());
+            format!("patched, version {} @{}{paused}", resource.version, resource.effective_index)
         }
         Ok(Reply::Deleted) => "deleted".to_owned(),
         Ok(Reply::Acquired(view)) => lease(view),
@@ -277,6 +311,21 @@ impl Labels {
                 format!("{name}: limits changed, version {version}")
             }
             EventKind::Deleted => format!("{name}: deleted"),
+            EventKind::Debited { lease, debited } => {
+                format!("{name}: {} debited {}", self.of(*lease), amounts(debited))
+            }
+            EventKind::Observed { lease, debited } => {
+                format!("{name}: {} observed, debited {}", self.of(*lease), amounts(debited))
+            }
+            EventKind::Deferred { lease, refunded } => {
+                format!("{name}: {} deferred, refunded {}", self.of(*lease), amounts(refunded))
+            }
+            EventKind::Recharged { lease } => format!("{name}: {} recharged", self.of(*lease)),
+            EventKind::Reported { lease, outcome, .. } => {
+                format!("{name}: {} reported {}", self.of(*lease), outcome.as_str())
+            }
+            EventKind::Paused(view) => format!("{name}: {}", pause(view)),
+            EventKind::Resumed => format!("{name}: resumed"),
         }
     }
 
@@ -295,6 +344,12 @@ impl Labels {
                 EventKind::Refused { .. } => "refused",
                 EventKind::LimitsChanged { .. } => "limits changed",
                 EventKind::Deleted => "deleted",
+                EventKind::Debited { .. } | EventKind::Observed { .. } => "debited",
+                EventKind::Deferred { .. } => "deferred",
+                EventKind::Recharged { .. } => "recharged",
+                EventKind::Reported { .. } => "reported",
+                EventKind::Paused(_) => "paused",
+                EventKind::Resumed => "resumed",
             };
             *counts.entry(format!("{}: {kind}", event.resource)).or_default() += 1;
         }

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use ratequeue_limiter::{
     Applied, Command, Cut, Extent, LogTime, NotCut, Period, Record, RecordKey, State,
 };
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Records handed out at a time: few, so that a checkpoint spans many entries.
 const PIECE: usize = 2;
@@ -36,10 +38,11 @@ impl Twins {
         self.rebuilt = rebuild(self.rebuilt.to_records())?;
         self.checkpointed.step()?;
         let applied = self.state.apply(self.index, stamp, commands.clone());
-        let rebuilt = self.rebuilt.apply(self.index, stamp, commands.clone());
+        let rebuilt = self.rebuilt.apply(self.index, stamp, decoded(&commands));
         let checkpointed = self.checkpointed.state.apply(self.index, stamp, commands);
 
         self.checkpointed.step()?;
+        same("the decoded answers", &decoded(&applied.outcomes), &applied.outcomes)?;
         same("the answers of the rebuilt state", &rebuilt, &applied)?;
         same("the answers of the checkpointed state", &checkpointed, &applied)?;
 
@@ -159,9 +162,14 @@ impl Checkpointed {
     }
 }
 
-/// A state from records.
+/// A value after a round trip through its stored form.
+fn decoded<T: Serialize + DeserializeOwned>(value: &T) -> T {
+    postcard::from_bytes(&postcard::to_stdvec(value).unwrap()).unwrap()
+}
+
+/// A state from the stored form of records.
 fn rebuild(records: impl Iterator<Item = (RecordKey, Record)>) -> Result<State, String> {
-    State::from_records(records).map_err(|bad| bad.to_string())
+    State::from_records(records.map(|record| decoded(&record))).map_err(|bad| bad.to_string())
 }
 
 fn same<T: PartialEq + std::fmt::Debug>(what: &str, other: &T, this: &T) -> Result<(), String> {

@@ -5,8 +5,8 @@ use std::fmt;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::forms::next;
 use crate::model::name::{Placement, ResourceName};
+use crate::model::stored::next;
 use crate::state::claim::Claim;
 
 /// Stands where the number of a claim is, a log index, which is never so large: the number and when

@@ -4,18 +4,27 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::model::event::Corrections;
+use crate::model::level::LEVEL_FEEDBACK;
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
-use crate::state::lease::{Caller, Ended, Holding, LeaseRecord, LeaseStage};
+use crate::state::lease::{Caller, Ended, Holding, LeaseRecord, LeaseStage, Progress};
+
+/// The resource id of a lease, which anchors the record's extensions.
+struct Extended {
+    resource: u64,
+    progress: Option<Box<Progress>>,
+}
+stored!(Extended: [] resource [] { 1: progress since LEVEL_FEEDBACK });
 
 /// A lease as it is stored, to be written.
 #[derive(Serialize)]
 struct LeaseForm<'a> {
     tag: u32,
-    resource: u64,
+    extended: Extended,
     resource_name: &'a ResourceName,
     request: &'a RequestId,
     body: u64,
@@ -45,7 +54,7 @@ impl Serialize for LeaseRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let form = LeaseForm {
             tag: self.tag,
-            resource: self.resource,
+            extended: Extended { resource: self.resource, progress: self.progress.clone() },
             resource_name: &self.resource_name,
             request: &self.request,
             body: self.body,
@@ -64,7 +73,7 @@ impl Serialize for LeaseRecord {
 #[derive(Deserialize)]
 pub(crate) struct StoredLease {
     tag: u32,
-    resource: u64,
+    extended: Extended,
     resource_name: ResourceName,
     request: RequestId,
     body: u64,
@@ -128,7 +137,8 @@ impl From<StoredLease> for LeaseRecord {
 
         Self {
             tag: stored.tag,
-            resource: stored.resource,
+            resource: stored.extended.resource,
+            progress: stored.extended.progress,
             resource_name: stored.resource_name,
             request: stored.request,
             body: stored.body,

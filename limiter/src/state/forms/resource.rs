@@ -6,15 +6,27 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::limit::{Counter, Limit, Usage};
+use crate::model::feedback::FeedbackSpec;
+use crate::model::level::LEVEL_FEEDBACK;
 use crate::model::name::{LimitName, ResourceName};
 use crate::model::spec::{LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
+use crate::model::stored::stored;
+use crate::state::pause::PauseState;
 use crate::state::resource::ResourceRecord;
+
+/// The version of a resource, which anchors the record's extensions.
+struct Extended {
+    version: u64,
+    feedback: FeedbackSpec,
+    pause: Option<Box<PauseState>>,
+}
+stored!(Extended: [] version [] { 1: feedback since LEVEL_FEEDBACK, 2: pause since LEVEL_FEEDBACK });
 
 /// A resource as it is stored, to be written.
 #[derive(Serialize)]
 struct ResourceForm<'a> {
     name: &'a ResourceName,
-    version: u64,
+    extended: Extended,
     effective_index: u64,
     limits: LimitForms<'a>,
     limits_made: u32,
@@ -39,7 +51,11 @@ impl Serialize for ResourceRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let form = ResourceForm {
             name: &self.name,
-            version: self.version,
+            extended: Extended {
+                version: self.version,
+                feedback: self.spec.feedback,
+                pause: self.pause.clone(),
+            },
             effective_index: self.effective_index,
             limits: LimitForms(self),
             limits_made: self.limits_made,
@@ -56,7 +72,7 @@ impl Serialize for ResourceRecord {
 #[derive(Deserialize)]
 pub(crate) struct StoredResource {
     name: ResourceName,
-    version: u64,
+    extended: Extended,
     effective_index: u64,
     limits: Vec<(LimitName, u32, u32, LimitSpec, Usage)>,
     limits_made: u32,
@@ -80,11 +96,18 @@ impl TryFrom<StoredResource> for ResourceRecord {
             .map(|(name, id, epoch, spec, usage)| ((name, spec), Counter { id, epoch, usage }))
             .unzip();
 
+        let Extended { version, feedback, pause } = stored.extended;
         Ok(Self {
             name: stored.name,
-            version: stored.version,
+            version,
+            pause,
             effective_index: stored.effective_index,
-            spec: Arc::new(ResourceSpec { limits, queue: stored.queue, lease: stored.lease }),
+            spec: Arc::new(ResourceSpec {
+                limits,
+                queue: stored.queue,
+                lease: stored.lease,
+                feedback,
+            }),
             counters: counters.into(),
             limits_made: stored.limits_made,
             sweep: stored.sweep,

@@ -1,0 +1,113 @@
+//! Commands sent by the holder of a lease: release and extend. Both can report usage and feedback.
+
+use crate::model::command::{Extend, Release};
+use crate::model::lease_id::LeaseId;
+use crate::model::numbers::TtlMs;
+use crate::model::outcome::{LeaseState, Outcome, Refusal, Released, Reply};
+use crate::state::defect::InvariantViolation;
+use crate::state::lease::LeaseStage;
+use crate::state::records::{EditLease, RecordKey};
+use crate::state::{Entry, State};
+
+impl State {
+    pub(crate) fn release(&mut self, entry: &mut Entry, release: &Release) -> Outcome {
+        let Release { lease, used, feedback } = release;
+        self.with_lease(entry, *lease, |state, entry, id| {
+            match &state.records.lease(lease.seq)?.stage {
+                LeaseStage::Waiting { .. } => Ok(state.release_live(entry, lease.seq, None)?),
+                LeaseStage::Held(_) => {
+                    state.check_feedback(id, feedback)?;
+                    state.apply_outcome(entry, *lease, feedback)?;
+                    state.release_live(entry, lease.seq, used.as_ref())?;
+                    Ok(state.apply_observed(entry, *lease, feedback)?)
+                }
+                LeaseStage::Ended(end) if end.state == LeaseState::Expired => {
+                    state.release_expired(entry, id, release)
+                }
+                LeaseStage::Ended(_) => Ok(()),
+            }
+        })?;
+        self.release_reply(*lease)
+    }
+
+    /// Applies the first report on an expired lease: the longest requests use the most.
+    fn release_expired(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        release: &Release,
+    ) -> Result<(), Refusal> {
+        let Release { lease, used, feedback } = release;
+        let progress = self.records.lease(lease.seq)?.progress.as_ref();
+        let is_retry = progress.is_some_and(|progress| progress.is_released);
+        if is_retry || !self.level().counts_all_usage() || !self.is_alive(id) {
+            return Ok(());
+        }
+
+        self.check_feedback(id, feedback)?;
+        self.apply_outcome(entry, *lease, feedback)?;
+        if let Some(used) = used {
+            self.debit_usage(entry, *lease, used)?;
+        }
+        self.apply_observed(entry, *lease, feedback)?;
+        let EditLease { lease: record, changes, .. } = self.records.lease_mut(lease.seq)?;
+        let record = changes.edit(RecordKey::Lease(lease.seq), record);
+        record.progress.insert(Box::default()).is_released = true;
+        Ok(())
+    }
+
+    /// The response to a release, which is the same for every retry.
+    fn release_reply(&self, id: LeaseId) -> Outcome {
+        let LeaseStage::Ended(end) = &self.records.lease(id.seq)?.stage else {
+            return Err(InvariantViolation::new("a released lease has not ended").into());
+        };
+        match end.state {
+            LeaseState::Released | LeaseState::Cancelled => {
+                let corrections = end.corrections.as_deref().cloned().unwrap_or_default();
+                let (refunded, debited) = (corrections.refunded, corrections.debited);
+                Ok(Reply::Released(Released { id, state: end.state, refunded, debited }))
+            }
+            LeaseState::Expired => Err(Refusal::LeaseExpired),
+            state @ (LeaseState::TimedOut
+            | LeaseState::Rejected
+            | LeaseState::Lapsed
+            | LeaseState::Waiting
+            | LeaseState::Held) => Err(Refusal::LeaseEnded(state)),
+        }
+    }
+
+    pub(crate) fn extend(&mut self, entry: &mut Entry, extend: &Extend) -> Outcome {
+        let Extend { lease, ttl_ms, used, feedback } = extend;
+        let seq = lease.seq;
+        self.with_lease(entry, *lease, |state, entry, id| {
+            require_held(&state.records.lease(seq)?.stage)?;
+            state.check_feedback(id, feedback)?;
+            if let Some(used) = used {
+                state.check_running_total(seq, used)?;
+            }
+
+            state.abort_deferral(entry, seq)?;
+            state.claim_lease(seq)?;
+            if !extend.keeps_deadline() {
+                let ttls = state.records.resource(id)?.spec.lease;
+                let ttl_ms = ttl_ms.map_or(ttls.default_ttl_ms, TtlMs::get).min(ttls.max_ttl_ms);
+                state.prolong(entry.now, seq, entry.now.after_ms(ttl_ms))?;
+            }
+            state.apply_outcome(entry, *lease, feedback)?;
+            if let Some(used) = used {
+                state.debit_usage(entry, *lease, used)?;
+            }
+            Ok(state.apply_observed(entry, *lease, feedback)?)
+        })?;
+        self.lease_reply(seq, entry.now).map(Reply::Extended)
+    }
+}
+
+fn require_held(stage: &LeaseStage) -> Result<(), Refusal> {
+    match stage {
+        LeaseStage::Held(_) => Ok(()),
+        LeaseStage::Waiting { .. } => Err(Refusal::LeaseNotHeld(LeaseState::Waiting)),
+        LeaseStage::Ended(end) if end.state == LeaseState::Expired => Err(Refusal::LeaseExpired),
+        LeaseStage::Ended(end) => Err(Refusal::LeaseNotHeld(end.state)),
+    }
+}

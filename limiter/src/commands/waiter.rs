@@ -1,0 +1,77 @@
+//! Commands that a node sends for clients that have not received their lease yet.
+
+use crate::caps;
+use crate::lease::access::Legacy;
+use crate::model::command::{Cancel, Detach, Keepalive, NO_CALL, Reattach, Recharge};
+use crate::model::outcome::{Outcome, Reply};
+use crate::state::{Entry, State};
+
+impl State {
+    pub(crate) fn keepalive(&mut self, entry: &mut Entry, keepalive: &Keepalive) -> Outcome {
+        for lease in keepalive.leases.iter().take(caps::KEEPALIVE_LEASES_MAX) {
+            let found = self.records.leases.get(lease.seq).filter(|found| found.tag == lease.tag);
+            let Some(id) = found.filter(|found| found.is_waiting()).map(|found| found.resource)
+            else {
+                continue;
+            };
+            self.with_resource(entry, id, Legacy::Skips, |state, entry| {
+                Ok(state.keep_alive(entry.now, lease.seq)?)
+            })?;
+        }
+        Ok(Reply::Noted)
+    }
+
+    pub(crate) fn reattach(&mut self, entry: &mut Entry, reattach: Reattach) -> Outcome {
+        let Reattach { lease, call } = reattach;
+        self.with_lease(entry, lease, |state, entry, _| {
+            entry.settle_on_exit = true;
+            Ok(state.call_for(entry, lease.seq, call)?)
+        })?;
+        self.lease_reply(lease.seq, entry.now).map(Reply::Attended)
+    }
+
+    pub(crate) fn detach(&mut self, entry: &mut Entry, detach: &Detach) -> Outcome {
+        for (lease, call) in detach.calls.iter().take(caps::DETACH_LEASES_MAX) {
+            self.with_known_lease(entry, *lease, |state, entry| {
+                if *call == NO_CALL || state.records.lease(lease.seq)?.caller.call != *call {
+                    return Ok(());
+                }
+                entry.settle_on_exit = true;
+                if detach.for_good {
+                    state.abandon_lease(entry, lease.seq)
+                } else {
+                    state.detach_caller(entry, lease.seq)
+                }
+            })?;
+        }
+        Ok(Reply::Noted)
+    }
+
+    pub(crate) fn cancel(&mut self, entry: &mut Entry, cancel: &Cancel) -> Outcome {
+        let leases = cancel.leases.iter().take(caps::CANCEL_LEASES_MAX);
+        // Last in the queue first. Otherwise cancelling the head could grant one of the others.
+        let mut leases: Vec<_> = leases.map(|id| (self.cancel_order(id.seq), *id)).collect();
+        leases.sort_unstable();
+        for (_, id) in leases.into_iter().rev() {
+            self.with_known_lease(entry, id, |state, entry| {
+                let lease = state.records.lease(id.seq)?;
+                if lease.is_waiting() || lease.is_unclaimed() {
+                    state.abandon_lease(entry, id.seq)?;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(Reply::Noted)
+    }
+
+    /// Sorts held leases before waiting ones, and those by priority.
+    fn cancel_order(&self, seq: u64) -> Option<u8> {
+        self.records.leases.get(seq).filter(|lease| lease.is_waiting()).map(|lease| lease.priority)
+    }
+
+    pub(crate) fn recharge(&mut self, entry: &mut Entry, recharge: Recharge) -> Outcome {
+        let lease = recharge.lease;
+        self.with_lease(entry, lease, |state, entry, _| Ok(state.defer_if_late(entry, lease)?))?;
+        self.lease_reply(lease.seq, entry.now).map(Reply::Attended)
+    }
+}

@@ -1,0 +1,137 @@
+//! Moves the rate charges of a late grant to the time of its delivery.
+//!
+//! Grants made during a stall reach their clients together, which would exceed the limits as the
+//! provider sees them. A late lease is therefore *deferred*: its rate charges are refunded, and it
+//! is charged again, ahead of the queue, as soon as they fit.
+//!
+//! A retry does not prove that the first response was lost, so a client may already be using the
+//! lease. It therefore keeps its slots, its fencing token and at least its deadline. If it is
+//! extended, released or expires while deferred, the refund is taken back.
+
+use crate::model::event::EventKind;
+use crate::model::lease_id::LeaseId;
+use crate::state::defect::InvariantViolation;
+use crate::state::lease::{Deferral, LeaseStage};
+use crate::state::records::{EditLease, RecordKey};
+use crate::state::{Entry, State};
+
+impl State {
+    /// Defers a held lease if it is late.
+    pub(crate) fn defer_if_late(
+        &mut self,
+        entry: &mut Entry,
+        id: LeaseId,
+    ) -> Result<(), InvariantViolation> {
+        let (seq, now) = (id.seq, entry.now);
+        let lease = self.records.lease(seq)?;
+        let LeaseStage::Held(holding) = &lease.stage else { return Ok(()) };
+        if lease.is_deferred() || !self.grant_view(lease, holding, now).is_late() {
+            return Ok(());
+        }
+
+        let deadline = holding.deadline;
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        let LeaseStage::Held(holding) = &mut lease.stage else { return Ok(()) };
+        let mut deferral = Deferral { ttl_left_us: deadline.since_us(now), refunded: [].into() };
+        let mut refunded = Vec::new();
+        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        for mut limit in record.limits_mut() {
+            let Some(charge) = limit.charge_in(&holding.charges) else { continue };
+            let units = limit.refund(charge, charge.amount, now);
+            deferral.refunded.insert(charge.id, units);
+            limit.list(units, &mut refunded);
+        }
+        holding.charges.iter_mut().for_each(|charge| charge.close());
+        lease.progress.get_or_insert_default().deferral = Some(deferral);
+        resource.live.deferred.insert(seq);
+        entry.emit(resource, EventKind::Deferred { lease: id, refunded });
+
+        let waits_until = now.after_ms(resource.spec.queue.max_wait_ms);
+        self.prolong(now, seq, deadline.max(waits_until))
+    }
+
+    /// Recharges deferred leases in order while they fit. Returns the remaining budget.
+    pub(crate) fn recharge_deferred(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
+        while budget > 0 {
+            let resource = self.records.resource(id)?;
+            let Some(seq) = resource.live.deferred.first().copied() else { break };
+            let load = &self.records.lease(seq)?.load;
+            if resource.recharge_at(load, self.level()).is_none_or(|at| at > entry.now) {
+                break;
+            }
+            if resource.impossible(load).is_some() {
+                self.abort_deferral(entry, seq)?;
+            } else {
+                self.charge_again(entry, seq)?;
+            }
+            budget -= 1;
+        }
+        Ok(budget)
+    }
+
+    fn charge_again(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+        self.take_deferral(entry, seq)?;
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        let LeaseStage::Held(holding) = &mut lease.stage else {
+            return Err(InvariantViolation::new("a deferred lease is not held"));
+        };
+        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let charges = record.limits_mut().filter_map(|mut limit| {
+            if limit.spec.rule.is_rate() {
+                Some(limit.charge(limit.cost(&lease.load), entry.now))
+            } else {
+                limit.charge_in(&holding.charges).cloned()
+            }
+        });
+        holding.charges = charges.collect();
+        lease.progress.get_or_insert_default().recharged_at = Some(entry.now);
+        entry.emit(resource, EventKind::Recharged { lease: LeaseId { seq, tag: lease.tag } });
+        Ok(())
+    }
+
+    /// Ends the deferral of a lease, if any, by debiting what was refunded.
+    pub(crate) fn abort_deferral(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+    ) -> Result<(), InvariantViolation> {
+        let Some(deferral) = self.take_deferral(entry, seq)? else { return Ok(()) };
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let mut debited = Vec::new();
+        for mut limit in record.limits_mut() {
+            let refunded = deferral.refunded.get(&limit.counter.id).copied().unwrap_or(0);
+            let units = limit.debit(refunded, entry.now);
+            limit.list(units, &mut debited);
+        }
+        entry
+            .emit(resource, EventKind::Debited { lease: LeaseId { seq, tag: lease.tag }, debited });
+        Ok(())
+    }
+
+    /// Takes a lease out of the deferred set, counts the attempt, and restarts its TTL.
+    fn take_deferral(
+        &mut self,
+        entry: &Entry,
+        seq: u64,
+    ) -> Result<Option<Deferral>, InvariantViolation> {
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        if !lease.is_deferred() {
+            return Ok(None);
+        }
+        resource.live.deferred.remove(&seq);
+        let progress = changes.edit(RecordKey::Lease(seq), lease).progress.get_or_insert_default();
+        progress.recharges += 1;
+        let deferral = progress.deferral.take();
+        let ttl_left_us = deferral.as_ref().map_or(0, |deferral| deferral.ttl_left_us);
+        self.prolong(entry.now, seq, entry.now.after_us(ttl_left_us))?;
+        Ok(deferral)
+    }
+}

@@ -1,0 +1,155 @@
+//! True-up: corrects the rate charges of a lease to the usage that its holder reports.
+
+use crate::caps;
+use crate::model::event::{Corrections, EventKind};
+use crate::model::lease_id::LeaseId;
+use crate::model::load::Load;
+use crate::model::name::LimitName;
+use crate::model::outcome::Refusal;
+use crate::model::spec::{Cost, ResourceSpec, TrueUp};
+use crate::state::defect::InvariantViolation;
+use crate::state::lease::{LeaseRecord, LeaseStage, ReportedUsage};
+use crate::state::records::{EditLease, RecordKey};
+use crate::state::{Entry, State};
+
+/// The kind of a usage report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Report {
+    /// Usage so far, or usage of an expired lease. It is only ever debited.
+    Running,
+    /// The usage at a release, which also refunds what was not used.
+    Final,
+}
+
+impl State {
+    /// Refuses a running total that would make the lease's record grow without bound.
+    pub(crate) fn check_running_total(&self, seq: u64, used: &Load) -> Result<(), Refusal> {
+        let lease = self.records.lease(seq)?;
+        let mut usage = usage_of(lease);
+        usage.record(&aliased(used, lease, &self.records.resource(lease.resource)?.spec));
+        let max = caps::DIMENSIONS_PER_LOAD_MAX;
+        if usage.dimensions.len() > max {
+            return Err(Refusal::Malformed(format!(
+                "used: a lease can report at most {max} dimensions"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Debits the usage of a held or expired lease beyond what it has been charged.
+    pub(crate) fn debit_usage(
+        &mut self,
+        entry: &mut Entry,
+        lease: LeaseId,
+        used: &Load,
+    ) -> Result<(), InvariantViolation> {
+        let (Corrections { debited, .. }, _) =
+            self.true_up(entry, lease.seq, used, Report::Running)?;
+        if !debited.is_empty() {
+            let resource = self.records.lease_mut(lease.seq)?.resource;
+            entry.emit(resource, EventKind::Debited { lease, debited });
+        }
+        Ok(())
+    }
+
+    /// Applies a usage report. Returns the corrections and the lease's scalar usage.
+    pub(crate) fn true_up(
+        &mut self,
+        entry: &Entry,
+        seq: u64,
+        used: &Load,
+        report: Report,
+    ) -> Result<(Corrections, Option<u64>), InvariantViolation> {
+        let level = self.level();
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let used = if level.aliases_dimensions() {
+            aliased(used, lease, &resource.spec)
+        } else {
+            used.clone()
+        };
+        let mut usage = usage_of(lease);
+        usage.record(&used);
+        let actual = |usage: &ReportedUsage, cost: &Cost| match (cost, &used) {
+            (Cost::One, _) | (Cost::Dimension(_), Load::Scalar(_)) => None,
+            _ if !level.counts_all_usage() => Some(used.cost(cost)),
+            (Cost::Load, _) => usage.sum(&lease.load, &used),
+            (Cost::Dimension(name), Load::Map(map)) => map.get(name).map(|_| usage.highest(name)),
+        };
+        usage.total = actual(&usage, &Cost::Load).or(usage.total);
+
+        let mut corrections = Corrections::default();
+        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        for mut limit in record.limits_mut().filter(|limit| limit.spec.rule.is_rate()) {
+            let Some(actual) = actual(&usage, &limit.spec.cost) else { continue };
+            let charge = match &lease.stage {
+                LeaseStage::Held(holding) => match limit.charge_in(&holding.charges) {
+                    None => continue,
+                    charge => charge,
+                },
+                LeaseStage::Waiting { .. } | LeaseStage::Ended(_) => None,
+            };
+            // An expired lease no longer has its charges, which were the cost of its load.
+            let charged = charge.map_or_else(|| limit.cost(&lease.load), |charge| charge.amount);
+            let counted = usage.counted.get(&limit.counter.id).copied().unwrap_or(charged);
+
+            if actual > counted && limit.spec.true_up != TrueUp::None {
+                let debited = limit.debit(actual - counted, entry.now);
+                limit.list(debited, &mut corrections.debited);
+                if report == Report::Running {
+                    usage.counted.insert(limit.counter.id, actual);
+                }
+            } else if let (Report::Final, Some(charge), true) = (report, charge, actual < charged) {
+                let refunded = limit.refund_unused(charge, charged - actual, entry.now);
+                limit.list(refunded, &mut corrections.refunded);
+            }
+        }
+
+        let total = usage.total;
+        if report == Report::Running {
+            changes.edit(RecordKey::Lease(seq), lease).progress.get_or_insert_default().usage =
+                usage;
+        }
+        Ok((corrections, total))
+    }
+}
+
+fn usage_of(lease: &LeaseRecord) -> ReportedUsage {
+    lease.progress.as_ref().map(|progress| progress.usage.clone()).unwrap_or_default()
+}
+
+/// Spells the dimensions of `used` like those of the lease's load or, failing that, of the limits.
+fn aliased(used: &Load, lease: &LeaseRecord, spec: &ResourceSpec) -> Load {
+    let in_load = |name: &str| lease.load.dimensions().any(|(key, _)| key.as_str() == name);
+    used.aliased(|name| in_load(name) || spec.counts(name))
+}
+
+impl ReportedUsage {
+    /// Raises the running totals to a report.
+    fn record(&mut self, used: &Load) {
+        if let Load::Scalar(units) = used {
+            self.scalar = self.scalar.max(*units);
+        }
+        for (name, units) in used.dimensions() {
+            self.dimensions.insert(name.clone(), self.highest(name).max(units));
+        }
+    }
+
+    fn highest(&self, dimension: &LimitName) -> u64 {
+        self.dimensions.get(dimension).copied().unwrap_or(0)
+    }
+
+    /// The scalar usage after recording `used`. A dimension of the load that a map omits keeps its
+    /// charge, and an empty map reports nothing.
+    fn sum(&self, load: &Load, used: &Load) -> Option<u64> {
+        let mut sum = self.dimensions.values().copied().fold(0, u64::saturating_add);
+        if let Load::Map(map) = used {
+            if map.is_empty() {
+                return None;
+            }
+            for (name, charged) in load.dimensions().filter(|(name, _)| !map.contains_key(name)) {
+                sum = sum.saturating_add(charged.saturating_sub(self.highest(name)));
+            }
+        }
+        Some(sum.max(self.scalar))
+    }
+}
