@@ -229,6 +229,7 @@ fn words(decision: &Decision) -> String {
             write!(line, "paused for {ms} ms ({cause})")
         }
         DecisionKind::Paused { remaining_ms: None, cause } => write!(line, "paused ({cause})"),
+        DecisionKind::UsageWarning => write!(line, "usage warning"),
         DecisionKind::Resumed => write!(line, "resumed"),
     };
     line

@@ -112,6 +112,8 @@ pub enum DecisionKind {
         /// `manual` or `throttled`.
         cause: &'static str,
     },
+    /// A load or a usage report was a map that no limit counts.
+    UsageWarning,
     /// A pause ended.
     Resumed,
 }
@@ -193,6 +195,7 @@ impl DecisionKind {
             EventKind::Paused(pause) => {
                 Self::Paused { remaining_ms: pause.remaining_ms, cause: pause.cause.as_str() }
             }
+            EventKind::UsageWarning => Self::UsageWarning,
             EventKind::Resumed => Self::Resumed,
         }
     }

@@ -196,6 +196,7 @@ impl Audit {
             DecisionKind::Resumed => self.pause(name, Some(0), at),
             DecisionKind::Queued { .. }
             | DecisionKind::Refused { .. }
+            | DecisionKind::UsageWarning
             | DecisionKind::Reported { .. } => {}
         }
     }

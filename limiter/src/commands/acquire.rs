@@ -47,6 +47,10 @@ impl State {
                     return Err(refusal);
                 }
             };
+            let resource = state.records.resource(id)?;
+            if state.level().counts_all_usage() && resource.spec.ignores(&acquire.load) {
+                entry.emit(resource, EventKind::UsageWarning);
+            }
             let seq = state.admit(entry, id, acquire, body, call)?;
             match turn {
                 Turn::Granted => state.grant(entry, seq)?,

@@ -55,7 +55,7 @@ impl State {
     /// Applies a usage report. Returns the corrections and the lease's scalar usage.
     pub(crate) fn true_up(
         &mut self,
-        entry: &Entry,
+        entry: &mut Entry,
         seq: u64,
         used: &Load,
         report: Report,
@@ -67,6 +67,9 @@ impl State {
         } else {
             used.clone()
         };
+        if level.counts_all_usage() && resource.spec.ignores(&used) {
+            entry.emit(resource, EventKind::UsageWarning);
+        }
         let mut usage = usage_of(lease);
         usage.record(&used);
         let actual = |usage: &ReportedUsage, cost: &Cost| match (cost, &used) {

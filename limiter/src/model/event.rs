@@ -107,6 +107,8 @@ pub enum EventKind {
         /// The delay that the provider asked for.
         retry_after_ms: Option<u64>,
     },
+    /// A new lease or a usage report carried a map that no limit counts.
+    UsageWarning,
     /// A pause began or changed.
     Paused(PauseView),
     /// A pause ran out or was ended by a resume.

@@ -390,11 +390,14 @@ impl ResourceSpec {
     /// non-empty map. That usually means a misspelled dimension.
     #[must_use]
     pub fn ignores(&self, load: &Load) -> bool {
-        let Load::Map(map) = load.aliased(|name| self.counts(name)) else { return false };
-        !map.is_empty()
-            && !self.dimensions().is_empty()
-            && !map.keys().any(|name| self.counts(name.as_str()))
-            && !self.limits.values().any(|limit| limit.cost == Cost::Load)
+        let costs = || self.limits.values().map(|limit| &limit.cost);
+        load.dimensions().next().is_some()
+            && !costs().any(|cost| *cost == Cost::Load)
+            && costs().any(|cost| cost.dimension().is_some())
+            && !load
+                .aliased(|name| self.counts(name))
+                .dimensions()
+                .any(|(name, _)| self.counts(name.as_str()))
     }
 
     /// Checks what concerns the resource as a whole; its limits are valid by construction.

@@ -325,6 +325,7 @@ impl Labels {
                 format!("{name}: {} reported {}", self.of(*lease), outcome.as_str())
             }
             EventKind::Paused(view) => format!("{name}: {}", pause(view)),
+            EventKind::UsageWarning => format!("{name}: usage warning"),
             EventKind::Resumed => format!("{name}: resumed"),
         }
     }
@@ -349,6 +350,7 @@ impl Labels {
                 EventKind::Recharged { .. } => "recharged",
                 EventKind::Reported { .. } => "reported",
                 EventKind::Paused(_) => "paused",
+                EventKind::UsageWarning => "usage warning",
                 EventKind::Resumed => "resumed",
             };
             *counts.entry(format!("{}: {kind}", event.resource)).or_default() += 1;

@@ -77,9 +77,9 @@ impl Run {
                     EventKind::Ended { lease, state, .. } => {
                         Some((lease, Happens::Ends(life(state))))
                     }
-                    EventKind::Refused { .. }
-                    | EventKind::LimitsChanged { .. }
-                    | EventKind::Deleted => None,
+                    EventKind::Deferred { lease, .. } => Some((lease, Happens::Deferred)),
+                    EventKind::Recharged { lease } => Some((lease, Happens::Recharged)),
+                    _ => None,
                 })
                 .collect();
             ensure(mine == theirs, || format!("in {name} should happen {mine:?}, but {theirs:?}"))?;
@@ -127,10 +127,11 @@ fn refused(refusal: &Refusal) -> Result<Answer, String> {
         Refusal::ResourceDeleted => Answer::ResourceDeleted,
         Refusal::VersionConflict { version } => Answer::WrongVersion(*version),
         Refusal::InvalidResource(_) => Answer::Invalid,
+        Refusal::Paused { .. } => Answer::Paused,
+        Refusal::Malformed(_) => Answer::Malformed,
         // The model has no claims: `catalog.rs` has.
         Refusal::TooManyResources
         | Refusal::TooManyLeases
-        | Refusal::Malformed(_)
         | Refusal::KeyNotFound
         | Refusal::KeysExist
         | Refusal::TooManyKeys

@@ -8,7 +8,7 @@ use crate::naive::{Answer, Happens, LeaseStage};
 pub type Tally = BTreeMap<&'static str, u64>;
 
 /// What a long run must have seen, each at least once in a thousand sequences.
-pub const KINDS: [&str; 35] = [
+pub const KINDS: [&str; 40] = [
     "waiting",
     "held",
     "limit exceeded",
@@ -44,6 +44,11 @@ pub const KINDS: [&str; 35] = [
     "is lapsed",
     "attended",
     "passed over",
+    "paused",
+    "malformed",
+    "is deferred",
+    "is recharged",
+    "waits to be recharged",
 ];
 
 pub fn kind_of(answer: &Answer) -> &'static str {
@@ -67,6 +72,8 @@ pub fn kind_of(answer: &Answer) -> &'static str {
         Answer::Released { debited, .. } if !debited.is_empty() => "debited",
         Answer::Released { .. } => "released",
         Answer::Extended(_) => "extended",
+        Answer::Paused => "paused",
+        Answer::Malformed => "malformed",
         Answer::Attended(..) => "attended",
         Answer::Put { .. } => "put",
         Answer::Patched { .. } => "patched",
@@ -80,6 +87,8 @@ pub fn kind_of(answer: &Answer) -> &'static str {
 pub fn kind_of_event(what: Happens) -> &'static str {
     match what {
         Happens::Queued => "is queued",
+        Happens::Deferred => "is deferred",
+        Happens::Recharged => "is recharged",
         Happens::Granted => "is granted",
         Happens::Ends(LeaseStage::Released) => "is released",
         Happens::Ends(LeaseStage::Expired) => "is expired",

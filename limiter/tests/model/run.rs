@@ -24,6 +24,8 @@ pub struct Run {
     /// limit.
     pub excess: BTreeMap<(usize, &'static str), u64>,
     tally: Tally,
+    /// The sum of the digests after every entry.
+    digests: u64,
 }
 
 pub fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), String> {
@@ -35,7 +37,7 @@ fn rebuilt(state: &State) -> Result<State, String> {
     State::from_records(state.to_records()).map_err(|bad| bad.to_string())
 }
 
-pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<Tally, String> {
+pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<(Tally, u64), String> {
     let mut run = Run {
         state: State::at_level(level),
         twins: twins.then(|| Twins::at_level(level)),
@@ -45,6 +47,7 @@ pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<Tally, String> {
         ids: Vec::new(),
         excess: BTreeMap::new(),
         tally: Tally::new(),
+        digests: 0,
     };
 
     for step in steps {
@@ -54,7 +57,7 @@ pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<Tally, String> {
     run.twins.as_mut().map_or(Ok(()), Twins::finish)?;
     let passed_over = run.model.leases.iter().filter(|lease| lease.passed_over).count() as u64;
     *run.tally.entry("passed over").or_default() += passed_over;
-    Ok(run.tally)
+    Ok((run.tally, run.digests))
 }
 
 impl Run {
@@ -81,7 +84,10 @@ impl Run {
         let commands: Vec<_> =
             step.commands.iter().map(|command| translate::command(command, lease_of)).collect();
 
+        let is_readable = commands.iter().all(|command| command.level() <= self.model.level);
+        ensure(is_readable, || "a command needs a higher level".to_owned())?;
         let applied = self.state.apply(self.index, stamp, commands.clone());
+        self.digests = self.digests.wrapping_add(self.state.digest());
         if let Some(twins) = &mut self.twins {
             let other = twins.apply(stamp, commands)?;
             ensure(other == applied, || format!("a twin answers {other:?}, not {applied:?}"))?;
@@ -107,6 +113,9 @@ impl Run {
         for kind in answers.iter().map(kind_of).chain(events) {
             *self.tally.entry(kind).or_default() += 1;
         }
+
+        let deferred = self.model.leases.iter().filter(|lease| lease.shown() != lease.life);
+        *self.tally.entry("waits to be recharged").or_default() += deferred.count() as u64;
 
         self.compare_events(&applied)?;
         self.check_history(&applied)?;

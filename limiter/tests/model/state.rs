@@ -4,6 +4,7 @@ use ratequeue_limiter::{Applied, LeaseId, LogTime, Phase};
 
 use crate::compare::life;
 use crate::history::KnownLease;
+use crate::naive::LeaseStage;
 use crate::run::{Run, ensure};
 use crate::steps::translate::resource_name;
 use crate::steps::{Command, Kind, Step};
@@ -59,11 +60,13 @@ impl Run {
                 ensure(lease.forgotten, || format!("{id} is forgotten, but {lease:?}"))?;
                 continue;
             };
-            let same = !lease.forgotten && lease.life == life(view.state());
+            let same = !lease.forgotten && lease.shown() == life(view.state());
             ensure(same, || format!("{id} is {:?}, but should be {:?}", view.state(), lease.life))?;
             let timer = match &view.phase {
                 Phase::Waiting(place) => {
-                    place.waits_until.0 == lease.until && place.retry_after_ms >= 1
+                    let until =
+                        if lease.life == LeaseStage::Held { lease.deadline } else { lease.until };
+                    place.waits_until.0 == until && place.retry_after_ms >= 1
                 }
                 Phase::Held(grant) => grant.deadline.0 == lease.deadline,
                 Phase::Ended(_) => true,
@@ -94,12 +97,23 @@ impl Run {
             })?;
         }
 
-        let queue: Vec<_> = self.model.queue(id).into_iter().map(|lease| self.ids[lease]).collect();
-        let views = self.state.waiting(&name, None, 1000, now).ok_or("the resource is gone")?;
+        let until = resource.pause.until();
+        let left = (until != u64::MAX).then(|| until.saturating_sub(now.0).div_ceil(1000));
+        let paused = usage.paused.map(|pause| pause.remaining_ms);
+        ensure(paused == (now.0 < until).then_some(left), || {
+            format!("paused {paused:?}, should be until {until}")
+        })?;
+
+        let queue: Vec<_> =
+            self.model.places(id, |_| true).into_iter().map(|lease| self.ids[lease]).collect();
+        let mut views = self.state.waiting(&name, None, 1000, now).ok_or("the resource is gone")?;
         ensure(views.iter().map(|view| view.id).eq(queue.iter().copied()), || {
             format!("the queue is not {queue:?}")
         })?;
+        let skipped = (queue.len() - self.model.queue(id).len()) as u64;
+        ensure(usage.skipped == skipped, || format!("{skipped} should be skipped"))?;
 
+        views.retain(|view| !self.state.is_skipped(view.id));
         for (view, position) in views.iter().zip(1..) {
             let right = matches!(&view.phase, Phase::Waiting(place) if place.position == position);
             ensure(right, || format!("{} is not at place {position}", view.id))?;

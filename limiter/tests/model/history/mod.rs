@@ -57,7 +57,7 @@ impl History {
                 }
                 EventKind::Ended { lease, state, .. } => self.ended(lease, state, known(lease))?,
                 EventKind::Deleted => self.deleted(&event.resource),
-                EventKind::Refused { .. } | EventKind::LimitsChanged { .. } => {}
+                _ => {}
             }
             self.counted(event, &known)?;
         }
@@ -138,7 +138,7 @@ impl History {
             LeaseState::Expired => seen.state == LeaseState::Held && now >= known.deadline,
             LeaseState::Lapsed => {
                 seen.state == LeaseState::Held
-                    && known.claim_until.is_some_and(|at| now >= at && at < known.deadline)
+                    && known.claim_until.is_some_and(|at| now >= at.min(known.deadline))
             }
             LeaseState::TimedOut => seen.state == LeaseState::Waiting && now >= known.until,
             LeaseState::Cancelled | LeaseState::Rejected => seen.state == LeaseState::Waiting,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::limit::Tracked;
-use super::{Answer, LeaseStage, Model, Presence, RememberedRequest, Resource};
-use crate::steps::{Change, Command, Condition, Kind, Spec, TrueUp};
+use super::{Answer, LeaseStage, Model, Pause, Presence, RememberedRequest, Resource};
+use crate::steps::{Change, Command, Condition, Kind, Limit, Spec, TrueUp};
 
 impl Model {
     pub(super) fn change_once(&mut self, request: u64, command: &Command) -> Answer {
@@ -23,6 +23,7 @@ impl Model {
                 command: command.clone(),
                 answer: answer.clone(),
                 at: self.now,
+                renewed: false,
             });
         }
 
@@ -50,6 +51,7 @@ impl Model {
                         limits,
                         version: 0,
                         deleted: false,
+                        pause: Pause::default(),
                     });
                     self.resources.len() - 1
                 });
@@ -84,14 +86,22 @@ impl Model {
                 }
                 Answer::Deleted
             }
-            Command::Acquire(..)
-            | Command::Reattach { .. }
-            | Command::Detach { .. }
-            | Command::Release { .. }
-            | Command::Extend { .. }
-            | Command::Keepalive { .. }
-            | Command::Tick => unreachable!("not a change"),
+            Command::Pause { resource, for_ms, .. } => {
+                let until = for_ms.map_or(u64::MAX, |ms| self.now + ms * 1000);
+                self.change_pause(resource, |pause| pause.manual_until = until)
+            }
+            Command::Resume { resource, .. } => {
+                self.change_pause(resource, |pause| *pause = Pause::default())
+            }
+            _ => unreachable!("not a change"),
         }
+    }
+
+    fn change_pause(&mut self, resource: &str, change: impl FnOnce(&mut Pause)) -> Answer {
+        let Some(id) = self.find(resource) else { return Answer::NoResource };
+        change(&mut self.resources[id].pause);
+        self.turns(id);
+        Answer::Patched { version: self.resources[id].version }
     }
 
     fn wrong_version(&self, found: Option<usize>, condition: Condition) -> Option<Answer> {
@@ -108,8 +118,15 @@ impl Model {
         let resource = &mut self.resources[id];
         resource.limits.retain(|name, _| spec.limits.contains_key(name));
         for (name, limit) in &spec.limits {
-            if let Some(known) = resource.limits.get_mut(name) {
+            let starts_unused = |known: &Tracked| {
+                self.level > 3 && known.spec.cost != limit.cost && limit.kind != Kind::Concurrency
+            };
+            if let Some(known) = resource.limits.get_mut(name).filter(|known| !starts_unused(known))
+            {
                 known.respec(limit.clone(), self.now);
+                if self.level > 3 {
+                    known.cap_backlog(self.now);
+                }
             } else {
                 self.limits_made += 1;
                 resource
@@ -143,7 +160,11 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
         (_, Change::ClaimMs(_)) => unreachable!("done above"),
         (None, Change::Add(limit)) => _ = spec.limits.insert(name, limit.clone()),
         (None, _) => return false,
-        (Some(known), Change::Add(limit)) => *known = limit.clone(),
+        (Some(known), Change::Add(limit)) => {
+            // The patch mentions overdraft only to turn it on.
+            let overdraft = limit.overdraft || (known.overdraft && limit.kind == Kind::Bucket);
+            *known = Limit { overdraft, ..limit.clone() };
+        }
         (Some(known), Change::Quota(quota)) => known.quota = *quota,
         (Some(known), Change::Cost(cost)) => known.cost = *cost,
         (Some(known), Change::Window(window_ms)) => {

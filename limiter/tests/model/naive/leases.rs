@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Answer, Happens, Lease, LeaseStage, Model, Presence};
-use crate::steps::{Acquire, Load};
+use super::{Answer, Happens, Lease, LeaseStage, Model, Presence, Progress};
+use crate::steps::{Acquire, Report};
 
 impl Model {
     pub(super) fn acquire(&mut self, acquire: &Acquire, call: u64) -> Answer {
@@ -12,7 +12,7 @@ impl Model {
                 return Answer::Conflict;
             }
             self.call_for(lease, call);
-            return match self.leases[lease].life {
+            return match self.leases[lease].shown() {
                 LeaseStage::Waiting => Answer::Waiting(lease),
                 LeaseStage::Held => Answer::Held(lease),
                 ended => self.leases[lease].why.clone().unwrap_or(Answer::Ended(ended)),
@@ -32,7 +32,10 @@ impl Model {
         let behind =
             queue.iter().any(|lease| self.leases[*lease].acquire.priority <= acquire.priority);
         let mut blocking = self.blocking(id, &acquire.load);
-        let granted = !behind && blocking.is_empty();
+        let granted = !behind
+            && blocking.is_empty()
+            && !self.is_paused(id)
+            && self.first_deferred(id).is_none();
         let spec = &self.resources[id].spec;
 
         let wait_ms = acquire.wait_ms.min(spec.max_wait_ms);
@@ -41,7 +44,9 @@ impl Model {
             if blocking.is_empty() {
                 blocking.push("queue".to_owned());
             }
-            return if wait_ms == 0 {
+            return if wait_ms == 0 && self.is_paused(id) {
+                Answer::Paused
+            } else if wait_ms == 0 {
                 Answer::LimitExceeded(blocking)
             } else {
                 Answer::QueueFull(blocking)
@@ -66,6 +71,7 @@ impl Model {
             released: None,
             ended_at: 0,
             forgotten: false,
+            progress: Progress::default(),
         });
 
         if granted {
@@ -77,27 +83,30 @@ impl Model {
         Answer::Waiting(lease)
     }
 
-    pub(super) fn release(&mut self, request: u64, used: Option<&Load>) -> Answer {
+    pub(super) fn release(&mut self, request: u64, report: &Report) -> Answer {
         let Some(lease) = self.target(request) else { return Answer::NoLease };
         let id = self.leases[lease].resource;
         let (mut refunded, mut debited) = (Vec::new(), Vec::new());
 
         let life = match self.leases[lease].life {
             LeaseStage::Waiting => LeaseStage::Cancelled,
+            LeaseStage::Held if self.is_malformed(id, report) => return Answer::Malformed,
             LeaseStage::Held => {
-                for (name, limit) in &mut self.resources[id].limits {
-                    let charge = self.leases[lease]
-                        .charges
-                        .get(name)
-                        .filter(|charge| charge.uid == limit.uid);
-                    let (Some(charge), Some(used)) = (charge, used) else { continue };
-                    let (back, owed) = limit.true_up(lease, charge, used, self.now);
-                    refunded.extend((back > 0).then(|| ((*name).to_owned(), back)));
-                    debited.extend((owed > 0).then(|| ((*name).to_owned(), owed)));
-                }
+                self.abort_deferral(lease);
+                (refunded, debited) = self.report(lease, report, true);
                 LeaseStage::Released
             }
-            LeaseStage::Expired => return Answer::Expired,
+            LeaseStage::Expired => {
+                let is_first = !self.leases[lease].progress.released_late;
+                if self.level > 3 && is_first && !self.resources[id].deleted {
+                    if self.is_malformed(id, report) {
+                        return Answer::Malformed;
+                    }
+                    self.report(lease, report, false);
+                    self.leases[lease].progress.released_late = true;
+                }
+                return Answer::Expired;
+            }
             // Cancelled by silence, released or given up: the answer stays the same.
             LeaseStage::Released | LeaseStage::Cancelled => {
                 let cancelled = Answer::Released { life: LeaseStage::Cancelled, refunded, debited };
@@ -115,16 +124,24 @@ impl Model {
         answer
     }
 
-    pub(super) fn extend(&mut self, request: u64, ttl_ms: Option<u64>) -> Answer {
+    pub(super) fn extend(&mut self, request: u64, ttl_ms: Option<u64>, report: &Report) -> Answer {
         let Some(lease) = self.target(request) else { return Answer::NoLease };
+        let id = self.leases[lease].resource;
         match self.leases[lease].life {
+            LeaseStage::Held if self.is_malformed(id, report) => Answer::Malformed,
             LeaseStage::Held => {
-                let spec = &self.resources[self.leases[lease].resource].spec;
-                let ttl_ms = ttl_ms.unwrap_or(spec.default_ttl_ms).min(spec.max_ttl_ms);
-                self.leases[lease].deadline = self.now + ttl_ms * 1000;
+                self.abort_deferral(lease);
+                let spec = &self.resources[id].spec;
+                if ttl_ms.is_some() || *report == Report::default() {
+                    let ttl_ms = ttl_ms.unwrap_or(spec.default_ttl_ms).min(spec.max_ttl_ms);
+                    self.leases[lease].deadline = self.now + ttl_ms * 1000;
+                }
+                self.leases[lease].progress.is_delivered = true;
                 self.leases[lease].claim_until = None;
                 self.leases[lease].call = 0;
                 self.leases[lease].presence = Presence::Attached;
+                self.report(lease, report, false);
+                self.turns(id);
                 Answer::Extended(lease)
             }
             LeaseStage::Expired => Answer::Expired,

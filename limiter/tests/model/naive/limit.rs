@@ -1,7 +1,7 @@
 //! A limit of the model: its whole history, and what that comes to, worked out anew for every
 //! question.
 
-use crate::steps::{Cost, Kind, Limit, Load, TrueUp};
+use crate::steps::{Cost, Kind, Limit, Load};
 
 /// Something that happened under a rate.
 #[derive(Debug, Clone)]
@@ -12,6 +12,8 @@ enum Happened {
     Refund { lease: usize, units: u64 },
     /// Carried over from another window or algorithm, scaled.
     Carry { scaled: u128 },
+    /// Taken from the front of a bucket, whoever was charged for it.
+    Drain { scaled: u128 },
     /// From now on the bucket drains at this quota.
     Quota { quota: u64 },
 }
@@ -36,6 +38,8 @@ pub struct Charged {
     pub uid: u64,
     pub era: u64,
     pub units: u64,
+    /// Identifies the charge in the history.
+    pub owner: usize,
 }
 
 pub fn cost(limit: &Limit, load: &Load) -> u64 {
@@ -50,6 +54,10 @@ pub fn cost(limit: &Limit, load: &Load) -> u64 {
 
 pub fn capacity(limit: &Limit) -> u64 {
     if limit.kind == Kind::Bucket { limit.burst.unwrap_or(limit.quota) } else { limit.quota }
+}
+
+pub fn max_cost(limit: &Limit) -> u64 {
+    if limit.overdraft { capacity(limit).max(limit.quota) } else { capacity(limit) }
 }
 
 fn window_us(limit: &Limit) -> u64 {
@@ -95,6 +103,7 @@ impl Tracked {
                     give_back(&mut queue, *lease, u128::from(*units) * scale)
                 }
                 Happened::Carry { scaled } => queue.push((None, *scaled)),
+                Happened::Drain { scaled } => drain(&mut queue, *scaled),
                 Happened::Quota { quota: next } => quota = *next,
             }
         }
@@ -117,7 +126,7 @@ impl Tracked {
                         counting.iter_mut().find(|(_, other, _)| *other == Some(*lease)).unwrap();
                     own.2 -= units;
                 }
-                Happened::Carry { .. } | Happened::Quota { .. } => {}
+                Happened::Carry { .. } | Happened::Drain { .. } | Happened::Quota { .. } => {}
             }
         }
         counting.retain(|(at, _, _)| counts_until(*at, &self.spec) > now);
@@ -142,6 +151,7 @@ impl Tracked {
         }
         match self.spec.kind {
             Kind::Concurrency | Kind::Window => self.used(held, now) + units <= self.spec.quota,
+            Kind::Bucket if self.spec.overdraft && self.backlog(now) == 0 => true,
             Kind::Bucket => {
                 let scale = u128::from(window_us(&self.spec));
                 self.backlog(now) + u128::from(units) * scale
@@ -154,57 +164,48 @@ impl Tracked {
         self.history.push((now, Happened::Charge { lease: Some(lease), units }));
         self.grants.push((now, lease, units));
         self.check_bound();
-        Charged { uid: self.uid, era: self.era, units }
+        Charged { uid: self.uid, era: self.era, units, owner: lease }
     }
 
-    /// Corrects a charge; what was given back, and what was charged on top.
-    pub fn true_up(
-        &mut self,
-        lease: usize,
-        charged: &Charged,
-        used: &Load,
-        now: u64,
-    ) -> (u64, u64) {
-        let told = match (self.spec.cost, used) {
-            (Cost::One, _) | (Cost::DimensionA, Load::Scalar(_)) => return (0, 0),
-            (Cost::Load, _) | (Cost::DimensionA, Load::Map { .. }) => cost(&self.spec, used),
-        };
-
-        if self.spec.kind == Kind::Concurrency {
-            return (0, 0);
-        }
-
-        if told < charged.units && self.spec.true_up == TrueUp::Both && charged.era == self.era {
-            let units = (charged.units - told).min(self.refundable(lease, now));
-            if units > 0 {
-                self.history.push((now, Happened::Refund { lease, units }));
-                if let Some(grant) = self.grants.iter_mut().find(|(_, other, _)| *other == lease) {
-                    grant.2 -= units;
-                }
-            }
-            return (units, 0);
-        }
-
-        if told > charged.units && self.spec.true_up != TrueUp::None {
-            let units = (told - charged.units).min(self.debitable(now));
-            self.history.push((now, Happened::Charge { lease: None, units }));
-            return (0, units);
-        }
-
-        (0, 0)
+    /// Debits up to `units`; returns how many.
+    pub fn debit(&mut self, units: u64, now: u64) -> u64 {
+        let units = units.min(self.debitable(now));
+        self.history.push((now, Happened::Charge { lease: None, units }));
+        units
     }
 
-    /// Gives all of a charge back that can be.
-    pub fn give_back(&mut self, lease: usize, charged: &Charged, now: u64) {
-        if charged.era != self.era || self.spec.kind == Kind::Concurrency {
-            return;
-        }
-        let units = charged.units.min(self.refundable(lease, now));
+    /// Refunds up to `units` of a charge; returns how many.
+    pub fn refund(&mut self, charged: &Charged, units: u64, now: u64) -> u64 {
+        let lease = charged.owner;
+        let units =
+            if charged.era == self.era { units.min(self.refundable(lease, now)) } else { 0 };
         if units > 0 {
             self.history.push((now, Happened::Refund { lease, units }));
             if let Some(grant) = self.grants.iter_mut().find(|(_, other, _)| *other == lease) {
                 grant.2 -= units;
             }
+        }
+        units
+    }
+
+    /// Refunds unused units: with overdraft, from whatever backlog there is.
+    pub fn refund_unused(&mut self, charged: &Charged, units: u64, now: u64) -> u64 {
+        if !self.spec.overdraft || charged.era != self.era {
+            return self.refund(charged, units, now);
+        }
+        let scale = u128::from(window_us(&self.spec));
+        let units = units.min(u64::try_from(self.backlog(now) / scale).unwrap());
+        self.history.push((now, Happened::Drain { scaled: u128::from(units) * scale }));
+        self.grants.clear();
+        units
+    }
+
+    /// Forgives what a bucket owes beyond one quota.
+    pub fn cap_backlog(&mut self, now: u64) {
+        if self.spec.kind == Kind::Bucket {
+            let most = (capacity(&self.spec) + self.spec.quota) * window_us(&self.spec);
+            let scaled = self.backlog(now).saturating_sub(most.into());
+            self.history.push((now, Happened::Drain { scaled }));
         }
     }
 
@@ -257,7 +258,7 @@ impl Tracked {
                 Kind::Window if now - at >= window => return,
                 Kind::Window => u128::from(self.spec.quota) * u128::from(window),
                 Kind::Bucket => {
-                    u128::from(capacity(&self.spec)) * u128::from(window)
+                    u128::from(max_cost(&self.spec)) * u128::from(window)
                         + u128::from(self.spec.quota) * u128::from(now - at)
                 }
             };

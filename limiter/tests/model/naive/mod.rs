@@ -7,12 +7,14 @@
 mod changes;
 mod leases;
 pub mod limit;
+mod reports;
 mod turns;
 
 use std::collections::BTreeMap;
 
-use crate::steps::{Acquire, Command, Cost, Limit, Load, Spec};
-use limit::{Charged, Tracked, capacity, cost};
+use crate::steps::{Acquire, Command, Cost, Limit, Load, Report, Spec};
+use limit::{Charged, Tracked, cost, max_cost};
+use reports::{Pause, Progress};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseStage {
@@ -59,6 +61,8 @@ pub enum Answer {
     Deleted,
     WrongVersion(Option<u64>),
     Invalid,
+    Paused,
+    Malformed,
     Noted,
 }
 
@@ -67,6 +71,8 @@ pub enum Answer {
 pub enum Happens {
     Queued,
     Granted,
+    Deferred,
+    Recharged,
     Ends(LeaseStage),
 }
 
@@ -90,6 +96,7 @@ pub struct Lease {
     released: Option<Answer>,
     ended_at: u64,
     pub forgotten: bool,
+    pub progress: Progress,
 }
 
 #[derive(Debug)]
@@ -99,6 +106,7 @@ pub struct Resource {
     pub limits: BTreeMap<&'static str, Tracked>,
     pub version: u64,
     pub deleted: bool,
+    pub pause: Pause,
 }
 
 #[derive(Debug)]
@@ -107,6 +115,7 @@ struct RememberedRequest {
     command: Command,
     answer: Answer,
     at: u64,
+    renewed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -129,6 +138,13 @@ impl Model {
     }
 
     pub fn begin(&mut self, stamp: u64) {
+        if self.level > 3 && stamp > self.now + 5_000_000 {
+            for memo in &mut self.memos {
+                if !memo.renewed && memo.at + 5_000_000 >= self.now {
+                    (memo.at, memo.renewed) = (stamp, true);
+                }
+            }
+        }
         self.now = self.now.max(stamp);
         self.events.clear();
         for id in 0..self.resources.len() {
@@ -178,7 +194,7 @@ impl Model {
         self.places(resource, |presence| presence != Presence::PassedOver)
     }
 
-    fn places(&self, resource: usize, has: impl Fn(Presence) -> bool) -> Vec<usize> {
+    pub fn places(&self, resource: usize, has: impl Fn(Presence) -> bool) -> Vec<usize> {
         let mut queue: Vec<usize> = (0..self.leases.len())
             .filter(|id| {
                 self.leases[*id].resource == resource
@@ -221,7 +237,7 @@ impl Model {
             return Some(Answer::DimensionNeeded((*name).to_owned()));
         }
         let exceeded =
-            limits.iter().find(|(_, limit)| cost(&limit.spec, load) > capacity(&limit.spec));
+            limits.iter().find(|(_, limit)| cost(&limit.spec, load) > max_cost(&limit.spec));
         exceeded.map(|(name, _)| Answer::LoadExceeds((*name).to_owned()))
     }
 
@@ -229,6 +245,7 @@ impl Model {
         let now = self.now;
         let ended = &mut self.leases[lease];
         ended.life = life;
+        ended.progress.deferral = None;
         ended.why = why;
         ended.ended_at = now;
         self.events.push((ended.resource, lease, Happens::Ends(life)));
@@ -237,8 +254,12 @@ impl Model {
     fn grant(&mut self, lease: usize) {
         let granted = &mut self.leases[lease];
         granted.life = LeaseStage::Held;
-        granted.deadline = self.now + granted.ttl_ms * 1000;
         let resource = granted.resource;
+        if self.level > 3 {
+            granted.ttl_ms = granted.ttl_ms.min(self.resources[resource].spec.max_ttl_ms);
+        }
+        granted.deadline = self.now + granted.ttl_ms * 1000;
+        granted.progress.charged_at = self.now;
         if granted.presence != Presence::Attached {
             granted.presence = Presence::Attached;
             granted.claim_until = Some(self.now + self.resources[resource].spec.claim_ms * 1000);
@@ -256,22 +277,42 @@ impl Model {
             Command::Reattach { request, call } => {
                 let Some(lease) = self.target(*request) else { return Answer::NoLease };
                 self.call_for(lease, *call);
-                Answer::Attended(lease, self.leases[lease].life)
+                Answer::Attended(lease, self.leases[lease].shown())
             }
             Command::Detach { calls, for_good } => {
                 for (request, call) in calls {
                     let Some(lease) = self.target(*request) else { continue };
                     let is_last = *call != 0 && self.leases[lease].call == *call;
                     if *for_good && is_last {
-                        self.release(*request, None);
+                        self.abandon(*request);
                     } else if is_last {
                         self.detach(lease);
                     }
                 }
                 Answer::Noted
             }
-            Command::Release { request, used } => self.release(*request, used.as_ref()),
-            Command::Extend { request, ttl_ms } => self.extend(*request, *ttl_ms),
+            Command::Release { request, report } => self.release(*request, report),
+            Command::Extend { request, ttl_ms, report } => self.extend(*request, *ttl_ms, report),
+            Command::Recharge { request } => {
+                let Some(lease) = self.target(*request) else { return Answer::NoLease };
+                self.defer_if_late(lease);
+                Answer::Attended(lease, self.leases[lease].shown())
+            }
+            Command::Cancel { requests } => {
+                let mut leases: Vec<_> =
+                    requests.iter().filter_map(|request| self.target(*request)).collect();
+                leases.sort_by_key(|id| {
+                    let lease = &self.leases[*id];
+                    ((lease.life == LeaseStage::Waiting).then_some(lease.acquire.priority), *id)
+                });
+                for id in leases.into_iter().rev() {
+                    let lease = &self.leases[id];
+                    if lease.life == LeaseStage::Waiting || lease.claim_until.is_some() {
+                        self.abandon(lease.acquire.request);
+                    }
+                }
+                Answer::Noted
+            }
             Command::Keepalive { requests } => {
                 for request in requests {
                     self.keep_alive(self.target(*request));
@@ -281,7 +322,21 @@ impl Model {
             Command::Tick => Answer::Noted,
             Command::Put { request, .. }
             | Command::Patch { request, .. }
+            | Command::Pause { request, .. }
+            | Command::Resume { request, .. }
             | Command::Delete { request, .. } => self.change_once(*request, command),
+        }
+    }
+
+    /// Ends a lease that no client has received.
+    fn abandon(&mut self, request: u64) {
+        let lease = self.targets[&request];
+        if self.level > 3 && self.leases[lease].life == LeaseStage::Held {
+            self.leases[lease].claim_until = Some(self.now);
+            self.lapse(lease);
+            self.turns(self.leases[lease].resource);
+        } else if matches!(self.leases[lease].life, LeaseStage::Waiting | LeaseStage::Held) {
+            self.release(request, &Report::default());
         }
     }
 

@@ -30,11 +30,16 @@ impl Model {
                 LeaseStage::Held
                     if self.leases[lease]
                         .claim_until
-                        .is_some_and(|at| at < self.leases[lease].deadline) =>
+                        .is_some_and(|at| at < self.leases[lease].deadline || self.level > 3) =>
                 {
                     self.lapse(lease);
                 }
-                LeaseStage::Held => self.end_lease(lease, LeaseStage::Expired, None),
+                LeaseStage::Held => {
+                    let deadline = self.leases[lease].deadline;
+                    self.abort_deferral(lease);
+                    self.leases[lease].deadline = deadline;
+                    self.end_lease(lease, LeaseStage::Expired, None);
+                }
                 _ if self.leases[lease].until <= self.leases[lease].alive_until => {
                     self.end_lease(lease, LeaseStage::TimedOut, Some(Answer::WaitTimeout));
                 }
@@ -46,13 +51,13 @@ impl Model {
     }
 
     /// Nobody has claimed it: what it was charged is given back as far as it counts.
-    fn lapse(&mut self, lease: usize) {
+    pub(super) fn lapse(&mut self, lease: usize) {
         let id = self.leases[lease].resource;
         for (name, limit) in &mut self.resources[id].limits {
             if let Some(charge) =
                 self.leases[lease].charges.get(name).filter(|charge| charge.uid == limit.uid)
             {
-                limit.give_back(lease, charge, self.now);
+                limit.refund(charge, charge.units, self.now);
             }
         }
         self.end_lease(lease, LeaseStage::Lapsed, None);
@@ -113,7 +118,7 @@ impl Model {
     }
 
     pub(super) fn turns(&mut self, id: usize) {
-        if self.resources[id].deleted {
+        if self.resources[id].deleted || !self.recharge_deferred(id) {
             return;
         }
 
@@ -125,7 +130,8 @@ impl Model {
                 self.leases[lease].passed_over = true;
                 continue;
             }
-            if !self.blocking(id, &self.leases[lease].acquire.load).is_empty() {
+            if self.is_paused(id) || !self.blocking(id, &self.leases[lease].acquire.load).is_empty()
+            {
                 return;
             }
             self.grant(lease);

@@ -7,7 +7,8 @@ use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::LEVEL_MAX;
 
 use super::{
-    Acquire, Advance, Change, Command, Condition, Cost, Kind, Limit, Load, Spec, Step, TrueUp,
+    Acquire, Advance, Change, Command, Condition, Cost, Kind, Limit, Load, Report, Spec, Step,
+    TrueUp, Used,
 };
 
 const RESOURCES: [&str; 2] = ["x", "y"];
@@ -25,17 +26,26 @@ struct Dice {
 
 /// The feature level of a seed: mostly the last one.
 pub fn level(seed: u64) -> u32 {
-    if seed.is_multiple_of(5) { 1 } else { LEVEL_MAX }
+    match seed % 7 {
+        0 => 1,
+        1 => 3,
+        _ => LEVEL_MAX,
+    }
 }
 
 /// The steps of a seed: about `commands` commands.
 pub fn steps(seed: u64, commands: usize) -> Vec<Step> {
+    steps_at(level(seed), seed, commands)
+}
+
+/// The steps at a given level. Those of levels 1 to 3 must not change: their digests are pinned.
+pub fn steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     let mut dice = Dice {
         rng: StdRng::seed_from_u64(seed),
         requests: 0,
         acquires: Vec::new(),
         roomy: seed.is_multiple_of(3),
-        level: level(seed),
+        level,
         puts: BTreeMap::new(),
     };
 
@@ -101,9 +111,25 @@ impl Dice {
 
     fn command(&mut self) -> Command {
         let resource = if self.one_in(4) { RESOURCES[1] } else { RESOURCES[0] };
-        match self.rng.random_range(0..if self.level == 1 { 200 } else { 232 }) {
+        let kinds = match self.level {
+            1 => 200,
+            2 | 3 => 232,
+            _ => 300,
+        };
+        match self.rng.random_range(0..kinds) {
+            232..262 => Command::Recharge { request: self.known() },
+            262..266 => {
+                let for_ms = self.pick(&[None, Some(1), Some(300), Some(2_000)]);
+                Command::Pause { request: self.request(), resource, for_ms }
+            }
+            266..272 => Command::Resume { request: self.request(), resource },
+            272..276 => Command::Cancel { requests: (0..3).map(|_| self.known()).collect() },
+            276..288 => {
+                Command::Extend { request: self.known(), ttl_ms: None, report: self.report() }
+            }
+            288.. => Command::Release { request: self.known(), report: self.report() },
             200..206 => Command::Reattach { request: self.known(), call: self.call() },
-            206.. => {
+            206..232 => {
                 let calls =
                     (0..self.rng.random_range(1..3)).map(|_| (self.known(), self.call())).collect();
                 Command::Detach { calls, for_good: self.one_in(3) }
@@ -111,12 +137,19 @@ impl Dice {
             0..100 => self.acquire(resource),
             100..138 => {
                 let used = if self.one_in(3) { None } else { Some(self.load(4)) };
-                Command::Release { request: self.known(), used }
+                let used = used.map(|used| match used {
+                    Load::Scalar(n) => Used::Scalar(n),
+                    Load::Map { a, b } => Used::Map([Some(a), Some(b)]),
+                });
+                Command::Release {
+                    request: self.known(),
+                    report: Report { used, ..Report::default() },
+                }
             }
             138..148 => {
                 let ttl_ms =
                     if self.one_in(3) { None } else { Some(self.rng.random_range(1..9_000)) };
-                Command::Extend { request: self.known(), ttl_ms }
+                Command::Extend { request: self.known(), ttl_ms, report: Report::default() }
             }
             148..158 => Command::Keepalive { requests: (0..3).map(|_| self.known()).collect() },
             158..168 => Command::Tick,
@@ -126,6 +159,18 @@ impl Dice {
                 self.put(resource, condition)
             }
             _ => Command::Delete { request: self.request(), resource },
+        }
+    }
+
+    fn report(&mut self) -> Report {
+        let units = [None, None, Some(0), Some(1), Some(2), Some(5)];
+        let map = Used::Map([self.pick(&units), self.pick(&units)]);
+        let scalar = Used::Scalar(self.rng.random_range(0..8));
+        let observed = (self.pick(&LIMITS), self.rng.random_range(0..12));
+        Report {
+            used: self.pick(&[None, Some(scalar), Some(map), Some(map)]),
+            throttled: self.one_in(3).then(|| self.pick(&[None, None, Some(0), Some(700)])),
+            observed: self.one_in(3).then_some(observed),
         }
     }
 
@@ -190,6 +235,7 @@ impl Dice {
                 burst: None,
                 cost: Cost::Load,
                 true_up: TrueUp::Both,
+                overdraft: false,
             };
         }
 
@@ -226,6 +272,7 @@ impl Dice {
                     TrueUp::None,
                 ]),
             },
+            overdraft: self.level > 3 && kind == Kind::Bucket && self.one_in(2),
         }
     }
 
@@ -250,6 +297,8 @@ impl Dice {
             claim_ms: if self.level == 1 { 5_000 } else { self.pick(&[0, 1, 300, 5_000, 5_000]) },
             default_ttl_ms: self.rng.random_range(1..=max_ttl_ms),
             max_ttl_ms,
+            max_pause_ms: if self.level > 3 { self.pick(&[0, 500, 3_000]) } else { 60_000 },
+            headroom_percent: if self.level > 3 { self.pick(&[0, 25, 50]) } else { 0 },
         };
 
         let spec =

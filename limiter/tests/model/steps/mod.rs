@@ -10,7 +10,7 @@ pub mod translate;
 
 use std::collections::BTreeMap;
 
-pub use dice::{level, steps};
+pub use dice::{level, steps, steps_at};
 
 /// What a limit limits, as the model sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +47,7 @@ pub struct Limit {
     pub burst: Option<u64>,
     pub cost: Cost,
     pub true_up: TrueUp,
+    pub overdraft: bool,
 }
 
 /// A resource.
@@ -58,6 +59,8 @@ pub struct Spec {
     pub claim_ms: u64,
     pub default_ttl_ms: u64,
     pub max_ttl_ms: u64,
+    pub max_pause_ms: u64,
+    pub headroom_percent: u64,
 }
 
 /// One change of one limit, by a patch.
@@ -77,6 +80,22 @@ pub enum Change {
 pub enum Load {
     Scalar(u64),
     Map { a: u64, b: u64 },
+}
+
+/// A usage report, which may omit dimensions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Used {
+    Scalar(u64),
+    Map([Option<u64>; 2]),
+}
+
+/// The optional part of a release or an extend.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Report {
+    pub used: Option<Used>,
+    /// The outcome `throttled`, with its `retry_after_ms`.
+    pub throttled: Option<Option<u64>>,
+    pub observed: Option<(&'static str, u64)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,11 +139,27 @@ pub enum Command {
     },
     Release {
         request: u64,
-        used: Option<Load>,
+        report: Report,
     },
     Extend {
         request: u64,
         ttl_ms: Option<u64>,
+        report: Report,
+    },
+    Pause {
+        request: u64,
+        resource: &'static str,
+        for_ms: Option<u64>,
+    },
+    Resume {
+        request: u64,
+        resource: &'static str,
+    },
+    Cancel {
+        requests: Vec<u64>,
+    },
+    Recharge {
+        request: u64,
     },
     Keepalive {
         requests: Vec<u64>,

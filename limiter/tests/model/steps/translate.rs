@@ -7,7 +7,9 @@ use ratequeue_limiter::{
     Algorithm, LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Patch, QueueSpec,
 };
 
-use super::{Acquire, Change, Command, Condition, Cost, Kind, Limit, Load, Spec, TrueUp};
+use super::{
+    Acquire, Change, Command, Condition, Cost, Kind, Limit, Load, Report, Spec, TrueUp, Used,
+};
 
 /// An id that no lease has.
 const NOBODY: LeaseId = LeaseId { seq: 1 << 40, tag: 7 };
@@ -30,6 +32,26 @@ fn load(load: &Load) -> core::Load {
         Load::Map { a, b } => {
             core::Load::Map(BTreeMap::from([(limit_name("a"), *a), (limit_name("b"), *b)]).into())
         }
+    }
+}
+
+fn used(used: Used) -> core::Load {
+    match used {
+        Used::Scalar(n) => core::Load::Scalar(n),
+        Used::Map(units) => {
+            let named = ["a", "b"].into_iter().zip(units);
+            let map: BTreeMap<_, _> =
+                named.filter_map(|(name, n)| Some((limit_name(name), n?))).collect();
+            core::Load::Map(map.into())
+        }
+    }
+}
+
+fn feedback(report: &Report) -> core::Feedback {
+    core::Feedback {
+        outcome: report.throttled.map(|_| core::WorkOutcome::Throttled),
+        retry_after_ms: report.throttled.flatten(),
+        observed: report.observed.iter().map(|(name, left)| (limit_name(name), *left)).collect(),
     }
 }
 
@@ -67,6 +89,7 @@ fn draft(limit: &Limit) -> LimitDraft {
         algorithm: Some(algorithm),
         window_ms: Some(limit.window_ms),
         burst: limit.burst,
+        overdraft: limit.overdraft.then_some(true),
         true_up: Some(true_up(limit.true_up)),
         ..draft
     }
@@ -80,7 +103,11 @@ fn spec(spec: &Spec) -> core::ResourceSpec {
         claim_ms: spec.claim_ms,
     };
     let lease = LeaseSpec { default_ttl_ms: spec.default_ttl_ms, max_ttl_ms: spec.max_ttl_ms };
-    core::ResourceSpec::new(limits, queue, lease).unwrap()
+    let feedback = core::FeedbackSpec {
+        max_pause_ms: spec.max_pause_ms,
+        headroom_percent: spec.headroom_percent,
+    };
+    core::ResourceSpec::new(limits, queue, lease).unwrap().with_feedback(feedback).unwrap()
 }
 
 fn set<T>(value: Option<T>) -> Patch<T> {
@@ -105,11 +132,23 @@ fn change(change: &Change) -> Option<LimitPatch> {
                 burst: set(draft.burst),
                 cost: set(draft.cost),
                 true_up: set(draft.true_up),
+                overdraft: draft.overdraft.map_or(Patch::Keep, Patch::Set),
             };
         }
     }
 
     Some(patch)
+}
+
+fn patch(limit: &str, next: &Change) -> core::ResourcePatch {
+    let mut patch = core::ResourcePatch::default();
+    if let Change::ClaimMs(claim_ms) = next {
+        patch.queue =
+            Patch::Set(core::QueuePatch { claim_ms: set(*claim_ms), ..Default::default() });
+    } else {
+        patch.limits.insert(limit_name(limit), change(next));
+    }
+    patch
 }
 
 fn condition(condition: Condition) -> core::Condition {
@@ -133,26 +172,10 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
             })
         }
         Command::Patch { request: id, resource, limit, change: next, condition: when } => {
-            let patch = match next {
-                Change::ClaimMs(claim_ms) => {
-                    let queue = core::QueuePatch {
-                        claim_ms: set(*claim_ms),
-                        ..core::QueuePatch::default()
-                    };
-                    core::ResourcePatch {
-                        queue: Patch::Set(queue),
-                        ..core::ResourcePatch::default()
-                    }
-                }
-                next => {
-                    let limits = BTreeMap::from([(limit_name(limit), change(next))]);
-                    core::ResourcePatch { limits, ..core::ResourcePatch::default() }
-                }
-            };
             core::Command::PatchResource(core::PatchResource {
                 request: request(*id),
                 resource: resource_name(resource),
-                patch,
+                patch: patch(limit, next),
                 condition: condition(*when),
             })
         }
@@ -174,14 +197,33 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
             calls: calls.iter().map(|(request, call)| (lease_of(*request), *call)).collect(),
             for_good: *for_good,
         }),
-        Command::Release { request, used } => core::Command::Release(core::Release {
+        Command::Release { request, report } => core::Command::Release(core::Release {
             lease: lease_of(*request),
-            used: used.as_ref().map(load),
+            used: report.used.map(used),
+            feedback: feedback(report),
         }),
-        Command::Extend { request, ttl_ms } => core::Command::Extend(core::Extend {
+        Command::Extend { request, ttl_ms, report } => core::Command::Extend(core::Extend {
             lease: lease_of(*request),
             ttl_ms: ttl_ms.map(ttl),
+            used: report.used.map(used),
+            feedback: feedback(report),
         }),
+        Command::Pause { request: id, resource, for_ms } => core::Command::Pause(core::Pause {
+            request: request(*id),
+            resource: resource_name(resource),
+            for_ms: *for_ms,
+            reason: None,
+        }),
+        Command::Resume { request: id, resource } => core::Command::Resume(core::Resume {
+            request: request(*id),
+            resource: resource_name(resource),
+        }),
+        Command::Cancel { requests } => core::Command::Cancel(core::Cancel {
+            leases: requests.iter().map(|request| lease_of(*request)).collect(),
+        }),
+        Command::Recharge { request } => {
+            core::Command::Recharge(core::Recharge { lease: lease_of(*request) })
+        }
         Command::Keepalive { requests } => core::Command::Keepalive(core::Keepalive {
             leases: requests.iter().map(|request| lease_of(*request)).collect(),
         }),

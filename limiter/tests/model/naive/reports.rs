@@ -1,0 +1,246 @@
+//! Usage reports, feedback, pauses and recharges.
+
+use std::collections::BTreeMap;
+
+use super::limit::{capacity, cost};
+use super::{Happens, Lease, LeaseStage, Model};
+use crate::steps::{Cost, Kind, Load, Report, TrueUp, Used};
+
+type Amounts = Vec<(String, u64)>;
+
+#[derive(Debug, Clone, Default)]
+pub struct Progress {
+    pub charged_at: u64,
+    pub is_delivered: bool,
+    pub released_late: bool,
+    recharges: usize,
+    /// The TTL that was left, and the refunds by limit uid.
+    pub deferral: Option<(u64, BTreeMap<u64, u64>)>,
+    reports: Vec<Used>,
+    /// The usage already debited for, by limit uid.
+    counted: BTreeMap<u64, u64>,
+    throttled: Option<(u64, Option<u64>)>,
+}
+
+#[derive(Debug, Default)]
+pub struct Pause {
+    pub manual_until: u64,
+    throttled_until: u64,
+    backoff_ms: u64,
+}
+
+impl Pause {
+    pub fn until(&self) -> u64 {
+        self.manual_until.max(self.throttled_until)
+    }
+}
+
+impl Lease {
+    /// The stage that its client sees.
+    pub fn shown(&self) -> LeaseStage {
+        if self.progress.deferral.is_some() { LeaseStage::Waiting } else { self.life }
+    }
+
+    /// The usage under a cost according to all reports so far; `None` if the last one omits it.
+    fn actual(&self, cost: Cost) -> Option<u64> {
+        let (mut scalar, mut highest) = (0, [0, 0]);
+        for report in &self.progress.reports {
+            match report {
+                Used::Scalar(n) => scalar = scalar.max(*n),
+                Used::Map(units) => highest = [0, 1].map(|i| highest[i].max(units[i].unwrap_or(0))),
+            }
+        }
+        let charged = match self.acquire.load {
+            Load::Scalar(_) => [0, 0],
+            Load::Map { a, b } => [a, b],
+        };
+        match (cost, *self.progress.reports.last()?) {
+            (Cost::DimensionA, Used::Map([Some(_), _])) => Some(highest[0]),
+            (Cost::One | Cost::DimensionA, _) | (Cost::Load, Used::Map([None, None])) => None,
+            (Cost::Load, Used::Scalar(_)) => Some(scalar.max(highest[0] + highest[1])),
+            (Cost::Load, Used::Map(units)) => {
+                let of = |i: usize| {
+                    if units[i].is_some() { highest[i] } else { highest[i].max(charged[i]) }
+                };
+                Some(scalar.max(of(0) + of(1)))
+            }
+        }
+    }
+}
+
+impl Model {
+    pub(super) fn is_paused(&self, id: usize) -> bool {
+        self.now < self.resources[id].pause.until()
+    }
+
+    pub(super) fn is_malformed(&self, id: usize, report: &Report) -> bool {
+        report.observed.is_some_and(|(name, _)| {
+            self.resources[id]
+                .limits
+                .get(name)
+                .is_none_or(|limit| limit.spec.kind == Kind::Concurrency)
+        })
+    }
+
+    /// Applies a report; returns the refunds and the debits for its usage.
+    pub(super) fn report(
+        &mut self,
+        lease: usize,
+        report: &Report,
+        refunds: bool,
+    ) -> (Amounts, Amounts) {
+        let corrections = report.used.map(|used| self.true_up(lease, used, refunds));
+        if let Some(retry_after_ms) = report.throttled {
+            self.throttle(lease, retry_after_ms);
+        }
+        if let Some((name, remaining)) = report.observed {
+            let resource = &mut self.resources[self.leases[lease].resource];
+            let limit = resource.limits.get_mut(name).unwrap();
+            let headroom = limit.spec.quota * resource.spec.headroom_percent / 100;
+            let free = i128::from(capacity(&limit.spec)) - i128::from(limit.used(0, self.now));
+            let excess = free - (i128::from(remaining) - i128::from(headroom));
+            limit.debit(u64::try_from(excess).unwrap_or(0), self.now);
+        }
+        corrections.unwrap_or_default()
+    }
+
+    fn true_up(&mut self, lease: usize, used: Used, refunds: bool) -> (Amounts, Amounts) {
+        let lease = &mut self.leases[lease];
+        lease.progress.reports.push(used);
+        let (mut refunded, mut debited) = (Vec::new(), Vec::new());
+        for (name, limit) in &mut self.resources[lease.resource].limits {
+            let Some(actual) = lease.actual(limit.spec.cost) else { continue };
+            let charge = lease.charges.get(name).filter(|charge| charge.uid == limit.uid);
+            let charged = match charge {
+                _ if limit.spec.kind == Kind::Concurrency || limit.spec.true_up == TrueUp::None => {
+                    continue;
+                }
+                _ if lease.life == LeaseStage::Expired => cost(&limit.spec, &lease.acquire.load),
+                Some(charge) => charge.units,
+                None => continue,
+            };
+
+            let counted = lease.progress.counted.get(&limit.uid).copied().unwrap_or(charged);
+            if actual > counted {
+                debited.push(((*name).to_owned(), limit.debit(actual - counted, self.now)));
+                lease.progress.counted.insert(limit.uid, actual);
+            } else if refunds && actual < charged && limit.spec.true_up == TrueUp::Both {
+                let units = limit.refund_unused(charge.unwrap(), charged - actual, self.now);
+                refunded.push(((*name).to_owned(), units));
+            }
+        }
+        refunded.retain(|(_, units)| *units > 0);
+        debited.retain(|(_, units)| *units > 0);
+        (refunded, debited)
+    }
+
+    fn throttle(&mut self, lease: usize, retry_after_ms: Option<u64>) {
+        let (now, lease) = (self.now, &mut self.leases[lease]);
+        let resource = &mut self.resources[lease.resource];
+        let (pause, max_ms) = (&mut resource.pause, resource.spec.max_pause_ms);
+        let last = lease.progress.throttled;
+        if max_ms == 0 || last.is_some_and(|(until, delay)| now < until && delay == retry_after_ms)
+        {
+            return;
+        }
+        if now > pause.throttled_until + 10_000_000 {
+            pause.backoff_ms = 0;
+        }
+        if let Some(ms) = retry_after_ms {
+            pause.throttled_until = pause.throttled_until.max(now + ms.min(max_ms) * 1000);
+        } else if now >= pause.until() {
+            pause.backoff_ms = (2 * pause.backoff_ms).max(1000).min(max_ms);
+            pause.throttled_until = now + pause.backoff_ms * 1000;
+        }
+        lease.progress.throttled = Some((pause.throttled_until, retry_after_ms));
+    }
+
+    pub(super) fn defer_if_late(&mut self, id: usize) {
+        let (now, lease) = (self.now, &mut self.leases[id]);
+        if lease.shown() != LeaseStage::Held
+            || lease.progress.is_delivered
+            || lease.progress.recharges == 2
+        {
+            return;
+        }
+        let resource = &mut self.resources[lease.resource];
+        let age_ms = (now - lease.progress.charged_at) / 1000;
+        let is_late = resource.spec.limits.values().any(|limit| {
+            let is_charged =
+                limit.kind != Kind::Concurrency && cost(limit, &lease.acquire.load) > 0;
+            is_charged && age_ms > 250 && age_ms > limit.window_ms / 20
+        });
+        if !is_late {
+            return;
+        }
+
+        let mut refunded = BTreeMap::new();
+        for (name, charge) in &mut lease.charges {
+            if let Some(limit) = resource.limits.get_mut(name) {
+                refunded.insert(limit.uid, limit.refund(charge, charge.units, now));
+            }
+            charge.era = u64::MAX;
+        }
+        lease.progress.deferral = Some((lease.deadline - now, refunded));
+        lease.deadline = lease.deadline.max(now + resource.spec.max_wait_ms * 1000);
+        let resource = lease.resource;
+        self.events.push((resource, id, Happens::Deferred));
+        self.turns(resource);
+    }
+
+    pub(super) fn first_deferred(&self, resource: usize) -> Option<usize> {
+        self.leases
+            .iter()
+            .position(|lease| lease.resource == resource && lease.progress.deferral.is_some())
+    }
+
+    /// Recharges deferred leases, oldest first; returns false if one has to wait.
+    pub(super) fn recharge_deferred(&mut self, resource: usize) -> bool {
+        while let Some(id) = self.first_deferred(resource) {
+            let load = self.leases[id].acquire.load.clone();
+            if self.impossible(resource, &load).is_some() {
+                self.abort_deferral(id);
+                continue;
+            }
+            let is_rate = |name: &String| {
+                self.resources[resource].limits[name.as_str()].spec.kind != Kind::Concurrency
+            };
+            if self.is_paused(resource) || self.blocking(resource, &load).iter().any(is_rate) {
+                return false;
+            }
+
+            self.end_deferral(id);
+            let lease = &mut self.leases[id];
+            lease.progress.charged_at = self.now;
+            for (name, limit) in &mut self.resources[resource].limits {
+                if limit.spec.kind != Kind::Concurrency {
+                    let owner = id + 1_000_000 * lease.progress.recharges;
+                    lease
+                        .charges
+                        .insert(name, limit.charge(owner, cost(&limit.spec, &load), self.now));
+                }
+            }
+            self.events.push((resource, id, Happens::Recharged));
+        }
+        true
+    }
+
+    pub(super) fn abort_deferral(&mut self, id: usize) {
+        for (uid, units) in self.end_deferral(id) {
+            let limits = self.resources[self.leases[id].resource].limits.values_mut();
+            limits
+                .filter(|limit| limit.uid == uid)
+                .for_each(|limit| _ = limit.debit(units, self.now));
+        }
+    }
+
+    fn end_deferral(&mut self, id: usize) -> BTreeMap<u64, u64> {
+        let lease = &mut self.leases[id];
+        let Some((ttl_left, refunded)) = lease.progress.deferral.take() else {
+            return BTreeMap::new();
+        };
+        lease.progress.recharges += 1;
+        lease.deadline = self.now + ttl_left;
+        refunded
+    }
+}
