@@ -1,4 +1,4 @@
-//! Every maximum of the core. A queue, map, batch or loop without a name here is a defect.
+//! The bounds of the core. Every queue, map, batch and loop must have its maximum named here.
 
 /// Longest duration anywhere (window, wait, ttl): 31 days, in milliseconds.
 pub const DURATION_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1000;
@@ -24,17 +24,17 @@ pub const METADATA_BYTES_MAX: usize = 1024;
 pub const API_KEYS_MAX: usize = 10_000;
 /// Characters of the name of an API key.
 pub const KEY_NAME_LEN_MAX: usize = 128;
-/// Scopes of an API key.
+/// Maximum scopes of an API key.
 pub const KEY_SCOPES_MAX: usize = 16;
 /// Patterns in all scopes of an API key together.
 pub const KEY_PATTERNS_MAX: usize = 64;
-/// Earlier secrets of an API key that count at a time.
+/// Maximum previous secrets of an API key that are valid at once.
 pub const KEY_PREVIOUS_MAX: usize = 4;
 /// Largest `requests_per_s` of an API key.
 pub const KEY_REQUESTS_PER_S_MAX: u64 = 1_000_000;
-/// Lowest priority, the one decided last. 0 is decided first.
+/// The lowest priority. 0 is the highest.
 pub const PRIORITY_MAX: u8 = 9;
-/// Priority of an acquire that names none.
+/// The default priority of an acquire.
 pub const PRIORITY_DEFAULT: u8 = 5;
 /// Largest `queue.max_waiting` of a resource.
 pub const MAX_WAITING_MAX: u32 = 1_000_000;
@@ -42,73 +42,66 @@ pub const MAX_WAITING_MAX: u32 = 1_000_000;
 pub const RESOURCES_MAX: usize = 2_000_000;
 /// Characters of the name of a group.
 pub const PLACEMENT_LEN_MAX: usize = 63;
-/// Names that are claimed in the catalog.
+/// Maximum name reservations in the catalog.
 pub const CLAIMS_MAX: usize = 8_000_000;
-/// Claims that were given back and are remembered for a while. Beyond it the oldest are forgotten
-/// early.
+/// Maximum released reservations that are retained. Beyond it, the oldest are evicted early.
 pub const CLAIMS_PAST_MAX: usize = 100_000;
-/// How long a claim that was given back is remembered, in microseconds of log time: as long as the
-/// changes of its resource.
+/// Retention of a released reservation in microseconds, the same as for its resource's changes.
 pub const CLAIM_PAST_US: u64 = REMEMBERED_US_MIN;
-/// Places of a name that are told to who claims it again: so many groups may have it for a moment
-/// each.
+/// Maximum earlier placements reported when a name is reserved again.
 pub const CLAIM_PLACES_MAX: usize = 16;
 /// Waiting and held leases of one group, together.
 pub const LEASES_LIVE_MAX: usize = 4_000_000;
-/// Ended leases and resource changes remembered by one group.
+/// Maximum ended leases retained by one group. Below level 4, changes count towards it too.
 pub const REMEMBERED_MAX: usize = 1_000_000;
-/// How long an ended lease or a resource change is remembered at least, in microseconds of log
-/// time.
+/// Minimum retention of an ended lease or a change, in microseconds of log time.
 pub const REMEMBERED_US_MIN: u64 = 60_000_000;
-/// A waiting lease that nobody has asked for this long is cancelled, in microseconds of log time.
+/// A waiter without a keepalive for this many microseconds of log time is cancelled.
 pub const KEEPALIVE_US: u64 = 15_000_000;
-/// Within this time a lease that was granted while its caller was away must be claimed, unless its
-/// resource says otherwise.
+/// The default of `queue.claim_ms`.
 pub const CLAIM_MS_DEFAULT: u64 = 5_000;
 /// Largest `queue.claim_ms` of a resource.
 pub const CLAIM_MS_MAX: u64 = 60_000;
-/// Leases named by one command that says that their callers have gone.
+/// Maximum leases in one detach command.
 pub const DETACH_LEASES_MAX: usize = 1_000;
-/// Leases named by one keepalive command.
+/// Maximum leases in one keepalive command.
 pub const KEEPALIVE_LEASES_MAX: usize = 1_000;
-/// Leases that one log entry expires, times out or grants because time has passed.
+/// Level 1: maximum leases that one entry ends or grants because time has passed.
 pub const DUE_WORK_PER_ENTRY_MAX: usize = 1_000;
-/// How late the end of a lease is noted for which nobody waits. With an entry for each, ends would
-/// cost as much as acquires.
+/// Maximum delay of a tick that no waiter depends on. An entry for every expiry would cost as much
+/// as the acquires did.
 pub const TICK_PATIENCE_US: u64 = 20_000;
-/// Resources in which something is due soon, of which is asked whether anybody waits there.
+/// Maximum resources examined for waiters when scheduling a tick.
 pub const DUE_LOOKED_AT_MAX: usize = 8;
-/// Leases that one command grants or ends beyond its own.
+/// Level 1: maximum other leases that one command grants or ends.
 pub const WORK_PER_COMMAND_MAX: usize = 1_000;
-/// Leases that one log entry expires, times out, grants or ends beyond those that its commands
-/// speak of; half of it for what time has made due. Of feature level 2; before it the two maxima
-/// above count for each entry and each command.
+/// From level 2: maximum leases that one entry grants or ends besides those that its commands name.
+/// Half of it is for timed work.
 pub const WORK_PER_ENTRY_MAX: usize = 2_000;
-/// Resources with left-over work among which an entry shares its budget; the others follow when one
-/// of them is done.
+/// Maximum resources with leftover work that share an entry's budget. The others wait their turn.
 pub const LEFT_OVER_SHARED_MAX: usize = 8;
-/// Remembered records that one log entry forgets, beyond one for each of its events.
+/// Level 1: maximum records that one entry evicts, in addition to one per event.
 pub const FORGOTTEN_PER_ENTRY_MAX: usize = 64;
-/// The same from feature level 2 on, with those that only lose their metadata.
+/// The same from level 2, including records that only lose their metadata.
 pub const FORGOTTEN_PER_ENTRY_MORE: usize = 1_000;
-/// What an ended lease takes without its texts, in bytes, about.
+/// Approximate bytes of an ended lease, excluding its strings.
 pub const REMEMBERED_LEASE_BYTES: u64 = 128;
-/// What a remembered change of a resource takes, in bytes, about.
+/// Approximate bytes of a retained change.
 pub const REMEMBERED_CHANGE_BYTES: u64 = 512;
-/// Bytes of ended leases and resource changes remembered by one group, about. Beyond it the oldest
-/// lose their metadata, and are then forgotten. From feature level 2 on.
+/// From level 2: approximate maximum bytes of retained leases (and of changes, below level 4).
+/// Beyond it, the oldest leases lose their metadata and are then evicted.
 pub const REMEMBERED_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// Segments into which a sliding window is cut.
+/// Segments in a sliding window.
 pub const SEGMENTS_PER_WINDOW: u64 = 64;
-/// The hint of when to come back while only concurrency blocks, in milliseconds.
+/// The suggested retry delay when only concurrency blocks, in milliseconds.
 pub const RETRY_AFTER_CONCURRENCY_MS: u64 = 1_000;
-/// Changed records whose hashes may be outstanding; a checkpoint that is cut takes the time to hash
-/// so many. Few enough that they are still in the processor's cache when they are hashed.
+/// Maximum changed records with stale hashes. Cutting a checkpoint must hash them all, and this
+/// many still fit in the CPU cache.
 pub const STALE_RECORDS_MAX: usize = 512;
-/// Records handed out at once while a checkpoint drains.
+/// Maximum records drained from a checkpoint at once.
 pub const DRAIN_RECORDS_MAX: usize = 512;
-/// Leases, fencing tokens and log entries of a group between two restores from a backup: 139 years
-/// of 1,000 a second. After a restore each goes on this far ahead.
+/// The range of lease numbers, fencing tokens and log indexes between two restores: 139 years at
+/// 1,000 per second.
 pub const EPOCH_NUMBERS: u64 = 1 << 42;
 /// Maximum bytes in the reason for a pause.
 pub const PAUSE_REASON_BYTES_MAX: usize = 256;

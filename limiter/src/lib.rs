@@ -1,45 +1,32 @@
 //! The pure core of RateQueue: resources, limits, leases and the queue.
 //!
-//! # Model
-//! A [`State`] is a value that changes in one way: [`State::apply`] takes one log entry (its index,
-//! its time stamp, its commands) and gives an [`Outcome`] for each command and [`Event`]s for what
-//! happened. It is the state machine that every replica of a group runs on the same log.
-//!
-//! ```text
-//!   entry: index, stamp, commands
-//!        |
-//!        v
-//!   now = max(now, stamp) -> what is due: expiry, timeouts, turns -> each command -> outcomes, events
-//!                              (State::pass_time)                    acquire  release  extend
-//!                                                                    put  patch  delete  keepalive
-//! ```
+//! [`State`] is the state machine that every replica of a group runs. It changes only through
+//! [`State::apply`], which takes one log entry and returns an [`Outcome`] for each command, along
+//! with [`Event`]s. Replication, storage, networking and clocks are in other crates.
 //!
 //! # Invariants
-//! - `apply` is total and deterministic: no clock, randomness, float, hash-map order, panic or I/O.
-//! - Time is [`LogTime`] from the entries and nothing else; it never goes back.
-//! - The state is its records ([`Record`]); all else is derived from them. A state rebuilt from
-//!   records behaves the same.
-//! - A decision costs O(log n), whatever the number of resources and waiting leases.
-//! - What must hold between resources, queues and leases is stated, and checked, in
-//!   [`State::check`].
 //!
-//! # What it leaves out
-//! Replication, disks, sockets, clocks. It keeps the catalog of which name lives in which group
-//! (`state/catalog.rs`), and leaves to others to ask it. Names and numbers are checked where they
-//! are made ([`ResourceName`], [`LimitName`], [`RequestId`], [`Priority`], [`WaitMs`], [`TtlMs`],
-//! [`Metadata`]), so nothing here checks them again.
+//! - `apply` is total and deterministic: no clock, randomness, floats, hash order, panics or I/O.
+//! - Time is the [`LogTime`] of the entries, and never goes back.
+//! - The state consists of [`Record`]s. Everything else is derived, so a state rebuilt from its
+//!   records behaves identically.
+//! - A decision takes O(log n) in the number of resources and waiters.
+//! - Names and numbers are validated by their constructors ([`ResourceName`], [`Priority`] and so
+//!   on).
+//! - [`State::check`] verifies the relations between resources, queues and leases.
 //!
-//! # Rooms
-//! Each folder imports only those above it in this list (`scripts/check/rooms.sh`):
+//! # Modules
 //!
-//! | room | what is in it |
+//! Each module imports only those listed above it.
+//!
+//! | Module | Contents |
 //! |---|---|
-//! | `model` | what is said: commands and their values, outcomes, events |
-//! | `limit` | how one limit counts: token bucket, sliding window, concurrency |
-//! | `collections` | containers that know no rule |
-//! | `state` | what is kept: records, and the indexes that are derived from them |
-//! | `lease` | the life of a lease: waiting, held, ended |
-//! | `commands` | what an entry does: one file a command |
+//! | `model` | Commands, outcomes, events and their values |
+//! | `limit` | The algorithms: token bucket, sliding window, concurrency |
+//! | `collections` | Containers |
+//! | `state` | Records, indexes and reads |
+//! | `lease` | The lifecycle of a lease |
+//! | `commands` | Applying a log entry |
 
 pub mod caps;
 mod collections;

@@ -1,20 +1,19 @@
-//! Ended leases in the order in which they are forgotten: by when they ended, and then by number.
+//! The eviction order of ended leases.
 
 use std::collections::VecDeque;
 
 use crate::model::time::LogTime;
 
-/// Ended leases in the order in which they are forgotten. Time does not go back, so a new one
-/// belongs near the end.
+/// Ended leases, sorted by end time and then by number. Insertions are always near the end.
 #[derive(Debug, Default)]
 pub(crate) struct EndedLeases {
     leases: VecDeque<(LogTime, u64)>,
-    /// So many of the first have no metadata any more.
+    /// The length of the prefix that is known to have no metadata.
     bare: usize,
 }
 
 impl EndedLeases {
-    /// Takes one in that has ended last, or at the same time as the last.
+    /// Adds a lease that ended no earlier than all others.
     pub fn push(&mut self, at: LogTime, seq: u64) {
         let after = self.leases.iter().rev().take_while(|other| **other > (at, seq)).count();
         let place = self.leases.len() - after;
@@ -35,7 +34,7 @@ impl EndedLeases {
         }
     }
 
-    /// The first lease that has metadata. Those before it are not looked at again.
+    /// Finds the first lease with metadata. Later calls skip the leases before it.
     pub fn first_with(&mut self, has_metadata: impl Fn(u64) -> bool) -> Option<u64> {
         while let Some((_, seq)) = self.leases.get(self.bare).copied() {
             if has_metadata(seq) {
@@ -56,7 +55,6 @@ impl EndedLeases {
 }
 
 impl FromIterator<(LogTime, u64)> for EndedLeases {
-    /// From leases in any order.
     fn from_iter<I: IntoIterator<Item = (LogTime, u64)>>(leases: I) -> Self {
         let mut leases: Vec<_> = leases.into_iter().collect();
         leases.sort_unstable();

@@ -1,5 +1,4 @@
-//! A hash of a value as it is stored, without storing it anywhere: of a record for the digest, and
-//! of what a request asks for.
+//! Hashes the stored form of a value without allocating it, for digests and request bodies.
 
 use std::hash::Hasher;
 
@@ -7,8 +6,7 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use siphasher::sip::SipHasher13;
 
-/// A hash of a value, and how many bytes it takes where it is stored. Every record has one: packed,
-/// so that it takes 12 bytes, not 16.
+/// The hash and size of a stored value. Packed to 12 bytes, because every record has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(Rust, packed(4))]
 pub(crate) struct Stored {
@@ -16,12 +14,12 @@ pub(crate) struct Stored {
     pub bytes: u32,
 }
 
-/// The bytes of a value on their way into the hash.
+/// A buffered postcard sink that feeds a hasher.
 struct Hashed {
     hasher: SipHasher13,
     bytes: [u8; 128],
     len: usize,
-    /// Bytes that went into the hash before these.
+    /// Bytes already hashed.
     before: usize,
 }
 
@@ -73,11 +71,10 @@ impl Flavor for &mut Hashed {
     }
 }
 
-/// The hash and the size of a value. Hashing does not fail; were it to, it would on every replica
-/// alike.
+/// Hashes and measures a value. Serialization cannot fail; if it did, it would on every replica.
 pub(crate) fn stored_of(value: &impl Serialize) -> Stored {
     let mut hashed = Hashed { hasher: SipHasher13::new(), bytes: [0; 128], len: 0, before: 0 };
-    // Lent, not given: the serializer would move it twice.
+    // Borrowed, because the serializer would otherwise move the buffer twice.
     postcard::serialize_with_flavor(value, &mut hashed).unwrap_or_default()
 }
 

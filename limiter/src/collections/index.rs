@@ -1,18 +1,18 @@
-//! An index by hash: finds the number behind a name in one cache miss, however many names there are.
+//! A hash index that maps a name to a number with one cache miss.
 //!
-//! Linear hashing (W. Litwin, 1980): the table grows and shrinks by one bucket at a time, so no
-//! entry ever waits for a whole table to be moved. Only hashes and numbers lie here; the caller
-//! compares the one name that remains. It is derived state and never iterated, so its order
-//! decides nothing.
+//! It uses linear hashing (W. Litwin, 1980): the table grows and shrinks one bucket at a time, so
+//! no operation waits for a full rehash. Only hashes and numbers are stored, and the caller
+//! compares the name. The index is derived and never iterated, so its order cannot affect a
+//! decision.
 
 use std::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
-/// Entries of a bucket, on average, at which the table grows. It shrinks at a quarter of that.
+/// The average bucket length at which the table grows. It shrinks at a quarter of that.
 const BUCKET_LEN: usize = 3;
-/// Buckets that lie together: a table that grows moves no more than these.
+/// Buckets per allocation, which bounds the copying when the table grows.
 const SEGMENT_LEN: usize = 1024;
 
 /// Finds numbers by the hash of a name.
@@ -24,12 +24,12 @@ pub(crate) struct Index {
     seed: u64,
 }
 
-/// One line of the processor's cache, as long as it has no more than four entries.
+/// One cache line, for up to four entries.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Bucket(SmallVec<[Entry; 4]>);
 
-/// A number, and so much of its hash as any number of buckets needs. Packed, so that four fit.
+/// A number and its truncated hash. Packed so that four fit in a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(Rust, packed(4))]
 struct Entry {
@@ -37,7 +37,7 @@ struct Entry {
     id: u64,
 }
 
-/// The same hash of a name on every replica.
+/// Hashes a name identically on every replica.
 pub(crate) fn hash(name: &str) -> u64 {
     keyed(0, name)
 }
@@ -48,14 +48,14 @@ fn keyed(key: u64, name: &str) -> u64 {
     hasher.finish()
 }
 
-/// The bucket that was split to make bucket `n`, or is to take it in again.
+/// The bucket that bucket `n` is split from and merged back into.
 fn origin(n: usize) -> usize {
     n.checked_ilog2().map_or(0, |bits| n - (1 << bits))
 }
 
 impl Index {
-    /// An empty index. The seed is to be this process's own: nobody who does not know it can choose
-    /// names that meet in one bucket.
+    /// Creates an empty index. A secret per-process seed keeps clients from choosing colliding
+    /// names.
     pub fn seeded(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
@@ -87,7 +87,7 @@ impl Index {
         let Some(found) = entries.iter().position(|entry| *entry == sought) else { return };
         entries.swap_remove(found);
         self.len -= 1;
-        // An entry less may be two buckets less.
+        // Removing one entry can free two buckets.
         while self.buckets > 1 && self.len < self.buckets * BUCKET_LEN / 4 {
             self.shrink();
         }
@@ -107,7 +107,7 @@ impl Index {
         }
     }
 
-    /// Makes one more bucket of the half of another.
+    /// Splits one bucket in two.
     fn grow(&mut self) {
         let from = origin(self.buckets);
         match self.segments.last_mut().filter(|segment| segment.len() < SEGMENT_LEN) {
@@ -119,7 +119,7 @@ impl Index {
         entries.into_iter().for_each(|entry| self.push(entry));
     }
 
-    /// Gives the last bucket back to the one that it was split from.
+    /// Merges the last bucket into its origin.
     fn shrink(&mut self) {
         let Some(Bucket(entries)) = self.segments.last_mut().and_then(Vec::pop) else { return };
         self.segments.pop_if(|segment| segment.is_empty());
@@ -128,12 +128,12 @@ impl Index {
     }
 }
 
-/// So much of a hash as an entry keeps.
+/// Truncates a hash to the bits that an entry stores.
 fn short(hash: u64) -> u32 {
     u32::try_from(hash >> 32).unwrap_or(0)
 }
 
-/// The bucket of a hash among so many.
+/// Maps a hash to one of `buckets` buckets.
 fn bucket_of(hash: u32, buckets: usize) -> usize {
     let mask = buckets.next_power_of_two() - 1;
     let at = usize::try_from(hash).unwrap_or(0) & mask;

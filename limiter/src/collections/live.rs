@@ -1,5 +1,4 @@
-//! The leases of a resource that wait or are held. Most resources have none at most times, and then
-//! take no room for them.
+//! The waiting and held leases of a resource. Most resources have none, and allocate nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -7,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use crate::collections::queue::Queue;
 use crate::model::time::LogTime;
 
-/// The live leases of a resource; nothing but an empty pointer while there are none.
+/// The live leases of a resource, or a null pointer while there are none.
 #[derive(Debug, Default)]
 pub(crate) struct LiveLeases(Option<Box<Leases>>);
 
@@ -18,7 +17,7 @@ pub(crate) struct Leases {
     pub held: BTreeSet<u64>,
     /// Held leases that wait to be recharged. They go before the whole queue, oldest first.
     pub deferred: BTreeSet<u64>,
-    /// All of them by when time alone does something to them.
+    /// All live leases, ordered by their next timeout.
     pub timers: BTreeSet<(LogTime, u64)>,
 }
 
@@ -30,7 +29,7 @@ static NONE: Leases = Leases {
 };
 
 impl LiveLeases {
-    /// Gives the room back when the last one has gone.
+    /// Frees the allocation once the last lease has ended.
     pub fn tidy(&mut self) {
         if self.timers.is_empty() {
             debug_assert!(

@@ -1,4 +1,4 @@
-//! Containers. They know ids, times and names, and no rule of limits or leases.
+//! Containers, which contain no rules about limits or leases.
 
 pub(crate) mod ended;
 pub(crate) mod hash;

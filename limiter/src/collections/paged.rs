@@ -1,20 +1,19 @@
-//! A map from ids that are counted up. Ids next to each other share a page, so that finding one
-//! takes a walk through a small tree and one step, however large the values are, and making the
-//! next one moves nothing.
+//! An ordered map for sequential ids. Neighboring ids share a page, so a lookup walks a small tree
+//! whatever the size of the values, and an insertion moves nothing.
 
 use std::collections::BTreeMap;
 
-/// Ids of one page.
+/// Ids per page.
 const PAGE_LEN: usize = 64;
 
-/// A map from ids that are counted up, in their order.
+/// An ordered map keyed by sequential ids.
 #[derive(Debug)]
 pub(crate) struct Paged<T> {
     pages: BTreeMap<u64, Box<Page<T>>>,
     len: usize,
 }
 
-/// Values have a box each, so that a page with a single one left is small.
+/// Values are boxed so that a nearly empty page stays small.
 #[derive(Debug)]
 struct Page<T> {
     slots: [Option<Box<T>>; PAGE_LEN],
@@ -48,7 +47,7 @@ impl<T> Paged<T> {
         self.pages.get_mut(&page)?.slots.get_mut(slot)?.as_deref_mut()
     }
 
-    /// Puts a value in; returns the one that it replaces.
+    /// Inserts a value and returns the one it replaces.
     pub fn insert(&mut self, id: u64, value: T) -> Option<T> {
         let (page, slot) = place(id);
         let page = self.pages.entry(page).or_default();
@@ -79,8 +78,7 @@ impl<T> Paged<T> {
             let found = page.slots.iter().skip(skip).position(Option::is_some)?;
             Some(number * PAGE_LEN as u64 + (found + skip) as u64)
         };
-        // A page that is there has a value; only of the first one those before `from` are passed
-        // over.
+        // Pages are never empty, so only the first one can lack an id at or after `from`.
         let mut pages = self.pages.range(page..).map(|(number, page)| (number, &**page));
         let first = pages.next()?;
         let skip = if *first.0 == page { slot } else { 0 };
@@ -96,7 +94,7 @@ impl<T> Paged<T> {
         self.len
     }
 
-    /// In the order of the ids.
+    /// Iterates in id order.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
         self.pages.iter().flat_map(|(number, page)| {
             (number * PAGE_LEN as u64..)

@@ -1,11 +1,11 @@
-//! Claims that were given back, found by their names and forgotten in the order of their ends.
+//! An index of released name reservations.
 
 use std::collections::BTreeSet;
 
 use crate::model::name::ResourceName;
 use crate::model::time::LogTime;
 
-/// Claims that were given back, found by their names and forgotten in the order of their ends.
+/// Released reservations, by name for lookups and by release time for eviction.
 #[derive(Debug, Default)]
 pub(crate) struct PastClaimIndex {
     by_name: BTreeSet<(ResourceName, u64)>,
@@ -25,12 +25,12 @@ impl PastClaimIndex {
         debug_assert_eq!(self.by_name.len(), self.by_end.len(), "each claim is listed twice");
     }
 
-    /// The claims of a name, the last one first.
+    /// The reservations of a name, newest first.
     pub fn of<'a>(&'a self, name: &ResourceName) -> impl Iterator<Item = u64> + use<'a> {
         self.by_name.range((name.clone(), 0)..=(name.clone(), u64::MAX)).rev().map(|(_, id)| *id)
     }
 
-    /// The claim that was given back first.
+    /// The reservation that was released first.
     pub fn first(&self) -> Option<(LogTime, u64)> {
         self.by_end.first().copied()
     }

@@ -1,18 +1,18 @@
-//! The queue of a resource: who waits, in order, with O(log n) for every question.
+//! The wait queue of a resource, with O(log n) operations.
 //!
-//! Each priority has a queue of its own. Leases join at its end, since their numbers rise. Over its
-//! places lies a Fenwick tree (P. Fenwick, "A new data structure for cumulative frequency tables",
-//! 1994) of counts and loads, which answers "how many, and how much, before this one" and "who is
-//! the k-th". Places of leases that left stay empty until half of them are; then it is packed.
+//! Each priority has its own queue, ordered by lease number. A Fenwick tree (P. Fenwick, "A new
+//! data structure for cumulative frequency tables", 1994) of counts and loads over its slots gives
+//! the totals ahead of a waiter, and finds the k-th waiter. Removed slots stay in place until they
+//! make up half of the queue, which is then compacted.
 
 use std::collections::BTreeMap;
 
 use crate::model::name::LimitName;
 
-/// Queues of a priority shorter than this are not packed.
+/// Shorter queues are not compacted.
 const PACK_LEN_MIN: usize = 32;
 
-/// Who waits, in order.
+/// The waiters of a resource, by priority and arrival.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     pub(crate) priorities: BTreeMap<u8, PriorityQueue>,
@@ -48,11 +48,11 @@ struct Slot {
     status: Status,
 }
 
-/// Whether a place counts.
+/// The state of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
     Waiting,
-    /// It is kept, and passed over.
+    /// The waiter keeps its position, but others go first.
     Skipped,
     Removed,
 }
@@ -73,7 +73,7 @@ pub(crate) struct PriorityQueue {
     /// `tree[i]` sums the places from `i + 1 - lowbit(i + 1)` to `i`.
     tree: Vec<Sum>,
     total: Sum,
-    /// Places that are kept and passed over.
+    /// The number of skipped slots.
     aside: usize,
 }
 
@@ -114,7 +114,7 @@ impl PriorityQueue {
         self.places.binary_search_by_key(&seq, |place| place.seq).ok()
     }
 
-    /// Gives a place another status; false when it is not there, or has gone already.
+    /// Sets the status of a slot. Returns false if it is missing or already removed.
     fn stand(&mut self, seq: u64, status: Status) -> bool {
         let Some(at) = self.find(seq) else { return false };
         let Some(place) = self.places.get_mut(at).filter(|place| place.status != Status::Removed)
@@ -178,7 +178,7 @@ impl PriorityQueue {
 }
 
 impl Queue {
-    /// Joins the queue. `seq` must be higher than every earlier one.
+    /// Appends a waiter. `seq` must be higher than every earlier one.
     pub fn push(&mut self, priority: u8, seq: u64, load: u64) {
         let queue = self.priorities.entry(priority).or_default();
         debug_assert!(
@@ -188,7 +188,7 @@ impl Queue {
         queue.push(Slot { seq, load, status: Status::Waiting });
     }
 
-    /// Leaves the queue; false when it was not in it.
+    /// Removes a waiter. Returns false if it was not queued.
     pub fn remove(&mut self, priority: u8, seq: u64) -> bool {
         self.dimensions.values_mut().for_each(|queue| _ = queue.remove(priority, seq));
         let Some(queue) = self.priorities.get_mut(&priority) else { return false };
@@ -199,46 +199,46 @@ impl Queue {
         removed
     }
 
-    /// Is passed over from now on, and keeps its place.
+    /// Skips a waiter from now on. It keeps its position.
     pub fn step_aside(&mut self, priority: u8, seq: u64) {
         self.dimensions.values_mut().for_each(|queue| queue.step_aside(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Status::Skipped));
     }
 
-    /// Has its turn again, at its old place.
+    /// Stops skipping a waiter.
     pub fn step_back(&mut self, priority: u8, seq: u64) {
         self.dimensions.values_mut().for_each(|queue| queue.step_back(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Status::Waiting));
     }
 
-    /// True when it keeps a place, with a turn or without.
+    /// Returns true if the lease is queued, skipped or not.
     pub fn keeps(&self, priority: u8, seq: u64) -> bool {
         let place =
             self.priorities.get(&priority).and_then(|queue| queue.places.get(queue.find(seq)?));
         place.is_some_and(|place| place.status != Status::Removed)
     }
 
-    /// All that keep a place, with a turn or without.
+    /// The number of waiters, including the skipped ones.
     pub fn kept(&self) -> u64 {
         self.total().count + self.aside() as u64
     }
 
-    /// Those that are passed over.
+    /// The number of skipped waiters.
     pub fn aside(&self) -> usize {
         self.priorities.values().map(|queue| queue.aside).sum()
     }
 
-    /// All that wait for their turn, without those that are passed over.
+    /// The totals of the waiters that are not skipped.
     pub fn total(&self) -> Sum {
         self.priorities.values().fold(Sum::default(), |sum, queue| sum.plus(queue.total))
     }
 
-    /// True when nobody has a turn to wait for.
+    /// Returns true if every waiter, if any, is skipped.
     pub fn is_empty(&self) -> bool {
         self.waiting().next().is_none()
     }
 
-    /// The priorities in which somebody has a turn to wait for. There are at most ten.
+    /// The priorities that have a waiter that is not skipped. There are at most ten.
     fn waiting(&self) -> impl Iterator<Item = (u8, &PriorityQueue)> {
         self.priorities
             .iter()
@@ -246,22 +246,22 @@ impl Queue {
             .map(|(priority, queue)| (*priority, queue))
     }
 
-    /// The next in the queue.
+    /// The next waiter to be granted.
     pub fn head(&self) -> Option<u64> {
         self.waiting().next().and_then(|(_, queue)| queue.nth(0))
     }
 
-    /// Somebody who keeps a place, with a turn or without.
+    /// The head or, if there is none, a skipped waiter.
     pub fn any(&self) -> Option<u64> {
         self.head().or_else(|| self.kept_from(0, 0).next())
     }
 
-    /// True when a newcomer of this priority would have somebody before it.
+    /// Returns true if a new request of this priority would have a waiter ahead of it.
     pub fn blocks(&self, priority: u8) -> bool {
         self.waiting().next().is_some_and(|(first, _)| first <= priority)
     }
 
-    /// Those before this one.
+    /// The totals of the waiters ahead of this position.
     pub fn ahead(&self, priority: u8, seq: u64) -> Sum {
         let higher = self
             .priorities
@@ -274,7 +274,7 @@ impl Queue {
         higher.plus(same.unwrap_or_default())
     }
 
-    /// The first in the queue at or after this place.
+    /// The first waiter at or after this position that is not skipped.
     pub fn at_or_after(&self, priority: u8, seq: u64) -> Option<(u8, u64)> {
         let same = self.priorities.get(&priority).and_then(|queue| queue.at_or_after(seq));
         same.map(|seq| (priority, seq)).or_else(|| {
@@ -293,7 +293,7 @@ impl Queue {
         })
     }
 
-    /// The oldest of each priority.
+    /// The oldest waiter of each priority.
     pub fn oldest(&self) -> impl Iterator<Item = u64> {
         self.priorities.values().filter_map(|queue| queue.nth(0))
     }

@@ -1,4 +1,4 @@
-//! Values that many records have alike, so that one copy serves them.
+//! Interns values that many records have in common.
 
 use std::sync::Arc;
 
@@ -6,13 +6,11 @@ use serde::Serialize;
 
 use crate::collections::hash::hash_of;
 
-/// Values that are known at a time. Resources that are made in one go, or from one template, have
-/// few between them.
+/// The size of the cache. Resources that are created together have few distinct specs.
 const KNOWN: usize = 256;
 
-/// The values that came last, by their hashes. One that takes the place of another does not end it:
-/// what has it keeps it, and only who comes later gets a copy of its own. So there is nothing to
-/// grow or to clean up.
+/// A direct-mapped cache of recent values. A displaced value lives on in the records that use it,
+/// so the cache never grows and needs no cleanup.
 #[derive(Debug)]
 pub(crate) struct Shared<T>(Box<[Option<Arc<T>>]>);
 
@@ -23,8 +21,7 @@ impl<T> Default for Shared<T> {
 }
 
 impl<T: Eq + Serialize> Shared<T> {
-    /// The copy of this value that the others have, if it is known; else its own. O(size of the
-    /// value).
+    /// Returns the cached copy of an equal value, or caches this one. O(size of the value).
     pub fn share(&mut self, value: Arc<T>) -> Arc<T> {
         let place = usize::try_from(hash_of(&*value) % KNOWN as u64).unwrap_or(0);
         let Some(known) = self.0.get_mut(place) else { return value };

@@ -1,4 +1,4 @@
-//! Acquire: asks for a lease, and is granted, put into the queue, or refused.
+//! The acquire command, which is granted, queued or refused.
 
 use crate::caps;
 use crate::collections::hash::hash_of;
@@ -13,14 +13,14 @@ use crate::state::indexes::Remembered;
 use crate::state::lease::LeaseStage;
 use crate::state::{Entry, State};
 
-/// What becomes of an acquire that is not refused.
+/// The result of an acquire that is not refused.
 enum Turn {
     Granted,
     Queued,
 }
 
 impl State {
-    /// Decides an acquire, made by a call that has a number, or by one that has none ([`NO_CALL`]).
+    /// Decides an acquire. `call` identifies the client's request, or is [`NO_CALL`].
     pub(crate) fn acquire(
         &mut self,
         entry: &mut Entry,
@@ -75,7 +75,7 @@ impl State {
         Ok(())
     }
 
-    /// The same request again: the same lease, in whatever stage it is now.
+    /// Handles a retry, which returns the same lease in its current stage.
     fn acquire_again(&mut self, entry: &mut Entry, seq: u64, body: u64, call: u64) -> Outcome {
         let lease = self.records.lease(seq)?;
         if lease.body != body {
@@ -103,7 +103,7 @@ impl State {
         }
     }
 
-    /// Whether the acquire is granted at once or joins the queue.
+    /// Decides whether an acquire is granted at once, queued or refused.
     fn turn_of(&self, id: u64, acquire: &Acquire, now: LogTime) -> Result<Turn, Refusal> {
         let (resource, level) = (self.records.resource(id)?, self.level());
         if let Some(refusal) = resource.impossible(&acquire.load) {

@@ -1,4 +1,4 @@
-//! Change of an API key: it is created, gets a new secret, or ends.
+//! Commands that create, rotate and revoke API keys.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl State {
         if keys.len() >= caps::API_KEYS_MAX {
             return Err(Refusal::TooManyKeys);
         }
-        // Ids are random numbers of 64 bits: that of another key is a repetition gone wrong.
+        // Ids are 64 random bits, so a duplicate means a faulty retry.
         if keys.contains_key(&key.id.0) {
             return Err(Refusal::IdempotencyConflict);
         }
@@ -45,8 +45,8 @@ impl State {
         Ok(key.clone())
     }
 
-    /// Gives a key a new secret. Every earlier one counts for as long as it was promised, so that a
-    /// rotation whose answer was lost can be repeated as a new one.
+    /// Gives a key a new secret. Previous secrets stay valid as promised, so a rotation whose
+    /// response was lost can safely be repeated.
     fn rotate_key(
         &mut self,
         id: KeyId,
@@ -71,8 +71,8 @@ impl State {
         Ok(key.clone())
     }
 
-    /// Removes the keys that had ended by this time of the wall clock, but for those that may change
-    /// the cluster: while there is one, there is no first key to be made.
+    /// Evicts expired and revoked keys. Expired administrator keys stay, because they prevent the
+    /// unauthenticated creation of a first key.
     fn forget_ended_keys(&mut self, now_ms: u64) {
         let keys = self.records.api_keys.iter();
         let ended: Vec<_> = keys

@@ -1,5 +1,5 @@
-//! What put, patch and delete share: the condition of a change, its memory, and what a new spec
-//! does to a resource.
+//! Logic shared by the commands that change a resource: idempotency, preconditions and carrying
+//! usage over to a new spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl State {
         if holds { Ok(()) } else { Err(Refusal::VersionConflict { version }) }
     }
 
-    /// Makes a resource without limits; its limits come with the change that follows.
+    /// Creates a resource without limits. The caller sets its spec next.
     pub(crate) fn create_resource(
         &mut self,
         entry: &Entry,
@@ -119,8 +119,8 @@ impl State {
         Ok(id)
     }
 
-    /// Gives a resource a new spec: usage carries over, the queue is searched for what has become
-    /// impossible, and what has become possible is granted.
+    /// Replaces the spec of a resource. Usage carries over, waiters that can no longer fit are
+    /// rejected, and those that now fit are granted.
     pub(crate) fn change_resource(
         &mut self,
         entry: &mut Entry,
@@ -170,7 +170,7 @@ impl State {
     }
 }
 
-/// Gives a resource another spec; true when a load may have become impossible.
+/// Converts the counters to a new spec. Returns true if a load may have become impossible.
 fn respec(
     record: &mut ResourceRecord,
     spec: Arc<ResourceSpec>,
@@ -209,8 +209,7 @@ fn respec(
     is_tightened
 }
 
-/// The cost that the held leases of a resource have under `cost`, summed up. O(held): for changes
-/// of limits only.
+/// Sums the cost of the held leases. O(held), so it is used only when limits change.
 fn held_cost(
     held: &BTreeSet<u64>,
     leases: &Paged<Tracked<LeaseRecord>>,

@@ -1,5 +1,4 @@
-//! Claim, unclaim and fence: the commands of the catalog. What they are for is said in
-//! `state/catalog.rs`.
+//! The commands that reserve, release and fence names. `state/catalog.rs` describes the protocol.
 
 use crate::caps;
 use crate::model::command::{ClaimName, FenceClaims, UnclaimName};
@@ -42,7 +41,7 @@ impl State {
         self.claim_reply(id, true)
     }
 
-    /// A claim that is there stays, but for its number when that was fenced.
+    /// Keeps an existing reservation, and renumbers it if it was fenced.
     fn claim_again(&mut self, entry: &Entry, id: u64, claim: &ClaimName) -> Outcome {
         if let Some(known) = self.records.claims.get_mut(id)
             && known.placement == claim.placement
@@ -84,8 +83,8 @@ impl State {
         Ok(Reply::Noted)
     }
 
-    /// Remembers a claim that is given back, and forgets up to two that were: so there are never
-    /// more than were made room for, and those that are too old get fewer.
+    /// Retains a released reservation and evicts up to two old ones, so that their number stays
+    /// bounded.
     fn keep_past(&mut self, now: LogTime, id: u64) {
         if let Some(claim) = self.records.claims.get_mut(id) {
             debug_assert!(claim.past.is_none(), "a claim is given back once");

@@ -1,5 +1,4 @@
-//! Applies a log entry: time first, then its commands in order. One file a command; each calls
-//! `lease/`, never another command.
+//! Applies a log entry: first the work that is due, then its commands in order.
 
 pub(crate) mod acquire;
 pub(crate) mod api_key;
@@ -21,22 +20,21 @@ use crate::model::time::LogTime;
 use crate::state::records::RecordKey;
 use crate::state::{Entry, State};
 
-/// What applying one entry came to.
+/// The result of applying one entry.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     /// One for each command, in order.
     pub outcomes: Vec<Outcome>,
-    /// What happened, in order. Only the leader's shell may act on it.
+    /// The events, in order. Only the leader may act on them.
     pub events: Vec<Event>,
 }
 
 impl State {
-    /// Applies one log entry: time first, then its commands in order.
+    /// Applies one log entry: first the work that is due, then its commands in order.
     ///
-    /// Total and deterministic: the same entries give the same state and outcomes on every replica.
-    /// `index` is the entry's log index and `stamp` its log time; a stamp that lies behind the
-    /// state's own time counts as that time. O(log n) a command, plus a bounded amount of due
-    /// work an entry.
+    /// Total and deterministic: the same entries produce the same state and outcomes on every
+    /// replica. A `stamp` earlier than the state's time counts as that time. Takes O(log n) per
+    /// command, plus a bounded amount of due work per entry.
     pub fn apply(&mut self, index: u64, stamp: LogTime, commands: Vec<Command>) -> Applied {
         let now = self.records.meta.now.max(stamp);
         if now > self.records.meta.now {
@@ -60,8 +58,7 @@ impl State {
             "an entry gets no more work than it may have"
         );
 
-        // Whatever is to be remembered has an event, so an entry forgets as much as it adds, and
-        // more.
+        // Every ended lease has an event, so an entry can always evict more than it adds.
         if let Err(defect) = self.forget_old(now, entry.events.len()) {
             entry.note(defect);
         }

@@ -1,4 +1,4 @@
-//! Raise level: other rules count from now on.
+//! Raises the feature level.
 
 use crate::model::level::Features;
 use crate::model::outcome::Reply;
@@ -6,7 +6,7 @@ use crate::state::State;
 use crate::state::records::RecordKey;
 
 impl State {
-    /// An empty state of a feature level, as if the first entry had raised it.
+    /// Creates an empty state at the given feature level.
     #[must_use]
     pub fn at_level(level: u32) -> Self {
         let mut state = Self::new();
@@ -21,7 +21,7 @@ impl State {
             let features = self.records.features.get_or_insert_with(create);
             self.records.changes.edit(RecordKey::Features, features).level = level;
 
-            // Time changes something in them by other rules now.
+            // Due times depend on the level.
             self.reschedule_all();
         }
         Reply::Level(self.level().0)

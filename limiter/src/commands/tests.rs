@@ -1,4 +1,4 @@
-//! What happens when the state holds what cannot be.
+//! The handling of invariant violations.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,42 +1,38 @@
-//! Tick: lets time pass. Every entry does, before its commands are decided; a tick is one that does
-//! nothing else. Bounded work at a time.
+//! Timed work, which runs at the start of every entry. A tick is an entry that does nothing else.
 
 use crate::caps;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Does what time has made due and what is left over, a bounded amount of it. Half of the
-    /// entry's budget is for that; the commands have the rest.
+    /// Runs due and leftover work with up to half of the entry's budget. The commands get the rest.
     pub(crate) fn pass_time(&mut self, entry: &mut Entry) {
         if !self.level().shares_work() {
-            // What is left over is due since the beginning of time.
+            // At level 1, leftover work is scheduled at time 0.
             self.run_timed(entry, caps::DUE_WORK_PER_ENTRY_MAX);
             return;
         }
 
         let share = entry.work_left / 2;
-        // Neither waits for the other: what is left over may take as much time as it likes, at half
-        // the speed.
+        // Due and leftover work split the share, so that neither starves the other.
         let for_timed = if self.indexes.left_over.is_empty() { share } else { share / 2 };
         let timed = for_timed - self.run_timed(entry, for_timed);
         let left = self.finish_left_over(entry, share - timed);
         entry.work_left = entry.work_left - share + left;
     }
 
-    /// Does what time has made due, in that order; returns what is left of the budget.
+    /// Settles due resources in time order. Returns the remaining budget.
     fn run_timed(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
         while let Some((at, id)) = self.indexes.due.first().copied() {
             if at > entry.now || budget == 0 {
                 break;
             }
-            // Every visit costs, so that a resource with nothing to do cannot be visited for ever.
+            // Every visit is charged, which bounds the loop even if a resource has nothing to do.
             budget = self.visit(entry, id, budget).saturating_sub(1);
         }
         budget
     }
 
-    /// Goes on with what is left over, in so many resources at a time, each with an equal part of
-    /// the budget; returns what is left of it.
+    /// Continues leftover work, dividing the budget among several resources. Returns what remains.
     fn finish_left_over(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
         let parts = self.indexes.left_over.len().clamp(1, caps::LEFT_OVER_SHARED_MAX);
         let part = budget.div_ceil(parts);
@@ -51,7 +47,7 @@ impl State {
         budget
     }
 
-    /// Settles a resource that nobody asks for; returns what is left of the budget.
+    /// Settles and reschedules a resource outside a command. Returns the remaining budget.
     fn visit(&mut self, entry: &mut Entry, id: u64, budget: usize) -> usize {
         let left = self.settle(entry, id, budget);
         self.reschedule(id);

@@ -1,16 +1,17 @@
-//! Whether the caller of a lease is still there.
+//! Tracks whether the client of a lease is still connected.
 //!
 //! ```text
-//!                 its call ends                     granted
-//!   attached ---------------------> detached ---------------------> held, to be claimed --not in time--> lapsed
-//!      ^   <-- another call for it --   |                                |
-//!      |                                | claim_ms 0: it is passed over  +-- a call, a look, extend: held
-//!      +------- granted: held           |                                +-- release: released
+//!               disconnect                 grant                 claim_ms passes
+//!   attached -------------> detached -------------> unclaimed -----------------> lapsed
+//!      |     <-------------    |                        |
+//!      |       new request     +-- skipped if           +-- request, read or extend: held
+//!      +-- grant: held             claim_ms is 0        +-- release: released
 //! ```
-//! A call has a number, and the lease keeps that of the call which came last. Only the end of that
-//! one counts: whoever repeats a call at another node need not fear that the end of the first is
-//! told late. Once another call comes for a lease that is held and claimed, no end counts any more:
-//! either caller may have been told, and works. An attached caller pays nothing for all this.
+//!
+//! Each client request has a number (its *call*), and a lease stores the latest. Only the
+//! disconnect of that request counts, so a late notice cannot harm a retry at another node. Once a
+//! second request arrives for a claimed lease, no disconnect counts, because either client may be
+//! using it. A client that stays connected causes no additional log entries.
 
 use crate::caps;
 use crate::lease::transitions::Ending;
@@ -23,8 +24,7 @@ use crate::state::records::EditLease;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Another call has come for a lease. One that waits is kept alive, and one that is held is
-    /// claimed. The caller settles and reschedules its resource.
+    /// Records a new request for a lease, which keeps a waiter alive and claims a grant.
     pub(crate) fn call_for(
         &mut self,
         entry: &mut Entry,
@@ -33,7 +33,7 @@ impl State {
     ) -> Result<(), InvariantViolation> {
         self.keep_alive(entry.now, seq)?;
         let lease = self.records.lease(seq)?;
-        // What is overdue, and only left over because there was too much of it, is not revived.
+        // An overdue lease that the work budget has not reached yet is not revived.
         if lease.is_ended() || lease.is_overdue(entry.now) {
             return Ok(());
         }
@@ -44,7 +44,7 @@ impl State {
         let caller = if is_there && lease.is_held() && lease.caller.call != call {
             Caller { call: NO_CALL, ..lease.caller }
         } else if is_there && call == NO_CALL {
-            // Nobody is told when a call without a number ends: the one that is there still counts.
+            // A request without a number never reports its end, so the attached one still counts.
             lease.caller
         } else {
             Caller { call, presence: Presence::Attached, claim_until: None }
@@ -60,8 +60,7 @@ impl State {
         Ok(())
     }
 
-    /// Gives a lease that was passed over its turn again, unless it has become impossible
-    /// meanwhile.
+    /// Stops skipping a waiter, and rejects it if its load has become impossible.
     fn step_back(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(lease.is_waiting(), "only a waiting lease has a turn");
@@ -72,7 +71,7 @@ impl State {
         }
     }
 
-    /// The last call for a lease has ended without an answer.
+    /// Handles the disconnect of the latest request for a lease.
     pub(crate) fn detach_caller(
         &mut self,
         entry: &mut Entry,
@@ -90,7 +89,7 @@ impl State {
                 }
                 self.edit_live(seq, |lease| lease.caller.presence = Presence::Detached)
             }
-            // It was granted, and its caller never heard of it.
+            // The lease was granted, but its client never received it.
             LeaseStage::Held(_) if caller.claim_until.is_none() => {
                 let claim_until = Some(entry.now.after_ms(claim_ms));
                 self.edit_live(seq, |lease| lease.caller.claim_until = claim_until)?;
@@ -100,8 +99,7 @@ impl State {
         }
     }
 
-    /// Takes a lease that its caller is away from out of its turn, since its resource waits for no
-    /// claims.
+    /// Skips a detached waiter, in a queue whose `claim_ms` is 0.
     pub(crate) fn pass_over(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         self.edit_live(seq, |lease| lease.caller.presence = Presence::PassedOver)?;
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
@@ -110,8 +108,8 @@ impl State {
         Ok(())
     }
 
-    /// Claims a held lease, as its holder has just shown to be there: the end of no call counts any
-    /// more, and be it told late.
+    /// Records proof that a holder has its lease: disconnects no longer count, and it is never
+    /// late.
     pub(crate) fn claim_lease(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let caller = Caller { call: NO_CALL, presence: Presence::Attached, claim_until: None };

@@ -1,5 +1,4 @@
-//! The ends that time brings: a wait that ran out, a caller that fell silent, a deadline, a grant
-//! that nobody claimed.
+//! Ends leases whose timer has fired: a wait timeout, a missed keepalive, the TTL or `claim_ms`.
 
 use crate::lease::transitions::Ending;
 use crate::model::outcome::{LeaseState, Refusal};
@@ -10,7 +9,7 @@ use crate::state::records::{EditLease, RecordKey};
 use crate::state::{Entry, State};
 
 impl State {
-    /// Ends a lease if its timer has run out, in the way that came first; true when it did.
+    /// Ends a lease if it is overdue, by the timer that fired first. Returns true if it did.
     pub(crate) fn end_overdue(
         &mut self,
         entry: &mut Entry,
@@ -57,8 +56,7 @@ impl State {
         Ok(true)
     }
 
-    /// Ends a lease that nobody has claimed. Nothing was done for it, so its charges are given back
-    /// as far as they count.
+    /// Ends a grant that no client received. No work was done, so its charges are refunded.
     pub(crate) fn lapse(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let LeaseStage::Held(holding) = &lease.stage else {

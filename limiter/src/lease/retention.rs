@@ -1,5 +1,4 @@
-//! How long ended leases and changes of resources are remembered: so that a request that comes
-//! again gets its answer again.
+//! Retention of ended leases and changes, which lets a retry get its original response.
 
 use crate::caps;
 use crate::model::time::LogTime;
@@ -9,8 +8,7 @@ use crate::state::indexes::Remembered;
 use crate::state::records::RecordKey;
 
 impl State {
-    /// Forgets ended leases and changes, after an entry with so many events: those past their time,
-    /// and the oldest when there are too many.
+    /// Evicts records past their retention, and the oldest ones while there are too many.
     pub(crate) fn forget_old(
         &mut self,
         now: LogTime,
@@ -118,7 +116,7 @@ impl State {
         Ok(())
     }
 
-    /// What is remembered for longest, and since when.
+    /// The oldest retained record, and the start of its retention.
     fn oldest_remembered(&self) -> Option<(LogTime, Remembered)> {
         let lease = self.indexes.ended.first();
         let change = self.records.remembered.first().map(|(id, change)| (change.at, id));
@@ -143,7 +141,7 @@ impl State {
         }
     }
 
-    /// Takes its metadata from the oldest ended lease that has any; false when none has.
+    /// Drops the metadata of the oldest ended lease that has any. Returns false if none has.
     fn strip_oldest(&mut self) -> Result<bool, InvariantViolation> {
         let leases = &self.records.leases;
         let has_metadata =

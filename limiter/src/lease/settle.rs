@@ -1,5 +1,5 @@
-//! Settles a resource: ends what is overdue in it, ends what has become impossible, and grants its
-//! queue what fits. Bounded work at a time; what is left over follows in later entries.
+//! Settles a resource: ends overdue leases, rejects impossible waiters and grants those that fit.
+//! The work is bounded, and later entries continue what is left over.
 
 use crate::lease::transitions::Ending;
 use crate::model::event::EventKind;
@@ -10,8 +10,7 @@ use crate::state::records::RecordKey;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Does what is due in one resource, and grants its queue what fits; returns what is left of
-    /// the budget. A resource that is gone has nothing to settle.
+    /// Settles a resource, if it exists. Returns the remaining budget. The caller reschedules it.
     pub(crate) fn settle(
         &mut self,
         entry: &mut Entry,
@@ -67,7 +66,7 @@ impl State {
         Ok(budget)
     }
 
-    /// Goes on looking for waiting leases that a change of the limits has made impossible.
+    /// Continues the search for waiters that a change of the limits has made impossible.
     fn sweep(
         &mut self,
         entry: &mut Entry,
@@ -98,7 +97,7 @@ impl State {
         Ok(budget)
     }
 
-    /// Grants from the head of the queue on, as long as the head fits.
+    /// Grants waiters from the head of the queue while they fit.
     fn grant_queue(
         &mut self,
         entry: &mut Entry,
@@ -128,8 +127,7 @@ impl State {
         Ok(budget)
     }
 
-    /// Ends the waiting leases of a deleted resource and forgets its held ones; the last step
-    /// forgets the resource.
+    /// Rejects the waiters of a deleted resource, drops its held leases, and finally removes it.
     fn dissolve(
         &mut self,
         entry: &mut Entry,

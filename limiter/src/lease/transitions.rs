@@ -1,4 +1,4 @@
-//! The transitions of a lease: every change of its stage, and no other code makes one.
+//! The transitions of a lease. No other module changes its stage.
 //!
 //! ```text
 //!            admit                     grant
@@ -11,12 +11,10 @@
 //!                                            |
 //!                                            +---- forget ----> (none)
 //! ```
-//! Each transition keeps all that is derived in step with the record: the queue, the set of held
-//! leases and the timers of its resource, the index of requests, the list of what is to be
-//! forgotten. The caller reschedules the resource. A held lease of a deleted resource is forgotten
-//! without an end (`forget_held`).
 //!
-//! What must hold before and after is asserted. What cannot be is a [`InvariantViolation`].
+//! Each transition also updates the derived state: the resource's queue, held set and timers, the
+//! request index and the eviction order. The held leases of a deleted resource are dropped without
+//! an end (`forget_held`).
 
 use crate::caps;
 use crate::collections::index;
@@ -32,7 +30,7 @@ use crate::state::lease::{Caller, Ended, Holding, LeaseRecord, LeaseStage, Prese
 use crate::state::records::{EditLease, RecordKey};
 use crate::state::{Entry, State};
 
-/// How a lease ends, with what the answer to its end needs.
+/// The end state of a lease, and the details that its response needs.
 #[derive(Debug)]
 pub(crate) struct Ending {
     pub state: LeaseState,
@@ -43,19 +41,19 @@ pub(crate) struct Ending {
 }
 
 impl Ending {
-    /// An end that is told by its state alone.
+    /// An end without further details.
     pub fn of(state: LeaseState) -> Self {
         Self { state, refusal: None, corrections: Corrections::default(), used: None }
     }
 
-    /// An end that the server makes, and why.
+    /// An end imposed by the server, with its reason.
     pub fn refused(state: LeaseState, refusal: Refusal) -> Self {
         Self { refusal: Some(Box::new(refusal)), ..Self::of(state) }
     }
 }
 
 impl State {
-    /// Makes the lease that an acquire asks for. It is to be granted or put into the queue next.
+    /// Creates the lease for an acquire. The caller then grants or enqueues it.
     pub(crate) fn admit(
         &mut self,
         entry: &Entry,
@@ -124,12 +122,12 @@ impl State {
         Ok(())
     }
 
-    /// Notes that somebody still asks for a lease, or did until now, if it waits.
+    /// Restarts the keepalive timer of a waiting lease.
     pub(crate) fn keep_alive(&mut self, now: LogTime, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let LeaseStage::Waiting { alive_until, .. } = &lease.stage else { return Ok(()) };
         let next = now.after_us(caps::KEEPALIVE_US);
-        // What is overdue, and only left over because there was too much of it, is not revived.
+        // An overdue lease that the work budget has not reached yet is not revived.
         if next == *alive_until || lease.is_overdue(now) {
             return Ok(());
         }
@@ -200,7 +198,7 @@ impl State {
         Ok(())
     }
 
-    /// Gives a held lease another deadline.
+    /// Sets the deadline of a held lease.
     pub(crate) fn prolong(
         &mut self,
         now: LogTime,
@@ -218,7 +216,7 @@ impl State {
         })
     }
 
-    /// Changes a live lease within its stage, and gives its timer its place.
+    /// Edits a live lease within its stage, and updates its timer.
     pub(crate) fn edit_live(
         &mut self,
         seq: u64,
@@ -238,8 +236,7 @@ impl State {
         Ok(())
     }
 
-    /// Ends a waiting or held lease: takes it out of the queue, or frees its concurrency. The
-    /// caller grants the queue.
+    /// Ends a live lease, which leaves the queue or frees its concurrency.
     pub(crate) fn end(
         &mut self,
         entry: &mut Entry,
@@ -306,8 +303,7 @@ impl State {
         Ok(())
     }
 
-    /// Forgets an ended lease; the caller has taken it off the list of those. Its request may be
-    /// used again.
+    /// Evicts an ended lease, which frees its request id. The caller updates the eviction order.
     pub(crate) fn forget(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         debug_assert!(lease.is_ended(), "only what has ended is forgotten");
@@ -317,7 +313,7 @@ impl State {
         Ok(())
     }
 
-    /// Forgets a held lease of a deleted resource.
+    /// Drops a held lease of a deleted resource.
     pub(crate) fn forget_held(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(
@@ -341,7 +337,7 @@ impl State {
     }
 }
 
-/// A tag that cannot be told from the number alone; the request id is its caller's.
+/// Derives a tag that cannot be guessed from the lease number without the request id.
 fn tag(request_hash: u64, seq: u64) -> u32 {
     let mixed = request_hash ^ seq.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     u32::try_from(mixed >> 32).unwrap_or(0)

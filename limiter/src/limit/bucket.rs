@@ -1,20 +1,19 @@
-//! Token bucket, kept as the queue it is the mirror of.
+//! A token bucket, represented by its backlog.
 //!
-//! The generic cell rate algorithm (ITU-T I.371, "virtual scheduling") sees a token bucket as a
-//! queue of fluid that drains at the refill rate: an arrival is admitted when the backlog it leaves
-//! behind is at most the burst. Amounts are scaled by the window in microseconds, so that the drain
-//! in one microsecond is the quota, a whole number, and nothing is rounded.
+//! The generic cell rate algorithm (ITU-T I.371, "virtual scheduling") treats a token bucket as a
+//! fluid queue that drains at the refill rate. A request is admitted if the resulting backlog is at
+//! most the burst. Amounts are multiplied by the window in microseconds, so the drain per
+//! microsecond is the quota and nothing is rounded.
 //!
-//! Head and tail are positions in that fluid. A charge remembers the tail it left (its *mark*),
-//! which tells later how much of it has not drained yet. Only that part can be given back: it has
-//! not bought anybody's tokens so far, so the history without it is one that the bucket would have
-//! admitted too.
+//! Head and tail are positions in the fluid. A charge stores the tail it produced (its *mark*),
+//! which later shows how much of it has not drained. Refunding only that part preserves the bound,
+//! because it has not yet made space for any other request.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::time::LogTime;
 
-/// The rates of a token bucket, with its burst filled in.
+/// The parameters of a token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BucketRates {
     pub quota: u64,
@@ -28,16 +27,16 @@ impl BucketRates {
     }
 }
 
-/// The state of a token bucket. Packed: the alignment of the large numbers would make a counter a
-/// third larger.
+/// The state of a token bucket. Packed, because 16-byte alignment would make a counter a third
+/// larger.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(Rust, packed(8))]
 pub(crate) struct Bucket {
-    /// Up to where it has drained, scaled.
+    /// The drained position, scaled.
     head: u128,
-    /// Up to where it was charged, scaled. Never below `head`.
+    /// The charged position, scaled. Never below `head`.
     tail: u128,
-    /// When `head` was right.
+    /// The time at which `head` was last updated.
     at: LogTime,
 }
 
@@ -51,20 +50,18 @@ impl Bucket {
         self.tail - self.head_at(rates, now)
     }
 
-    /// Lets time pass. Must come before a change of the rates.
+    /// Advances the bucket to `now`. Must be called before its parameters change.
     pub fn drain(&mut self, rates: BucketRates, now: LogTime) {
         self.head = self.head_at(rates, now);
         self.at = self.at.max(now);
     }
 
-    /// The earliest instant at which a cost of `cost`, at most the burst, fits. It may lie in the
-    /// past.
+    /// The earliest time, possibly past, at which a cost of at most the burst fits.
     pub fn fits_at(&self, rates: BucketRates, cost: u64) -> LogTime {
         self.at.after_us(self.fits_in_us(rates, u128::from(cost), self.at))
     }
 
-    /// Microseconds from `now` until the backlog leaves room for `amount`, which may be more than
-    /// the burst.
+    /// Microseconds from `now` until `amount` has fit. It may exceed the burst.
     pub fn fits_in_us(&self, rates: BucketRates, amount: u128, now: LogTime) -> u64 {
         let needed = self
             .backlog(rates, now)
@@ -84,7 +81,7 @@ impl Bucket {
         self.tail
     }
 
-    /// Gives up to `amount` of a charge of `charged` back; returns how much.
+    /// Refunds up to `amount` of the undrained part of a charge. Returns the units refunded.
     pub fn refund(
         &mut self,
         rates: BucketRates,
@@ -98,12 +95,11 @@ impl Bucket {
             / u128::from(rates.window_us.max(1));
         let amount = amount.min(u64::try_from(left).unwrap_or(u64::MAX));
         if mark == self.tail {
-            // Nothing lies behind it: the queue just becomes shorter.
+            // The charge is the last one, so the queue gets shorter.
             self.tail = self.tail.saturating_sub(rates.scaled(amount)).max(self.head);
         } else {
-            // All that lies behind it moves up. Their marks stay, so the head moves towards them
-            // instead: nobody's charge looks less drained than it is, and one that lies
-            // before this may look more drained.
+            // Later charges move up. Their marks are fixed, so the head advances instead. Earlier
+            // charges may then appear more drained than they are, but none appears less drained.
             self.head = self.head.saturating_add(rates.scaled(amount)).min(self.tail);
         }
         amount
@@ -125,8 +121,8 @@ impl Bucket {
         self.head = self.tail.saturating_sub(most).max(self.head);
     }
 
-    /// Charges up to `amount` of debt, as long as no more than a burst and a quota is owed; returns
-    /// how much.
+    /// Debits up to `amount`, keeping the backlog within `burst + quota`. Returns the units
+    /// debited.
     pub fn debit(&mut self, rates: BucketRates, amount: u64, now: LogTime) -> u64 {
         let most = rates.scaled(rates.burst) + rates.scaled(rates.quota);
         let room =
@@ -142,15 +138,14 @@ impl Bucket {
         u64::try_from(used).unwrap_or(u64::MAX)
     }
 
-    /// Microseconds until one unit less is in use; `None` when none is.
+    /// Microseconds until the next unit is free; `None` if none is in use.
     pub fn next_unit_in_us(&self, rates: BucketRates, now: LogTime) -> Option<u64> {
         let backlog = self.backlog(rates, now);
         let above = backlog.checked_sub(1)? % u128::from(rates.window_us.max(1)) + 1;
         u64::try_from(above.div_ceil(u128::from(rates.quota.max(1)))).ok()
     }
 
-    /// The same backlog, in units of another window, rounded up. Marks of the old scale mean
-    /// nothing here.
+    /// Converts the backlog to another window, rounding up. This invalidates all marks.
     pub fn rescaled(&self, from_window_us: u64, to_window_us: u64, now: LogTime) -> Self {
         let (from, to) = (u128::from(from_window_us.max(1)), u128::from(to_window_us));
         let backlog = self.tail - self.head;

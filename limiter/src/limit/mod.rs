@@ -1,7 +1,7 @@
-//! One limit of a resource: its rule, and what is in use under it.
+//! One limit of a resource.
 //!
-//! The rule lies in the spec of the resource, which it shares with others; what is its own is a
-//! [`Counter`]. A [`Limit`] is both, for as long as something is asked of them.
+//! The rule is part of the resource's spec, which many resources may share. The usage is in a
+//! [`Counter`]. A [`Limit`] borrows both.
 
 mod bucket;
 pub(crate) mod throttle;
@@ -20,17 +20,17 @@ use crate::model::outcome::LimitUsage;
 use crate::model::spec::{Cost, LimitSpec, Rule, TrueUp};
 use crate::model::time::{LogTime, us};
 
-/// What is counted for one limit of a resource.
+/// The usage of one limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Counter {
-    /// Never used twice in a resource: a limit that is removed and made again is another one.
+    /// Unique within a resource. A limit that is removed and added again gets a new id.
     pub id: u32,
-    /// Rises when older marks lose their meaning.
+    /// Incremented when the marks of earlier charges become invalid.
     pub epoch: u32,
     pub usage: Usage,
 }
 
-/// A limit of a resource, to be asked, or with a counter that can be changed.
+/// A limit's spec together with its counter, which `C` borrows immutably or mutably.
 #[derive(Debug)]
 pub(crate) struct Limit<'a, C = &'a Counter> {
     pub name: &'a LimitName,
@@ -38,7 +38,7 @@ pub(crate) struct Limit<'a, C = &'a Counter> {
     pub counter: C,
 }
 
-/// What is in use under a limit.
+/// The state of a limit's algorithm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Usage {
     Bucket(Bucket),
@@ -58,14 +58,14 @@ impl HeldCost {
     }
 }
 
-/// What one lease was charged under one rate.
+/// The charge of one lease under one limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Charge {
     pub limit: LimitName,
     pub id: u32,
     pub epoch: u32,
     pub amount: u64,
-    /// Where the charge lies in its limit's state; zero for concurrency.
+    /// The position of the charge in the limit's state; zero for concurrency.
     pub mark: u128,
 }
 
@@ -76,12 +76,12 @@ impl Charge {
     }
 }
 
-/// When a cost fits.
+/// The time at which a cost fits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fit {
-    /// From this instant on, which may lie in the past, if nothing else is charged.
+    /// From this time on, possibly in the past, if nothing else is charged.
     At(LogTime),
-    /// Only when somebody releases.
+    /// Only after a release.
     OnRelease,
 }
 
@@ -116,8 +116,7 @@ impl Usage {
 }
 
 impl Counter {
-    /// Of a limit under which nothing is in use. `held` sums what the held leases cost under it, if
-    /// it is concurrency.
+    /// Creates an unused counter. A concurrency limit starts with the cost that `held` returns.
     pub fn new(
         id: u32,
         spec: &LimitSpec,
@@ -131,9 +130,8 @@ impl Counter {
         Self { id, epoch: 0, usage }
     }
 
-    /// Goes over to another spec of the limit. What is in use carries over: a change never forgives
-    /// and never doubles it. `held` sums what the held leases cost under the new spec, when that is
-    /// asked for: by a limit that becomes concurrency, or counts anew.
+    /// Converts the counter to a new spec, carrying its usage over. `held` is called only for a
+    /// limit that becomes a concurrency limit or changes its cost.
     pub fn respec(
         &mut self,
         before: &LimitSpec,
@@ -190,9 +188,8 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         load.cost(&self.spec.cost)
     }
 
-    /// What must be free for a load to be granted: its cost. A load that is given as 0 is not
-    /// charged, and gated all the same: one unit must be free, which is never the case while
-    /// something is owed.
+    /// The units that must be free for a grant. This is the cost, except that an explicit 0 needs
+    /// one free unit, and an overdraft needs only a full bucket.
     pub fn needed(&self, load: &Load, level: Level) -> u64 {
         let cost = self.cost(load);
         if cost == 0 && level.gates_empty_loads() && load.mentions(&self.spec.cost) {
@@ -204,7 +201,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         }
     }
 
-    /// True when so much is free now. Nothing is free in any case.
+    /// Returns true if `cost` fits now. A cost of 0 always does.
     pub fn fits(&self, cost: u64, now: LogTime) -> bool {
         cost == 0
             || match &self.counter.usage {
@@ -214,7 +211,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             }
     }
 
-    /// When `cost`, at most the capacity, fits.
+    /// The time at which a cost of at most the capacity fits.
     pub fn fit(&self, cost: u64) -> Fit {
         if cost == 0 {
             return Fit::At(LogTime(0));
@@ -229,8 +226,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         }
     }
 
-    /// About how many microseconds it takes until `amount` more has fit; `None` when only a release
-    /// tells.
+    /// Estimates the microseconds until `amount` has fit; `None` if that takes a release.
     pub fn fits_in_us(&self, amount: u128, now: LogTime) -> Option<u64> {
         match &self.counter.usage {
             Usage::Bucket(bucket) => {

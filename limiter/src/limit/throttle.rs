@@ -1,11 +1,11 @@
-//! A token bucket by itself, for whoever limits calls inside one process.
+//! A standalone token bucket for limiting requests within one process.
 
 use crate::limit::bucket::{Bucket, BucketRates};
 use crate::model::time::LogTime;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// A token bucket of so many calls a second, and as many at once.
+/// A token bucket whose burst is one second of its rate.
 #[derive(Debug, Clone)]
 pub struct Throttle {
     rates: BucketRates,
@@ -13,18 +13,17 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// A full bucket. `per_s`: at least 1.
+    /// Creates a full bucket. `per_s` must be at least 1.
     #[must_use]
     pub fn new(per_s: u64) -> Self {
         let rates = BucketRates { quota: per_s, window_us: SECOND_US, burst: per_s };
         Self { rates, bucket: Bucket::default() }
     }
 
-    /// Admits a call now, or says in how many microseconds one fits. `now` is of any clock that does
-    /// not go back.
+    /// Admits one request. `now` can come from any monotonic clock.
     ///
     /// # Errors
-    /// The time to wait.
+    /// The microseconds until a request fits.
     pub fn admit(&mut self, now: LogTime) -> Result<(), u64> {
         match self.bucket.fits_in_us(self.rates, 1, now) {
             0 => {

@@ -1,9 +1,8 @@
-//! Sliding window, counted in segments.
+//! A sliding window, counted in 64 segments.
 //!
-//! The window is cut into 64 segments. A charge counts from the segment it fell into until the
-//! *whole* segment has left the window, so no window of any alignment ever admits more than the
-//! quota; the price is that a unit may come back up to 1/64 of the window late. Empty segments are
-//! not kept.
+//! A charge counts until its *whole* segment has left the window, so no window of any alignment
+//! admits more than the quota. In exchange, a unit may become free up to 1/64 of the window late.
+//! Empty segments are not stored.
 
 use std::collections::VecDeque;
 
@@ -12,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::caps::SEGMENTS_PER_WINDOW;
 use crate::model::time::LogTime;
 
-/// The rates of a sliding window.
+/// The parameters of a sliding window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WindowRates {
     pub quota: u64,
@@ -28,14 +27,13 @@ impl WindowRates {
         at.0 / self.width_us()
     }
 
-    /// When the last charge that `segment` can hold has left the window.
+    /// The time at which the whole segment has left the window.
     fn leaves_at(self, segment: u64) -> LogTime {
         LogTime(segment.saturating_add(1).saturating_mul(self.width_us())).after_us(self.window_us)
     }
 }
 
-/// The state of a sliding window: what was charged in each segment that may still count, oldest
-/// first.
+/// The units charged in each segment that may still count, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Window {
     segments: VecDeque<(u64, u64)>,
@@ -67,8 +65,7 @@ impl Window {
         self.used(rates, now).saturating_add(cost) <= rates.quota
     }
 
-    /// The earliest instant at which a cost of `cost`, at most the quota, fits. It may lie in the
-    /// past.
+    /// The earliest time, possibly past, at which a cost of at most the quota fits.
     pub fn fits_at(&self, rates: WindowRates, cost: u64) -> LogTime {
         let mut used = self.used(rates, LogTime(0));
         let mut at = LogTime(0);
@@ -82,8 +79,7 @@ impl Window {
         at
     }
 
-    /// About how many microseconds from `now` it takes until `amount`, which may be more than the
-    /// quota, has fit.
+    /// Estimates the microseconds from `now` until `amount` has fit. It may exceed the quota.
     pub fn fits_in_us(&self, rates: WindowRates, amount: u128, now: LogTime) -> u64 {
         let quota = u128::from(rates.quota.max(1));
         let rounds = amount.saturating_sub(1) / quota;
@@ -105,8 +101,8 @@ impl Window {
         u128::from(segment)
     }
 
-    /// Gives up to `amount` of the charge with this mark back, while its segment counts; returns
-    /// how much.
+    /// Refunds up to `amount` from the marked segment if it still counts. Returns the units
+    /// refunded.
     pub fn refund(&mut self, rates: WindowRates, mark: u128, amount: u64, now: LogTime) -> u64 {
         self.expire(rates, now);
         let Some(found) =
@@ -123,8 +119,7 @@ impl Window {
         amount
     }
 
-    /// Charges up to `amount` of debt, as long as no more than two quotas are in use; returns how
-    /// much.
+    /// Debits up to `amount`, keeping usage within twice the quota. Returns the units debited.
     pub fn debit(&mut self, rates: WindowRates, amount: u64, now: LogTime) -> u64 {
         let room = rates.quota.saturating_mul(2).saturating_sub(self.used(rates, now));
         let amount = amount.min(room);
@@ -132,13 +127,13 @@ impl Window {
         amount
     }
 
-    /// Microseconds until fewer units are in use; `None` when none is.
+    /// Microseconds until the next unit is free; `None` if none is in use.
     pub fn next_unit_in_us(&self, rates: WindowRates, now: LogTime) -> Option<u64> {
         self.counting(rates, now).next().map(|(segment, _)| rates.leaves_at(segment).since_us(now))
     }
 
-    /// The same charges under another window, each as late as it can have been. What the old window
-    /// had already let go stays gone; marks of the old segments mean nothing here.
+    /// Converts the charges that still count to another window, each at the latest time it could
+    /// have been made. This invalidates all marks.
     pub fn rescaled(&self, from: WindowRates, to: WindowRates, now: LogTime) -> Self {
         let mut next = Self::default();
         for (segment, n) in self.counting(from, now) {

@@ -1,5 +1,4 @@
-//! API keys: who may do what. The state keeps them, as every replica has to know them; whoever
-//! answers callers tells one from another, and asks what it may.
+//! API keys and their scopes. The core replicates them, and the server enforces them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::name::{KeyName, NamePattern, ResourceName};
 
-/// The id of an API key: a random number, 16 hexadecimal digits as text. It is no secret.
+/// The public id of an API key: a random number, written as 16 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyId(pub u64);
 
-/// The text is not the id of an API key: 16 hexadecimal digits in lower case.
+/// The text is not 16 lowercase hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the id of an API key is 16 digits of 0-9 and a-f")]
 pub struct BadKeyId;
@@ -39,29 +38,29 @@ impl FromStr for KeyId {
     }
 }
 
-/// What a scope allows.
+/// An operation that a scope allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Action {
-    /// To acquire, and to release and extend what was acquired.
+    /// Acquire, and release or extend the key's own leases.
     Acquire,
-    /// To see resources, their leases and what happens.
+    /// Read resources, leases and events.
     Read,
-    /// To create, change and delete resources, and to end the leases of others.
+    /// Create, change and delete resources, and end any lease.
     Resources,
-    /// To change the cluster and its API keys.
+    /// Change the cluster and its API keys.
     Cluster,
 }
 
 /// An action, and the resources on which it is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
-    /// What is allowed.
+    /// The allowed action.
     pub action: Action,
-    /// On resources whose name one of these covers.
+    /// Patterns for the names of the resources.
     pub resources: Vec<NamePattern>,
 }
 
-/// The SHA-256 digest of a secret. The secret itself is kept nowhere.
+/// The SHA-256 digest of a secret. The secret itself is never stored.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretDigest(pub [u8; 32]);
 
@@ -71,48 +70,47 @@ impl fmt::Debug for SecretDigest {
     }
 }
 
-/// An API key. Times are of the wall clock, in milliseconds since 1970: they are judged by whoever
-/// answers a caller, and decide nothing here.
+/// An API key. Times are in Unix milliseconds, and the core never compares them with log time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKey {
-    /// Its id.
+    /// The id.
     pub id: KeyId,
-    /// What people call it.
+    /// The display name.
     pub name: KeyName,
-    /// What it allows: nothing else.
+    /// The permissions.
     pub scopes: Arc<[Scope]>,
-    /// Calls a second that each node takes with it; as many as come when absent.
+    /// The request rate that each node allows the key; unlimited if absent.
     pub requests_per_s: Option<u32>,
-    /// Of its newest secret.
+    /// The digest of the current secret.
     pub secret: SecretDigest,
-    /// Of its earlier secrets, the newest last, and until when each counts.
+    /// The digests of previous secrets with their expiry times, oldest first.
     pub previous: Vec<(SecretDigest, u64)>,
-    /// When it was made.
+    /// The creation time.
     pub created_at_ms: u64,
-    /// When it ends; never when absent.
+    /// The expiry time, if any.
     pub expires_at_ms: Option<u64>,
 }
 
 impl ApiKey {
-    /// Whether it allows an action on a resource.
+    /// Returns true if the key allows an action on a resource.
     #[must_use]
     pub fn allows(&self, action: Action, resource: &ResourceName) -> bool {
         self.patterns(action).any(|pattern| pattern.covers(resource.as_str()))
     }
 
-    /// Whether it allows an action on every resource that there may ever be.
+    /// Returns true if the key allows an action on every possible resource.
     #[must_use]
     pub fn allows_on_all(&self, action: Action) -> bool {
         self.patterns(action).any(NamePattern::covers_all)
     }
 
-    /// Whether it allows an action on some names.
+    /// Returns true if the key allows an action on at least one name.
     #[must_use]
     pub fn allows_on_some(&self, action: Action) -> bool {
         self.patterns(action).next().is_some()
     }
 
-    /// Whether it has ended by this time of the wall clock, in milliseconds since 1970.
+    /// Returns true if the key has expired at this Unix time.
     #[must_use]
     pub fn has_ended(&self, now_ms: u64) -> bool {
         self.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms)

@@ -1,4 +1,4 @@
-//! Commands: what enters the log. Reads are methods of [`crate::State`] and cannot.
+//! The commands of the log. Reads are methods of [`crate::State`] and never enter it.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::model::patch::ResourcePatch;
 use crate::model::spec::ResourceSpec;
 use crate::model::stored::{Extensible, stored};
 
-/// One command. Deciding it always gives an [`crate::Outcome`]; it cannot fail otherwise.
+/// A command. Applying it always yields an [`crate::Outcome`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates or replaces a resource.
@@ -25,31 +25,31 @@ pub enum Command {
     PatchResource(PatchResource),
     /// Deletes a resource.
     DeleteResource(DeleteResource),
-    /// Asks for a lease.
+    /// Requests a lease.
     Acquire(Acquire),
-    /// Ends a held lease, or gives a place in the queue up.
+    /// Ends a held lease, or cancels a waiting one.
     Release(Release),
-    /// Gives a held lease a new deadline.
+    /// Sets a new deadline for a held lease, or reports on its progress.
     Extend(Extend),
-    /// Says that somebody still waits for these leases.
+    /// Keeps waiting leases alive.
     Keepalive(Keepalive),
-    /// Lets time pass: expires, times out and grants what is due.
+    /// Advances time, which runs the work that is due.
     Tick,
-    /// Claims a name for a group, in the catalog.
+    /// Reserves a name for a group in the catalog.
     Claim(ClaimName),
-    /// Takes a claim out of the catalog.
+    /// Releases a name reservation.
     Unclaim(UnclaimName),
-    /// Makes outstanding claims worthless in this group.
+    /// Invalidates outstanding name reservations in this group.
     Fence(FenceClaims),
-    /// Creates a resource under a claim, or replaces it.
+    /// Creates a resource under a name reservation, or replaces it.
     PutClaimed(PutClaimed),
-    /// Raises the feature level of the group. Every member must be able to follow it.
+    /// Raises the feature level. Every member must support the new level.
     RaiseLevel(u32),
-    /// Asks for a lease, in a call whose end may be told later.
+    /// Requests a lease for a client whose disconnect may be reported later.
     Call(Call),
-    /// Says that another call asks for a lease from now on, and claims it if it is held.
+    /// Attaches a new client request to a lease, and claims it if it is held.
     Reattach(Reattach),
-    /// Says that calls have ended without an answer.
+    /// Reports that clients disconnected before their response.
     Detach(Detach),
     /// Creates, rotates or revokes an API key.
     ChangeKey(ChangeKey),
@@ -64,19 +64,17 @@ pub enum Command {
 }
 
 impl Command {
-    /// The feature level that the command needs: the members of a group of a lower one could not
-    /// read it.
+    /// The lowest feature level at which every member can decode the command.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.level_of_form().max(self.resource().map_or(LEVEL_FIRST, ResourceName::level))
     }
 
-    /// Checks the numbers of a command as it was read from a log, where one of an old version may
-    /// be out of its bounds. Those of a command that was made by this version are within them,
-    /// by their types.
+    /// Checks the bounds of the command's numbers. The log of an old release may violate even those
+    /// that the types enforce today.
     ///
     /// # Errors
-    /// [`OutOfBounds`] names the first that is not, and what is allowed.
+    /// [`OutOfBounds`] for the first invalid field.
     pub fn validate(&self) -> Result<(), OutOfBounds> {
         match self {
             Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.validate(),
@@ -133,7 +131,7 @@ impl Command {
         }
     }
 
-    /// The resource that it names.
+    /// The resource that the command names, if any.
     fn resource(&self) -> Option<&ResourceName> {
         match self {
             Self::PutResource(put) | Self::PutClaimed(PutClaimed { put, .. }) => {
@@ -166,10 +164,10 @@ fn validate_report(used: Option<&Load>, feedback: &Feedback) -> Result<(), OutOf
     feedback.validate()
 }
 
-/// Which version of a resource a change is meant for.
+/// The precondition of a change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// Any, or none.
+    /// No precondition.
     #[default]
     Any,
     /// The resource must not exist (`If-None-Match: *`).
@@ -183,58 +181,56 @@ pub enum Condition {
 /// Creates or replaces a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutResource {
-    /// Repeating it repeats the answer.
+    /// The idempotency key.
     pub request: RequestId,
-    /// Which resource.
+    /// The resource.
     pub resource: ResourceName,
-    /// What it shall be.
+    /// The new spec.
     pub spec: ResourceSpec,
-    /// When this is allowed.
+    /// The precondition.
     pub condition: Condition,
 }
 
 /// Changes a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PatchResource {
-    /// Repeating it repeats the answer.
+    /// The idempotency key.
     pub request: RequestId,
-    /// Which resource.
+    /// The resource.
     pub resource: ResourceName,
     /// The change.
     pub patch: ResourcePatch,
-    /// When this is allowed.
+    /// The precondition.
     pub condition: Condition,
 }
 
-/// Deletes a resource: its waiting leases end, its held ones are forgotten.
+/// Deletes a resource, rejecting its waiters and dropping its held leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteResource {
-    /// Repeating it repeats the answer.
+    /// The idempotency key.
     pub request: RequestId,
-    /// Which resource.
+    /// The resource.
     pub resource: ResourceName,
-    /// When this is allowed.
+    /// The precondition.
     pub condition: Condition,
 }
 
-/// Asks for a lease.
+/// Requests a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquire {
-    /// Repeating it with the same fields means the same lease.
+    /// The idempotency key. A retry with the same fields returns the same lease.
     pub request: RequestId,
-    /// Which resource.
+    /// The resource.
     pub resource: ResourceName,
-    /// How much.
+    /// The load.
     pub load: Load,
     /// 0 (first) to 9 (last).
     pub priority: Priority,
-    /// How long to wait in the queue, 0 ms (not at all) to 31 days; at most the resource's
-    /// `max_wait_ms` counts.
+    /// The longest wait in the queue, 0 ms to 31 days, capped at the resource's `max_wait_ms`.
     pub wait_ms: WaitMs,
-    /// Time to live once held, 1 ms to 31 days, lowered to the resource's `max_ttl_ms`; `None` is
-    /// the resource's default.
+    /// The TTL from the grant, capped at the resource's `max_ttl_ms`; `None` for its default.
     pub ttl_ms: Option<TtlMs>,
-    /// Kept and shown with the lease.
+    /// Client data that is returned with the lease.
     pub metadata: Metadata,
 }
 
@@ -343,121 +339,119 @@ pub struct Recharge {
     pub lease: LeaseId,
 }
 
-/// The number of no call: one whose end is not told, or does not count.
+/// The call number of a request whose disconnect is not reported or does not count.
 pub const NO_CALL: u64 = 0;
 
-/// Asks for a lease, in a call whose end may be told later.
+/// Requests a lease for a client whose disconnect may be reported later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
-    /// What for.
+    /// The request.
     pub acquire: Acquire,
-    /// A number that no other call has, by chance. Not [`NO_CALL`].
+    /// A random number that identifies this attempt. Never [`NO_CALL`].
     pub call: u64,
 }
 
-/// Says that another call asks for a lease from now on. One that waits is kept alive and has its
-/// caller back; one that is held is claimed.
+/// Attaches a new client request to a lease, which keeps a waiter alive and claims a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reattach {
-    /// Which lease.
+    /// The lease.
     pub lease: LeaseId,
-    /// The number of the call.
+    /// The call number of the new request.
     pub call: u64,
 }
 
-/// Says that calls have ended without an answer. It concerns a lease only if no other call has come
-/// for it meanwhile.
+/// Reports that clients disconnected before their response. Leases that a later request has
+/// attached to are unaffected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detach {
-    /// Leases, and the calls for them. At most 1,000.
+    /// At most 1,000 leases, each with the call number of the disconnected request.
     pub calls: Vec<(LeaseId, u64)>,
-    /// Nobody knows how to come back for them: the leases are released.
+    /// True if the clients cannot return, so that the leases end at once.
     pub for_good: bool,
 }
 
-/// Says that somebody still waits for these leases. At most 1,000; those that do not wait are
-/// passed over.
+/// Keeps waiting leases alive. Leases that are not waiting are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keepalive {
-    /// Which leases.
+    /// At most 1,000 leases.
     pub leases: Vec<LeaseId>,
 }
 
-/// Claims a name for a group. A name that is claimed already stays with its group, whoever asks.
+/// Reserves a name for a group. A name that is already reserved stays with its group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimName {
-    /// Which name.
+    /// The name.
     pub resource: ResourceName,
-    /// The group in which the resource is to live.
+    /// The group that will hold the resource.
     pub placement: Placement,
-    /// The number of the claim must be higher than this; one for the same group that is not gets a
-    /// new number. A name that was given back lately is claimed only if this is the number
-    /// that it had: its claimer knows where it was.
+    /// A reservation for the same group with a number up to this one is renumbered. For a recently
+    /// released name this must be its last number, which proves that the sender knows where it was.
     pub after: u64,
 }
 
-/// Takes a claim out of the catalog, if it still has this number.
+/// Releases a name reservation if it still has this number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnclaimName {
-    /// Which name.
+    /// The name.
     pub resource: ResourceName,
-    /// The number of the claim.
+    /// The number of the reservation.
     pub number: u64,
-    /// The last fencing token of the group that it was claimed for.
+    /// The last fencing token of the group that held the resource.
     pub fencing_token: u64,
 }
 
-/// Makes all claims up to a number worthless in this group, unless the resource exists.
+/// Invalidates all reservations up to a number in this group, unless the resource exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceClaims {
     /// The resource that must not exist.
     pub resource: ResourceName,
-    /// The number of its claim.
+    /// The number of its reservation.
     pub number: u64,
 }
 
-/// Creates a resource under a claim, or replaces it.
+/// Creates a resource under a name reservation, or replaces it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutClaimed {
-    /// What to put.
+    /// The put.
     pub put: PutResource,
-    /// The number of the claim; 0 only replaces.
+    /// The number of the reservation; 0 only replaces.
     pub claim: u64,
-    /// A resource that is created has only higher fencing tokens.
+    /// A newly created resource issues only fencing tokens above this one.
     pub fencing_token: u64,
 }
 
 /// Changes an API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeKey {
-    /// Repeating it repeats the answer.
+    /// The idempotency key.
     pub request: RequestId,
     /// The change.
     pub change: KeyChange,
 }
 
-/// What is done to an API key.
+/// A change to an API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyChange {
-    /// Makes it.
+    /// Creates a key.
     Create {
         /// The key.
         key: Arc<ApiKey>,
-        /// Only if there is no other.
+        /// If true, the key is created only when there is no other.
         is_first: bool,
     },
-    /// Gives it a new secret.
+    /// Replaces the secret.
     Rotate {
-        /// Which key.
+        /// The key.
         id: KeyId,
-        /// Of its new secret.
+        /// The digest of the new secret.
         secret: SecretDigest,
-        /// When this was asked for, in milliseconds since 1970.
+        /// The time of the request, in Unix milliseconds.
         now_ms: u64,
-        /// Until when its present secret counts. When that is over, no earlier one counts any more.
+        /// The expiry of the current secret. If it is not after `now_ms`, all previous secrets end
+        /// too.
         previous_until_ms: u64,
     },
-    /// Ends it.
+    /// Removes a key. Used below level 4.
     Revoke(KeyId),
     /// Revokes the key and leaves a tombstone. Expired keys do not count as other administrators.
     RevokeAt {

@@ -1,22 +1,22 @@
-//! Events: what an applied entry did, for whoever watches the group.
+//! The events that applying an entry produces.
 
 use crate::model::feedback::{PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::name::{LimitName, ResourceName};
 use crate::model::outcome::{LeaseState, Refusal};
 
-/// Something that an applied entry did.
+/// An effect of an applied entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The resource it concerns.
+    /// The affected resource.
     pub resource: ResourceName,
-    /// How the resource stands once it has happened; `None` when it is deleted.
+    /// The resource's counts after the event; `None` if it is deleted.
     pub standing: Option<QueueCounts>,
-    /// What happened.
+    /// The details.
     pub kind: EventKind,
 }
 
-/// How many wait for a resource, and how many hold it.
+/// The numbers of waiting and held leases of a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueCounts {
     /// Leases in its queue.
@@ -25,60 +25,60 @@ pub struct QueueCounts {
     pub held: u64,
 }
 
-/// What happened.
+/// The kind of an event, with its details.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventKind {
     /// A lease joined the queue.
     Queued {
-        /// Which lease.
+        /// The lease.
         lease: LeaseId,
-        /// Its scalar load.
+        /// The scalar load.
         load: u64,
-        /// Its priority.
+        /// The priority.
         priority: u8,
     },
     /// A lease was granted.
     Granted {
-        /// Which lease.
+        /// The lease.
         lease: LeaseId,
-        /// Its scalar load.
+        /// The scalar load.
         load: u64,
-        /// Its priority.
+        /// The priority.
         priority: u8,
-        /// Its fencing token.
+        /// The fencing token.
         fencing_token: u64,
-        /// How long it waited in the queue, in microseconds.
+        /// The time spent in the queue, in microseconds.
         waited_us: u64,
     },
     /// A lease ended.
     Ended {
-        /// Which lease.
+        /// The lease.
         lease: LeaseId,
-        /// Its scalar load.
+        /// The scalar load.
         load: u64,
-        /// Its priority.
+        /// The priority.
         priority: u8,
-        /// Which end.
+        /// The end state.
         state: LeaseState,
-        /// Why the server ended it, when it was [`LeaseState::Rejected`].
+        /// The reason, if the state is [`LeaseState::Rejected`].
         rejection: Option<Rejection>,
-        /// How its charges were corrected; `None` when they were not.
+        /// The refunds and debits, if any.
         corrections: Option<Box<Corrections>>,
         /// The total usage, if any was reported. Unreported dimensions count as charged.
         used: Option<u64>,
     },
     /// An acquire was refused and left no lease.
     Refused {
-        /// Its scalar load.
+        /// The scalar load.
         load: u64,
-        /// Its priority.
+        /// The priority.
         priority: u8,
-        /// Why.
+        /// The reason.
         rejection: Rejection,
     },
-    /// The limits, the queue's bounds or the leases' times were changed.
+    /// The resource's spec was changed.
     LimitsChanged {
-        /// The version from now on.
+        /// The new version.
         version: u64,
     },
     /// The resource was deleted.
@@ -127,12 +127,12 @@ pub enum EventKind {
     },
 }
 
-/// How the end of a lease corrected its charges: units by limit, without zeros, in name order.
+/// The corrections made at the end of a lease: nonzero units by limit, in name order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Corrections {
-    /// Given back.
+    /// The refunds.
     pub refunded: Vec<(LimitName, u64)>,
-    /// Charged on top.
+    /// The debits.
     pub debited: Vec<(LimitName, u64)>,
 }
 
@@ -144,27 +144,27 @@ impl Corrections {
     }
 }
 
-/// Why an acquire was refused, or a waiting lease ended by the server.
+/// The reason why an acquire was refused or a waiter was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejection {
-    /// The limits do not allow it now, and it does not want to wait.
+    /// A limit is exhausted, and the request does not wait.
     LimitExceeded,
-    /// As many leases wait as may wait.
+    /// The queue is full.
     QueueFull,
-    /// It could never be granted.
+    /// The load can never fit.
     LoadExceedsCapacity,
     /// A limit counts a dimension, and the load is one number.
     DimensionNeeded,
-    /// The group has as many leases as it may have.
+    /// The group has reached its maximum number of leases.
     TooManyLeases,
-    /// Its resource was deleted.
+    /// The resource was deleted.
     ResourceDeleted,
     /// The resource is paused, and the request does not wait.
     Paused,
 }
 
 impl Rejection {
-    /// The rejection that a refusal is; `None` for one that is about something else.
+    /// Converts a refusal, if it is one of these.
     pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
         Some(match refusal {
             Refusal::LimitExceeded(_) => Self::LimitExceeded,

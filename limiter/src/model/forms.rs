@@ -11,8 +11,7 @@ use crate::model::patch::{Patch, QueuePatch};
 use crate::model::spec::QueueSpec;
 use crate::model::stored::next;
 
-/// Stands where a number of waiting leases is, which is never so large: the form with a version
-/// follows.
+/// An impossible `max_waiting` that announces the versioned form.
 const VERSIONED: u32 = u32::MAX;
 /// The version of the form with `claim_ms`.
 const WITH_CLAIM: u8 = 2;

@@ -1,18 +1,17 @@
-//! The id of a lease: one for its whole life.
+//! Lease ids.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The id of a lease inside its group: a number that rises with every accepted acquire, and a tag
-/// that the number alone does not give away, so that an id is neither guessed nor survives a typing
-/// error. Its text is 20 characters.
+/// The id of a lease within its group, written as 20 characters. The tag keeps a guessed or
+/// mistyped id from naming another lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseId {
-    /// Rises with every accepted acquire of the group.
+    /// Increases with every accepted acquire of the group.
     pub seq: u64,
-    /// A hash of the request id that made the lease.
+    /// A hash of the request id that created the lease.
     pub tag: u32,
 }
 

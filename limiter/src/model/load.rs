@@ -1,4 +1,4 @@
-//! Load: how much one acquire weighs.
+//! The load of an acquire.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::model::name::LimitName;
 use crate::model::numbers::Bounds;
 use crate::model::spec::Cost;
 
-/// How much one acquire weighs: one number, or one number for each dimension.
+/// The weight of a request: one number, or one per dimension.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Load {
     /// One number, 0 to 2^53.
@@ -19,7 +19,7 @@ pub enum Load {
     Map(Arc<BTreeMap<LimitName, u64>>),
 }
 
-/// Why a load is refused before it is looked at by any limit.
+/// A load that is out of bounds.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadLoad {
     /// The number, or the sum of the map, is over 2^53.
@@ -31,10 +31,10 @@ pub enum BadLoad {
 }
 
 impl Load {
-    /// Checks the bounds that [`Load`] documents.
+    /// Checks the documented bounds.
     ///
     /// # Errors
-    /// [`BadLoad`] names the bound that is passed.
+    /// [`BadLoad`] names the violated bound.
     pub fn validate(&self) -> Result<(), BadLoad> {
         if let Self::Map(map) = self
             && map.len() > caps::DIMENSIONS_PER_LOAD_MAX
@@ -82,8 +82,7 @@ impl Load {
         map.into_iter().flatten().map(|(name, units)| (name, *units))
     }
 
-    /// Whether this load says how much it weighs under a limit that counts `cost`: a dimension that
-    /// is missing says nothing.
+    /// Returns false if the load omits the dimension that `cost` counts.
     #[must_use]
     pub fn mentions(&self, cost: &Cost) -> bool {
         match (cost, self) {
@@ -93,7 +92,7 @@ impl Load {
         }
     }
 
-    /// What this load costs under a limit that counts `cost`. A dimension that is missing counts 0.
+    /// The cost under a limit. A missing dimension costs 0.
     #[must_use]
     pub fn cost(&self, cost: &Cost) -> u64 {
         match (cost, self) {

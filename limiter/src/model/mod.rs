@@ -1,5 +1,4 @@
-//! What is said: commands and the values in them, outcomes, events. The lowest room: nothing here
-//! decides.
+//! Commands, outcomes, events and the values in them. This module makes no decisions.
 
 pub(crate) mod api_key;
 pub(crate) mod command;

@@ -1,5 +1,4 @@
-//! Names that come from outside. They are checked once, where they are made; inner code never
-//! checks again.
+//! Names supplied by clients. Their constructors validate them once.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,7 +13,7 @@ use crate::model::level::{LEVEL_FIRST, LEVEL_NAMES};
 const LIMIT_NAME: &str = "a limit or dimension name";
 const WHY_LIMIT_NAME: &str = "must be 1 to 32 characters of a-z 0-9 _, start with a letter, and not be one, load, line or queue";
 
-/// Why a string is not a name. The text says what is allowed.
+/// An invalid name. The message states what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {why}")]
 pub struct BadName {
@@ -29,10 +28,10 @@ macro_rules! name {
         pub struct $type(ArcStr);
 
         impl $type {
-            /// Checks and takes a name.
+            /// Validates a name.
             ///
             /// # Errors
-            /// [`BadName`] when the string is too long, empty, or has a character that is not allowed.
+            /// [`BadName`] if the string is empty, too long, or contains an invalid character.
             pub fn new(text: &str) -> Result<Self, BadName> {
                 $check(text)?;
                 Ok(Self(ArcStr::from(text)))
@@ -71,8 +70,7 @@ macro_rules! name {
     };
 }
 
-/// Reads a name, with this check of it. Each entry of the log has several: none is copied on its
-/// way.
+/// Deserializes and validates a name without an intermediate copy.
 struct Read(fn(&str) -> Result<(), BadName>);
 
 impl Visitor<'_> for Read {
@@ -98,7 +96,7 @@ name! {
     LimitName, check_limit_name, read: check_read_limit_name
 }
 name! {
-    /// The id of a request, made by its caller: 1 to 128 visible ASCII characters. Repeating it repeats the request.
+    /// An idempotency key, chosen by the client: 1 to 128 visible ASCII characters.
     RequestId, check_request_id, read: check_request_id
 }
 
@@ -108,16 +106,16 @@ name! {
 }
 
 name! {
-    /// Covers names of resources: their characters, and `*` for any number of any of them. 1 to 256 characters.
+    /// A pattern for resource names, in which `*` matches any sequence. 1 to 256 characters.
     NamePattern, check_name_pattern, read: check_name_pattern
 }
 name! {
-    /// What people call an API key: 1 to 128 characters, none of which is a control character.
+    /// The display name of an API key: 1 to 128 characters, without control characters.
     KeyName, check_key_name, read: check_key_name
 }
 
 impl NamePattern {
-    /// Whether it covers a name. O(length of the pattern x length of the name).
+    /// Returns true if the pattern matches a name. O(pattern length x name length).
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
         let Some((prefix, rest)) = self.as_str().split_once('*') else {
@@ -126,7 +124,7 @@ impl NamePattern {
         let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
         let inner = name.strip_prefix(prefix).and_then(|name| name.strip_suffix(suffix));
 
-        // The first place of each part leaves the most for the parts after it.
+        // The leftmost match of each part leaves the most for the later parts.
         let mut parts = middle.split('*');
         inner.is_some_and(|inner| {
             parts
@@ -135,13 +133,13 @@ impl NamePattern {
         })
     }
 
-    /// What every name begins with that it covers.
+    /// The literal prefix that all matching names share.
     #[must_use]
     pub fn prefix(&self) -> &str {
         self.as_str().split('*').next().unwrap_or_default()
     }
 
-    /// Whether it covers every name.
+    /// Returns true if the pattern matches every name.
     #[must_use]
     pub fn covers_all(&self) -> bool {
         self.as_str().bytes().all(|c| c == b'*')
@@ -195,7 +193,7 @@ fn check_resource_name(text: &str) -> Result<(), BadName> {
     Err(BadName { what: "a resource name", why: why.into() })
 }
 
-/// A name that members of a group of level 1 can read: `[A-Za-z0-9][A-Za-z0-9._:-]{0,127}`.
+/// Returns true for a name that level 1 accepts: `[A-Za-z0-9][A-Za-z0-9._:-]{0,127}`.
 fn is_of_level_1(name: &str) -> bool {
     let mut chars = name.bytes();
     let first = chars.next().is_some_and(|c| c.is_ascii_alphanumeric());
@@ -204,21 +202,20 @@ fn is_of_level_1(name: &str) -> bool {
 }
 
 impl ResourceName {
-    /// The feature level that the name needs: members of a group of a lower one could not read it.
+    /// The lowest feature level at which every member can decode the name.
     #[must_use]
     pub fn level(&self) -> u32 {
         if is_of_level_1(self.as_str()) { LEVEL_FIRST } else { LEVEL_NAMES }
     }
 }
 
-/// Checks a name that is made. `queue` stands for the queue where an answer says what is in the
-/// way.
+/// Validates a new limit name. `queue` is reserved because responses list it among the limits.
 fn check_limit_name(text: &str) -> Result<(), BadName> {
     check(LIMIT_NAME, WHY_LIMIT_NAME, text != "queue")?;
     check_read_limit_name(text)
 }
 
-/// Checks a name that is read. The log of an old version may hold a limit that is called `queue`.
+/// Validates a stored limit name. Old logs may contain a limit named `queue`.
 fn check_read_limit_name(text: &str) -> Result<(), BadName> {
     let mut chars = text.bytes();
     let first = chars.next().is_some_and(|c| c.is_ascii_lowercase());
@@ -233,7 +230,7 @@ fn check_read_limit_name(text: &str) -> Result<(), BadName> {
 
 fn check_request_id(text: &str) -> Result<(), BadName> {
     const WHY: &str = "must be 1 to 128 visible ASCII characters";
-    // Without a way out of the middle several are looked at together.
+    // Without an early exit, the compiler can vectorize the loop.
     let visible = text.bytes().fold(true, |visible, c| visible & c.is_ascii_graphic());
     check(
         "a request id",

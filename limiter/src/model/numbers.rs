@@ -1,10 +1,9 @@
-//! Numbers with their bounds. They are checked once, where they are made: whoever has a
-//! [`Priority`] need not look whether it is one.
+//! Bounded numbers, which their constructors validate once.
 //!
-//! One thing is older than these types: an entry of an old log may hold a number that is out of its
-//! bounds, since it was checked when the command was decided. So such a number can be read
-//! ([`Deserialize`] takes it as it is), and the command that it is in is refused as it was
-//! ([`crate::Command::validate`]). The stored bytes are those of the bare number.
+//! Old logs may contain values that are out of bounds, because early releases checked them only
+//! when applying a command. [`Deserialize`] therefore accepts any value, and
+//! [`crate::Command::validate`] refuses the command as those releases did. The stored form is the
+//! bare number.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +17,7 @@ use crate::caps;
 /// Milliseconds of a day.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// From where to where a number may be.
+/// An inclusive range of valid values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     min: u64,
@@ -30,9 +29,9 @@ impl Bounds {
     pub const QUOTA: Self = Self { min: 1, max: caps::LOAD_MAX };
     /// Bounds of loads.
     pub const LOAD: Self = Self { min: 0, max: caps::LOAD_MAX };
-    /// Bounds of times that are not nothing: windows, and how long a lease is held.
+    /// Bounds of positive durations: windows, TTLs and pauses.
     pub const DURATION_MS: Self = Self { min: 1, max: caps::DURATION_MS_MAX };
-    /// Bounds of times to wait.
+    /// Bounds of durations that may be zero.
     pub const WAIT_MS: Self = Self { min: 0, max: caps::DURATION_MS_MAX };
     /// Bounds of `queue.claim_ms`.
     pub const CLAIM_MS: Self = Self { min: 0, max: caps::CLAIM_MS_MAX };
@@ -54,7 +53,7 @@ impl Bounds {
         }
     }
 
-    /// True when a number is within them.
+    /// Returns true if the number is within the bounds.
     #[must_use]
     pub fn contains(self, number: u64) -> bool {
         (self.min..=self.max).contains(&number)
@@ -72,7 +71,7 @@ impl fmt::Display for Bounds {
     }
 }
 
-/// Why a value is out of its bounds. The text says what is allowed.
+/// A value that is out of bounds. The message states what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct OutOfBounds(pub String);
@@ -85,10 +84,10 @@ macro_rules! number {
         pub struct $type($inner);
 
         impl $type {
-            /// Checks and takes a number.
+            /// Validates a number.
             ///
             /// # Errors
-            /// [`OutOfBounds`] says what is allowed.
+            /// [`OutOfBounds`] states what is allowed.
             pub fn new(number: u64) -> Result<Self, OutOfBounds> {
                 let inner = <$inner>::try_from(number).ok().filter(|_| $bounds.contains(number));
                 inner.map(Self).ok_or_else(|| OutOfBounds(format!("{} must be {}", $name, $bounds)))
@@ -100,7 +99,7 @@ macro_rules! number {
                 self.0
             }
 
-            /// Checks one that was read.
+            /// Validates a deserialized value.
             pub(crate) fn check(self) -> Result<(), OutOfBounds> {
                 Self::new(self.0.into()).map(|_| ())
             }
@@ -113,7 +112,7 @@ number! {
     Priority(u8), "priority", Bounds::PRIORITY
 }
 number! {
-    /// How long to wait in the queue: 0 ms (not at all) to 31 days.
+    /// The longest wait in the queue: 0 ms to 31 days.
     WaitMs(u64), "wait_ms", Bounds::WAIT_MS
 }
 number! {
@@ -122,27 +121,26 @@ number! {
 }
 
 impl Priority {
-    /// The priority of an acquire that names none.
+    /// The default priority.
     pub const DEFAULT: Self = Self(caps::PRIORITY_DEFAULT);
 }
 
 impl WaitMs {
-    /// Not at all.
+    /// No wait.
     pub const NONE: Self = Self(0);
 }
 
-/// Strings that a caller wants to see again with its lease: at most 16 pairs and 1 KiB in all. Most
-/// leases have none.
+/// Client strings that are returned with a lease: at most 16 pairs and 1 KiB. Usually empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metadata(Option<Arc<BTreeMap<String, String>>>);
 
 static NO_PAIRS: BTreeMap<String, String> = BTreeMap::new();
 
 impl Metadata {
-    /// Checks and takes metadata.
+    /// Validates metadata.
     ///
     /// # Errors
-    /// [`OutOfBounds`] says what is allowed.
+    /// [`OutOfBounds`] states what is allowed.
     pub fn new(pairs: BTreeMap<String, String>) -> Result<Self, OutOfBounds> {
         let metadata = Self::of(pairs);
         metadata.check().map(|()| metadata)
@@ -152,7 +150,7 @@ impl Metadata {
         Self((!pairs.is_empty()).then(|| Arc::new(pairs)))
     }
 
-    /// Checks what was read.
+    /// Checks the bounds.
     pub(crate) fn check(&self) -> Result<(), OutOfBounds> {
         let (pairs_max, bytes_max) = (caps::METADATA_PAIRS_MAX, caps::METADATA_BYTES_MAX);
         if self.len() <= pairs_max && self.bytes() <= bytes_max {

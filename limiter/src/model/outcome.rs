@@ -1,4 +1,4 @@
-//! Outcomes: what the core answers to a command, and how it shows a resource or a lease.
+//! The outcomes of commands, and the views of resources and leases.
 
 use std::sync::Arc;
 
@@ -15,49 +15,49 @@ use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 
-/// What a command came to. A refusal is an answer too: the same on every replica, and, but for
-/// [`Refusal::Internal`], it changed nothing.
+/// The result of a command, identical on every replica. A refusal changes nothing, except for
+/// [`Refusal::Internal`] and the first release of an expired lease.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// A command that was carried out.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// A resource was created or replaced.
     Put {
-        /// It did not exist before.
+        /// True if the resource did not exist before.
         created: bool,
-        /// As it is now.
+        /// The resource after the change.
         resource: Arc<ResourceView>,
     },
-    /// A resource was changed.
+    /// A resource was patched, paused or resumed.
     Patched(Arc<ResourceView>),
     /// A resource was deleted.
     Deleted,
     /// An acquire got its lease: waiting or held.
     Acquired(LeaseView),
-    /// A lease was released, or its place in the queue given up.
+    /// A lease was released or cancelled.
     Released(Released),
     /// A held lease has a new deadline.
     Extended(LeaseView),
-    /// A keepalive, a tick or the end of a claim was noted.
+    /// The command has no result.
     Noted,
-    /// A name is claimed.
+    /// A name is reserved.
     Claimed {
-        /// By whom: an earlier claim stays.
+        /// The reservation in force, which may be an earlier one.
         claim: ClaimView,
-        /// It was claimed just now.
+        /// True if this command created it.
         fresh: bool,
     },
-    /// Claims were made worthless in this group.
+    /// Name reservations were invalidated in this group.
     Fenced {
         /// The last fencing token of the group.
         fencing_token: u64,
     },
-    /// A call attends a lease, which is as it is now.
+    /// The current state of a lease after a reattach or a recharge.
     Attended(LeaseView),
-    /// The feature level of the group from now on.
+    /// The group's feature level after the command.
     Level(u32),
-    /// An API key was changed: as it is now, or was when it was revoked.
+    /// An API key after a change, or before its revocation.
     Key(Arc<ApiKey>),
 }
 
@@ -70,35 +70,35 @@ pub enum Refusal {
     /// The resource, or the result of the patch, is invalid.
     #[error(transparent)]
     InvalidResource(InvalidResource),
-    /// The condition of the change does not hold; the version it has now, if it exists.
+    /// The precondition of the change failed.
     #[error("the resource is not in the version that the change was made for")]
     VersionConflict {
-        /// `None` when the resource does not exist.
+        /// The current version; `None` if the resource does not exist.
         version: Option<u64>,
     },
-    /// The group has as many resources as it may have.
+    /// The group has reached its maximum number of resources.
     #[error("the group has as many resources as it may have")]
     TooManyResources,
-    /// It cannot be granted now, and it does not want to wait.
+    /// The request cannot be granted now, and does not wait.
     #[error("the limits do not allow it now")]
     LimitExceeded(Blocked),
-    /// It cannot be granted now, and the queue is full.
+    /// The request cannot be granted now, and the queue is full.
     #[error("as many leases wait as may wait")]
     QueueFull(Blocked),
-    /// Its time to wait ran out.
+    /// The wait timed out.
     #[error("it was not its turn before its time to wait ran out")]
     WaitTimeout(Blocked),
-    /// The group has as many leases as it may have.
+    /// The group has reached its maximum number of leases.
     #[error("the group has as many leases as it may have")]
     TooManyLeases,
-    /// It could never be granted.
+    /// The load can never fit.
     #[error("the load is more than the limit {limit} can ever admit: {cost} of at most {capacity}")]
     LoadExceedsCapacity {
         /// The limit.
         limit: LimitName,
-        /// What the load costs under it.
+        /// The cost of the load under that limit.
         cost: u64,
-        /// What it can admit at once.
+        /// The largest cost that the limit can grant.
         capacity: u64,
     },
     /// A limit counts a dimension, and the load is one number.
@@ -112,10 +112,10 @@ pub enum Refusal {
     /// A field is out of its bounds.
     #[error("{0}")]
     Malformed(String),
-    /// This request id was used for something else.
+    /// The request id was used with a different body.
     #[error("this request id was used with another body")]
     IdempotencyConflict,
-    /// No such lease, or it is forgotten.
+    /// The lease does not exist, or has been evicted.
     #[error("no lease has this id, or it is forgotten")]
     LeaseNotFound,
     /// The lease has expired.
@@ -133,33 +133,32 @@ pub enum Refusal {
     /// A resource of this name exists in the group.
     #[error("the resource exists")]
     ResourceExists,
-    /// The claim of the name was fenced before the resource was created.
+    /// The name reservation was fenced before the resource was created.
     #[error("the claim of the name is outdated")]
     ClaimOutdated {
-        /// The claim must have a higher number.
+        /// A new reservation needs a number above this one.
         fence: u64,
     },
-    /// The name was given back lately: who claims it again has to know where it was, for a change
-    /// may be remembered there.
+    /// The name was released recently. The sender must check its earlier groups, which may still
+    /// hold the response to a change.
     #[error("the name was given back a moment ago")]
     NamePast(PastClaims),
-    /// The state holds what cannot be: a fault of the program, the same on every replica. What the
-    /// command had changed by then stays.
+    /// An invariant violation: a bug, identical on every replica. Partial changes are not undone.
     #[error("internal error: {0}")]
     Internal(String),
     /// There is no such API key.
     #[error("no API key has this id")]
     KeyNotFound,
-    /// It was to be the first API key, and there is one already.
+    /// The key was to be the first, but another exists.
     #[error("there are API keys already")]
     KeysExist,
-    /// There are as many API keys as there may be.
+    /// The cluster has reached its maximum number of API keys.
     #[error("there are as many API keys as there may be")]
     TooManyKeys,
-    /// As many earlier secrets of the key count as may do so at a time.
+    /// The key has the maximum number of valid previous secrets.
     #[error("too many earlier secrets of the API key count still")]
     TooManySecrets,
-    /// Without it nobody could change the cluster, or make another key.
+    /// Revoking the key would leave no key that can administer the cluster.
     #[error("no other API key may change the cluster")]
     LastAdministrator,
     /// The resource is paused, and the request does not wait.
@@ -176,40 +175,38 @@ impl From<OutOfBounds> for Refusal {
     }
 }
 
-/// What stands in the way of a lease.
+/// The reasons why a request cannot be granted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
-    /// The limits that do not allow it; `None` stands for the queue. In name order, the queue
-    /// last.
+    /// The exhausted limits in name order, or a single `None` if only the queue or a pause blocks.
     pub violated: Vec<Option<LimitName>>,
-    /// When it may be worth to try again: an estimate, at least 1 ms. 0 where it is kept: it is
-    /// made when it is shown.
+    /// An estimated retry delay of at least 1 ms. It is stored as 0, and computed when it is read.
     pub retry_after_ms: u64,
 }
 
-/// Where in its life a lease is.
+/// The state of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LeaseState {
     /// In the queue.
     Waiting,
     /// Granted, and not past its deadline.
     Held,
-    /// Given back by its holder.
+    /// Released by its holder.
     Released,
-    /// Not given back before its deadline.
+    /// Not released before its deadline.
     Expired,
-    /// Given up while it waited.
+    /// Cancelled while it waited.
     Cancelled,
-    /// Not granted within its time to wait.
+    /// Not granted within `wait_ms`.
     TimedOut,
-    /// Ended by the server while it waited: its resource was deleted, or lowered below its load.
+    /// Ended while it waited, because its resource was deleted or a limit fell below its load.
     Rejected,
-    /// Granted while its caller was away, and not claimed in time.
+    /// Granted, but never received by its client.
     Lapsed,
 }
 
 impl LeaseState {
-    /// The state's name, as the API has it.
+    /// The name used in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -225,14 +222,14 @@ impl LeaseState {
     }
 }
 
-/// A resource as it is shown.
+/// A view of a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceView {
-    /// Its name.
+    /// The name.
     pub name: ResourceName,
-    /// What its user said.
+    /// The spec.
     pub spec: Arc<ResourceSpec>,
-    /// 1, 2, ... in the order of its changes.
+    /// The version, which starts at 1 and increases with each change of the spec.
     pub version: u64,
     /// The log index from which this version is in effect.
     pub effective_index: u64,
@@ -241,68 +238,68 @@ pub struct ResourceView {
 }
 stored!(ResourceView: [name, spec] version [effective_index] { 1: paused since LEVEL_FEEDBACK });
 
-/// A claim as it is shown.
+/// A view of a name reservation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimView {
     /// The name.
     pub resource: ResourceName,
-    /// The group that it is claimed for.
+    /// The group that the name is reserved for.
     pub placement: Placement,
-    /// The log index at which it was made: a later claim is higher.
+    /// The log index of the reservation.
     pub number: u64,
-    /// Log time at which it was made.
+    /// The log time of the reservation.
     pub at: LogTime,
-    /// What is created under it has higher fencing tokens.
+    /// A resource created under it issues only higher fencing tokens.
     pub fencing_token: u64,
 }
 
-/// Where a name was claimed that was given back lately.
+/// The earlier reservations of a recently released name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastClaims {
-    /// The groups, the last one first, each once.
+    /// The distinct groups, newest first.
     pub placements: Vec<Placement>,
-    /// The number of the last claim.
+    /// The number of the last reservation.
     pub number: u64,
 }
 
-/// A lease as it is shown.
+/// A view of a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseView {
-    /// Its id.
+    /// The id.
     pub id: LeaseId,
-    /// Its resource.
+    /// The resource.
     pub resource: ResourceName,
-    /// Where in its life it is.
+    /// The stage, with its details.
     pub phase: Phase,
-    /// What its caller asked for.
+    /// The requested load.
     pub load: Load,
     /// 0 (first) to 9 (last).
     pub priority: u8,
-    /// What its caller wanted to see again.
+    /// The client's metadata.
     pub metadata: Metadata,
 }
 
-/// What a lease shows in each part of its life.
+/// The stage of a lease, with its details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// In the queue.
     Waiting(QueuePosition),
     /// Held.
     Held(Grant),
-    /// Over.
+    /// Ended.
     Ended(End),
 }
 
-/// A place in the queue.
+/// A position in the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueuePosition {
-    /// From 1.
+    /// The position, starting at 1.
     pub position: u64,
-    /// The loads of the leases before it, summed up.
+    /// The total load of the waiters ahead.
     pub load_ahead: u64,
-    /// When its turn may come: an estimate, at least 1 ms.
+    /// The estimated time until the grant, at least 1 ms.
     pub retry_after_ms: u64,
-    /// When its time to wait is over.
+    /// The time at which the wait times out.
     pub waits_until: LogTime,
 }
 
@@ -311,13 +308,13 @@ pub struct QueuePosition {
 pub struct Grant {
     /// Higher than that of every earlier grant of the group.
     pub fencing_token: u64,
-    /// What was charged, without zeros, in name order.
+    /// The nonzero charges, in name order.
     pub charged: Vec<(LimitName, u64)>,
-    /// When it expires.
+    /// The expiry time.
     pub deadline: LogTime,
-    /// Until then, in milliseconds rounded down, so that no holder trusts it too long.
+    /// The time until the deadline, rounded down so that no holder relies on it too long.
     pub expires_in_ms: u64,
-    /// How long it waited in the queue, in milliseconds.
+    /// The time spent in the queue.
     pub waited_ms: u64,
     /// The log index at which it was granted.
     pub log_index: u64,
@@ -353,35 +350,35 @@ impl Grant {
 /// The end of a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct End {
-    /// Which end. Never waiting or held.
+    /// The end state, never `Waiting` or `Held`.
     pub state: LeaseState,
     /// The log index at which it ended.
     pub ended_index: u64,
-    /// What ended it, when it was the server that did.
+    /// The reason, if the server ended the lease.
     pub refusal: Option<Refusal>,
-    /// Its grant, if it had been granted.
+    /// The fencing token, if the lease had been granted.
     pub fencing_token: Option<u64>,
 }
 
-/// The answer to a release.
+/// The result of a release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Released {
-    /// Which lease.
+    /// The lease.
     pub id: LeaseId,
     /// `Released`, or `Cancelled` when it was still in the queue.
     pub state: LeaseState,
-    /// Given back, without zeros, in name order.
+    /// The nonzero refunds, in name order.
     pub refunded: Vec<(LimitName, u64)>,
-    /// Charged on top, without zeros, in name order.
+    /// The nonzero debits, in name order.
     pub debited: Vec<(LimitName, u64)>,
 }
 
-/// How one limit stands.
+/// The usage of one limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitUsage {
-    /// Its name.
+    /// The name.
     pub name: LimitName,
-    /// The most it admits at once: the burst of a token bucket, otherwise the quota.
+    /// The burst of a token bucket, otherwise the quota.
     pub capacity: u64,
     /// The quota.
     pub quota: u64,
@@ -393,52 +390,50 @@ pub struct LimitUsage {
     pub used: u64,
     /// Free now, rounded down.
     pub remaining: u64,
-    /// When the next used unit comes back, in milliseconds; `None` when only a release brings it,
-    /// or none is used.
+    /// The time until the next unit is free; `None` if that takes a release, or none is in use.
     pub next_in_ms: Option<u64>,
 }
 
-/// The first in the queue of a resource, and what it waits for.
+/// The first waiter of a resource, and what blocks it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueHead {
-    /// Which lease.
+    /// The lease.
     pub lease: LeaseId,
-    /// Its load.
+    /// The load.
     pub load: Load,
-    /// Its priority.
+    /// The priority.
     pub priority: u8,
-    /// How long it has waited, in milliseconds.
+    /// The time spent in the queue.
     pub waited_ms: u64,
-    /// The limits that it does not fit under now, in name order.
+    /// The limits that block it now, in name order.
     pub violated: Vec<LimitName>,
-    /// What it needs of each limit, without zeros, in name order.
+    /// The nonzero units that it needs of each limit, in name order.
     pub needs: Vec<(LimitName, u64)>,
-    /// When it fits if nothing else happens, in milliseconds; `None` when only a release makes it
-    /// fit.
+    /// The time until it fits if nothing else happens; `None` if that takes a release or a resume.
     pub fits_in_ms: Option<u64>,
 }
 
-/// How many leases a resource has that have not ended.
+/// The numbers of live leases of a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveLeases {
     /// The resource.
     pub resource: ResourceName,
-    /// In the queue.
+    /// Waiting leases.
     pub waiting: u64,
-    /// Their load.
+    /// Their total load.
     pub waiting_load: u64,
-    /// Held.
+    /// Held leases.
     pub held: u64,
 }
 
-/// How a resource stands.
+/// The usage of a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceUsage {
     /// Leases in the queue.
     pub queue_depth: u64,
-    /// Their loads, summed up.
+    /// Their total load.
     pub queue_load: u64,
-    /// How long the oldest of them has waited, in milliseconds; 0 for an empty queue.
+    /// The age of the oldest waiter; 0 for an empty queue.
     pub oldest_wait_ms: u64,
     /// Leases held.
     pub held: u64,

@@ -1,4 +1,4 @@
-//! Changes of a resource, with the meaning of a JSON merge patch (RFC 7396).
+//! Changes to a resource, with the semantics of a JSON merge patch (RFC 7396).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::model::spec::{
 };
 use crate::model::stored::{Anchor, Extensible, next, stored};
 
-/// A field of a patch: left alone, back to its default (`null`), or set.
+/// A field of a patch: unchanged, reset to its default (`null`), or set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Patch<T> {
     /// Not mentioned.
@@ -54,7 +54,7 @@ impl<T: Clone> Patch<T> {
     }
 }
 
-/// A change of one limit. On a name that has no limit yet it makes one.
+/// A change to one limit, which creates it if it does not exist.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of LimitDraft")]
 pub struct LimitPatch {
@@ -79,7 +79,7 @@ pub struct FeedbackPatch {
     pub headroom_percent: Patch<u64>,
 }
 
-/// A change of the queue's bounds. Its stored form is in `model/forms.rs`.
+/// A change to the queue settings. Its stored form is in `model/forms.rs`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of QueueSpec")]
 pub struct QueuePatch {
@@ -88,7 +88,7 @@ pub struct QueuePatch {
     pub claim_ms: Patch<u64>,
 }
 
-/// A change of the leases' times.
+/// A change to the lease settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are those of LeaseSpec")]
 pub struct LeasePatch {
@@ -96,14 +96,14 @@ pub struct LeasePatch {
     pub max_ttl_ms: Patch<u64>,
 }
 
-/// A change of a resource.
+/// A change to a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResourcePatch {
-    /// Limits to change or make; `None` removes one.
+    /// Limits to change or create; `None` removes one.
     pub limits: BTreeMap<LimitName, Option<LimitPatch>>,
-    /// The queue's bounds; reset puts the defaults back.
+    /// The queue settings.
     pub queue: Patch<QueuePatch>,
-    /// The leases' times; reset puts the defaults back.
+    /// The lease settings.
     pub lease: Patch<LeasePatch>,
     /// The feedback settings.
     pub feedback: Patch<FeedbackPatch>,
@@ -121,8 +121,8 @@ impl ResourcePatch {
 
 impl LimitDraft {
     fn patched(mut self, patch: &LimitPatch) -> Self {
-        // A limit that turns into another kind keeps its quota and cost; what belongs to the old
-        // kind only goes with it.
+        // A limit that changes its kind keeps its quota and cost, and drops the old kind's
+        // settings.
         if let Patch::Set(Kind::Concurrency) = patch.kind {
             self.algorithm = None;
             self.window_ms = None;
@@ -149,11 +149,10 @@ impl LimitDraft {
 }
 
 impl ResourceSpec {
-    /// The resource that a patch makes of this one.
+    /// Applies a patch.
     ///
     /// # Errors
-    /// [`InvalidResource`] when the result would make no sense, for example when its last limit is
-    /// removed.
+    /// [`InvalidResource`] if the result is invalid, for example because it has no limit.
     pub fn patched(&self, patch: &ResourcePatch) -> Result<Self, InvalidResource> {
         let mut next = self.clone();
         for (name, change) in &patch.limits {

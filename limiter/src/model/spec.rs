@@ -1,9 +1,7 @@
-//! What a user says about a resource: its limits, its queue and its leases, with defaults and
-//! rules.
+//! The configuration of a resource, with its defaults and validation.
 //!
-//! A [`LimitDraft`] is a limit as it was written, with holes; [`LimitDraft::finish`] fills the
-//! holes and is the one place that decides what a valid limit is. A replacement, a patch and a file
-//! all pass through it.
+//! A [`LimitDraft`] is a limit as the user wrote it. Puts, patches and files all go through
+//! [`LimitDraft::finish`], which fills in the defaults and validates it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,14 +16,14 @@ use crate::model::name::LimitName;
 use crate::model::numbers::Bounds;
 use crate::model::stored::{Anchor, Extensible, stored, unit_variant};
 
-/// A resource as its user wrote it, complete and valid.
+/// The complete, valid configuration of a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceSpec {
     /// 1 to 16 limits. An acquire is charged to all of them, or to none.
     pub limits: BTreeMap<LimitName, LimitSpec>,
-    /// The bounds of its queue.
+    /// The queue settings.
     pub queue: QueueSpec,
-    /// The times of its leases.
+    /// The lease settings.
     pub lease: LeaseSpec,
     /// The feedback settings.
     pub feedback: FeedbackSpec,
@@ -35,11 +33,11 @@ stored!(ResourceSpec: [] limits [queue, lease] { 1: feedback since LEVEL_FEEDBAC
 /// One limit, complete and valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitSpec {
-    /// What is limited, and how.
+    /// The algorithm and its parameters.
     pub rule: Rule,
-    /// What an acquire costs under it.
+    /// The part of a load that the limit counts.
     pub cost: Cost,
-    /// Which corrections a release may make.
+    /// The corrections that a usage report may make.
     pub true_up: TrueUp,
     /// Token buckets only: a full bucket grants a cost of up to `quota` and goes into debt, and
     /// unused units are refunded however long ago they were charged.
@@ -62,12 +60,12 @@ impl<'de> Anchor<'de> for TrueUp {
     }
 }
 
-/// What a limit limits, and how.
+/// The algorithm of a limit, and its parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
     /// At most `burst + quota * (t2 - t1) / window` in any interval.
     TokenBucket {
-        /// Units that flow back in one window, 1 to 2^53.
+        /// Units refilled per window, 1 to 2^53.
         quota: u64,
         /// 1 ms to 31 days.
         window_ms: u64,
@@ -110,7 +108,7 @@ impl Rule {
         }
     }
 
-    /// The largest cost that can ever fit: the burst of a token bucket, otherwise the quota.
+    /// The burst of a token bucket, otherwise the quota.
     #[must_use]
     pub fn capacity(&self) -> u64 {
         match *self {
@@ -119,14 +117,14 @@ impl Rule {
         }
     }
 
-    /// True for the kinds that count admissions over time.
+    /// Returns true for the algorithms that count admissions over time.
     #[must_use]
     pub fn is_rate(&self) -> bool {
         self.window_ms().is_some()
     }
 }
 
-/// What an acquire costs under a limit.
+/// The part of a load that a limit counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cost {
     /// Each acquire costs 1. The default of concurrency.
@@ -146,27 +144,27 @@ impl Cost {
     }
 }
 
-/// Which corrections a release with `used` may make to a rate.
+/// The corrections that a usage report may make to a rate limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrueUp {
-    /// Less than charged is given back, more is charged as debt.
+    /// Unused units are refunded, and excess usage is debited.
     #[default]
     Both,
-    /// Only more is charged; nothing is given back.
+    /// Excess usage is debited, and nothing is refunded.
     DebitOnly,
-    /// The charge stands.
+    /// The charge is never corrected.
     None,
 }
 
-/// The bounds of a queue. Its stored form is in `model/forms.rs`.
+/// The queue settings. Their stored form is in `model/forms.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueSpec {
     /// Leases that may wait at once, 0 to 1,000,000.
     pub max_waiting: u32,
     /// Longest wait, 0 ms to 31 days.
     pub max_wait_ms: u64,
-    /// Within this time a lease that was granted while its caller was away must be claimed, 0 to
-    /// 60,000 ms. With 0 it is passed over while its caller is away.
+    /// The time to claim a lease that was granted while its client was away, 0 to 60,000 ms. With
+    /// 0, such waiters are skipped instead.
     pub claim_ms: u64,
 }
 
@@ -176,10 +174,10 @@ impl Default for QueueSpec {
     }
 }
 
-/// The times of the leases of a resource.
+/// The lease settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseSpec {
-    /// Time to live of a lease that asks for none, 1 ms to `max_ttl_ms`.
+    /// The default TTL, 1 ms to `max_ttl_ms`.
     pub default_ttl_ms: u64,
     /// Longest time to live, 1 ms to 31 days.
     pub max_ttl_ms: u64,
@@ -191,7 +189,7 @@ impl Default for LeaseSpec {
     }
 }
 
-/// What a limit limits.
+/// The kind of a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// Admissions over time.
@@ -200,7 +198,7 @@ pub enum Kind {
     Concurrency,
 }
 
-/// How a rate is counted.
+/// The algorithm of a rate limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Algorithm {
     /// Exact over every window. The default.
@@ -210,7 +208,7 @@ pub enum Algorithm {
     TokenBucket,
 }
 
-/// A limit as it was written: what is absent takes its default.
+/// A limit as the user wrote it. Absent fields take their defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitDraft {
     /// Required.
@@ -231,18 +229,18 @@ pub struct LimitDraft {
     pub overdraft: Option<bool>,
 }
 
-/// Why a resource is invalid: the field, and what is allowed there.
+/// An invalid field of a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{field} {allowed}")]
 pub struct InvalidResource {
     /// The field, as a path: `limits.tpm.quota`.
     pub field: String,
-    /// What is allowed there.
+    /// The requirement that it violates.
     pub allowed: String,
 }
 
 impl InvalidResource {
-    /// Names a field and what is allowed there.
+    /// Creates the error for a field.
     #[must_use]
     pub fn new(field: impl Into<String>, allowed: impl Into<String>) -> Self {
         Self { field: field.into(), allowed: allowed.into() }
@@ -278,10 +276,10 @@ impl From<&LimitSpec> for LimitDraft {
 }
 
 impl LimitDraft {
-    /// Fills in the defaults and checks the whole.
+    /// Fills in the defaults and validates the limit.
     ///
     /// # Errors
-    /// [`InvalidResource`] names the field and what is allowed there.
+    /// [`InvalidResource`] names the invalid field.
     pub fn finish(self, name: &LimitName) -> Result<LimitSpec, InvalidResource> {
         let bad = |field: &str, allowed: &str| {
             InvalidResource::new(format!("limits.{name}.{field}"), allowed)
@@ -340,10 +338,10 @@ impl LimitDraft {
 }
 
 impl ResourceSpec {
-    /// Makes a resource of drafts and checks the whole.
+    /// Builds and validates a resource.
     ///
     /// # Errors
-    /// [`InvalidResource`] names the field and what is allowed there.
+    /// [`InvalidResource`] names the invalid field.
     pub fn new(
         limits: BTreeMap<LimitName, LimitDraft>,
         queue: QueueSpec,
@@ -400,10 +398,10 @@ impl ResourceSpec {
                 .any(|(name, _)| self.counts(name.as_str()))
     }
 
-    /// Checks what concerns the resource as a whole; its limits are valid by construction.
+    /// Validates the resource-wide settings. Its limits are valid by construction.
     ///
     /// # Errors
-    /// [`InvalidResource`] names the field and what is allowed there.
+    /// [`InvalidResource`] names the invalid field.
     pub fn validate(&self) -> Result<(), InvalidResource> {
         if !Bounds::LIMITS.contains(self.limits.len() as u64) {
             return Err(InvalidResource::new(

@@ -4,21 +4,21 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An instant of log time: microseconds since the group began. It is stamped on log entries by the
-/// leader, never goes back, and never runs faster than real time; it is no wall clock.
+/// Microseconds since the group was created, as stamped on log entries by the leader. Log time
+/// never goes back and never runs faster than real time. It is not a wall clock.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct LogTime(pub u64);
 
 impl LogTime {
-    /// The instant `us` microseconds later; the end of time when that overflows.
+    /// Adds microseconds, saturating.
     #[must_use]
     pub fn after_us(self, us: u64) -> Self {
         Self(self.0.saturating_add(us))
     }
 
-    /// The instant `ms` milliseconds later; the end of time when that overflows.
+    /// Adds milliseconds, saturating.
     #[must_use]
     pub fn after_ms(self, ms: u64) -> Self {
         self.after_us(us(ms))

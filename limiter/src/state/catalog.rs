@@ -1,9 +1,8 @@
-//! The catalog: which name was claimed for which group, so that a name is unique in the whole
-//! cluster.
+//! The catalog, which keeps resource names unique across the cluster.
 //!
-//! One group keeps it for all. To create a resource its name is claimed there first, then the
-//! resource is created in its group; to delete it the order is reversed. What breaks off in between
-//! leaves a claim without a resource, which anybody may take back, in two steps:
+//! One group holds a reservation (a [`Claim`]) for every name. Creating a resource reserves its
+//! name first, and deleting one releases the name last. An interruption leaves a reservation
+//! without a resource, which any node may clean up in two steps:
 //!
 //! ```text
 //!   group of the catalog                      group of the resource
@@ -12,14 +11,13 @@
 //!                                             Fence n     refused while the resource exists
 //!   Unclaim  removes the claim if it is n
 //! ```
-//! A claim has the log index at which it was made for its number, so a later one is higher. `Fence
-//! n` makes the group refuse to create anything under a claim up to n: a creation that comes late
-//! finds its claim outdated, and claims anew. So no name ever exists in two groups, however late a
-//! message comes. The fence is one number a group: it may hit creations of other names, which only
-//! have to claim again.
 //!
-//! Fencing tokens go on across groups: a group tells its last one when it is fenced, the catalog
-//! keeps the highest, and a claim carries it to the group of the resource that is created under it.
+//! The number of a reservation is its log index. `Fence n` makes a group refuse creations under
+//! reservations up to n, so a delayed creation must reserve again, and no name ever exists in two
+//! groups. Each group has a single fence, so it may also force unrelated creations to retry.
+//!
+//! Fencing tokens continue across groups: a fenced group reports its last token, the catalog keeps
+//! the highest, and each new reservation carries it to the resource's next group.
 
 use crate::caps;
 use crate::model::name::{Placement, ResourceName};
@@ -30,12 +28,12 @@ use crate::state::claim::{Catalog, Claim};
 use crate::state::records::RecordKey;
 
 impl State {
-    /// The number up to which claims create nothing in this group.
+    /// The highest reservation number that can no longer create a resource in this group.
     pub(crate) fn fence(&self) -> u64 {
         self.records.catalog.as_ref().map_or(0, |catalog| catalog.fence)
     }
 
-    /// The record of the counters; made when it is first needed, since most groups never do.
+    /// Edits the catalog's counters. The record is created on demand, as most groups never need it.
     pub(crate) fn edit_catalog(&mut self) -> &mut Catalog {
         let changes = &mut self.records.changes;
         let catalog = self
@@ -45,8 +43,7 @@ impl State {
         changes.edit(RecordKey::Catalog, catalog)
     }
 
-    /// Where a name was claimed, if it was given back a short while before `at`. O(log n), and at
-    /// most a few claims.
+    /// The earlier placements of a name that was released shortly before `at`. O(log n).
     #[must_use]
     pub fn past_claims(&self, resource: &ResourceName, at: LogTime) -> Option<PastClaims> {
         let is_recent =
@@ -67,14 +64,14 @@ impl State {
         Some(PastClaims { placements, number })
     }
 
-    /// What a name was claimed for. O(log n).
+    /// The reservation of a name. O(log n).
     #[must_use]
     pub fn claim(&self, resource: &ResourceName) -> Option<ClaimView> {
         let id = self.indexes.claimed.get(resource)?;
         self.records.claims.get(*id).map(|claim| claim.view())
     }
 
-    /// Up to `max` claims in name order, from the first one after `after` on.
+    /// Up to `max` reservations after the name `after`, in name order.
     #[must_use]
     pub fn claims(&self, after: Option<&ResourceName>, max: usize) -> Vec<ClaimView> {
         use std::ops::Bound::{Excluded, Unbounded};
@@ -88,7 +85,7 @@ impl State {
         ids.filter_map(|id| self.records.claims.get(*id)).map(|claim| claim.view()).collect()
     }
 
-    /// Whether any name is claimed for this placement. O(n) in the number of claims.
+    /// Returns true if any name is reserved for this placement. O(n).
     #[must_use]
     pub fn has_claims_for(&self, placement: &str) -> bool {
         self.indexes
@@ -98,7 +95,7 @@ impl State {
             .any(|claim| claim.placement.as_str() == placement)
     }
 
-    /// Number of claims.
+    /// The number of reservations.
     #[must_use]
     pub fn claims_len(&self) -> usize {
         self.indexes.claimed.len()

@@ -1,11 +1,10 @@
-//! Which records have changed, and the digest over all of them.
+//! Change tracking for incremental checkpoints, and the digest over all records.
 //!
-//! Records are edited through [`ChangeTracker`] only, so no change goes unnoticed. Hashes are taken
-//! late: a record that changes a hundred times between two looks is hashed once.
+//! Every edit goes through [`ChangeTracker`]. Hashing is lazy, so a record that changes many times
+//! between two digests is hashed once.
 //!
-//! A checkpoint is cut by [`ChangeTracker::freeze`] in constant time and then drained in pieces
-//! between applied entries. A record that is about to change before it was drained is set aside as
-//! it was.
+//! [`ChangeTracker::freeze`] cuts a checkpoint in constant time. It is then drained in pieces
+//! between entries, and a record that changes before it is drained is copied first.
 //!
 //! ```text
 //!   period 5            period 6            period 7
@@ -14,11 +13,11 @@
 //!        a slot of this cut   a slot of this cut: what it lacks is in `recent`
 //!        lacks `earlier` and `recent`
 //! ```
-//! Whoever cuts says what the slot holds that is to be written: nothing ([`Extent::Full`]), or
-//! exactly the checkpoint of an earlier cut ([`Extent::Since`]). Two periods are remembered, since
-//! two slots are written in turn; a slot that is older has to be written in full. Each record knows
-//! in which period it changed last and which checkpoint has it already, so that a change costs no
-//! search.
+//!
+//! The caller states what the target slot holds: nothing ([`Extent::Full`]) or the checkpoint of an
+//! earlier cut ([`Extent::Since`]). Two slots alternate, so two periods are tracked, and an older
+//! slot must be written in full. Each record stores when it last changed and was last drained, so
+//! an edit needs no search.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -28,22 +27,22 @@ use serde::Serialize;
 
 use crate::collections::hash::{Stored, stored_of};
 
-/// A record in memory, with what is known about its hash and its changes.
+/// A record with its hash and change-tracking state.
 #[derive(Debug)]
 pub(crate) struct Tracked<T> {
     value: T,
-    /// What it contributes to the digest and to the size of all records, as of the last look.
+    /// Its contribution to the digest and the total size, as of its last hash.
     stored: Stored,
     /// The period in which it changed last.
     changed: u32,
-    /// The checkpoint that carried it last.
+    /// The last checkpoint that included it.
     carried: u32,
-    /// It has changed since its hash was taken.
+    /// True if it has changed since it was hashed.
     stale: bool,
 }
 
 impl<T> Tracked<T> {
-    /// Stands where a record is still to be loaded. There never was a period 0.
+    /// A placeholder for a record that is not loaded yet. Period 0 never occurs otherwise.
     pub fn absent(value: T) -> Self {
         Self { value, stored: Stored::default(), changed: 0, carried: 0, stale: false }
     }
@@ -60,44 +59,42 @@ impl<T> std::ops::Deref for Tracked<T> {
     }
 }
 
-/// The time between two cuts. A slot that holds the state as it was at a cut lacks what changed in
-/// the period that the cut began, and after it.
+/// The interval between two cuts. A slot lacks the changes of the period that its cut began, and of
+/// later ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Period(pub(crate) u32);
 
-/// What a checkpoint has to contain.
+/// The records that a checkpoint must contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extent {
     /// Every record: the slot is empty.
     Full,
-    /// What has changed since this period began, and which records are gone: the slot holds exactly
-    /// the rest.
+    /// The records changed or removed since this period began. The slot holds exactly the rest.
     Since(Period),
 }
 
-/// Why no checkpoint was cut. Nothing has changed then.
+/// The reason why no checkpoint was cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotCut {
-    /// The last one is still being drained.
+    /// The previous checkpoint is still being drained.
     #[error("the last checkpoint is still being drained")]
     Draining,
-    /// The changes since that period are not remembered: only a full checkpoint can follow.
+    /// The changes since that period are no longer tracked, so a full checkpoint is needed.
     #[error("the changes since that checkpoint are not remembered")]
     TooOld,
 }
 
-/// Which records have changed, and the digest over all of them. A key `K` has a record `R`, of
-/// whatever kind.
+/// Tracks the changes to, and the digest of, records `R` with keys `K`.
 #[derive(Debug)]
 pub(crate) struct ChangeTracker<K, R> {
     digest: u64,
-    /// Of all records and their keys.
+    /// The total size of all records and their keys.
     bytes: u64,
-    /// Changed since their hashes were taken, each once.
+    /// The distinct keys whose hashes are out of date.
     stale: Vec<K>,
-    /// Checkpoints that were cut so far, and the number of the period since the last one.
+    /// The current period.
     period: u32,
-    /// Changed in this period, each once.
+    /// The distinct keys changed in this period.
     recent: Vec<K>,
     /// Changed in the period before.
     earlier: Vec<K>,
@@ -115,26 +112,26 @@ impl<K, R> Default for ChangeTracker<K, R> {
 /// A checkpoint that is being drained.
 #[derive(Debug)]
 struct Cut<K, R> {
-    /// It carries what has changed in this period and later: everything from 0 on.
+    /// The first period whose changes it includes; 0 for all records.
     since: u32,
     left: Left<K>,
-    /// Records as they were when the checkpoint was cut, for those that have changed since.
+    /// Copies, as of the cut, of the records that have changed since.
     aside: Vec<(K, Option<R>)>,
     /// Removed since the checkpoint was cut.
     removed: BTreeSet<K>,
 }
 
-/// What of a checkpoint is still to be drained, beside what was set aside.
+/// The part of a checkpoint that remains to be drained, besides the copies.
 #[derive(Debug)]
 enum Left<K> {
     /// All records after this one, in the order of their keys.
     All(Option<K>),
-    /// So much of `ChangeTracker::earlier`, which the next checkpoint may need too, and what
-    /// changed in the period before that.
+    /// A prefix of `ChangeTracker::earlier`, which the next checkpoint may need too, and the keys
+    /// of the period before it.
     Changed { earlier: usize, oldest: Vec<K> },
 }
 
-/// Where the next record of a checkpoint is found.
+/// The location of a checkpoint's next record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next<K> {
     /// Under this key, if it is still there.
@@ -150,7 +147,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         Tracked { value, stored: Stored::default(), changed: self.period, carried: 0, stale: true }
     }
 
-    /// Takes a record over as it was stored: a slot has it.
+    /// Tracks a record that was loaded from a slot.
     pub fn load<T: Serialize>(&mut self, key: K, value: T) -> Tracked<T> {
         let stored = stored_of(&(key, &value));
         self.replace(Stored::default(), stored);
@@ -180,8 +177,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         tracked.value
     }
 
-    /// Notes that a record changes in this period, and sets it aside if a checkpoint still needs it
-    /// as it is.
+    /// Marks a record as changed in this period, copying it first if a checkpoint still needs it.
     fn touch<T: Clone + Into<R>>(&mut self, key: K, tracked: &mut Tracked<T>) {
         if tracked.changed == self.period {
             return;
@@ -213,7 +209,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         }
     }
 
-    /// Counts a record as it is now in place of how it was.
+    /// Replaces a record's contribution to the digest and the size.
     fn replace(&mut self, was: Stored, is: Stored) {
         debug_assert!(
             self.bytes >= u64::from(was.bytes),
@@ -228,13 +224,12 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         self.digest
     }
 
-    /// Bytes of all records with their keys, of those that are stale as of their last hashes.
+    /// The total size of all records and keys, as of their last hashes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Records that have changed since a period began, gone ones too; `None` when that is not
-    /// remembered.
+    /// Counts the records changed or removed since a period began; `None` if it is too old.
     pub fn changed_since(&self, period: Period) -> Option<usize> {
         match self.period.checked_sub(period.0)? {
             0 => Some(self.recent.len()),
@@ -243,7 +238,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         }
     }
 
-    /// The period that runs now.
+    /// The current period.
     pub fn period(&self) -> Period {
         Period(self.period)
     }
@@ -276,13 +271,12 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         Ok(Period(self.period))
     }
 
-    /// Gives a checkpoint up that was cut. The slot it was for can only be written in full again.
+    /// Abandons the checkpoint being drained. Its slot must next be written in full.
     pub fn abandon(&mut self) {
         self.cut = None;
     }
 
-    /// Where the next record to drain is, if there is one. Some come twice, and some have been set
-    /// aside.
+    /// The location of the next record to drain. Keys may repeat, or have been copied already.
     pub fn next_frozen(&mut self) -> Option<Next<K>> {
         let cut = self.cut.as_mut()?;
         match &mut cut.left {
@@ -297,7 +291,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         }
     }
 
-    /// A full checkpoint has come to this key; to its end without one.
+    /// Advances a full checkpoint to this key, or to its end for `None`.
     pub fn passed(&mut self, key: Option<K>) {
         let Some(cut) = &mut self.cut else { return };
         cut.left = match key {
@@ -306,10 +300,9 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         };
     }
 
-    /// The record of a key to drain, if this checkpoint does not have it yet.
+    /// Returns a copy of the record unless this checkpoint already has it.
     pub fn carry<T: Clone + Into<R>>(&self, tracked: &mut Tracked<T>) -> Option<R> {
-        // One that has changed since the checkpoint was cut was set aside then, or is newer than
-        // the checkpoint.
+        // A record that changed after the cut was either copied then, or created after it.
         if tracked.carried == self.period || tracked.changed == self.period {
             return None;
         }
@@ -317,12 +310,12 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         Some(tracked.value.clone().into())
     }
 
-    /// The period that the cut began of which the slot to be written has the checkpoint.
+    /// The first period that the target slot lacks.
     pub fn since(&self) -> Option<Period> {
         self.cut.as_ref().map(|cut| Period(cut.since))
     }
 
-    /// True when the record of a key to drain was gone when the checkpoint was cut.
+    /// Returns true if a missing record was already gone at the cut.
     pub fn was_gone(&self, key: K) -> bool {
         self.cut.as_ref().is_some_and(|cut| !cut.removed.contains(&key))
     }
@@ -331,7 +324,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
         self.cut.as_mut().map(|cut| mem::take(&mut cut.aside)).unwrap_or_default()
     }
 
-    /// Ends the draining once nothing is left; true when it did.
+    /// Ends the checkpoint if nothing remains. Returns true if it is complete.
     pub fn finish(&mut self) -> bool {
         let is_done = |cut: &Cut<K, R>| {
             let nothing_left = match &cut.left {

@@ -1,4 +1,4 @@
-//! The invariants of the state, each with a check of its own. Tests run them after every step.
+//! Checks of the state's invariants. Tests run them after every step.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +21,10 @@ fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), Broken> {
 }
 
 impl State {
-    /// Checks the invariants that a state can show by itself. O(n log n): for tests and for looking
-    /// at a stored state.
+    /// Checks the invariants of the state. O(n log n), for tests and for inspecting stored state.
     ///
     /// # Errors
-    /// [`Broken`] says which invariant does not hold, and where.
+    /// [`Broken`] describes the first violation.
     pub fn check(&self) -> Result<(), Broken> {
         let mut leases: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for (seq, lease) in self.records.leases.iter() {
@@ -49,7 +48,7 @@ impl State {
         self.check_claims()
     }
 
-    /// Each name is claimed once, by a claim that was made.
+    /// Every name has one reservation, which is indexed.
     fn check_claims(&self) -> Result<(), Broken> {
         let all = self.indexes.claimed.len() + self.indexes.past.len();
         ensure(all == self.records.claims.len(), || {
@@ -75,10 +74,10 @@ impl State {
         Ok(())
     }
 
-    /// What concurrency limits count is what the held leases cost. It is over the quota only by a
-    /// change of the limits, and nothing that costs is granted then.
+    /// Concurrency limits count the cost of the held leases. They exceed the quota only after a
+    /// change of the limits, and then grant nothing that has a cost.
     fn check_concurrency(&self, resource: &Resource) -> Result<(), Broken> {
-        // A deleted resource forgets its held leases bit by bit, and what they count with it.
+        // A deleted resource drops its held leases without updating its counters.
         for limit in resource.limits().filter(|_| !resource.deleted) {
             let (Usage::Concurrency(used), Rule::Concurrency { quota }) =
                 (&limit.counter.usage, limit.spec.rule)
@@ -105,7 +104,7 @@ impl State {
         Ok(())
     }
 
-    /// The queue and the set of held leases are those of the lease records.
+    /// The queue and the held set match the lease records.
     fn check_queue(&self, resource: &Resource, leases: &[u64]) -> Result<(), Broken> {
         let mine = leases.iter().filter_map(|seq| Some((*seq, self.records.leases.get(*seq)?)));
         let (mut waiting, mut held, mut load, mut aside) = (0u64, 0usize, 0u128, 0usize);
@@ -173,7 +172,7 @@ impl State {
         Ok(())
     }
 
-    /// Whatever time will change has its place in the order of due work.
+    /// Every timer is scheduled.
     fn check_schedule(
         &self,
         id: u64,
@@ -205,8 +204,7 @@ impl State {
         Ok(())
     }
 
-    /// Free capacity and a fitting head of the queue do not coexist, but for work that is due and
-    /// bounded.
+    /// The head of the queue never waits while it fits, unless its resource is due.
     fn check_work_conserving(&self, resource: &Resource) -> Result<(), Broken> {
         let head = resource.live.queue.head().and_then(|seq| self.records.leases.get(seq));
         let fits = head.is_some_and(|lease| {
@@ -220,8 +218,8 @@ impl State {
         })
     }
 
-    /// Lease ids, fencing tokens and request ids belong to one lease each; ended leases are listed
-    /// to be forgotten.
+    /// Lease ids, fencing tokens and request ids are unique, and ended leases are in the eviction
+    /// order.
     fn check_leases(&self) -> Result<(), Broken> {
         let mut tokens = std::collections::BTreeSet::new();
         let mut requests = std::collections::BTreeSet::new();
@@ -255,7 +253,7 @@ impl State {
         Ok(())
     }
 
-    /// The bytes that are remembered are counted, and callers are known of live leases only.
+    /// The retained bytes add up, and only live leases have a client.
     fn check_remembered(&self) -> Result<(), Broken> {
         let mut bytes = caps::REMEMBERED_CHANGE_BYTES * self.records.remembered.len() as u64;
         for (seq, lease) in self.records.leases.iter() {

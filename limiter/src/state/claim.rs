@@ -1,4 +1,4 @@
-//! The records of the catalog: claims of names, and its counters.
+//! The records of the catalog.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,27 +6,27 @@ use crate::model::name::{Placement, ResourceName};
 use crate::model::outcome::ClaimView;
 use crate::model::time::LogTime;
 
-/// The counters of the catalog, and what this group knows of claims elsewhere.
+/// The catalog's counters, and this group's fence.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     pub(crate) claims_made: u64,
-    /// Nothing is created here under a claim up to this number.
+    /// Reservations up to this number cannot create a resource here.
     pub(crate) fence: u64,
-    /// The highest fencing token of which a deleted resource has told.
+    /// The highest fencing token reported for a deleted resource.
     pub(crate) fencing_token: u64,
 }
 
-/// A name that is claimed, or was until a while ago. Its stored form is in `state/forms/`.
+/// A current or recently released name reservation. Its stored form is in `state/forms/`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     pub(crate) resource: ResourceName,
     pub(crate) placement: Placement,
-    /// The log index at which it was made.
+    /// The log index of the reservation.
     pub(crate) number: u64,
     pub(crate) at: LogTime,
-    /// What is created under it has higher fencing tokens.
+    /// A resource created under it issues only higher fencing tokens.
     pub(crate) fencing_token: u64,
-    /// When it was given back.
+    /// The time of its release, if any.
     pub(crate) past: Option<LogTime>,
 }
 

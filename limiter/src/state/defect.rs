@@ -1,11 +1,10 @@
-//! What the core holds to be impossible, and says nevertheless when it meets it.
+//! Errors for states that should be impossible.
 
 use crate::model::outcome::Refusal;
 
-/// Something that cannot be: a lease that is listed and not there, or in a stage that it cannot be
-/// in. It stops a test. In a release the command is refused with [`Refusal::Internal`], and it is
-/// counted ([`crate::State::defects`]): every replica has the same records, so every replica meets
-/// it at the same command.
+/// A bug in the core, such as an indexed lease without a record. It panics in debug builds. In
+/// release builds the command is refused with [`Refusal::Internal`] and counted in
+/// [`crate::State::defects`], identically on every replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct InvariantViolation(&'static str);
 
@@ -24,7 +23,7 @@ impl From<InvariantViolation> for Refusal {
     }
 }
 
-/// Records that do not fit together: the stored state is damaged.
+/// Stored records that contradict each other, which means corruption.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("stored records do not fit together: {0}")]
 pub struct Inconsistent(pub String);

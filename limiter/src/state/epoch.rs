@@ -1,24 +1,23 @@
-//! What a state that comes from a backup must not give out again.
+//! Keeps a restored group from reissuing lease numbers and fencing tokens.
 //!
-//! A backup does not know which leases and fencing tokens were given out after it. So a group that
-//! begins with one goes on with a new epoch: all numbers from one on that is ahead of whatever any
-//! cluster can have given out that began with the same backup, or went on after it.
+//! A backup does not know the numbers that were issued after it. A restored group therefore starts
+//! a new epoch, beyond anything that the original cluster can have reached.
 
 use crate::caps;
 use crate::model::lease_id::LeaseId;
 use crate::state::State;
 use crate::state::records::RecordKey;
 
-/// The first number of an epoch after one in which `highest` was given out.
+/// The first number of an epoch that is safely beyond `highest`.
 #[must_use]
 pub fn next_epoch(highest: u64) -> u64 {
-    // Who is past the half of an epoch may get to the end of it after the backup.
+    // A cluster past the middle of an epoch may reach its end after the backup.
     let passed = highest.saturating_add(caps::EPOCH_NUMBERS / 2) / caps::EPOCH_NUMBERS;
     passed.saturating_add(1).saturating_mul(caps::EPOCH_NUMBERS)
 }
 
 impl State {
-    /// The highest number of a lease or a fencing token that the group knows of.
+    /// The highest lease number or fencing token known to the group.
     #[must_use]
     pub fn highest_number(&self) -> u64 {
         let meta = &self.records.meta;
@@ -26,8 +25,8 @@ impl State {
         meta.leases_made.max(meta.fencing_token).max(of_catalog)
     }
 
-    /// Has leases and fencing tokens go on after `first`, also those of resources that are created
-    /// elsewhere under a claim of this group. To be done once, before the group decides anything.
+    /// Continues lease numbers and fencing tokens after `first`, including the tokens that
+    /// reservations carry to other groups. Call it once, before the group applies any entry.
     pub fn begin_epoch(&mut self, first: u64) {
         debug_assert!(self.highest_number() < first, "an epoch begins after the one before");
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
@@ -43,8 +42,8 @@ impl State {
         }
     }
 
-    /// Whether a lease was made before the epoch: when it is not there, it may be because a backup
-    /// did not have it. Also true of some that came a little later.
+    /// Returns true if a lease predates the last restore, so that the backup may lack it. This may
+    /// also be true of some slightly later leases.
     #[must_use]
     pub fn is_of_earlier_epoch(&self, lease: LeaseId) -> bool {
         let first = self.records.catalog.as_ref().map_or(0, |catalog| catalog.fencing_token);

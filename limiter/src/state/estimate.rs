@@ -1,4 +1,4 @@
-//! What stands in the way of a load, and when it may get its turn.
+//! Wait estimates, and the margin for late delivery.
 
 use crate::caps;
 use crate::model::level::Level;
@@ -9,7 +9,7 @@ use crate::model::time::LogTime;
 use crate::state::lease::LeaseRecord;
 use crate::state::resource::Resource;
 
-/// What stands in the way of a load, as a newcomer or as the lease `seq`.
+/// The limits that block a new request, or the waiter `seq`.
 pub(crate) fn blocked(
     resource: &Resource,
     load: &Load,
@@ -26,8 +26,7 @@ pub(crate) fn blocked(
     Blocked { violated, retry_after_ms: estimate_ms(resource, load, priority, seq, now, level) }
 }
 
-/// When a load may get its turn: what is before it in the queue, and itself, must have fit under
-/// every rate. At least 1 ms.
+/// Estimates the time until the load and everything ahead of it have fit. At least 1 ms.
 pub(crate) fn estimate_ms(
     resource: &Resource,
     load: &Load,

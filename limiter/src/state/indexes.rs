@@ -1,7 +1,7 @@
-//! Indexes: what is derived from the records, so that every question is answered without a search.
+//! Indexes derived from the records.
 //!
-//! [`Indexes::of`] makes them from the records alone. Queues, held leases and timers of a resource
-//! are derived too; they lie beside its record ([`Resource`]), since every decision needs both.
+//! [`Indexes::of`] rebuilds them. The queue, held set and timers of a resource are derived too, and
+//! are stored next to its record ([`Resource`]) because every decision needs both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,31 +17,30 @@ use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::records::Records;
 use crate::state::resource::Resource;
 
-/// What is derived from the records.
+/// The group-wide indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
-    /// Claims in name order, without those that were given back.
+    /// Current reservations, in name order.
     pub claimed: BTreeMap<ResourceName, u64>,
-    /// Claims that were given back and are still remembered, by name and by when.
+    /// Released reservations that are still retained.
     pub past: PastClaimIndex,
     /// Resources in name order, without deleted ones.
     pub names: BTreeMap<ResourceName, u64>,
-    /// The same by hash, for the path of every acquire.
+    /// The same by hash, for the acquire path.
     pub name_index: Index,
-    /// Leases and remembered changes by request id, as [`Remembered::number`] writes them.
+    /// Leases and retained changes by request id, encoded by [`Remembered::number`].
     pub requests: Index,
-    /// The resources in which time alone changes something, by when.
+    /// Resources with timed work, by due time.
     pub due: BTreeSet<(LogTime, u64)>,
-    /// The resources in which work is left over: deleted ones, and those whose queue is to be
-    /// searched.
+    /// Resources with leftover work: deleted ones, and those with a sweep in progress.
     pub left_over: BTreeSet<u64>,
-    /// Ended leases in the order in which they are forgotten.
+    /// Ended leases in eviction order.
     pub ended: EndedLeases,
-    /// Bytes of all that is remembered, about.
+    /// The approximate size of all retained records.
     pub remembered_bytes: u64,
 }
 
-/// What a request id stands for.
+/// The record that a request id refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Remembered {
     Lease(u64),
@@ -49,7 +48,7 @@ pub(crate) enum Remembered {
 }
 
 impl Remembered {
-    /// An even number is twice a lease's, an odd one twice a change's plus one.
+    /// Encodes the id, with the kind in the lowest bit.
     pub fn number(self) -> u64 {
         match self {
             Self::Lease(seq) => seq << 1,
@@ -63,16 +62,15 @@ impl Remembered {
 }
 
 impl Indexes {
-    /// The indexes of no records. The seed is for those by hash.
+    /// Creates empty indexes, with a seed for the hash indexes.
     pub fn seeded(seed: u64) -> Self {
         Self { name_index: Index::seeded(seed), requests: Index::seeded(seed), ..Self::default() }
     }
 
-    /// The indexes of these records, but for what is due: that depends on the feature level, and
-    /// follows.
+    /// Builds the indexes, except for the schedule, which depends on the feature level.
     ///
     /// # Errors
-    /// [`Inconsistent`] when a record refers to another that is not there.
+    /// [`Inconsistent`] if a record refers to a missing one.
     pub fn of(records: &mut Records, seed: u64) -> Result<Self, Inconsistent> {
         let mut indexes = Self::seeded(seed);
         indexes.add_claims(records)?;
@@ -120,7 +118,7 @@ impl Indexes {
     }
 }
 
-/// Puts a live lease where its resource finds it.
+/// Adds a live lease to its resource's queue or held set, and to its timers.
 fn link_lease(
     resources: &mut Paged<Resource>,
     seq: u64,

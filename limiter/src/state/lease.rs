@@ -1,4 +1,4 @@
-//! The record of a lease: what was asked for, the stage that it is in, and who calls for it.
+//! The record of a lease.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub struct LeaseRecord {
     pub(crate) resource: u64,
     pub(crate) resource_name: ResourceName,
     pub(crate) request: RequestId,
-    /// A hash of what was asked for.
+    /// The hash of the request.
     pub(crate) body: u64,
     pub(crate) load: Load,
     pub(crate) priority: u8,
@@ -30,7 +30,7 @@ pub struct LeaseRecord {
     pub(crate) metadata: Metadata,
     pub(crate) arrived: LogTime,
     pub(crate) stage: LeaseStage,
-    /// Who calls for it, while it waits and until it was claimed.
+    /// The client, from the request until the lease is claimed.
     pub(crate) caller: Caller,
     /// Boxed because most leases have none.
     pub(crate) progress: Option<Box<Progress>>,
@@ -74,36 +74,35 @@ pub(crate) struct ReportedUsage {
     pub total: Option<u64>,
 }
 
-/// Who calls for a lease. Before feature level 2, and once the lease has ended, nobody says.
+/// The client of a lease. It has the default value below level 2 and after the lease has ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Caller {
-    /// The call that came last: the one that its end is about. 0 when none is known.
+    /// The call number of the latest request, whose disconnect counts; 0 if none does.
     pub call: u64,
     pub presence: Presence,
-    /// Until when a lease that was granted while its caller was away must be claimed.
+    /// The deadline for claiming a lease that was granted while its client was away.
     pub claim_until: Option<LogTime>,
 }
 
 impl Caller {
-    /// The caller of a lease that a call has just made.
+    /// The client of a new lease.
     pub fn of_call(call: u64) -> Self {
         Self { call, ..Self::default() }
     }
 }
 
-/// Whether the caller of a waiting lease is there.
+/// The connection state of a waiter's client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Presence {
     #[default]
     Attached,
-    /// Its call has ended without an answer. It keeps its place, and has to claim what it is
-    /// granted.
+    /// Disconnected. The waiter keeps its position, and must claim its grant.
     Detached,
-    /// The same, in a queue that does not wait for claims: it is passed over.
+    /// Disconnected, and skipped because the queue's `claim_ms` is 0.
     PassedOver,
 }
 
-/// The stage that a lease is in. Only `lease/transitions.rs` changes it.
+/// The stage of a lease. Only `lease/transitions.rs` changes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LeaseStage {
     Waiting { until: LogTime, alive_until: LogTime },
@@ -121,8 +120,8 @@ pub(crate) struct Holding {
     pub charges: Box<[Charge]>,
 }
 
-/// An ended lease. Most have neither a refusal nor corrections, and are remembered by the million.
-/// Its stored form is in `state/forms/`.
+/// An ended lease. Up to a million are retained, so the rare fields are boxed. Its stored form is
+/// in `state/forms/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "StoredEnd")]
 pub(crate) struct Ended {
@@ -135,7 +134,7 @@ pub(crate) struct Ended {
 }
 
 impl LeaseRecord {
-    /// When time alone does something to it; `None` when it has ended.
+    /// The time of its next timeout; `None` once it has ended.
     pub(crate) fn timer(&self) -> Option<LogTime> {
         match &self.stage {
             LeaseStage::Waiting { until, alive_until } => Some(*until.min(alive_until)),
@@ -146,7 +145,7 @@ impl LeaseRecord {
         }
     }
 
-    /// True when time has done something to it that is still to be carried out.
+    /// Returns true if its timer has fired but it has not been ended yet.
     pub(crate) fn is_overdue(&self, now: LogTime) -> bool {
         self.timer().is_some_and(|at| at <= now)
     }
@@ -172,7 +171,7 @@ impl LeaseRecord {
         matches!(self.stage, LeaseStage::Ended(_))
     }
 
-    /// Bytes that it takes while it is remembered, about.
+    /// The approximate size while it is retained.
     pub(crate) fn remembered_bytes(&self) -> u64 {
         let text = self.resource_name.as_str().len() + self.request.as_str().len();
         caps::REMEMBERED_LEASE_BYTES + text as u64 + self.metadata_bytes()

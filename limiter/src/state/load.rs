@@ -1,4 +1,4 @@
-//! Puts a state together from its records.
+//! Rebuilds a state from its records.
 
 use std::sync::Arc;
 
@@ -10,8 +10,7 @@ use crate::state::defect::Inconsistent;
 use crate::state::indexes::Indexes;
 use crate::state::records::{Record, RecordChanges, RecordKey, Records};
 
-/// Puts a state together from its records. Indexes are made at the end, so the records may come in
-/// any order.
+/// Rebuilds a state from records that may arrive in any order.
 #[derive(Debug)]
 pub struct Loader {
     records: Records,
@@ -26,17 +25,17 @@ impl Default for Loader {
 }
 
 impl Loader {
-    /// A loader of a state with this seed: see [`State::seeded`].
+    /// Creates a loader with a hash seed (see [`State::seeded`]).
     #[must_use]
     pub fn seeded(seed: u64) -> Self {
         let records = Records::unloaded(RecordChanges::default());
         Self { records, specs: Shared::default(), seed }
     }
 
-    /// Takes one record.
+    /// Adds one record.
     ///
     /// # Errors
-    /// [`Inconsistent`] when it does not belong to its key, or the key came before.
+    /// [`Inconsistent`] if its kind does not match its key, or the key is a duplicate.
     pub fn record(&mut self, key: RecordKey, mut record: Record) -> Result<(), Inconsistent> {
         if let Some(spec) = spec_in(&mut record) {
             *spec = self.specs.share(spec.clone());
@@ -45,16 +44,16 @@ impl Loader {
         if twice { Err(Inconsistent(format!("the record of {key:?} came twice"))) } else { Ok(()) }
     }
 
-    /// The digest of what came so far.
+    /// The digest of the records so far.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.records.changes.digest()
     }
 
-    /// Derives all that is not a record.
+    /// Builds the derived state.
     ///
     /// # Errors
-    /// [`Inconsistent`] when one refers to another that did not come.
+    /// [`Inconsistent`] if a record refers to a missing one.
     pub fn finish(self) -> Result<State, Inconsistent> {
         let Self { mut records, specs, seed } = self;
         if records.meta.is_absent() {
@@ -68,7 +67,7 @@ impl Loader {
     }
 }
 
-/// The spec in a record: that of a resource, or of one that a remembered change has answered with.
+/// The spec in a resource record, or in the retained response to a change.
 fn spec_in(record: &mut Record) -> Option<&mut Arc<ResourceSpec>> {
     if let Record::Resource(resource) = record {
         return Some(&mut resource.spec);
@@ -81,11 +80,11 @@ fn spec_in(record: &mut Record) -> Option<&mut Arc<ResourceSpec>> {
 }
 
 impl State {
-    /// Puts a state together from its records, in any order.
+    /// Rebuilds a state from its records, in any order.
     ///
     /// # Errors
-    /// [`Inconsistent`] when a record does not belong to its key, appears twice, or refers to one
-    /// that is missing.
+    /// [`Inconsistent`] if a record does not match its key, is a duplicate, or refers to a missing
+    /// one.
     pub fn from_records(
         records: impl IntoIterator<Item = (RecordKey, Record)>,
     ) -> Result<Self, Inconsistent> {

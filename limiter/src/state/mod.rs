@@ -1,7 +1,6 @@
-//! The state of one group: its records, and the indexes that are derived from them.
+//! The state of one group: its records, their indexes, and reads.
 //!
-//! What is kept, and how it is read. Nothing in this room decides: the stages of a lease change in
-//! `lease/`, and commands are decided in `commands/`.
+//! Decisions are made in `lease/` and `commands/`.
 
 pub(crate) mod catalog;
 pub(crate) mod changes;
@@ -38,9 +37,9 @@ use crate::state::resource::Resource;
 pub struct State {
     pub(crate) records: Records,
     pub(crate) indexes: Indexes,
-    /// The specs of resources that came last: no part of what is replicated.
+    /// Recently used specs, for sharing. Not replicated.
     pub(crate) specs: Shared<ResourceSpec>,
-    /// Defects met since the process began: no part of what is replicated.
+    /// Invariant violations since the process started. Not replicated.
     pub(crate) defects: u64,
 }
 
@@ -51,27 +50,27 @@ pub struct Cut {
     pub records: u64,
     /// Their digest.
     pub digest: u64,
-    /// The period that it began: a slot that holds it lacks what changes from then on.
+    /// The period that the cut began. Its slot lacks the changes from then on.
     pub period: Period,
 }
 
-/// What is the same for all commands of one entry.
+/// The context shared by the commands of one entry.
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub index: u64,
     pub now: LogTime,
     pub events: Vec<Event>,
-    /// Leases that the entry may still expire, time out, grant or end beyond those that its
-    /// commands speak of.
+    /// The remaining work budget: leases that the entry may still end or grant besides those that
+    /// its commands name.
     pub work_left: usize,
-    /// Defects met by what no command asked for.
+    /// Invariant violations outside any command.
     pub defects: u64,
     /// Below level 4, a command sets this to have its resource settled on exit.
     pub settle_on_exit: bool,
 }
 
 impl Entry {
-    /// Tells what has just happened to a resource, which is as it is after it.
+    /// Records an event. The resource must already reflect it.
     pub fn emit(&mut self, resource: &Resource, kind: EventKind) {
         let standing = (!resource.deleted).then(|| QueueCounts {
             queue_depth: resource.live.queue.total().count,
@@ -80,7 +79,7 @@ impl Entry {
         self.events.push(Event { resource: resource.name.clone(), standing, kind });
     }
 
-    /// Notes a defect that nobody can be told of.
+    /// Counts an invariant violation that no command can report.
     pub fn note(&mut self, _: InvariantViolation) {
         self.defects += 1;
     }
@@ -99,8 +98,8 @@ impl State {
         Self::seeded(0)
     }
 
-    /// The same, with a seed for what is derived from the records: a number of this process's own,
-    /// so that nobody can choose names that are slow to find.
+    /// Creates an empty state with a hash seed. A secret per-process seed keeps clients from
+    /// choosing colliding names.
     #[must_use]
     pub fn seeded(seed: u64) -> Self {
         Self {
@@ -111,7 +110,7 @@ impl State {
         }
     }
 
-    /// The feature level: which rules count.
+    /// The feature level.
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         self.level().0
@@ -127,9 +126,8 @@ impl State {
         self.records.meta.now
     }
 
-    /// How often this process has met what cannot be. More than 0 is a fault of the program, the
-    /// same on every replica: the commands were refused with [`crate::Refusal::Internal`], and
-    /// time passed by what it should have changed.
+    /// Counts the invariant violations since the process started. Each one is a bug: its command
+    /// was refused with [`crate::Refusal::Internal`], or its timed work was skipped.
     #[must_use]
     pub fn defects(&self) -> u64 {
         self.defects
@@ -148,50 +146,46 @@ impl State {
         u64::try_from(self.records.len()).unwrap_or(u64::MAX)
     }
 
-    /// Bytes of all records with their keys, without the envelopes that a checkpoint has around
-    /// each. What the last [`crate::caps::STALE_RECORDS_MAX`] changes did to it may be missing.
-    /// O(1).
+    /// The size of all records and keys, without checkpoint envelopes. It may lag by up to
+    /// [`crate::caps::STALE_RECORDS_MAX`] changes. O(1).
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.records.changes.bytes()
     }
 
-    /// Records that have changed since a period began, gone ones too; `None` when only a full
-    /// checkpoint can follow. O(1).
+    /// Counts the records changed or removed since a period began; `None` if a full checkpoint is
+    /// needed. O(1).
     #[must_use]
     pub fn changed_since(&self, period: Period) -> Option<u64> {
         let changed = self.records.changes.changed_since(period)?;
         Some(u64::try_from(changed).unwrap_or(u64::MAX))
     }
 
-    /// The period that runs now. A slot that holds the state as it is now, for which it is loaded
-    /// or has just been cut, lacks what changes in it and later.
+    /// The current period. A slot that was just loaded or cut lacks exactly the changes from this
+    /// period on.
     #[must_use]
     pub fn period(&self) -> Period {
         self.records.changes.period()
     }
 
-    /// Cuts a checkpoint of the state as it is now, to be carried away by [`State::drain`]. Its
-    /// cost does not depend on the size of the state.
+    /// Cuts a checkpoint for [`State::drain`], in time independent of the size of the state.
     ///
     /// # Errors
-    /// [`NotCut`] while the last one is being drained, or when the changes since that period are
-    /// not remembered.
+    /// [`NotCut`] if the previous one is still being drained, or the period is too old.
     pub fn freeze(&mut self, extent: Extent) -> Result<Cut, NotCut> {
         let (records, digest) = (self.records(), self.digest());
         let period = self.records.freeze(extent)?;
         Ok(Cut { records, digest, period })
     }
 
-    /// Gives up the checkpoint that is being drained, if there is one.
+    /// Abandons the checkpoint being drained, if any.
     pub fn abandon(&mut self) {
         self.records.changes.abandon();
     }
 
-    /// Hands out about `max` records of the checkpoint that was cut, each at most once: as they
-    /// were then, and `None` for those that were gone. A record that a slot has never seen may
-    /// be among the gone, but no lease: most come and go between two checkpoints. False when there
-    /// are no more.
+    /// Appends about `max` records as they were at the cut, each at most once, with `None` for
+    /// removed ones. A removal may name a record that the slot never held, but never such a lease.
+    /// Returns false when the checkpoint is complete.
     pub fn drain(&mut self, max: usize, out: &mut Vec<(RecordKey, Option<Record>)>) -> bool {
         self.records.drain(max, out)
     }

@@ -1,10 +1,7 @@
-//! Records: the state as keyed values, the way a checkpoint and a snapshot carry it.
+//! The state as keyed records, which is how checkpoints and snapshots store it.
 //!
-//! `kinds!` is given the one table of the kinds of records. What is done to all of them (hash,
-//! carry, drain, load, count) is a loop over that table: each kind lies on a shelf (`shelf.rs`),
-//! and nothing else tells one from another. Ids are never used twice, so a key that is gone stays
-//! gone. Everything that is not in a record (queues, timers, indexes) is derived from the records
-//! when they are loaded.
+//! `kinds!` declares every kind of record with its table (`table.rs`). Hashing, draining, loading
+//! and counting are generic over that list. Ids are never reused.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,8 +21,8 @@ use crate::state::lease::LeaseRecord;
 use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::shelf::{Shelf, WrongKind};
 
-/// Takes the table of kinds: `Kind(id of its records, if it has several) holds Type on shelf`. The
-/// order is that of the keys, and part of what is hashed: a new kind comes last.
+/// Declares the kinds of records as `Kind(id, if there are several) holds Type on table`. Their
+/// order is hashed, so a new kind must come last.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident $(($id:ident: $number:ty))? holds $value:ident on $shelf:ident;)+) => {
         /// The key of a record.
@@ -49,7 +46,7 @@ macro_rules! kinds {
         impl Kind {
             const ALL: &[Self] = &[$(Self::$kind),+];
 
-            /// The key of a record of this kind. Of a kind with one record, that record has the id 0.
+            /// The key of a record of this kind. A singleton has the id 0.
             fn key(self, id: u64) -> RecordKey {
                 match self {
                     $(Self::$kind => RecordKey::$kind $((<$number>::from(id)))?,)+
@@ -64,7 +61,7 @@ macro_rules! kinds {
                 }
             }
 
-            /// The id of the record; 0 for that of a kind with one record.
+            /// The id of the record; 0 for a singleton.
             pub(crate) fn id(self) -> u64 {
                 match self {
                     $(Self::$kind $(($id))? => kinds!(@id $($id)?),)+
@@ -105,19 +102,19 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// The one record of the group's time and counters.
+    /// The group's time and counters.
     Meta holds Meta on meta;
     /// A resource.
     Resource(id: u64) holds ResourceRecord on resources;
     /// A lease in any stage.
     Lease(seq: u64) holds LeaseRecord on leases;
-    /// A remembered change of a resource.
+    /// The retained response to a change.
     RememberedRequest(id: u64) holds RememberedRequest on remembered;
-    /// The one record of the catalog's counters. Not there before it is needed.
+    /// The catalog's counters. Absent until they are needed.
     Catalog holds Catalog on catalog;
-    /// A name that is claimed, or was.
+    /// A current or released name reservation.
     Claim(id: u64) holds Claim on claims;
-    /// The one record of the feature level. Not there before it is raised.
+    /// The feature level. Absent until it is raised.
     Features holds Features on features;
     /// An API key.
     ApiKey(id: u64) holds ApiKey on api_keys;
@@ -138,12 +135,11 @@ pub(crate) struct Records {
     pub features: Option<Tracked<Features>>,
     pub api_keys: BTreeMap<u64, Tracked<ApiKey>>,
     pub changes: RecordChanges,
-    /// The counters as they were at the last cuts, by the periods that these began: a slot has no
-    /// record that was made later.
+    /// The counters at recent cuts, by the period that each began. A slot has no later record.
     cuts: VecDeque<(Period, Meta)>,
 }
 
-/// Cuts of which the counters are known: those of both slots, and the one that is being drained.
+/// The cuts that are tracked: those of both slots, and the one being drained.
 const CUTS_KNOWN: usize = 3;
 
 impl Records {
@@ -154,7 +150,7 @@ impl Records {
         Self { meta, ..Self::unloaded(changes) }
     }
 
-    /// No records: all are still to be loaded, the group's own too.
+    /// An empty set, without even the meta record, for loading.
     pub fn unloaded(changes: RecordChanges) -> Self {
         Self {
             meta: Tracked::absent(Meta::default()),
@@ -174,7 +170,7 @@ impl Records {
         Kind::ALL.iter().map(|kind| self.shelf(*kind).len()).sum()
     }
 
-    /// Takes a stored record in; true when its key had one.
+    /// Adds a stored record. Returns true if its key is a duplicate.
     pub fn load(&mut self, key: RecordKey, record: Record) -> Result<bool, Inconsistent> {
         let (shelf, changes) = self.shelf_mut(key.kind());
         shelf
@@ -182,7 +178,7 @@ impl Records {
             .map_err(|WrongKind| Inconsistent(format!("the record of {key:?} is of another kind")))
     }
 
-    /// Takes the hashes of all records that have changed.
+    /// Rehashes all changed records.
     pub fn rehash(&mut self) {
         while let Some(key) = self.changes.pop_stale() {
             let (shelf, changes) = self.shelf_mut(key.kind());
@@ -197,7 +193,7 @@ impl Records {
         keys.filter_map(|key| self.shelf(key.kind()).record(key.id()).map(|record| (key, record)))
     }
 
-    /// The first key after this one; the first of all without one. O(log n).
+    /// The key after this one, or the first key for `None`. O(log n).
     fn key_after(&self, key: Option<RecordKey>) -> Option<RecordKey> {
         let first_of =
             |kind: Kind, from: u64| self.shelf(kind).id_from(from).map(|id| kind.key(id));
@@ -218,7 +214,7 @@ impl Records {
         Ok(period)
     }
 
-    /// True when a record was made after the cut that began a period. Of most kinds nobody knows.
+    /// Returns true if a record is known to have been created after the cut that began a period.
     fn is_made_since(&self, period: Period, key: RecordKey) -> bool {
         self.cuts.iter().find(|(begun, _)| *begun == period).is_some_and(|(_, then)| match key {
             RecordKey::Lease(seq) => seq > then.leases_made,
@@ -232,7 +228,7 @@ impl Records {
         })
     }
 
-    /// Hands out about `max` records of the checkpoint that was cut; false when there are no more.
+    /// Appends about `max` records of the checkpoint. Returns false when it is complete.
     pub fn drain(&mut self, max: usize, out: &mut Vec<(RecordKey, Option<Record>)>) -> bool {
         out.append(&mut self.changes.take_aside());
         let since = self.changes.since();
@@ -252,7 +248,8 @@ impl Records {
             match shelf.carry(key.id(), changes) {
                 Some(Some(record)) => out.push((key, Some(record))),
                 Some(None) => {}
-                // Most leases come and go between two checkpoints: the slot has never seen them.
+                // Most leases are created and evicted between two checkpoints, so the slot never
+                // had them.
                 None if since.is_some_and(|since| self.is_made_since(since, key)) => {}
                 None if self.changes.was_gone(key) => out.push((key, None)),
                 None => {}
@@ -261,7 +258,7 @@ impl Records {
         !self.changes.finish()
     }
 
-    /// A resource that must be there.
+    /// A resource that must exist.
     pub fn resource(&self, id: u64) -> Result<&Resource, InvariantViolation> {
         self.resources
             .get(id)
@@ -275,7 +272,7 @@ impl Records {
         Ok(self.changes.edit(RecordKey::Resource(id), &mut resource.record))
     }
 
-    /// A lease that must be there.
+    /// A lease that must exist.
     pub fn lease(&self, seq: u64) -> Result<&LeaseRecord, InvariantViolation> {
         self.leases
             .get(seq)
@@ -283,7 +280,7 @@ impl Records {
             .ok_or_else(|| InvariantViolation::new("a lease is gone that is listed"))
     }
 
-    /// A live lease with its resource, both to be edited.
+    /// A lease together with its resource, for editing.
     pub fn lease_mut(&mut self, seq: u64) -> Result<EditLease<'_>, InvariantViolation> {
         let Some(lease) = self.leases.get_mut(seq) else {
             return Err(InvariantViolation::new("a lease is gone that is listed"));
@@ -295,7 +292,7 @@ impl Records {
     }
 }
 
-/// What a transition of a lease edits.
+/// The records that a lease transition edits.
 pub(crate) struct EditLease<'a> {
     pub lease: &'a mut Tracked<LeaseRecord>,
     pub resource: &'a mut Resource,
@@ -312,11 +309,11 @@ pub struct Meta {
     pub(crate) resources_made: u64,
     pub(crate) requests_remembered: u64,
     pub(crate) fencing_token: u64,
-    /// Ended leases and changes that were forgotten early, because there were too many.
+    /// The number of leases and changes evicted early because there were too many.
     pub(crate) forgotten_early: u64,
 }
 
-/// A remembered change of a resource.
+/// The retained response to a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RememberedRequest {
     pub(crate) request: RequestId,

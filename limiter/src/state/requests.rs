@@ -11,7 +11,7 @@ use crate::state::State;
 use crate::state::indexes::Remembered;
 
 impl ChangeKey {
-    /// Id and secret of a new key are made up for each call, also for one that is repeated.
+    /// Hashes the request without the random id and secret, which differ on every retry.
     pub(crate) fn body(&self) -> u64 {
         let Self { request, change } = self;
         match change {
@@ -32,7 +32,7 @@ impl State {
         self.indexes.name_index.find(self.indexes.name_index.hash(name.as_str()), is)
     }
 
-    /// What this request id stands for.
+    /// Finds the lease or change with this request id.
     pub(crate) fn find_request(&self, request: &RequestId) -> Option<Remembered> {
         let is = |number: u64| match Remembered::from_number(number) {
             Remembered::Lease(seq) => {

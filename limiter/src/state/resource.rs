@@ -1,5 +1,4 @@
-//! A resource: its record, and what of it is derived and lies beside the record, so that a decision
-//! finds both in one look-up.
+//! The record of a resource, and the derived state stored next to it.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -27,28 +26,27 @@ pub struct ResourceRecord {
     pub(crate) name: ResourceName,
     pub(crate) version: u64,
     pub(crate) effective_index: u64,
-    /// What its user said. Most resources share theirs with others.
+    /// The spec, usually shared with other resources.
     pub(crate) spec: Arc<ResourceSpec>,
     /// One for each limit of the spec, in its order.
     pub(crate) counters: Box<[Counter]>,
     pub(crate) limits_made: u32,
-    /// From here on the queue is still to be searched for leases that a change of the limits has
-    /// made impossible.
+    /// The queue position from which to search for waiters that a change has made impossible.
     pub(crate) sweep: Option<Box<(u8, u64)>>,
-    /// Its name is free again; its leases are being ended.
+    /// True while its leases are being ended after a delete. The name is already free.
     pub(crate) deleted: bool,
     /// `None` unless the resource has been paused since its last resume.
     pub(crate) pause: Option<Box<PauseState>>,
 }
 
 impl ResourceRecord {
-    /// In name order.
+    /// The limits, in name order.
     pub(crate) fn limits(&self) -> impl Iterator<Item = Limit<'_>> + Clone {
         let limits = self.spec.limits.iter().zip(&self.counters);
         limits.map(|((name, spec), counter)| Limit { name, spec, counter })
     }
 
-    /// The same, to be charged and corrected.
+    /// The limits with mutable counters.
     pub(crate) fn limits_mut(&mut self) -> impl Iterator<Item = Limit<'_, &mut Counter>> {
         let limits = self.spec.limits.iter().zip(&mut self.counters);
         limits.map(|((name, spec), counter)| Limit { name, spec, counter })
@@ -79,7 +77,7 @@ impl ResourceRecord {
         }
     }
 
-    /// Why this load can never be admitted: a limit that cannot judge it, or one that it exceeds.
+    /// Returns the refusal for a load that can never be granted.
     pub(crate) fn impossible(&self, load: &Load) -> Option<Refusal> {
         let scalar = matches!(load, Load::Scalar(_));
         for limit in self.limits() {
@@ -104,7 +102,8 @@ impl ResourceRecord {
             && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
     }
 
-    /// When a load fits if nothing else happens; `None` when only a release makes it fit.
+    /// The time at which a load fits if nothing else happens; `None` if that takes a release or a
+    /// resume.
     pub(crate) fn fits_at(&self, load: &Load, level: Level) -> Option<LogTime> {
         self.fits_under(self.limits(), load, level)
     }
@@ -135,22 +134,22 @@ impl ResourceRecord {
     }
 }
 
-/// A resource in memory: its record, and what is derived.
+/// A resource in memory: its record and its derived state.
 #[derive(Debug)]
 pub(crate) struct Resource {
     pub record: Tracked<ResourceRecord>,
     pub live: LiveLeases,
-    /// What stands for it in `Indexes::due`.
+    /// Its key in `Indexes::due`.
     pub due: Option<LogTime>,
 }
 
 impl Resource {
-    /// True when there is something to do here without anybody asking.
+    /// Returns true if the resource needs settling.
     pub fn is_due(&self, now: LogTime) -> bool {
         self.is_left_over() || self.due.is_some_and(|due| due <= now)
     }
 
-    /// True when the queue is not empty.
+    /// Returns true if any lease is queued or deferred.
     pub fn has_waiting(&self) -> bool {
         self.live.queue.kept() > 0 || !self.live.deferred.is_empty()
     }
@@ -169,7 +168,7 @@ impl Resource {
         }
     }
 
-    /// True when work was left over here because there was too much of it.
+    /// Returns true if the work budget has left work unfinished.
     pub fn is_left_over(&self) -> bool {
         self.deleted || self.sweep.is_some()
     }

@@ -1,4 +1,4 @@
-//! When time alone changes something: the order of due work.
+//! The schedule of timed work.
 
 use crate::caps;
 use crate::collections::paged::Paged;
@@ -10,29 +10,27 @@ use crate::state::lease::LeaseRecord;
 use crate::state::resource::Resource;
 
 impl State {
-    /// The earliest log time at which time alone changes something; `None` when nothing will. O(log
-    /// n).
+    /// The earliest log time at which work is due, if any. O(log n).
     #[must_use]
     pub fn next_due(&self) -> Option<LogTime> {
-        // What is left over is due since the beginning of time.
+        // Leftover work is always due.
         let left_over = self.indexes.left_over.first().map(|_| LogTime(0));
         left_over.or_else(|| self.indexes.due.first().map(|(at, _)| *at))
     }
 
-    /// The log time at which an entry has to let time pass, though nobody asks for anything; `None`
-    /// when none has. Where nobody waits an end only makes room for those who come later, and
-    /// their own entries note it first: so it comes a little later, together with others.
+    /// The log time at which the leader should propose a tick, if any. Work that no waiter depends
+    /// on is delayed slightly and batched, because any new request settles its resource first.
     /// O(log n).
     #[must_use]
     pub fn next_tick(&self) -> Option<LogTime> {
         let next = self.next_due()?;
-        // There was too much for one entry.
+        // The last entry ran out of budget.
         if next <= self.now() {
             return Some(next);
         }
         let latest = next.after_us(caps::TICK_PATIENCE_US);
         let mut soon = self.indexes.due.iter().take_while(|(at, _)| *at < latest).enumerate();
-        // After so many it counts as one where somebody waits.
+        // Beyond this many resources, assume that one has a waiter.
         let urgent = soon.find(|(nth, (_, id))| {
             *nth == caps::DUE_LOOKED_AT_MAX
                 || self.records.resources.get(*id).is_some_and(Resource::has_waiting)
@@ -40,8 +38,8 @@ impl State {
         Some(urgent.map_or(latest, |(_, (at, _))| *at))
     }
 
-    /// The log time at which the oldest of what is remembered may be forgotten. That is no reason
-    /// for an entry of its own, unless room is scarce.
+    /// The log time at which the oldest retained record can be evicted. That needs a dedicated
+    /// entry only when disk space is low.
     #[must_use]
     pub fn next_forgotten(&self) -> Option<LogTime> {
         let lease = self.indexes.ended.first().map(|(at, _)| at);
@@ -49,8 +47,7 @@ impl State {
         lease.into_iter().chain(change).min().map(|at| at.after_us(caps::REMEMBERED_US_MIN))
     }
 
-    /// Brings the place of a resource in the order of due work up to date. One that is gone has
-    /// none.
+    /// Updates the position of a resource in the schedule, if it exists.
     pub(crate) fn reschedule(&mut self, id: u64) {
         let level = self.level();
         let Some(resource) = self.records.resources.get_mut(id) else { return };
@@ -73,7 +70,7 @@ impl State {
         resource.due = due;
     }
 
-    /// The same for all resources: after loading, and when other rules count from now on.
+    /// Reschedules all resources, after loading or a change of the feature level.
     pub(crate) fn reschedule_all(&mut self) {
         for id in self.records.resources.iter().map(|(id, _)| id).collect::<Vec<_>>() {
             self.reschedule(id);
@@ -81,13 +78,13 @@ impl State {
     }
 }
 
-/// When time alone changes something in a resource, beside work that is left over.
+/// The time at which a resource next has timed work.
 fn due_of(
     resource: &Resource,
     leases: &Paged<Tracked<LeaseRecord>>,
     level: Level,
 ) -> Option<LogTime> {
-    // Before work was shared, left-over work had its place among what is due, the first one.
+    // At level 1, leftover work is scheduled before everything else.
     if resource.is_left_over() && !level.shares_work() {
         return Some(LogTime(0));
     }

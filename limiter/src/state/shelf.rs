@@ -1,4 +1,4 @@
-//! Shelves: where the records of one kind lie, and what is done to the records of every kind alike.
+//! Record tables: a uniform interface to the containers of all kinds of records.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use crate::state::changes::Tracked;
 use crate::state::records::{Meta, Record, RecordChanges, RecordKey};
 use crate::state::resource::{Resource, ResourceRecord};
 
-/// A record that does not belong to its key.
+/// A record whose kind does not match its key.
 #[derive(Debug)]
 pub struct WrongKind;
 
-/// The records of one kind, whatever they are.
+/// The type-erased records of one kind.
 pub(crate) trait Shelf {
     fn len(&self) -> usize;
     /// The first id at or after this one that has a record.
     fn id_from(&self, from: u64) -> Option<u64>;
     fn record(&self, id: u64) -> Option<Record>;
-    /// Takes a stored record in; true when its key had one.
+    /// Adds a stored record. Returns true if its key is a duplicate.
     fn load(
         &mut self,
         key: RecordKey,
@@ -27,8 +27,8 @@ pub(crate) trait Shelf {
         changes: &mut RecordChanges,
     ) -> Result<bool, WrongKind>;
     fn rehash(&mut self, key: RecordKey, changes: &mut RecordChanges);
-    /// The record of an id that a checkpoint drains: `None` when it is gone, and none in it when it
-    /// was carried before.
+    /// Drains one record: `None` if it is missing, and `Some(None)` if the checkpoint has it
+    /// already.
     fn carry(&mut self, id: u64, changes: &RecordChanges) -> Option<Option<Record>>;
 }
 
@@ -37,7 +37,7 @@ trait Value: Clone + Serialize + Into<Record> + TryFrom<Record, Error = WrongKin
 
 impl<T: Clone + Serialize + Into<Record> + TryFrom<Record, Error = WrongKind>> Value for T {}
 
-/// Where the records of one kind lie.
+/// The storage of one kind of record.
 trait Container {
     type Value: Value;
 
@@ -45,7 +45,7 @@ trait Container {
     fn id_from(&self, from: u64) -> Option<u64>;
     fn at(&self, id: u64) -> Option<&Tracked<Self::Value>>;
     fn at_mut(&mut self, id: u64) -> Option<&mut Tracked<Self::Value>>;
-    /// Puts a record in; true when there was one.
+    /// Inserts a record. Returns true if it replaced one.
     fn put(&mut self, id: u64, record: Tracked<Self::Value>) -> bool;
 }
 
@@ -179,7 +179,7 @@ impl<T: Value> Container for Option<Tracked<T>> {
     }
 }
 
-/// There is always one. Before it is loaded it is absent.
+/// The meta record always exists, although it is a placeholder until it is loaded.
 impl Container for Tracked<Meta> {
     type Value = Meta;
 

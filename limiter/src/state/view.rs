@@ -1,4 +1,4 @@
-//! Reads: what the state shows. None of them can enter the log.
+//! Reads of the state. They never enter the log.
 
 use std::ops::Bound;
 
@@ -19,19 +19,19 @@ use crate::state::lease::{Holding, LeaseRecord, LeaseStage, Presence};
 use crate::state::resource::Resource;
 
 impl State {
-    /// An API key. O(log n).
+    /// An API key, or the tombstone of a revoked one. O(log n).
     #[must_use]
     pub fn api_key(&self, id: KeyId) -> Option<&ApiKey> {
         self.records.api_keys.get(&id.0).map(|key| &**key)
     }
 
-    /// Whether there is any API key.
+    /// Returns true if there is an API key that has not been revoked.
     #[must_use]
     pub fn has_api_keys(&self) -> bool {
         self.records.api_keys.values().any(|key| !key.is_revoked())
     }
 
-    /// Up to `max` API keys in the order of their ids, from the first one after `after` on.
+    /// Up to `max` API keys after the id `after`, in id order.
     #[must_use]
     pub fn api_keys(&self, after: Option<KeyId>, max: usize) -> Vec<ApiKey> {
         use std::ops::Bound::{Excluded, Unbounded};
@@ -43,7 +43,7 @@ impl State {
             .collect()
     }
 
-    /// The request that made a lease, and the resource that it is of. O(log n).
+    /// The request id and the resource of a lease. O(log n).
     #[must_use]
     pub fn lease_request(&self, id: LeaseId) -> Option<(RequestId, ResourceName)> {
         let lease = self.records.leases.get(id.seq).filter(|lease| lease.tag == id.tag)?;
@@ -63,7 +63,7 @@ impl State {
         self.records.resources.get(id).map(|resource| resource.view(at.max(self.now())))
     }
 
-    /// Whether there is a resource of this name. O(1) on average.
+    /// Returns true if the resource exists. O(1) on average.
     #[must_use]
     pub fn has_resource(&self, name: &ResourceName) -> bool {
         self.find_resource(name).is_some()
@@ -90,8 +90,7 @@ impl State {
             .collect()
     }
 
-    /// How many leases up to `max` resources have, in name order, from the first one after `after`
-    /// on. O(1) each.
+    /// The lease counts of up to `max` resources after the name `after`, in name order. O(1) each.
     #[must_use]
     pub fn live_leases(&self, after: Option<&ResourceName>, max: usize) -> Vec<LiveLeases> {
         use std::ops::Bound::{Excluded, Unbounded};
@@ -120,8 +119,7 @@ impl State {
         self.records.leases.len() - self.indexes.ended.len()
     }
 
-    /// Ended leases and changes of resources that were forgotten before their time because there
-    /// were too many.
+    /// The number of leases and changes evicted early because there were too many.
     #[must_use]
     pub fn forgotten_early(&self) -> u64 {
         self.records.meta.forgotten_early
@@ -132,8 +130,7 @@ impl State {
         (lease.tag == id.tag).then_some(lease)
     }
 
-    /// A lease in whatever part of its life it is, as of log time `at`. O(log n). A held lease of a
-    /// deleted resource is not found.
+    /// A lease as of log time `at`. O(log n). The held leases of a deleted resource are not found.
     #[must_use]
     pub fn lease(&self, id: LeaseId, at: LogTime) -> Option<LeaseView> {
         let lease = self.lease_record(id)?;
@@ -145,7 +142,7 @@ impl State {
         self.client_view(id.seq, lease, at)
     }
 
-    /// True while a lease is in the queue. O(log n).
+    /// Returns true while a lease is queued or deferred. O(log n).
     #[must_use]
     pub fn is_waiting(&self, id: LeaseId) -> bool {
         self.lease_record(id).is_some_and(|lease| lease.is_waiting() || lease.is_deferred())
@@ -169,8 +166,8 @@ impl State {
         self.lease_record(id).is_some_and(|lease| lease.caller.presence != Presence::Attached)
     }
 
-    /// How long a lease has been in the queue, or held, at log time `at`, in milliseconds; `None`
-    /// once it has ended. O(log n).
+    /// The milliseconds that a lease has been waiting or held at log time `at`; `None` once it has
+    /// ended. O(log n).
     #[must_use]
     pub fn stage_ms(&self, id: LeaseId, at: LogTime) -> Option<u64> {
         let lease = self.lease_record(id)?;
@@ -182,8 +179,8 @@ impl State {
         Some(at.max(self.now()).since_us(since) / 1000)
     }
 
-    /// The waiting leases among up to `max` leases from the one numbered `from` on, and the number
-    /// to go on from; `None` after the last. O(`max`).
+    /// Scans up to `max` leases from the number `from`. Returns the waiting ones and the number to
+    /// continue from, if any. O(`max`).
     #[must_use]
     pub fn waiting_from(&self, from: u64, max: usize) -> (Vec<LeaseId>, Option<u64>) {
         let mut waiting = Vec::new();
@@ -198,13 +195,13 @@ impl State {
         (waiting, next)
     }
 
-    /// The key of the acquire that made a lease. O(log n).
+    /// The request id of a lease. O(log n).
     #[must_use]
     pub fn request(&self, id: LeaseId) -> Option<&RequestId> {
         self.lease_record(id).map(|lease| &lease.request)
     }
 
-    /// How a resource stands at log time `at`. O(limits).
+    /// The usage of a resource at log time `at`. O(limits).
     #[must_use]
     pub fn usage(&self, name: &ResourceName, at: LogTime) -> Option<ResourceUsage> {
         let resource = self.records.resources.get(self.find_resource(name)?)?;
@@ -230,8 +227,8 @@ impl State {
         })
     }
 
-    /// The first in the queue of a resource, and what it waits for at log time `at`; `None` when
-    /// nobody waits. O(log n + limits).
+    /// The first waiter of a resource and what blocks it at log time `at`, if any. O(log n +
+    /// limits).
     #[must_use]
     pub fn queue_head(&self, name: &ResourceName, at: LogTime) -> Option<QueueHead> {
         let resource = self.records.resources.get(self.find_resource(name)?)?;
@@ -256,8 +253,8 @@ impl State {
         })
     }
 
-    /// Up to `max` waiting leases of a resource in the order of the queue, from the first one after
-    /// `after` on. `None` when there is no such resource. O(log n) each.
+    /// Up to `max` waiters after the position `after`, in queue order and including skipped ones;
+    /// `None` if the resource does not exist.
     #[must_use]
     pub fn waiting(
         &self,
@@ -276,8 +273,8 @@ impl State {
         )
     }
 
-    /// Up to `max` held leases of a resource in the order in which they arrived, from the first one
-    /// after `after` on. `None` when there is no such resource. O(log n) each.
+    /// Up to `max` held leases after the number `after`, in arrival order; `None` if the resource
+    /// does not exist. O(log n) each.
     #[must_use]
     pub fn held(
         &self,
@@ -295,8 +292,7 @@ impl State {
         )
     }
 
-    /// What is to be known about a lease before it is said to be held: the call that came last, and
-    /// whether it is claimed.
+    /// The call number of a lease's latest request, and whether the lease is claimed.
     #[must_use]
     pub fn caller(&self, lease: LeaseId) -> Option<(u64, bool)> {
         let found = self.records.leases.get(lease.seq).filter(|found| found.tag == lease.tag)?;
@@ -308,8 +304,7 @@ impl State {
         self.client_view(seq, lease, now).ok_or(Refusal::LeaseNotFound)
     }
 
-    /// Why a lease has ended, with the estimate that is not kept: when a newcomer with its load
-    /// might get its turn.
+    /// Completes a stored refusal with the current estimate for a new request with the same load.
     pub(crate) fn shown_refusal(
         &self,
         lease: &LeaseRecord,
@@ -427,7 +422,7 @@ fn place(
 }
 
 impl LeaseView {
-    /// Where in its life it is.
+    /// The state of the lease.
     #[must_use]
     pub fn state(&self) -> LeaseState {
         match &self.phase {

@@ -1,4 +1,4 @@
-//! The stored form of a claim: one that was given back says so where no number of a claim can be.
+//! The stored form of a name reservation.
 
 use std::fmt;
 
@@ -9,8 +9,7 @@ use crate::model::name::{Placement, ResourceName};
 use crate::model::stored::next;
 use crate::state::claim::Claim;
 
-/// Stands where the number of a claim is, a log index, which is never so large: the number and when
-/// it was given back follow.
+/// An impossible log index that marks a released reservation. Its number and release time follow.
 const PAST: u64 = u64::MAX;
 /// Elements of the longest form of a claim.
 const CLAIM_ELEMENTS_MAX: usize = 7;

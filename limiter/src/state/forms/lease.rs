@@ -1,5 +1,4 @@
-//! The stored form of a lease: who calls for it is a fourth stage, when that is known, and its end
-//! has a place for each thing that it could say.
+//! The stored form of a lease. A lease with a known client is stored as a fourth stage.
 
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -20,7 +19,7 @@ struct Extended {
 }
 stored!(Extended: [] resource [] { 1: progress since LEVEL_FEEDBACK });
 
-/// A lease as it is stored, to be written.
+/// The serialized form.
 #[derive(Serialize)]
 struct LeaseForm<'a> {
     tag: u32,
@@ -36,7 +35,7 @@ struct LeaseForm<'a> {
     stage: StageForm<'a>,
 }
 
-/// The stage of a lease, and who calls for it when that is known.
+/// The stage of a lease, and its client if known.
 struct StageForm<'a>(&'a LeaseStage, &'a Caller);
 
 impl Serialize for StageForm<'_> {
@@ -45,7 +44,7 @@ impl Serialize for StageForm<'_> {
         if **caller == Caller::default() {
             return stage.serialize(serializer);
         }
-        // The fourth of `StoredStage`.
+        // This is `StoredStage::Called`.
         serializer.serialize_newtype_variant("LeaseStage", 3, "Called", &(stage, caller))
     }
 }
@@ -69,7 +68,7 @@ impl Serialize for LeaseRecord {
     }
 }
 
-/// A lease as it is stored, to be read.
+/// The deserialized form.
 #[derive(Deserialize)]
 pub(crate) struct StoredLease {
     tag: u32,
@@ -85,7 +84,7 @@ pub(crate) struct StoredLease {
     stage: StoredStage,
 }
 
-/// What [`StageForm`] writes.
+/// The deserialized form of [`StageForm`].
 #[derive(Deserialize)]
 enum StoredStage {
     Waiting { until: LogTime, alive_until: LogTime },
@@ -104,7 +103,7 @@ impl Serialize for Ended {
     }
 }
 
-/// The end of a lease as it is stored, to be read.
+/// The deserialized form of an end.
 #[derive(Deserialize)]
 pub(crate) struct StoredEnd(
     LeaseState,

@@ -1,5 +1,5 @@
-//! The form in which resources, claims and leases are stored and hashed, where it is not simply that
-//! of the type. Why, and how such a form is made, is said in `model/forms.rs`.
+//! Stored forms of records that differ from their layout in memory. `model/stored.rs` explains how
+//! to add a field.
 
 pub(crate) mod claim;
 pub(crate) mod lease;

@@ -1,5 +1,4 @@
-//! The stored form of a resource: each limit with what is counted for it, as if nothing of it were
-//! shared.
+//! The stored form of a resource, which pairs each limit with its counter and shares nothing.
 
 use std::sync::Arc;
 
@@ -22,7 +21,7 @@ struct Extended {
 }
 stored!(Extended: [] version [] { 1: feedback since LEVEL_FEEDBACK, 2: pause since LEVEL_FEEDBACK });
 
-/// A resource as it is stored, to be written.
+/// The serialized form.
 #[derive(Serialize)]
 struct ResourceForm<'a> {
     name: &'a ResourceName,
@@ -36,7 +35,7 @@ struct ResourceForm<'a> {
     deleted: bool,
 }
 
-/// The limits of a resource with what is counted for them.
+/// The limits of a resource with their counters.
 struct LimitForms<'a>(&'a ResourceRecord);
 
 impl Serialize for LimitForms<'_> {
@@ -68,7 +67,7 @@ impl Serialize for ResourceRecord {
     }
 }
 
-/// A resource as it is stored, to be read.
+/// The deserialized form.
 #[derive(Deserialize)]
 pub(crate) struct StoredResource {
     name: ResourceName,
@@ -86,7 +85,7 @@ impl TryFrom<StoredResource> for ResourceRecord {
     type Error = &'static str;
 
     fn try_from(stored: StoredResource) -> Result<Self, Self::Error> {
-        // The counters are found by the order of the names.
+        // Counters are matched to limits by position.
         if !stored.limits.is_sorted_by(|one, next| one.0 < next.0) {
             return Err("the limits are not in the order of their names");
         }
