@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Applied, Command, Condition, Extent, Kind, LEVEL_MAX, LeaseId, LeaseSpec, LimitDraft,
-    LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec, RecordKey, Release,
-    Reply, RequestId, ResourceName, ResourceSpec, State, TtlMs, WaitMs, caps,
+    Acquire, Applied, Command, Condition, Cost, Extent, Kind, LEVEL_MAX, LeaseId, LeaseSpec,
+    LimitDraft, LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec, RecordKey,
+    Release, Reply, RequestId, ResourceName, ResourceSpec, State, TtlMs, WaitMs, caps,
 };
 
 const BATCH: u64 = 1_000;
@@ -27,23 +27,25 @@ struct Group {
 impl Group {
     fn new() -> Self {
         let mut group = Self { state: State::new(), index: 0, now: LogTime(0) };
+        group.apply(vec![Self::put("put", Cost::One)]);
+        group.now = LogTime(1);
+        group
+    }
+
+    fn put(request: &str, cost: Cost) -> Command {
         let slots = LimitDraft {
             kind: Some(Kind::Concurrency),
             quota: Some(caps::LOAD_MAX),
+            cost: Some(cost),
             ..LimitDraft::default()
         };
-
         let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), slots)]);
-        let put = PutResource {
-            request: RequestId::new("put").unwrap(),
+        Command::PutResource(PutResource {
+            request: RequestId::new(request).unwrap(),
             resource: ResourceName::new("api").unwrap(),
             spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
             condition: Condition::Any,
-        };
-
-        group.apply(vec![Command::PutResource(put)]);
-        group.now = LogTime(1);
-        group
+        })
     }
 
     fn apply(&mut self, commands: Vec<Command>) -> Applied {
@@ -122,6 +124,38 @@ fn at_most_a_million_are_remembered() {
 
     assert_eq!(group.state.leases_live(), 0);
     assert_eq!(group.state.forgotten_early(), 4 * BATCH + 1);
+    group.state.check().unwrap();
+}
+
+/// Lease traffic used to evict the responses to changes, so that a retried change ran again.
+#[test]
+fn ended_leases_do_not_evict_changes() {
+    let mut group = Group::new();
+    group.apply(vec![Command::RaiseLevel(LEVEL_MAX)]);
+    for batch in 0..=caps::REMEMBERED_MAX as u64 / BATCH {
+        let leases = group.ensure(batch * BATCH..(batch + 1) * BATCH);
+        group.release(leases);
+    }
+    assert_eq!(group.state.forgotten_early(), BATCH);
+    let retry = group.apply(vec![Group::put("put", Cost::One)]).outcomes.remove(0);
+    assert!(matches!(retry, Ok(Reply::Put { created: true, .. })), "{retry:?}");
+}
+
+#[test]
+fn the_cost_of_held_leases_may_exceed_64_bits() {
+    let mut group = Group::new();
+    group.apply(vec![Command::RaiseLevel(LEVEL_MAX)]);
+    let heavy = |n: u64| {
+        let Command::Acquire(acquire) = Group::acquire(n) else { unreachable!("an acquire") };
+        Command::Acquire(Acquire { load: Load::Scalar(caps::LOAD_MAX), ..acquire })
+    };
+    group.apply((0..2_304).map(heavy).collect());
+    group.apply(vec![Group::put("count-load", Cost::Load)]);
+
+    let held = group.state.held(&ResourceName::new("api").unwrap(), None, 2_048, group.now);
+    group.release(held.unwrap().iter().map(|view| view.id).collect());
+    assert_eq!(group.state.leases_live(), 256);
+    assert_eq!(group.ensure(9_000..9_001), []);
     group.state.check().unwrap();
 }
 

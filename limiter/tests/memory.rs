@@ -87,11 +87,11 @@ fn assert_takes(what: &str, bytes: i64, bound: i64) {
 fn a_resource_takes_little_and_its_creation_is_forgotten() {
     let mut state = State::new();
     let made = bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("a resource that was just made", made, 700);
+    assert_takes("a resource that was just made", made, 780);
 
     let later = LogTime(2 * caps::REMEMBERED_US_MIN);
     let given_back = bytes_each(&mut state, later, |_| Command::Tick);
-    assert_takes("an idle resource", made + given_back, 400);
+    assert_takes("an idle resource", made + given_back, 410);
 }
 
 /// Bytes that each thing takes once it was stored, and loaded again.
@@ -110,9 +110,9 @@ fn bytes_loaded(state: &State) -> i64 {
 fn a_resource_that_is_loaded_takes_as_little() {
     let mut state = State::new();
     bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("one that was just made", bytes_loaded(&state), 700);
+    assert_takes("one that was just made", bytes_loaded(&state), 760);
     bytes_each(&mut state, LogTime(2 * caps::REMEMBERED_US_MIN), |_| Command::Tick);
-    assert_takes("a loaded resource", bytes_loaded(&state), 330);
+    assert_takes("a loaded resource", bytes_loaded(&state), 340);
 }
 
 #[test]
@@ -126,13 +126,13 @@ fn a_claim_takes_little() {
 
 #[test]
 fn a_lease_takes_little_in_any_stage() {
-    for (quota, what, bound) in [(MADE + 1, "a held lease", 410), (1, "a waiting lease", 430)] {
+    for (quota, what, bound) in [(MADE + 1, "a held lease", 420), (1, "a waiting lease", 440)] {
         let mut state = State::new();
         state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", MADE)]);
         let live = bytes_each(&mut state, LogTime(0), |nth| acquire("api", nth));
         assert_takes(what, live, bound);
 
         let given_back = bytes_each(&mut state, LogTime(60_000_000), |_| Command::Tick);
-        assert_takes("one that has ended", live + given_back, 340);
+        assert_takes("one that has ended", live + given_back, 350);
     }
 }

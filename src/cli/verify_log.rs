@@ -223,6 +223,7 @@ fn words(decision: &Decision) -> String {
         DecisionKind::Debited(to) => write!(line, "debited {}: {:?}", to.lease, to.units),
         DecisionKind::Observed(by) => write!(line, "observed by {}: {:?}", by.lease, by.units),
         DecisionKind::Deferred(late) => write!(line, "deferred {}: {:?}", late.lease, late.units),
+        DecisionKind::Refunded(to) => write!(line, "refunded {}: {:?}", to.lease, to.units),
         DecisionKind::Recharged { lease, .. } => write!(line, "recharged {lease}"),
         DecisionKind::Reported { lease, outcome, .. } => write!(line, "{outcome} {lease}"),
         DecisionKind::Paused { remaining_ms: Some(ms), cause } => {

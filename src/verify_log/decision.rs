@@ -84,6 +84,8 @@ pub enum DecisionKind {
     Deleted,
     /// A lease was debited other than at its end.
     Debited(Correction),
+    /// More of a released lease's unused units were refunded to buckets with overdraft.
+    Refunded(Correction),
     /// Limits were debited to match what the provider has left.
     Observed(Correction),
     /// The rate charges of a late grant were refunded. The lease keeps its slots.
@@ -186,6 +188,7 @@ impl DecisionKind {
             EventKind::Debited { lease, debited } => Self::Debited(correction(lease, debited)),
             EventKind::Observed { lease, debited } => Self::Observed(correction(lease, debited)),
             EventKind::Deferred { lease, refunded } => Self::Deferred(correction(lease, refunded)),
+            EventKind::Refunded { lease, refunded } => Self::Refunded(correction(lease, refunded)),
             EventKind::Recharged { lease } => Self::Recharged { id: *lease, lease: shown(*lease) },
             EventKind::Reported { lease, outcome, retry_after_ms } => Self::Reported {
                 lease: shown(*lease),

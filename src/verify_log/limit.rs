@@ -64,7 +64,7 @@ impl Count {
     pub fn new(limit: &LimitSpec) -> Self {
         let (rule, max_cost) = (limit.rule, limit.max_cost());
         let most = Most { bound: max_cost, ..Most::default() };
-        Self { rule, max_cost, used: Used::of(rule), is_exact: true, most }
+        Self { rule, max_cost, used: Used::of(rule), is_exact: !limit.overdraft, most }
     }
 
     /// The rule's name, as the API has it.
@@ -85,7 +85,7 @@ impl Count {
     pub fn change(&mut self, limit: &LimitSpec, at: LogTime, is_known: bool, caps_backlog: bool) {
         let rule = limit.rule;
         self.pass(at);
-        self.is_exact &= is_known && rule == self.rule;
+        self.is_exact &= is_known && rule == self.rule && !limit.overdraft;
         let carried = is_known
             && match (&mut self.used, rule) {
                 (Used::Held(_), Rule::Concurrency { .. })

@@ -180,7 +180,7 @@ impl Audit {
                     audited.debit(&debit.units, at);
                 }
             }
-            DecisionKind::Deferred(refund) => {
+            DecisionKind::Deferred(refund) | DecisionKind::Refunded(refund) => {
                 let audited = self.resources.get_mut(name);
                 let broken = audited.map(|audited| audited.refund(refund.id, &refund.units, at));
                 self.break_all(decision, broken);
@@ -362,11 +362,11 @@ impl Audited {
         units: &BTreeMap<String, u64>,
         at: LogTime,
     ) -> Vec<(String, String)> {
-        let Some(held) = self.held.get(&id) else { return Vec::new() };
+        let granted = self.held.get(&id).map_or(at, |held| held.granted);
         let mut broken = Vec::new();
         for (name, units) in units {
             if let Some(count) = self.limits.get_mut(name)
-                && let Judged::Broken(detail) = count.refund(id, held.granted, *units, at)
+                && let Judged::Broken(detail) = count.refund(id, granted, *units, at)
             {
                 broken.push((name.clone(), detail));
             }

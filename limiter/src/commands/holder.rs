@@ -27,6 +27,7 @@ impl State {
                 LeaseStage::Ended(_) => Ok(()),
             }
         })?;
+        self.spend_surplus(entry, *lease)?;
         self.release_reply(*lease)
     }
 

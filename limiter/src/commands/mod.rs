@@ -49,6 +49,7 @@ impl State {
             work_left: caps::WORK_PER_ENTRY_MAX,
             defects: 0,
             settle_on_exit: false,
+            surplus: [].into(),
         };
         self.pass_time(&mut entry);
         let outcomes: Vec<_> =

@@ -38,7 +38,11 @@ impl State {
         let mut debited = Vec::new();
         for mut limit in record.limits_mut() {
             if let Some(remaining) = feedback.observed.get(limit.name) {
-                let units = limit.observe(*remaining, headroom_percent, entry.now);
+                let (units, slack) = limit.observe(*remaining, headroom_percent, entry.now);
+                entry
+                    .surplus
+                    .entry(limit.counter.id)
+                    .and_modify(|surplus| *surplus = slack.min(*surplus));
                 limit.list(units, &mut debited);
             }
         }

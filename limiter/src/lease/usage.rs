@@ -1,6 +1,7 @@
 //! True-up: corrects the rate charges of a lease to the usage that its holder reports.
 
 use crate::caps;
+use crate::lease::access::Legacy;
 use crate::model::event::{Corrections, EventKind};
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
@@ -48,6 +49,40 @@ impl State {
         if !debited.is_empty() {
             let resource = self.records.lease_mut(lease.seq)?.resource;
             entry.emit(resource, EventKind::Debited { lease, debited });
+        }
+        Ok(())
+    }
+
+    /// Spends the surplus of a release on the waiters that it lets through, and drops the rest.
+    ///
+    /// The small burst of a paced bucket has usually refilled by the time a lease is released.
+    /// Without this, most of its refund would be lost while the queue waits.
+    pub(crate) fn spend_surplus(
+        &mut self,
+        entry: &mut Entry,
+        lease: LeaseId,
+    ) -> Result<(), Refusal> {
+        let mut surplus = std::mem::take(&mut entry.surplus);
+        // Each round needs a new grant, so the work budget bounds the loop.
+        while !surplus.is_empty() {
+            let id = self.records.lease(lease.seq)?.resource;
+            self.with_resource(entry, id, Legacy::Settles, |state, entry| {
+                let mut refunded = Vec::new();
+                for mut limit in state.records.edit_resource(id)?.limits_mut() {
+                    if let Some(left) = surplus.get_mut(&limit.counter.id) {
+                        let units = limit.refill(*left, entry.now);
+                        *left -= units;
+                        limit.list(units, &mut refunded);
+                    }
+                }
+                if refunded.is_empty() {
+                    surplus.clear();
+                } else {
+                    entry
+                        .emit(state.records.resource(id)?, EventKind::Refunded { lease, refunded });
+                }
+                Ok(())
+            })?;
         }
         Ok(())
     }
@@ -102,7 +137,8 @@ impl State {
                     usage.counted.insert(limit.counter.id, actual);
                 }
             } else if let (Report::Final, Some(charge), true) = (report, charge, actual < charged) {
-                let refunded = limit.refund_unused(charge, charged - actual, entry.now);
+                let (refunded, surplus) = limit.refund_unused(charge, charged - actual, entry.now);
+                entry.surplus.extend((surplus > 0).then_some((charge.id, surplus)));
                 limit.list(refunded, &mut corrections.refunded);
             }
         }

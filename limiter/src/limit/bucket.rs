@@ -109,9 +109,8 @@ impl Bucket {
     /// refunded.
     pub fn refill(&mut self, rates: BucketRates, amount: u64, now: LogTime) -> u64 {
         self.drain(rates, now);
-        let backlog = (self.tail - self.head) / u128::from(rates.window_us.max(1));
-        let amount = amount.min(u64::try_from(backlog).unwrap_or(u64::MAX));
-        self.head += rates.scaled(amount);
+        let amount = amount.min(self.used(rates, now));
+        self.head = self.head.saturating_add(rates.scaled(amount)).min(self.tail);
         amount
     }
 

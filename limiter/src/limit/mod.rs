@@ -308,15 +308,25 @@ impl Limit<'_, &mut Counter> {
         }
     }
 
-    /// Refunds the unused part of a charge if `true_up` allows it. Returns the units refunded.
-    pub fn refund_unused(&mut self, charge: &Charge, unused: u64, now: LogTime) -> u64 {
+    /// Refunds the unused part of a charge if `true_up` allows it. Returns the units refunded, and
+    /// the surplus that a bucket with overdraft had no backlog for.
+    pub fn refund_unused(&mut self, charge: &Charge, unused: u64, now: LogTime) -> (u64, u64) {
         if self.spec.true_up != TrueUp::Both || charge.epoch != self.counter.epoch {
-            return 0;
+            (0, 0)
+        } else if self.spec.overdraft {
+            let refunded = self.refill(unused, now);
+            (refunded, unused - refunded)
+        } else {
+            (self.refund(charge, unused, now), 0)
         }
-        if let (true, Usage::Bucket(bucket)) = (self.spec.overdraft, &mut self.counter.usage) {
-            return bucket.refill(bucket_rates(self.spec.rule), unused, now);
+    }
+
+    /// Refunds up to `amount` from the backlog of a token bucket. Returns the units refunded.
+    pub fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
+        match &mut self.counter.usage {
+            Usage::Bucket(bucket) => bucket.refill(bucket_rates(self.spec.rule), amount, now),
+            Usage::Window(_) | Usage::Concurrency(_) => 0,
         }
-        self.refund(charge, unused, now)
     }
 
     /// Charges a rate limit even if the amount does not fit, up to the cap on debt. Returns the
@@ -331,14 +341,16 @@ impl Limit<'_, &mut Counter> {
     }
 
     /// Debits the limit until at most `remaining`, less the headroom, is free. That is a debt when
-    /// the headroom is the larger. Returns the units debited.
-    pub fn observe(&mut self, remaining: u64, headroom_percent: u64, now: LogTime) -> u64 {
+    /// the headroom is the larger. Returns the units debited, and how many more could be free.
+    pub fn observe(&mut self, remaining: u64, headroom_percent: u64, now: LogTime) -> (u64, u64) {
         let rule = self.spec.rule;
         let headroom = rule.quota().saturating_mul(headroom_percent) / 100;
-        let target = rule.capacity().saturating_add(headroom).saturating_sub(remaining);
-        match target.saturating_sub(self.counter.usage.used(rule, now)) {
-            0 => 0,
-            missing => self.debit(missing, now),
+        let needed = rule.capacity().saturating_add(headroom);
+        let covered = remaining.saturating_add(self.counter.usage.used(rule, now));
+        if needed > covered {
+            (self.debit(needed - covered, now), 0)
+        } else {
+            (0, covered - needed)
         }
     }
 

@@ -91,6 +91,14 @@ pub enum EventKind {
         /// The units by limit.
         debited: Vec<(LimitName, u64)>,
     },
+    /// More of a released lease's unused units were refunded to buckets with overdraft, after the
+    /// grants that its release made possible.
+    Refunded {
+        /// The released lease.
+        lease: LeaseId,
+        /// The units by limit.
+        refunded: Vec<(LimitName, u64)>,
+    },
     /// Limits were debited to match what the provider has left.
     Observed {
         /// The reporting lease.

@@ -291,7 +291,7 @@ pub enum Phase {
 }
 
 /// A position in the queue.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuePosition {
     /// The position, starting at 1.
     pub position: u64,
@@ -301,7 +301,10 @@ pub struct QueuePosition {
     pub retry_after_ms: u64,
     /// The time at which the wait times out.
     pub waits_until: LogTime,
+    /// True for a late grant that waits to be recharged. It already has its slots and its token.
+    pub deferred: bool,
 }
+stored!(QueuePosition: [] position [load_ahead, retry_after_ms, waits_until] { 1: deferred since LEVEL_FEEDBACK });
 
 /// A grant.
 #[derive(Debug, Clone, PartialEq, Eq)]

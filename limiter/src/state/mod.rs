@@ -21,6 +21,8 @@ pub(crate) mod schedule;
 pub(crate) mod shelf;
 pub(crate) mod view;
 
+use std::collections::BTreeMap;
+
 use crate::collections::shared::Shared;
 use crate::model::event::{Event, EventKind, QueueCounts};
 use crate::model::level::{LEVEL_FIRST, Level};
@@ -67,6 +69,8 @@ pub(crate) struct Entry {
     pub defects: u64,
     /// Below level 4, a command sets this to have its resource settled on exit.
     pub settle_on_exit: bool,
+    /// Unused units of the current release that exceeded their bucket's backlog, by counter id.
+    pub surplus: BTreeMap<u32, u64>,
 }
 
 impl Entry {

@@ -345,6 +345,7 @@ impl State {
                 load_ahead: 0,
                 retry_after_ms: in_ms.unwrap_or(caps::RETRY_AFTER_PAUSED_MS).max(1),
                 waits_until: grant.deadline,
+                deferred: true,
             });
         }
         Some(view)
@@ -418,6 +419,7 @@ fn place(
         load_ahead: u64::try_from(ahead.load).unwrap_or(u64::MAX),
         retry_after_ms: estimate_ms(resource, &lease.load, lease.priority, Some(seq), at, level),
         waits_until: until,
+        deferred: false,
     }
 }
 

@@ -93,6 +93,11 @@ pub fn refusal(refusal: &Refusal) -> String {
 /// A lease without its name.
 pub fn lease(view: &LeaseView) -> String {
     match &view.phase {
+        Phase::Waiting(place) if place.deferred => format!(
+            "deferred, retry after {}, until {}",
+            ms(place.retry_after_ms),
+            time(place.waits_until.0)
+        ),
         Phase::Waiting(place) => format!(
             "waiting, place {}, load ahead {}, retry after {}, until {}",
             place.position,
@@ -320,6 +325,9 @@ impl Labels {
             EventKind::Deferred { lease, refunded } => {
                 format!("{name}: {} deferred, refunded {}", self.of(*lease), amounts(refunded))
             }
+            EventKind::Refunded { lease, refunded } => {
+                format!("{name}: {} refunded {}", self.of(*lease), amounts(refunded))
+            }
             EventKind::Recharged { lease } => format!("{name}: {} recharged", self.of(*lease)),
             EventKind::Reported { lease, outcome, .. } => {
                 format!("{name}: {} reported {}", self.of(*lease), outcome.as_str())
@@ -346,6 +354,7 @@ impl Labels {
                 EventKind::LimitsChanged { .. } => "limits changed",
                 EventKind::Deleted => "deleted",
                 EventKind::Debited { .. } | EventKind::Observed { .. } => "debited",
+                EventKind::Refunded { .. } => "refunded",
                 EventKind::Deferred { .. } => "deferred",
                 EventKind::Recharged { .. } => "recharged",
                 EventKind::Reported { .. } => "reported",

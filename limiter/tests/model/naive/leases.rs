@@ -120,7 +120,14 @@ impl Model {
         let answer = Answer::Released { life, refunded, debited };
         self.end_lease(lease, life, None);
         self.leases[lease].released = Some(answer.clone());
-        self.turns(id);
+        loop {
+            self.turns(id);
+            let limits = self.resources[id].limits.values_mut().filter(|limit| limit.surplus > 0);
+            if limits.map(|limit| limit.spend_surplus(self.now)).sum::<u64>() == 0 {
+                break;
+            }
+        }
+        self.resources[id].limits.values_mut().for_each(|limit| limit.surplus = 0);
         answer
     }
 

@@ -26,6 +26,8 @@ pub struct Tracked {
     pub uid: u64,
     /// Of the history: another one after the window or the algorithm changed.
     pub era: u64,
+    /// Unused units of the release under way that are not refunded yet.
+    pub surplus: u64,
     history: Vec<(u64, Happened)>,
     /// What was granted since the limit was changed last, less what was given back: when, to whom,
     /// how much.
@@ -78,6 +80,7 @@ impl Tracked {
             spec,
             uid,
             era: uid << 32,
+            surplus: 0,
             history: vec![(now, Happened::Quota { quota })],
             grants: Vec::new(),
         }
@@ -193,8 +196,15 @@ impl Tracked {
         if !self.spec.overdraft || charged.era != self.era {
             return self.refund(charged, units, now);
         }
+        self.surplus = units;
+        self.spend_surplus(now)
+    }
+
+    /// Refunds as much of the surplus as there is backlog.
+    pub fn spend_surplus(&mut self, now: u64) -> u64 {
         let scale = u128::from(window_us(&self.spec));
-        let units = units.min(u64::try_from(self.backlog(now) / scale).unwrap());
+        let units = self.surplus.min(self.used(0, now));
+        self.surplus -= units;
         self.history.push((now, Happened::Drain { scaled: u128::from(units) * scale }));
         self.grants.clear();
         units

@@ -99,6 +99,7 @@ impl Model {
             let headroom = limit.spec.quota * resource.spec.headroom_percent / 100;
             let free = i128::from(capacity(&limit.spec)) - i128::from(limit.used(0, self.now));
             let excess = free - (i128::from(remaining) - i128::from(headroom));
+            limit.surplus = limit.surplus.min(u64::try_from(-excess).unwrap_or(0));
             limit.debit(u64::try_from(excess).unwrap_or(0), self.now);
         }
         corrections.unwrap_or_default()
