@@ -1,4 +1,4 @@
-//! Several calls in one: `POST /v1/acquire:batch` and `POST /v1/release:batch`.
+//! Bodies of `POST /v1/acquire:batch` and `POST /v1/release:batch`.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use crate::lease::{Load, metadata};
 use crate::number::{bounded, optional};
 use crate::{AcquireRequest, Problem};
 
-/// Calls, or their answers in the same order. At most 256: each is decided by itself.
+/// Up to 256 independent requests, or their results in the same order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Batch<T> {
-    /// One for each call.
+    /// The requests or results.
     pub items: Vec<T>,
 }
 
@@ -26,30 +26,30 @@ pub struct BatchResponse<T> {
     pub items: Vec<T>,
 }
 
-/// One acquire of a batch. The call is not held open: what has to wait is answered with its place.
+/// One acquire in a batch. An item that has to wait is returned with its queue position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AcquireItem {
     /// The resource to acquire from.
     pub resource: String,
-    /// Its own `Idempotency-Key`. Without one, item `n`, from 0, has that of the call with `#n` after
-    /// it.
+    /// The item's idempotency key. Defaults to the key of the batch followed by `#n`, where `n` is
+    /// the index of the item.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// How much it weighs: 1 when absent.
+    /// The load. Defaults to 1.
     #[serde(default = "one")]
     pub load: Load,
-    /// How long to wait in the queue, in milliseconds; 0 is not at all. At most the resource's
-    /// `max_wait_ms` counts.
+    /// Maximum wait in the queue, in milliseconds, capped at the resource's `max_wait_ms`. Defaults
+    /// to 0, which does not wait.
     #[serde(default, deserialize_with = "bounded::<_, 0, DURATION_MS_MAX>")]
     #[schema(minimum = 0, maximum = 2678400000u64)]
     pub wait_ms: u64,
-    /// 0 (first) to 9 (last).
+    /// 0 (first) to 9 (last). Defaults to 5.
     #[serde(default = "priority", deserialize_with = "bounded::<_, 0, { PRIORITY_MAX as u64 }>")]
     #[schema(minimum = 0, maximum = 9)]
     pub priority: u64,
-    /// Time to live once held, in milliseconds; the resource's default when absent, lowered to its
-    /// maximum.
+    /// Time to live once held, in milliseconds, capped at the resource's `max_ttl_ms`. Defaults to
+    /// its `default_ttl_ms`.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -57,7 +57,7 @@ pub struct AcquireItem {
     )]
     #[schema(minimum = 1, maximum = 2678400000u64)]
     pub ttl_ms: Option<u64>,
-    /// Strings to see again with the lease: at most 16 pairs and 1 KiB.
+    /// Strings that are returned with the lease: at most 16 pairs and 1 KiB.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "metadata")]
     pub metadata: BTreeMap<String, String>,
 }
@@ -71,7 +71,7 @@ fn priority() -> u64 {
 }
 
 impl AcquireItem {
-    /// The acquire of this key, as one of several.
+    /// Builds the batch item that is equivalent to a single acquire.
     #[must_use]
     pub fn new(resource: &str, key: &str, request: AcquireRequest) -> Self {
         let AcquireRequest { load, wait_ms, hold_ms: _, priority, ttl_ms, metadata } = request;
@@ -79,7 +79,7 @@ impl AcquireItem {
         Self { resource, key, load, wait_ms, priority, ttl_ms, metadata }
     }
 
-    /// The body that the same acquire has by itself.
+    /// Returns the body of the equivalent single acquire.
     #[must_use]
     pub fn into_request(self) -> AcquireRequest {
         let Self { resource: _, key: _, load, wait_ms, priority, ttl_ms, metadata } = self;
@@ -87,30 +87,29 @@ impl AcquireItem {
     }
 }
 
-/// One release of a batch.
+/// One release in a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReleaseItem {
-    /// Which lease.
+    /// The lease id.
     pub id: String,
-    /// What was really used. Less than charged is given back, more is charged as debt.
+    /// The actual usage. The unused part of the charge is refunded, and any excess is debited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<Load>,
 }
 
-/// What one call of a batch came to: the status and the fields that it would have been answered by
-/// itself.
+/// The result of a batch item: the status and body of the equivalent single request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum Outcome<T> {
-    /// It failed: `status` is 400 or higher.
+    /// The item failed with a `status` of 400 or higher.
     Failed(Problem),
-    /// It was done.
+    /// The item succeeded.
     Done {
         /// The HTTP status.
         #[schema(minimum = 200, maximum = 299)]
         status: u16,
-        /// The rest of the answer.
+        /// The response body.
         #[serde(flatten)]
         answer: T,
     },

@@ -1,29 +1,29 @@
-//! Every maximum of the HTTP API that the limiter does not set already.
+//! Bounds and defaults of the HTTP API, apart from those that the limiter defines.
 
-/// Bytes of a request's body.
+/// Maximum size of a request body.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
-/// Calls in one batch.
+/// Maximum number of items in a batch.
 pub const BATCH_ITEMS_MAX: usize = 256;
-/// Longest that a call is held open while its lease waits, in milliseconds.
+/// Maximum duration of a long poll, in milliseconds.
 pub const HOLD_MS_MAX: u64 = 30_000;
-/// How long a call is held open when it does not say, in milliseconds: below the 29 and 30 s at
-/// which common load balancers cut.
+/// Default duration of a long poll, in milliseconds. It is below the 29 and 30 s timeouts of common
+/// load balancers.
 pub const HOLD_MS_DEFAULT: u64 = 20_000;
-/// Items on one page of a list.
+/// Maximum page size.
 pub const PAGE_ITEMS_MAX: u64 = 1_000;
-/// Items on a page when none are asked for.
+/// Default page size.
 pub const PAGE_ITEMS_DEFAULT: u64 = 100;
-/// Resources whose events are asked for by name.
+/// Maximum number of resources in an event filter.
 pub const EVENT_RESOURCES_MAX: usize = 100;
-/// Characters of the place at which a stream of events is resumed.
+/// Maximum length of `Last-Event-ID`.
 pub const EVENT_PLACE_LEN_MAX: usize = 1_024;
-/// Characters of a list's cursor.
+/// Maximum length of a page cursor.
 pub const CURSOR_LEN_MAX: usize = 256;
-/// How long an API key lives at least, when it ends at all, in milliseconds.
+/// Minimum lifetime of an API key that expires, in milliseconds.
 pub const KEY_LIFETIME_MS_MIN: u64 = 1_000;
-/// The same at most: ten years.
+/// Maximum lifetime of an API key that expires: ten years.
 pub const KEY_LIFETIME_MS_MAX: u64 = 315_576_000_000;
-/// How long a secret counts beside its successor when nobody says, in milliseconds: an hour.
+/// Default time for which a rotated secret stays valid: one hour.
 pub const KEY_OVERLAP_MS_DEFAULT: u64 = 3_600_000;
 /// Maximum `feedback.headroom_percent`.
 pub const HEADROOM_PERCENT_MAX: u64 = 50;

@@ -1,4 +1,4 @@
-//! The cluster view, and the calls that form a cluster and change its members.
+//! The cluster view, and the requests for bootstrap and membership changes.
 
 mod report;
 
@@ -12,34 +12,33 @@ use utoipa::ToSchema;
 use crate::lenient;
 pub use report::{DiskView, FilesView, GroupReport, NodeReport, NodeStanding, NodesView, RoomView};
 
-/// The cluster as the asked node sees it.
+/// The cluster as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
     /// The cluster's name.
     pub name: String,
-    /// Its id, made when it was formed; `null` while the asked node is not part of it.
+    /// The id assigned at bootstrap, or `null` until this node has joined.
     pub cluster_id: Option<String>,
-    /// The asked node.
+    /// The id of this node.
     pub node: u64,
-    /// Its regions by name.
+    /// Regions by name.
     pub regions: BTreeMap<String, RegionView>,
-    /// The groups that the asked node is in, by name: that of its region, and `global`.
+    /// This node's groups by name: that of its region, and `global`.
     pub groups: BTreeMap<String, GroupView>,
-    /// The changes of members that are under way, as the asked node knows.
+    /// Membership changes in progress, as far as this node knows.
     #[serde(default, deserialize_with = "lenient::list")]
     pub changes: Vec<ChangeView>,
-    /// The nodes that the asked node founds the cluster with; `null` once the cluster is formed,
-    /// and on nodes that join one.
+    /// The bootstrap configuration. `null` after bootstrap, and on a node that joins an existing
+    /// cluster.
     #[serde(default, deserialize_with = "lenient::optional")]
     pub founding: Option<Founding>,
-    /// Whether callers of the asked node need an API key.
+    /// True if this node requires an API key.
     #[serde(default)]
     pub requires_keys: bool,
-    /// The longest round trip between two regions that the asked node was started with, in
-    /// milliseconds.
+    /// The maximum round trip between regions that this node was configured with, in milliseconds.
     #[serde(default)]
     pub round_trip_ms: u64,
-    /// The ports of the asked node that take plain text from other machines, as `--insecure` allows.
+    /// The ports on which this node accepts plaintext from other machines because of `--insecure`.
     #[serde(default, deserialize_with = "lenient::list")]
     pub insecure: Vec<Port>,
 }
@@ -48,34 +47,34 @@ pub struct ClusterView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Port {
-    /// The one for callers.
+    /// The client port.
     Http,
-    /// The one for the other nodes.
+    /// The peer port.
     Peer,
 }
 
-/// A change of members that is under way. The leaders of the groups carry it out by themselves.
+/// A membership change in progress. The group leaders complete it automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChangeView {
-    /// What is done.
+    /// The kind of change.
     pub kind: ChangeKind,
-    /// The node that it is about.
+    /// The node being added or removed.
     pub node: u64,
-    /// The node whose place it takes.
+    /// The node being replaced.
     pub replaces: Option<u64>,
-    /// What the change waits for, when the asked node carries it out.
+    /// The current step, if this node is carrying out the change.
     pub progress: Option<String>,
 }
 
-/// What a change of members does.
+/// The kind of a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
-    /// The cluster is being formed.
+    /// The cluster is bootstrapping.
     Found,
     /// A node joins.
     Add,
-    /// A node takes the place of another.
+    /// A node replaces another.
     Replace,
     /// A node leaves.
     Remove,
@@ -84,13 +83,13 @@ pub enum ChangeKind {
 /// A region.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RegionView {
-    /// Whether the asked node can reach it: another region when one of its nodes answers, its own
-    /// when the region's group has a leader.
+    /// For another region, true if one of its nodes responds. For this node's region, true if its
+    /// group has a leader.
     pub reachable: bool,
-    /// How long a node there takes to answer over the peer link, in milliseconds; `null` for the
-    /// asked node's own region, and when none does.
+    /// The round trip over the peer link in milliseconds. `null` for this node's region and for an
+    /// unreachable one.
     pub round_trip_ms: Option<u64>,
-    /// Its nodes, in the order of their ids.
+    /// Its nodes, ordered by id.
     pub nodes: Vec<NodeView>,
 }
 
@@ -101,25 +100,26 @@ pub struct NodeView {
     pub id: u64,
     /// Its region.
     pub region: String,
-    /// Where others reach it over HTTP: `http://` or `https://`, a DNS name, an IPv4 or an `[IPv6]` address, and a port.
+    /// Its advertised URL: `http://` or `https://`, a DNS name, IPv4 or `[IPv6]` address, and a
+    /// port.
     pub http: String,
-    /// Where other nodes reach it: the same without the scheme. A node that is alone does not listen there.
+    /// Its peer address, without a scheme. A single-node cluster does not listen there.
     pub peer: String,
 }
 
-/// What a node is in its group.
+/// The Raft role of a node in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It votes, and follows.
+    /// A voter that follows the leader.
     Follower,
-    /// It asks for votes.
+    /// A voter that is campaigning.
     Candidate,
-    /// It has the log and no vote.
+    /// A member that replicates the log without voting.
     Learner,
-    /// The group has stopped on it.
+    /// The group has stopped on this node.
     Stopped,
 }
 
@@ -128,40 +128,40 @@ impl lenient::Fallback for Role {
     const FALLBACK: Self = Self::Learner;
 }
 
-/// A group, as the asked node sees it.
+/// A Raft group as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupView {
-    /// What the asked node is in it.
+    /// This node's role.
     #[serde(deserialize_with = "lenient::variant")]
     pub role: Role,
-    /// The node that leads it, when one is known.
+    /// The leader, if known.
     pub leader: Option<u64>,
-    /// The term of its leader.
+    /// The current term.
     pub term: u64,
-    /// Who votes.
+    /// The voters.
     pub voters: Vec<u64>,
-    /// Whether that is committed, and no change of the voters is half way.
+    /// True if the membership is committed and not in a joint configuration.
     #[serde(default)]
     pub settled: bool,
-    /// Who follows without a vote.
+    /// The learners.
     pub learners: Vec<u64>,
-    /// Index of the last entry in the asked node's log.
+    /// The index of this node's last log entry.
     pub last_log_index: u64,
-    /// Index of the last entry that the asked node applied.
+    /// The index of the last entry that this node applied.
     pub applied_index: u64,
-    /// How many committed entries the asked node has still to apply.
+    /// The number of committed entries that this node has not applied yet.
     pub lag: u64,
-    /// What the asked node can do. So far all versions can do the same: 1.
+    /// The feature level of the group.
     pub feature_level: u32,
-    /// A hash of the asked node's state at `applied_index`: equal on all nodes at the same index.
+    /// A hash of this node's state at `applied_index`. It is equal on all nodes at the same index.
     pub digest: String,
-    /// On the leader: how far the other members are.
+    /// On the leader: the replication progress of the other members.
     #[serde(deserialize_with = "by_node")]
     pub followers: BTreeMap<u64, FollowerView>,
 }
 
-/// Reads a map by node. Its keys are strings in JSON, and serde does not take them for numbers where
-/// the view is flattened into a larger object.
+/// Reads a map keyed by node id. JSON keys are strings, and serde does not parse them as numbers
+/// inside a flattened struct.
 fn by_node<'de, T, D>(d: D) -> Result<BTreeMap<u64, T>, D::Error>
 where
     T: Deserialize<'de>,
@@ -172,16 +172,16 @@ where
     numbered.collect::<Result<_, ParseIntError>>().map_err(D::Error::custom)
 }
 
-/// How far another member is, as the leader knows.
+/// The replication progress of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FollowerView {
-    /// The last entry that it is known to have.
+    /// The last entry that it is known to have stored.
     pub matched_index: Option<u64>,
-    /// Entries that it does not have.
+    /// The number of entries that it lacks.
     pub lag: u64,
 }
 
-/// Makes an empty node part of a cluster, and has it look for others.
+/// Assigns an empty node to a cluster and checks its connectivity to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AdoptRequest {
@@ -189,136 +189,137 @@ pub struct AdoptRequest {
     pub name: String,
     /// The cluster's id: 32 hexadecimal digits.
     pub cluster_id: String,
-    /// Which node this is meant for.
+    /// The id of the intended node.
     pub node: u64,
     /// Its region.
     pub region: String,
-    /// The nodes that it founds the cluster with. When absent it joins a cluster, and never founds
-    /// one.
+    /// The bootstrap configuration. Without it, the node only joins an existing cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<Founding>,
-    /// Nodes that it looks for at their peer addresses, once it is part of the cluster. None when
-    /// absent.
+    /// Nodes whose peer addresses it probes after joining. Defaults to none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reach: Vec<NodeView>,
 }
 
-/// What the nodes that found a cluster have to agree on: the content of their cluster files.
+/// The parts of the cluster file on which all nodes must agree at bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Founding {
-    /// All nodes, in the order of their ids.
+    /// All nodes, ordered by id.
     pub nodes: Vec<NodeView>,
-    /// How many nodes of each region vote in the global group, when the file says so.
+    /// The number of global voters in each region, if the file sets it.
     pub voters_per_region: Option<u32>,
-    /// The longest round trip between two regions, in milliseconds.
+    /// The maximum round trip between regions, in milliseconds.
     pub round_trip_ms: u64,
-    /// The backup with which all nodes begin; absent when they begin with nothing.
+    /// The backup that all nodes start from. Absent for an empty cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
 }
 
-/// A backup with which a cluster begins.
+/// The backup from which a cluster is restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Restored {
     /// Its checksum.
     pub checksum: String,
-    /// From where leases, fencing tokens and log indexes go on, at the least; 0 while that is open.
+    /// The lower bound for new lease numbers, fencing tokens and log indexes, or 0 until it is
+    /// chosen.
     pub first_number: u64,
 }
 
-/// How far the forming of a cluster is.
+/// The progress of bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FormAnswer {
-    /// There is a cluster, as far as the asked node knows.
+    /// True if the cluster exists, as far as this node knows.
     pub formed: bool,
-    /// What it waits for, as of the last attempt.
+    /// The reason why the last attempt did not complete.
     #[serde(default)]
     pub waits_for: Option<String>,
 }
 
-/// Which cluster a node is part of, now.
+/// The cluster that a node now belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AdoptAnswer {
-    /// The id that was asked for, or that of the cluster that came first.
+    /// The requested id, or that of the cluster that the node had already joined.
     pub cluster_id: String,
-    /// The nodes that it was to look for and that do not answer it as nodes of this cluster.
+    /// The probed nodes that did not respond as members of this cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<UnreachedNode>,
 }
 
-/// A node that does not answer another at its peer address.
+/// A node that could not be reached at its peer address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UnreachedNode {
     /// Its id.
     pub id: u64,
     /// The address.
     pub peer: String,
-    /// Who answered instead, or that nobody did.
+    /// The error, or the identity that responded instead.
     pub reason: String,
 }
 
-/// Asks for a change of members.
+/// Requests a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "change", rename_all = "snake_case", deny_unknown_fields)]
 pub enum ChangeRequest {
-    /// Adds a node to its region and to the global group. Of a member it changes the addresses.
+    /// Adds a node to its region and to the global group. For an existing member, updates its
+    /// addresses.
     Add {
-        /// The node. It runs, and was adopted.
+        /// The node, which must be running and adopted.
         node: NodeView,
     },
-    /// Puts a new node in the place of a member.
+    /// Replaces a member with a new node.
     Replace {
         /// The member.
         node: u64,
-        /// The new node. It runs, and was adopted.
+        /// The new node, which must be running and adopted.
         with: NodeView,
     },
-    /// Takes a member out.
+    /// Removes a member.
     Remove {
         /// The member.
         node: u64,
-        /// A group may tolerate the loss of fewer nodes afterwards, and a region that is lost be
-        /// given up with all that lives there.
+        /// Allows the change to reduce fault tolerance, or to give up a lost region with all its
+        /// resources.
         #[serde(default)]
         shrink: bool,
     },
-    /// Gives a member other addresses, at which it answers already. Every node asks for this
-    /// itself, when it is started with other addresses than the address book has for it.
+    /// Updates the addresses of a member that already listens on them. A node requests this itself
+    /// when it starts with new addresses.
     Move {
-        /// The member, as it is to be found from now on.
+        /// The member with its new addresses.
         node: NodeView,
     },
-    /// Gives the votes of the global group to the members that should have them.
+    /// Rebalances the voters of the global group across regions.
     Rebalance {},
 }
 
-/// How far a change of members is.
+/// The progress of a membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChangeAnswer {
-    /// It is done. Otherwise it goes on by itself; the same request tells how far it is.
+    /// True if the change is complete. Otherwise it continues automatically, and repeating the
+    /// request reports its progress.
     pub done: bool,
-    /// What it waits for, or what has come of it.
+    /// The current step or the result.
     pub progress: String,
 }
 
-/// Hands leadership over.
+/// Transfers leadership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferLeaderRequest {
-    /// Which group.
+    /// The group name.
     pub group: String,
-    /// To which voter; to the one that has most of the log when absent.
+    /// The new leader. Defaults to the most up-to-date voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
 }
 
-/// Who leads now.
+/// The result of a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TransferLeaderAnswer {
-    /// Which group.
+    /// The group name.
     pub group: String,
-    /// The node that leads it.
+    /// The current leader.
     pub leader: u64,
 }

@@ -64,6 +64,10 @@ extends! {
         /// Held: milliseconds since the grant, which is when the rate limits were charged.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub granted_ago_ms: (Option<u64>),
+        /// Waiting: the lease was granted and keeps its concurrency slots, but its grant was not
+        /// delivered in time, so it waits to be charged against the rate limits again.
+        #[serde(skip_serializing_if = "is_default")]
+        pub deferred: (bool),
         /// Waiting, in a list: the queue skips this lease while its client is disconnected.
         #[serde(skip_serializing_if = "is_default")]
         pub skipped: (bool),

@@ -1,4 +1,4 @@
-//! Every error that the API answers, in one enum, and the body that carries it (RFC 9457).
+//! Error codes, and the problem body that carries them (RFC 9457).
 
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
@@ -6,20 +6,20 @@ use utoipa::ToSchema;
 
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $variant:ident => $code:tt, $status:literal, $retryable:literal, $no_effect:literal, $title:literal;)*) => {
-        /// Why a call failed.
+        /// The machine-readable cause of an error.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
         pub enum ErrorCode {
             $($(#[$doc])* #[serde(rename = $code)] $variant,)*
-            /// A code of a later version. No server of this version answers it; its status says what it means.
+            /// A code that this enum does not list. See `Problem::code_name` and the HTTP status.
             #[serde(other, skip_serializing)]
             Unknown,
         }
 
         impl ErrorCode {
-            /// Every code that is known, in the order of their statuses.
+            /// Every listed code.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// The code as it stands in a body.
+            /// Returns the code as it appears in a body.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $code,)* Self::Unknown => "unknown" }
@@ -31,25 +31,26 @@ macro_rules! error_codes {
                 match self { $(Self::$variant => $status,)* Self::Unknown => 500 }
             }
 
-            /// True when the same request, with the same idempotency key, may succeed later or elsewhere.
+            /// Returns true if the same request, with the same idempotency key, may succeed later
+            /// or at another node.
             #[must_use]
             pub fn retryable(self) -> bool {
                 match self { $(Self::$variant => $retryable,)* Self::Unknown => true }
             }
 
-            /// True when the call certainly changed nothing.
+            /// Returns true if the request certainly had no effect.
             #[must_use]
             pub fn no_effect(self) -> bool {
                 match self { $(Self::$variant => $no_effect,)* Self::Unknown => false }
             }
 
-            /// A short text that is the same for every occurrence.
+            /// A short summary that is the same for every occurrence.
             #[must_use]
             pub fn title(self) -> &'static str {
                 match self { $(Self::$variant => $title,)* Self::Unknown => "An error of a later version" }
             }
 
-            /// The code that has this text.
+            /// Parses a code.
             #[must_use]
             pub fn parse(text: &str) -> Option<Self> {
                 match text { $($code => Some(Self::$variant),)* _ => None }
@@ -62,21 +63,21 @@ error_codes! {
     // variant => code, status, retryable, no effect, title;
     /// A header, parameter, field or body is malformed.
     BadRequest => "bad-request", 400, false, true, "Malformed request";
-    /// No API key, or one that is not known.
+    /// The API key is missing or invalid.
     Unauthenticated => "unauthenticated", 401, false, true, "Unknown API key";
-    /// The API key does not allow this.
+    /// The API key lacks the required scope.
     Forbidden => "forbidden", 403, false, true, "Not allowed for this API key";
     /// No resource has this name.
     ResourceNotFound => "resource-not-found", 404, false, true, "Resource not found";
-    /// No lease has this id, or it is forgotten.
+    /// The lease does not exist or was evicted.
     LeaseNotFound => "lease-not-found", 404, false, true, "Lease not found";
     /// No such path.
     NotFound => "not-found", 404, false, true, "Not found";
     /// The path exists, but not with this method.
     MethodNotAllowed => "method-not-allowed", 405, false, true, "Method not allowed";
-    /// The resource lives elsewhere, and cannot be moved.
+    /// The resource has a different placement, which cannot be changed.
     PlacementConflict => "placement-conflict", 409, false, true, "Resource in another place";
-    /// The lease is not held: it waits, was released, or was cancelled.
+    /// The lease is waiting or has ended.
     LeaseNotHeld => "lease-not-held", 409, false, true, "Lease not held";
     /// The lease has expired.
     LeaseExpired => "lease-expired", 410, false, true, "Lease expired";
@@ -84,35 +85,35 @@ error_codes! {
     LeaseEnded => "lease-ended", 410, false, true, "Lease ended";
     /// The resource was deleted while the lease waited.
     ResourceDeleted => "resource-deleted", 410, false, true, "Resource deleted";
-    /// The resource is not in the version that the change was made for.
+    /// `If-Match` or `If-None-Match` does not hold.
     VersionConflict => "version-conflict", 412, false, true, "Version conflict";
     /// The body is over 64 KiB.
     BodyTooLarge => "body-too-large", 413, false, true, "Body too large";
     /// The body is not JSON.
     UnsupportedMediaType => "unsupported-media-type", 415, false, true, "Unsupported media type";
-    /// The head of the request is over 16 KiB, or has more than 64 headers.
+    /// The request headers exceed 16 KiB or 64 fields.
     HeadTooLarge => "head-too-large", 431, false, true, "Head too large";
     /// The load is more than a limit can ever admit.
     LoadExceedsCapacity => "load-exceeds-capacity", 422, false, true, "Load exceeds capacity";
     /// The idempotency key was used with another body.
     IdempotencyConflict => "idempotency-conflict", 422, false, true, "Idempotency conflict";
-    /// The resource is invalid as a whole.
+    /// The resource definition is invalid.
     InvalidResource => "invalid-resource", 422, false, true, "Invalid resource";
-    /// The limits do not allow it now, and the call does not wait.
+    /// A limit is exhausted and `wait_ms` is 0.
     LimitExceeded => "limit-exceeded", 429, true, true, "Limit exceeded";
-    /// As many leases wait as may wait.
+    /// The queue has `max_waiting` leases.
     QueueFull => "queue-full", 429, true, true, "Queue full";
-    /// It was not its turn before its time to wait ran out. The same key gets the same answer: make a new one.
+    /// The lease was not granted within `wait_ms`. A retry needs a new idempotency key.
     WaitTimeout => "wait-timeout", 429, false, true, "Wait timed out";
-    /// There is more of something than there may be: leases, resources, connections.
+    /// A bound on leases, resources, requests or connections was reached.
     TooManyRequests => "too-many-requests", 429, true, true, "Too many requests";
-    /// The group has no leader that a quorum follows. Nothing happened: retry anywhere.
+    /// The group has no leader with a quorum. The request had no effect; retry at any node.
     NoQuorum => "no-quorum", 503, true, true, "No quorum";
-    /// The call may have had its effect, or not. Repeat it with the same idempotency key.
+    /// The request may or may not have taken effect. Retry with the same idempotency key.
     UnknownOutcome => "unknown-outcome", 503, true, false, "Unknown outcome";
-    /// The node is stopping. A place in the queue stays: repeat the call with the same idempotency key.
+    /// The node is stopping. A waiter keeps its position; retry with the same idempotency key.
     ShuttingDown => "shutting-down", 503, true, false, "Node stopping";
-    /// A member of the group runs a version that does not know this yet.
+    /// The request needs a feature level that some member of the group does not support yet.
     FeatureNotEnabled => "feature-not-enabled", 503, true, true, "Feature not enabled";
     /// The disk is nearly full: nothing new is granted.
     StorageFull => "storage-full", 507, true, true, "Storage full";
@@ -124,27 +125,27 @@ pub struct Problem {
     /// `/problems/` and the code.
     #[serde(rename = "type")]
     pub kind: String,
-    /// A short text that is the same for every occurrence.
+    /// A short summary that is the same for every occurrence.
     pub title: String,
     /// The HTTP status.
     pub status: u16,
-    /// What a program should look at.
+    /// The cause, for programs.
     pub code: ErrorCode,
-    /// What a person should read: what is wrong here, and what to do.
+    /// The cause and the remedy, for people.
     pub detail: String,
-    /// The resource it concerns.
+    /// The resource that the error concerns.
     #[serde(default)]
     pub resource: Option<String>,
-    /// The idempotency key of the call, its own or the one the server made up.
+    /// The idempotency key of the request, given by the client or generated by the server.
     #[serde(default)]
     pub request_id: Option<String>,
-    /// The limits that stand in the way; `queue` when only the queue does.
+    /// The exhausted limits, or `queue` if only earlier waiters are in the way.
     #[serde(default)]
     pub violated: Option<Vec<String>>,
-    /// When it may be worth to try again: an estimate.
+    /// The estimated delay before a retry can succeed, in milliseconds.
     #[serde(default)]
     pub retry_after_ms: Option<u64>,
-    /// The state that the lease is in.
+    /// The state of the lease.
     #[serde(default, deserialize_with = "crate::lenient::optional")]
     pub state: Option<crate::LeaseState>,
 }
@@ -175,7 +176,7 @@ impl Problem {
         }
     }
 
-    /// A problem with a text for this occurrence.
+    /// Builds a problem with a detail for this occurrence.
     #[must_use]
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self {
@@ -192,8 +193,8 @@ impl Problem {
         }
     }
 
-    /// True when the call certainly changed nothing. A code that is not known counts by its status:
-    /// a 4xx was refused.
+    /// Returns true if the request certainly had no effect. For an unknown code, that holds for any
+    /// 4xx status.
     #[must_use]
     pub fn no_effect(&self) -> bool {
         if self.code == ErrorCode::Unknown { self.status < 500 } else { self.code.no_effect() }

@@ -1,4 +1,4 @@
-//! Events: what happens, as it is told to whoever watches.
+//! The messages of an event stream.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -108,77 +108,77 @@ pub struct UnknownKind {
     known: &'static [&'static str],
 }
 
-/// Something that happened. It stands at one place in the log of its group.
+/// An event, identified by its position in the log of its group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Event {
-    /// What happened.
+    /// The kind of event.
     pub kind: EventKind,
-    /// The group in whose log it stands.
+    /// The group whose log contains the event.
     pub group: String,
-    /// The log entry that did it.
+    /// The log entry that caused the event.
     pub log_index: u64,
-    /// Its number among what the entry did, from 1.
+    /// Its position among the events of that entry, from 1.
     pub ordinal: u32,
-    /// About when, in milliseconds since 1970 by the clock of the node that tells it.
+    /// Approximate time in Unix milliseconds, by the clock of the reporting node.
     pub at_ms: u64,
     /// The resource; absent for `leader_changed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
-    /// The lease, if it is about one.
+    /// The lease id, for an event about a lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// The load of the lease or of the acquire, summed up over its dimensions.
+    /// The load of the lease or acquire, summed over its dimensions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<u64>,
-    /// Its priority.
+    /// The priority of the lease or acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// Of `granted`: the fencing token.
+    /// `granted`: the fencing token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
-    /// Of `granted`: how long it waited in the queue, in milliseconds.
+    /// `granted`: milliseconds spent in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
-    /// Of `rejected`: why.
+    /// `rejected`: the error code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<ErrorCode>,
-    /// Of `limit_changed`: the version of the resource from now on.
+    /// `limit_changed`: the new version of the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// Of `leader_changed`: the node that leads.
+    /// `leader_changed`: the new leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
-    /// Of `leader_changed`: its term.
+    /// `leader_changed`: the new term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// Leases in the queue of the resource once it has happened; absent when it is deleted.
+    /// Waiting leases after the event. Absent once the resource is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_depth: Option<u64>,
-    /// Leases held once it has happened.
+    /// Held leases after the event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<u64>,
 }
 
-/// The first message of a stream of events: what it begins with.
+/// The first message of a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventsReady {
-    /// For each group the log index after which its events follow.
+    /// For each group, the log index after which its events follow.
     pub at: BTreeMap<String, u64>,
 }
 
-/// What was asked for is not known any more: the stream goes on with what is.
+/// Reports that the requested position is no longer retained. The stream continues after the gap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventsGap {
     /// The group.
     pub group: String,
-    /// The log index from which on its events follow.
+    /// The first log index whose events follow.
     pub first_index: u64,
 }
 
-/// The reader was too slow, and the stream ends.
+/// Reports that the client read too slowly. The stream ends.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventsLagged {
-    /// The group of which it has missed something.
+    /// The group whose events were missed.
     pub group: String,
 }
 

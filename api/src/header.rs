@@ -1,14 +1,14 @@
-//! The names of headers that are RateQueue's own, and those of HTTP that the contract leans on.
+//! Names of the headers that the API uses.
 
-/// Repeating a request with the same key and body repeats its answer.
+/// Makes a request safe to retry: the same key and body return the same result.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The log index at which a write took effect.
 pub const LOG_INDEX: &str = "ratequeue-log-index";
-/// The id of the node that answered.
+/// The id of the node that served the request.
 pub const SERVED_BY: &str = "ratequeue-served-by";
-/// The URL of the node that leads the group, when it is known: the shortest way for the next call.
+/// The URL of the group's leader, if known. Sending the next request there saves a hop.
 pub const LEADER: &str = "ratequeue-leader";
-/// The limits of a resource, as the IETF's RateLimit header fields say them.
+/// The limits of a resource, in the format of the IETF RateLimit header fields.
 pub const RATE_LIMIT_POLICY: &str = "ratelimit-policy";
-/// What is left of them.
+/// The remaining quota of each limit.
 pub const RATE_LIMIT: &str = "ratelimit";

@@ -1,4 +1,4 @@
-//! API keys: who may do what.
+//! API keys and their scopes.
 
 use ratequeue_limiter::caps::{DURATION_MS_MAX, KEY_REQUESTS_PER_S_MAX};
 use serde::{Deserialize, Serialize};
@@ -8,25 +8,25 @@ use crate::caps::{KEY_LIFETIME_MS_MAX, KEY_LIFETIME_MS_MIN, KEY_OVERLAP_MS_DEFAU
 use crate::number::{bounded, optional};
 use crate::secret::Secret;
 
-/// What a scope allows.
+/// The action that a scope allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyAction {
-    /// To acquire, and to release and extend what was acquired with the key.
+    /// Acquire leases, and read, extend and release the key's own leases.
     Acquire,
-    /// To see resources, leases and what happens.
+    /// Read resources, leases, statistics and events.
     Read,
-    /// To create, change and delete resources, and to end the leases of others.
+    /// Create, change, pause and delete resources, and end the leases of other keys.
     Resources,
-    /// To change the cluster and its API keys.
+    /// Administer the cluster and its API keys.
     Cluster,
 }
 
 impl KeyAction {
-    /// All of them.
+    /// Every action.
     pub const ALL: [Self; 4] = [Self::Acquire, Self::Read, Self::Resources, Self::Cluster];
 
-    /// Its name.
+    /// Returns the name that the API uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -42,15 +42,15 @@ impl KeyAction {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct KeyScope {
-    /// What is allowed.
+    /// The allowed action.
     pub action: KeyAction,
-    /// On resources with these names; `*` stands for any number of characters. All when absent.
+    /// Resource name patterns, in which `*` matches any characters. Defaults to all resources.
     #[serde(default = "all")]
     pub resources: Vec<String>,
 }
 
 impl KeyScope {
-    /// An action on all resources.
+    /// Builds a scope for an action on all resources.
     #[must_use]
     pub fn on_all(action: KeyAction) -> Self {
         Self { action, resources: all() }
@@ -61,15 +61,15 @@ fn all() -> Vec<String> {
     vec!["*".to_owned()]
 }
 
-/// Asks for a new API key.
+/// Creates an API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateKeyRequest {
-    /// What people call it: 1 to 128 characters.
+    /// A display name of 1 to 128 characters.
     pub name: String,
-    /// What it allows, and nothing else: 1 to 16 scopes.
+    /// 1 to 16 scopes. The key allows nothing else.
     pub scopes: Vec<KeyScope>,
-    /// How long it lives, in milliseconds: for ever when absent.
+    /// Lifetime in milliseconds. By default the key never expires.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -77,7 +77,7 @@ pub struct CreateKeyRequest {
     )]
     #[schema(minimum = 1000, maximum = 315576000000u64)]
     pub expires_in_ms: Option<u64>,
-    /// Calls a second that each node takes with it; as many as come when absent.
+    /// Requests per second that each node accepts with this key. Unlimited by default.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -87,11 +87,11 @@ pub struct CreateKeyRequest {
     pub requests_per_s: Option<u64>,
 }
 
-/// Asks for a new secret of an API key.
+/// Rotates the secret of an API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RotateKeyRequest {
-    /// How long the present secret counts beside the new one, in milliseconds: an hour when absent.
+    /// Milliseconds for which the current secret stays valid. Defaults to one hour.
     #[serde(deserialize_with = "bounded::<_, 0, DURATION_MS_MAX>")]
     #[schema(minimum = 0, maximum = 2678400000u64)]
     pub overlap_ms: u64,
@@ -103,36 +103,36 @@ impl Default for RotateKeyRequest {
     }
 }
 
-/// An API key, without its secret. Times are in milliseconds since 1970.
+/// An API key without its secret. Times are Unix milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyView {
-    /// Its id: the part of the key that is no secret.
+    /// The id, which is the public part of the key.
     pub id: String,
-    /// What people call it.
+    /// The display name.
     pub name: String,
-    /// What it allows.
+    /// The scopes.
     #[serde(deserialize_with = "crate::lenient::list")]
     pub scopes: Vec<KeyScope>,
-    /// Calls a second that each node takes with it.
+    /// Requests per second that each node accepts with this key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests_per_s: Option<u64>,
-    /// When it was made.
+    /// The creation time.
     pub created_at_ms: u64,
-    /// When it ends; absent when it does not.
+    /// The expiry time. Absent if the key never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
-    /// Until when the secret before the last rotation counts too.
+    /// The time until which the previous secret stays valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_until_ms: Option<u64>,
 }
 
-/// An API key with its secret, which is told this once.
+/// An API key with its secret, which is returned only once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewKey {
-    /// The key, as calls carry it.
+    /// The full key, for the `Authorization` header.
     #[schema(value_type = String)]
     pub key: Secret,
-    /// All else of it.
+    /// The other fields.
     #[serde(flatten)]
     pub view: KeyView,
 }

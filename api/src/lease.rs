@@ -1,4 +1,4 @@
-//! Acquire, wait, release, extend.
+//! Request and response bodies for leases.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,35 +17,35 @@ use crate::lenient;
 use crate::number::{bounded, optional};
 use crate::object::unique;
 
-/// Asks for a lease. An empty body asks for a load of 1 without waiting.
+/// Requests a lease. An empty body requests a load of 1 without waiting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AcquireRequest {
-    /// How much it weighs: 1 when absent.
+    /// The load. Defaults to 1.
     pub load: Load,
-    /// How long to wait in the queue, in milliseconds; 0 is not at all. At most the resource's
-    /// `max_wait_ms` counts.
+    /// Maximum wait in the queue, in milliseconds, capped at the resource's `max_wait_ms`. Defaults
+    /// to 0, which does not wait.
     #[serde(deserialize_with = "bounded::<_, 0, DURATION_MS_MAX>")]
     #[schema(minimum = 0, maximum = 2678400000u64)]
     pub wait_ms: u64,
-    /// How long the server holds this call open while the lease waits, in milliseconds: 20000 when
-    /// absent.
+    /// Maximum time that this request stays open while the lease waits, in milliseconds. Defaults
+    /// to 20000.
     #[serde(deserialize_with = "bounded::<_, 0, HOLD_MS_MAX>")]
     #[schema(minimum = 0, maximum = 30000)]
     pub hold_ms: u64,
-    /// 0 (first) to 9 (last).
+    /// 0 (first) to 9 (last). Defaults to 5.
     #[serde(deserialize_with = "bounded::<_, 0, { PRIORITY_MAX as u64 }>")]
     #[schema(minimum = 0, maximum = 9)]
     pub priority: u64,
-    /// Time to live once held, in milliseconds; the resource's default when absent, lowered to its
-    /// maximum.
+    /// Time to live once held, in milliseconds, capped at the resource's `max_ttl_ms`. Defaults to
+    /// its `default_ttl_ms`.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "optional::<_, 1, DURATION_MS_MAX>"
     )]
     #[schema(minimum = 1, maximum = 2678400000u64)]
     pub ttl_ms: Option<u64>,
-    /// Strings to see again with the lease: at most 16 pairs and 1 KiB.
+    /// Strings that are returned with the lease: at most 16 pairs and 1 KiB.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "metadata")]
     pub metadata: BTreeMap<String, String>,
 }
@@ -77,11 +77,11 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(
     }
 }
 
-/// How much an acquire weighs: a whole number from 0 to 2^53, or one for each dimension.
+/// The weight of an acquire: an integer from 0 to 2^53, or one for each dimension.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Load {
-    /// One number.
+    /// A scalar load.
     One(u64),
     /// A number for each dimension; their sum is the scalar load.
     Map(BTreeMap<String, u64>),
@@ -140,20 +140,21 @@ impl<'de> Visitor<'de> for LoadVisitor {
     }
 }
 
-/// Gives a lease back. An empty body leaves its charge as it is.
+/// Releases a lease. An empty body keeps its charge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ReleaseRequest {
-    /// What was really used. Less than charged is given back, more is charged as debt.
+    /// The actual usage. The unused part of the charge is refunded, and any excess is debited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub used: Option<Load>,
 }
 
-/// Gives a held lease a new deadline.
+/// Sets a new deadline for a held lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ExtendRequest {
-    /// From now, in milliseconds; the resource's default when absent, lowered to its maximum.
+    /// Time to live from now, in milliseconds, capped at the resource's `max_ttl_ms`. Defaults to
+    /// its `default_ttl_ms`.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "optional::<_, 1, DURATION_MS_MAX>"
@@ -162,7 +163,7 @@ pub struct ExtendRequest {
     pub ttl_ms: Option<u64>,
 }
 
-/// Where in its life a lease is.
+/// The state of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LeaseState {
@@ -170,17 +171,17 @@ pub enum LeaseState {
     Waiting,
     /// Granted, and not past its deadline.
     Held,
-    /// Given back by its holder.
+    /// Released by its holder.
     Released,
-    /// Not given back before its deadline.
+    /// Not released before its deadline.
     Expired,
-    /// Given up while it waited.
+    /// Cancelled while waiting.
     Cancelled,
-    /// Not granted within its time to wait.
+    /// Not granted within its `wait_ms`.
     TimedOut,
-    /// Ended by the server while it waited.
+    /// Ended by the server while waiting.
     Rejected,
-    /// Granted while its caller was away, and not claimed in time.
+    /// Granted but never delivered to its client. Its charges were refunded.
     Lapsed,
 }
 
@@ -189,69 +190,68 @@ impl lenient::Fallback for LeaseState {
     const FALLBACK: Self = Self::Rejected;
 }
 
-/// A lease. Which fields it has depends on its state.
+/// A lease. Its state determines which fields are present.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lease {
-    /// Its id, the same for its whole life.
+    /// The lease id, which never changes.
     pub id: String,
-    /// Its resource.
+    /// The resource name.
     pub resource: String,
-    /// Where in its life it is.
+    /// The state of the lease.
     #[serde(deserialize_with = "lenient::variant")]
     pub state: LeaseState,
-    /// Held, or ended after it was held: higher than that of every earlier grant of the resource.
+    /// Once granted: a number higher than that of every earlier grant of the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
-    /// Held: what each limit was charged, without zeros.
+    /// Held: the charge on each limit, omitting zeros.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub charged: Option<BTreeMap<String, u64>>,
-    /// Held: until it expires, in milliseconds.
+    /// Held: milliseconds until the lease expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in_ms: Option<u64>,
-    /// Held: how long it waited in the queue, in milliseconds. Waiting: in a list, how long it has
-    /// waited so far.
+    /// Held, or waiting in a list: milliseconds spent in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
-    /// Held: in a list, how long ago it was granted, in milliseconds.
+    /// Held, in a list: milliseconds since the grant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_ms: Option<u64>,
-    /// Held: the log index at which it was granted.
+    /// Held: the log index of the grant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_index: Option<u64>,
-    /// Waiting: its place in the queue, from 1.
+    /// Waiting: the position in the queue, from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<u64>,
-    /// Waiting: the loads of the leases before it, summed up.
+    /// Waiting: the total load of the leases ahead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_ahead: Option<u64>,
-    /// Waiting: when its turn may come, in milliseconds: an estimate.
+    /// Waiting: the estimated time until the grant, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// Ended: the log index at which it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_index: Option<u64>,
-    /// In a view of the lease: what was asked for.
+    /// The requested load. Absent in the response to an acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Load>,
-    /// In a view of the lease: 0 (first) to 9 (last).
+    /// 0 (first) to 9 (last). Absent in the response to an acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u64>,
-    /// In a view of the lease: the strings that came with the acquire.
+    /// The metadata of the acquire. Absent in the response to an acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<BTreeMap<String, String>>,
 }
 
-/// The answer to a release.
+/// The response to a release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Released {
-    /// Which lease.
+    /// The lease id.
     pub id: String,
     /// `released`, or `cancelled` when it was still in the queue.
     #[serde(deserialize_with = "lenient::variant")]
     pub state: LeaseState,
-    /// Given back to each limit, without zeros.
+    /// The units refunded to each limit, omitting zeros.
     pub refunded: BTreeMap<String, u64>,
-    /// Charged on top to each limit, without zeros.
+    /// The units debited from each limit in addition to the charge, omitting zeros.
     pub debited: BTreeMap<String, u64>,
 }
 

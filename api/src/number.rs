@@ -1,11 +1,11 @@
-//! Numbers with bounds, read strictly: no fractions, no strings, and an error that says what is
-//! allowed.
+//! Deserializers for bounded integers. They reject fractions and strings, and their errors name the
+//! allowed range.
 
 use std::fmt;
 
 use serde::de::{Deserializer, Error, Visitor};
 
-/// Reads a whole number from `MIN` to `MAX`.
+/// Reads an integer from `MIN` to `MAX`.
 pub(crate) fn bounded<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
     d: D,
 ) -> Result<u64, D::Error> {
@@ -19,7 +19,7 @@ pub(crate) fn set<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
     bounded::<D, MIN, MAX>(d).map(Some)
 }
 
-/// Reads such a number, or `null` for none.
+/// Reads an integer from `MIN` to `MAX`, or `null`.
 pub(crate) fn optional<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
     d: D,
 ) -> Result<Option<u64>, D::Error> {
@@ -45,7 +45,7 @@ pub(crate) fn optional<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64
     d.deserialize_option(Maybe::<MIN, MAX>)
 }
 
-/// Reads a field of a merge patch: present with a number, or with `null`.
+/// Reads a field of a merge patch, which is an integer or `null` when present.
 pub(crate) fn patched<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
     d: D,
 ) -> Result<Option<Option<u64>>, D::Error> {
@@ -61,7 +61,7 @@ impl<const MIN: u64, const MAX: u64> Visitor<'_> for Bounded<MIN, MAX> {
         write!(f, "a whole number from {MIN} to {MAX}")
     }
 
-    // The only integers that TOML knows.
+    // TOML has only signed integers.
     fn visit_i64<E: Error>(self, n: i64) -> Result<u64, E> {
         match u64::try_from(n) {
             Ok(n) => self.visit_u64(n),

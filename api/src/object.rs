@@ -1,5 +1,5 @@
-//! JSON objects, read strictly: serde alone would also take an array, as the fields in their order,
-//! and of values with the same name the last one.
+//! Strict deserializers for JSON objects. By default serde also accepts an array of the fields in
+//! order, and keeps only the last of duplicate keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
-/// A value that is an object on the wire, and nothing else.
+/// A value that must be a JSON object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Object<T>(pub T);
 
@@ -36,7 +36,7 @@ pub(crate) fn object<'de, D: Deserializer<'de>, T: Deserialize<'de>>(d: D) -> Re
     Object::deserialize(d).map(|Object(value)| value)
 }
 
-/// Reads a field of a merge patch: present with an object, or with `null`.
+/// Reads a field of a merge patch, which is an object or `null` when present.
 pub(crate) fn patched<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d: D,
 ) -> Result<Option<Option<T>>, D::Error> {
@@ -44,11 +44,10 @@ pub(crate) fn patched<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     Ok(Some(value.map(|Object(value)| value)))
 }
 
-/// Reads values by name. A name that is there twice is an error, since one of its values would be
-/// ignored.
+/// Reads a map.
 ///
 /// # Errors
-/// What the format or a value says, or which name is there twice.
+/// A key is duplicated, which would silently discard a value, or a value is invalid.
 pub fn unique<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d: D,
 ) -> Result<BTreeMap<String, T>, D::Error> {
@@ -75,7 +74,7 @@ pub fn unique<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d.deserialize_map(Values(PhantomData))
 }
 
-/// Reads objects by name.
+/// Reads a map of objects.
 pub(crate) fn map<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d: D,
 ) -> Result<BTreeMap<String, T>, D::Error> {
@@ -83,7 +82,7 @@ pub(crate) fn map<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     Ok(map.into_iter().map(|(name, Object(value))| (name, value)).collect())
 }
 
-/// Reads objects by name, or `null` in the place of one.
+/// Reads a map whose values are objects or `null`.
 pub(crate) fn patched_map<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d: D,
 ) -> Result<BTreeMap<String, Option<T>>, D::Error> {

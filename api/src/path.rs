@@ -1,11 +1,11 @@
-//! Names in paths and queries.
+//! Percent-encoding of names in paths and queries.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// What is encoded: all but what RFC 3986 calls unreserved.
+/// Every character that RFC 3986 does not list as unreserved.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A name as one segment of a path, or one value of a query: `azure%2Fgpt-4.1` for `azure/gpt-4.1`.
+/// Encodes a name as a path segment or query value: `azure/gpt-4.1` becomes `azure%2Fgpt-4.1`.
 #[must_use]
 pub fn segment(name: &str) -> String {
     utf8_percent_encode(name, RESERVED).to_string()

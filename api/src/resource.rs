@@ -1,4 +1,4 @@
-//! What a resource is, and how it is changed.
+//! Resources as in version 0.1, and the types that [`crate::config`] shares with it.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +10,22 @@ use utoipa::ToSchema;
 use crate::number::{bounded, optional, patched};
 use crate::{lenient, object};
 
-/// A resource as its user writes it.
+/// The definition of a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Resource {
-    /// The region it lives in, or `global`. The region of the node that is asked when absent.
-    /// Cannot be changed.
+    /// The region that owns the resource, or `global`. Defaults to the region of the node that
+    /// receives the request. Cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<String>,
     /// 1 to 16 limits by name: `[a-z][a-z0-9_]{0,31}`. `one`, `load`, `line` and `queue` are
     /// reserved.
     #[serde(deserialize_with = "object::map")]
     pub limits: BTreeMap<String, Limit>,
-    /// The bounds of its queue.
+    /// Queue settings.
     #[serde(default, deserialize_with = "object::object")]
     pub queue: Queue,
-    /// The times of its leases.
+    /// Lease settings.
     #[serde(default, deserialize_with = "object::object")]
     pub lease: LeaseTimes,
 }
@@ -34,16 +34,16 @@ pub struct Resource {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Limit {
-    /// What is limited.
+    /// The kind of limit.
     pub kind: Kind,
-    /// How a rate is counted: `sliding_window` when absent. For rates only.
+    /// Rate limits only. Defaults to `sliding_window`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub algorithm: Option<Algorithm>,
-    /// Units in a window, or held at once.
+    /// Units per window, or units held at once.
     #[serde(deserialize_with = "bounded::<_, 1, LOAD_MAX>")]
     #[schema(minimum = 1, maximum = 9007199254740992u64)]
     pub quota: u64,
-    /// Milliseconds, at most 31 days. Required for rates, and for rates only.
+    /// Rate limits only, and required for them: the window in milliseconds, at most 31 days.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -51,8 +51,7 @@ pub struct Limit {
     )]
     #[schema(minimum = 1, maximum = 2678400000u64)]
     pub window_ms: Option<u64>,
-    /// Units that a full token bucket holds; follows the quota when absent. For token buckets
-    /// only.
+    /// Token buckets only: the size of the bucket. Defaults to the quota.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -60,26 +59,26 @@ pub struct Limit {
     )]
     #[schema(minimum = 1, maximum = 9007199254740992u64)]
     pub burst: Option<u64>,
-    /// What an acquire costs: `one`, `load`, or the name of a dimension. `load` for rates and
-    /// `one` for concurrency when absent.
+    /// The cost of an acquire: `one`, `load`, or the name of a dimension. Defaults to `load` for a
+    /// rate limit and `one` for a concurrency limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<String>,
-    /// Which corrections a release with `used` makes: `both` when absent. For rates only.
+    /// Rate limits only: the corrections that `used` may make. Defaults to `both`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub true_up: Option<TrueUp>,
 }
 
-/// What a limit limits.
+/// The kind of a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// Admissions over time.
+    /// Limits the cost granted per window.
     Rate,
-    /// Cost held at once.
+    /// Limits the cost held at once.
     Concurrency,
 }
 
-/// How a rate is counted.
+/// The algorithm of a rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Algorithm {
@@ -89,32 +88,32 @@ pub enum Algorithm {
     TokenBucket,
 }
 
-/// Which corrections a release with `used` makes.
+/// The corrections that `used` may make to a charge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TrueUp {
-    /// Less than charged is given back, more is charged as debt.
+    /// Refunds the unused part and debits any excess.
     Both,
-    /// Only more is charged.
+    /// Debits any excess and never refunds.
     DebitOnly,
-    /// The charge stands.
+    /// Keeps the charge.
     None,
 }
 
-/// The bounds of a queue.
+/// Queue settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Queue {
-    /// Leases that may wait at once.
+    /// Maximum number of waiting leases.
     #[serde(deserialize_with = "bounded::<_, 0, { MAX_WAITING_MAX as u64 }>")]
     #[schema(minimum = 0, maximum = 1000000)]
     pub max_waiting: u64,
-    /// Longest wait in milliseconds.
+    /// Maximum wait in milliseconds.
     #[serde(deserialize_with = "bounded::<_, 0, DURATION_MS_MAX>")]
     #[schema(minimum = 0, maximum = 2678400000u64)]
     pub max_wait_ms: u64,
-    /// Within this time a lease that was granted while its caller was away must be claimed, in
-    /// milliseconds; with 0 it is passed over while its caller is away.
+    /// Milliseconds that a disconnected client has to claim its grant. With 0, the queue skips a
+    /// waiter while its client is disconnected.
     #[serde(deserialize_with = "bounded::<_, 0, CLAIM_MS_MAX>")]
     #[schema(minimum = 0, maximum = 60000)]
     pub claim_ms: u64,
@@ -131,15 +130,15 @@ impl Default for Queue {
     }
 }
 
-/// The times of the leases of a resource.
+/// Lease settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LeaseTimes {
-    /// Time to live of a lease that asks for none, in milliseconds.
+    /// Time to live of a lease without `ttl_ms`, in milliseconds.
     #[serde(deserialize_with = "bounded::<_, 1, DURATION_MS_MAX>")]
     #[schema(minimum = 1, maximum = 2678400000u64)]
     pub default_ttl_ms: u64,
-    /// Longest time to live, in milliseconds.
+    /// Maximum time to live in milliseconds.
     #[serde(deserialize_with = "bounded::<_, 1, DURATION_MS_MAX>")]
     #[schema(minimum = 1, maximum = 2678400000u64)]
     pub max_ttl_ms: u64,
@@ -152,52 +151,52 @@ impl Default for LeaseTimes {
     }
 }
 
-/// A resource as the server shows it.
+/// A resource, with all defaults filled in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ResourceView {
-    /// Its name.
+    /// The resource name.
     pub name: String,
-    /// Where it lives.
+    /// The region that owns the resource, or `global`.
     pub placement: String,
     /// Limits by name. A limit with a kind, algorithm or true-up that this version does not know
     /// is omitted.
     #[serde(deserialize_with = "lenient::map")]
     pub limits: BTreeMap<String, Limit>,
-    /// The bounds of its queue.
+    /// Queue settings.
     #[serde(deserialize_with = "lenient::object")]
     pub queue: Queue,
-    /// The times of its leases.
+    /// Lease settings.
     #[serde(deserialize_with = "lenient::object")]
     pub lease: LeaseTimes,
-    /// 1, 2, ... in the order of its changes.
+    /// Starts at 1 and increases with every change of the definition.
     pub version: u64,
-    /// The log index from which this version is in effect.
+    /// The log index at which this version took effect.
     pub effective_index: u64,
 }
 
-/// A change of a resource: a JSON merge patch (RFC 7396). What is absent stays, `null` goes back to
-/// its default, and a limit that is `null` is removed.
+/// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the
+/// default, and a `null` limit is removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ResourcePatch {
-    /// Cannot be changed; naming the placement it has is allowed.
+    /// Must equal the current placement, which cannot be changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<String>,
-    /// Limits to change, make, or remove with `null`.
+    /// Limits to change, add, or remove with `null`.
     #[serde(deserialize_with = "object::patched_map")]
     #[schema(value_type = BTreeMap<String, LimitPatch>)]
     pub limits: BTreeMap<String, Option<LimitPatch>>,
-    /// The bounds of its queue.
+    /// Queue settings.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
     #[schema(value_type = Option<QueuePatch>)]
     pub queue: Option<Option<QueuePatch>>,
-    /// The times of its leases.
+    /// Lease settings.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
     #[schema(value_type = Option<LeaseTimesPatch>)]
     pub lease: Option<Option<LeaseTimesPatch>>,
 }
 
-/// A change of one limit.
+/// A merge patch of one limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitPatch {
@@ -240,25 +239,25 @@ pub struct LimitPatch {
     pub true_up: Option<Option<TrueUp>>,
 }
 
-/// A change of a queue's bounds.
+/// A merge patch of the queue settings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct QueuePatch {
-    /// As in the queue.
+    /// As in the queue settings.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "patched::<_, 0, { MAX_WAITING_MAX as u64 }>"
     )]
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 1000000)]
     pub max_waiting: Option<Option<u64>>,
-    /// As in the queue.
+    /// As in the queue settings.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "patched::<_, 0, DURATION_MS_MAX>"
     )]
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 2678400000u64)]
     pub max_wait_ms: Option<Option<u64>>,
-    /// As in the queue.
+    /// As in the queue settings.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "patched::<_, 0, CLAIM_MS_MAX>"
@@ -267,18 +266,18 @@ pub struct QueuePatch {
     pub claim_ms: Option<Option<u64>>,
 }
 
-/// A change of the leases' times.
+/// A merge patch of the lease settings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct LeaseTimesPatch {
-    /// As in the lease times.
+    /// As in the lease settings.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "patched::<_, 1, DURATION_MS_MAX>"
     )]
     #[schema(value_type = Option<u64>, minimum = 1, maximum = 2678400000u64)]
     pub default_ttl_ms: Option<Option<u64>>,
-    /// As in the lease times.
+    /// As in the lease settings.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "patched::<_, 1, DURATION_MS_MAX>"
@@ -287,7 +286,7 @@ pub struct LeaseTimesPatch {
     pub max_ttl_ms: Option<Option<u64>>,
 }
 
-/// Tells a field that is `null` from one that is absent.
+/// Distinguishes a `null` field from an absent one.
 pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     d: D,
 ) -> Result<Option<Option<T>>, D::Error> {
@@ -299,9 +298,9 @@ pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 pub struct List<T> {
     /// The items of this page.
     pub items: Vec<T>,
-    /// What to pass as `cursor` for the next page; `null` on the last one.
+    /// The `cursor` for the next page, or `null` on the last page.
     pub next_cursor: Option<String>,
-    /// Regions that could not be asked, so that their items are missing. Absent when all could.
+    /// Regions that did not respond, whose items are missing. Absent when all responded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Secrets: texts that cannot print themselves.
+//! A string type that cannot be printed by accident.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -7,19 +7,19 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A secret text, like an API key. It prints as `***`; who needs the text asks for it by name.
+/// A secret such as an API key. Its `Debug` output is `***`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Takes a text.
+    /// Wraps a secret.
     #[must_use]
     pub fn new(text: String) -> Self {
         Self(text)
     }
 
-    /// The text itself.
+    /// Returns the secret.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0

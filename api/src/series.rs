@@ -1,4 +1,4 @@
-//! How resources stood and what they did, over time.
+//! Time series of the state and activity of resources.
 
 use std::collections::BTreeMap;
 
@@ -7,33 +7,31 @@ use utoipa::ToSchema;
 
 use crate::watch::QueueHead;
 
-/// Series over one range of time: all have as many buckets, oldest first.
+/// Time series over one range. Every series has the same number of buckets, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct StatsSeries {
-    /// Milliseconds of a bucket.
+    /// Length of a bucket in milliseconds.
     pub step_ms: u64,
-    /// When the last bucket ended, in milliseconds since 1970 by the clock of the asked node as it
-    /// was at its start.
+    /// End of the last bucket in Unix milliseconds, based on the node's clock at its start.
     pub end_ms: u64,
-    /// Since when the asked node knows; buckets before are `null`.
+    /// Start of the node's history in Unix milliseconds. Earlier buckets are `null`.
     pub since_ms: u64,
-    /// For each group the log entry that the asked node had applied.
+    /// The node's applied log index for each group.
     pub index: BTreeMap<String, u64>,
-    /// By resource.
+    /// Series by resource name.
     pub resources: BTreeMap<String, ResourceSeries>,
-    /// Of all resources of these groups together: what they did, and how many wait for those that
-    /// are followed, and hold them.
+    /// The sum over all resources of these groups. `queue_depth` and `held` cover only the
+    /// resources that have their own series.
     pub total: ResourceSeries,
-    /// Of the resources that are asked for by name: the first in the queue now, and what it waits
-    /// for. Those for which nobody waits are left out.
+    /// The first waiter of each resource that was requested by name and has one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub heads: BTreeMap<String, QueueHead>,
 }
 
-/// The series of a resource. A bucket of which nothing is known is `null`.
+/// The time series of a resource. A bucket without data is `null`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ResourceSeries {
-    /// The group that decides the resource.
+    /// The group that owns the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
     /// Leases in the queue at the end of each bucket.
@@ -44,16 +42,16 @@ pub struct ResourceSeries {
     pub granted: Vec<Option<u32>>,
     /// Leases released.
     pub released: Vec<Option<u32>>,
-    /// Acquires refused, timed out or rejected.
+    /// Acquires that were rejected or timed out.
     pub rejected: Vec<Option<u32>>,
     /// Leases expired.
     pub expired: Vec<Option<u32>>,
-    /// Half of those granted in a bucket waited at most so many milliseconds.
+    /// Median wait of the leases granted in each bucket, in milliseconds.
     pub wait_p50_ms: Vec<Option<u32>>,
-    /// 99 of 100 waited at most so many.
+    /// 99th percentile of the same waits.
     pub wait_p99_ms: Vec<Option<u32>>,
-    /// For each limit what was in use at the end of each bucket, as a part of the most that it
-    /// admits at once, in thousandths rounded up.
+    /// For each limit, the fraction of its capacity in use at the end of each bucket, rounded up to
+    /// thousandths.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub utilization: BTreeMap<String, Vec<Option<f64>>>,
 }

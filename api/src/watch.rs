@@ -1,4 +1,4 @@
-//! Stats.
+//! The current statistics of a resource.
 
 use std::collections::BTreeMap;
 
@@ -7,84 +7,84 @@ use utoipa::ToSchema;
 
 use crate::lease::Load;
 
-/// How a resource stands, and what it did in the last 10 s.
+/// The current state of a resource and its activity in the last 10 s.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ResourceStats {
     /// Leases in the queue.
     pub queue_depth: u64,
-    /// Their loads, summed up.
+    /// Their total load.
     pub queue_load: u64,
-    /// How long the oldest of them has waited, in milliseconds.
+    /// The wait of the oldest waiter so far, in milliseconds.
     pub oldest_wait_ms: u64,
     /// Leases held.
     pub held: u64,
-    /// Each limit by name.
+    /// Usage by limit name.
     pub limits: BTreeMap<String, LimitStats>,
-    /// The first in the queue, and what it waits for; `null` when nobody waits.
+    /// The first waiter, or `null` if the queue is empty.
     #[serde(default)]
     pub head: Option<QueueHead>,
-    /// Over the last 10 s.
+    /// Rates over the last 10 s.
     pub throughput: Throughput,
-    /// How long those granted in the last 10 s waited, in milliseconds; `null` when none was.
+    /// Waits of the leases granted in the last 10 s, in milliseconds, or `null` if there were none.
     pub wait_ms: Option<Percentiles>,
 }
 
-/// How one limit stands.
+/// The usage of one limit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct LimitStats {
-    /// Its quota.
+    /// The quota.
     pub quota: u64,
-    /// The most it admits at once: the burst of a token bucket, otherwise the quota.
+    /// The burst of a token bucket, otherwise the quota.
     #[serde(default)]
     pub capacity: u64,
-    /// In use, rounded up.
+    /// Units in use, rounded up.
     pub used: u64,
-    /// Free, rounded down.
+    /// Units free, rounded down.
     pub remaining: u64,
-    /// `used` as a part of the most it admits at once; above 1 while more is owed.
+    /// `used` divided by `capacity`. Above 1 while the limit is in debt.
     pub utilization: f64,
 }
 
-/// The first in a queue, and what it waits for.
+/// The first waiter of a queue, and the limits that block it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QueueHead {
-    /// The lease.
+    /// The lease id.
     pub id: String,
     /// Its load.
     pub load: Load,
     /// Its priority.
     pub priority: u8,
-    /// How long it has waited, in milliseconds.
+    /// Its wait so far, in milliseconds.
     pub waited_ms: u64,
-    /// The limits that it does not fit under now.
+    /// The limits that block it now.
     pub violated: Vec<String>,
-    /// What it needs of each limit; zeros are left out.
+    /// The units that it needs of each limit, omitting zeros.
     pub needs: BTreeMap<String, u64>,
-    /// When it fits if nothing else happens, in milliseconds; `null` when only a release makes it
-    /// fit.
+    /// Milliseconds until it fits if nothing else changes, or `null` if it must wait for a release
+    /// or a resume.
     pub fits_in_ms: Option<u64>,
-    /// Only a release makes it fit.
+    /// True if `fits_in_ms` is `null`.
     pub fits_at_release: bool,
 }
 
-/// What happened, as rates.
+/// Rates per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Throughput {
     /// Leases granted.
     pub granted_per_s: f64,
     /// Leases released.
     pub released_per_s: f64,
-    /// Acquires refused, timed out or rejected.
+    /// Acquires that were rejected or timed out.
     pub rejected_per_s: f64,
 }
 
-/// Percentiles of a time in milliseconds.
+/// Percentiles of a duration in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Percentiles {
-    /// Half are at most this.
+    /// The median.
     pub p50: u64,
-    /// Nine tenths are at most this.
+    /// The 90th percentile.
     pub p90: u64,
-    /// 99 of 100 are at most this.
+    /// The 99th percentile.
     pub p99: u64,
 }

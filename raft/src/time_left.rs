@@ -1,29 +1,18 @@
-//! How much time a holder has left, as of the moment at which it is told.
+//! Keeps the time left and the age of a grant accurate until its response is sent.
 //!
-//! A lease is shown as of the log time of its entry. What passes until the answer leaves this node
-//! is taken off by its clock, which no other node's is behind; what passes on the way from the
-//! leader to another node is taken off there.
+//! The limiter describes a lease as of the log time of its entry. The leader subtracts the time
+//! until the result leaves it, using its own clock, which no other node's is ahead of. A node that
+//! forwarded the command subtracts the round trip.
 
 use std::time::Duration;
 
 use ratequeue_limiter::{Grant, LeaseView, LogTime, Outcome, Phase, Reply};
 
 fn grant_of(outcome: &mut Outcome) -> Option<&mut Grant> {
-    match outcome {
-        Ok(Reply::Acquired(view) | Reply::Extended(view) | Reply::Attended(view)) => grant(view),
-        Ok(
-            Reply::Put { .. }
-            | Reply::Patched(_)
-            | Reply::Deleted
-            | Reply::Released(_)
-            | Reply::Noted
-            | Reply::Claimed { .. }
-            | Reply::Fenced { .. }
-            | Reply::Level(_)
-            | Reply::Key(_),
-        )
-        | Err(_) => None,
-    }
+    let Ok(Reply::Acquired(view) | Reply::Extended(view) | Reply::Attended(view)) = outcome else {
+        return None;
+    };
+    grant(view)
 }
 
 fn grant(view: &mut LeaseView) -> Option<&mut Grant> {
@@ -33,29 +22,30 @@ fn grant(view: &mut LeaseView) -> Option<&mut Grant> {
     }
 }
 
-/// Shows the time left as of `now`, on the node that leads.
+/// Ages a grant to `now`, on the leader.
 pub(crate) fn show(outcome: &mut Outcome, now: LogTime) {
     if let Some(grant) = grant_of(outcome) {
-        grant.expires_in_ms = grant.expires_in_ms.min(grant.deadline.since_us(now) / 1000);
+        // Computed from when the view was made, so that the age keeps growing past the deadline.
+        let shown_at_us = grant.deadline.0.saturating_sub(grant.expires_in_ms.saturating_mul(1000));
+        grant.age_by(now.since_us(LogTime(shown_at_us)).div_ceil(1000));
     }
 }
 
-/// Takes off what the answer may have been on its way.
-pub(crate) fn take_off(outcome: &mut Outcome, way: Duration) {
+/// Ages a grant by the time that its result may have been in transit.
+pub(crate) fn take_off(outcome: &mut Outcome, transit: Duration) {
     if let Some(grant) = grant_of(outcome) {
-        shorten(grant, way);
+        age(grant, transit);
     }
 }
 
-/// The same, of a lease that was looked at.
-pub(crate) fn take_off_view(view: &mut LeaseView, way: Duration) {
+/// As [`take_off`], for a lease that was read from the leader.
+pub(crate) fn take_off_view(view: &mut LeaseView, transit: Duration) {
     if let Some(grant) = grant(view) {
-        shorten(grant, way);
+        age(grant, transit);
     }
 }
 
-fn shorten(grant: &mut Grant, way: Duration) {
-    // A started millisecond counts.
-    let way_ms = u64::try_from(way.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
-    grant.expires_in_ms = grant.expires_in_ms.saturating_sub(way_ms);
+fn age(grant: &mut Grant, delay: Duration) {
+    // Rounded up, so that the time left is never overstated.
+    grant.age_by(u64::try_from(delay.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
 }

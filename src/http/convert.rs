@@ -1,23 +1,27 @@
-//! Between the wire and the core: wire types to commands, views to wire types.
+//! Conversions between the wire types and the limiter's commands and views.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use ratequeue_api::config::LimitUpdate;
+use ratequeue_api::detail::{FeedbackSettings, LimitDetail};
 use ratequeue_api::key::KeyAction;
 use ratequeue_api::lease::{LeaseState as WireState, Load as WireLoad, Released as WireReleased};
 use ratequeue_api::resource::{
-    Algorithm as WireAlgorithm, Kind as WireKind, LeaseTimes, LimitPatch as WireLimitPatch,
+    Algorithm as WireAlgorithm, Kind as WireKind, LeaseTimes, TrueUp as WireTrueUp,
 };
-use ratequeue_api::resource::{ResourcePatch as WirePatch, TrueUp as WireTrueUp};
-use ratequeue_api::{Lease, Limit, Queue, Resource, ResourceView as WireView};
+use ratequeue_api::{
+    ErrorCode, Lease, LeaseDetail, Queue, ReleaseOptions, ReleasedDetail, RequestOutcome,
+    ResourceConfig, ResourceDetail, ResourceUpdate,
+};
 use ratequeue_limiter::{
-    Action, Algorithm, Cost, InvalidResource, Kind, LeasePatch, LeaseSpec, LeaseState, LeaseView,
-    LimitDraft, LimitName, LimitPatch, Load, Patch, Phase, QueuePatch, QueueSpec, Released,
-    ResourcePatch, ResourceSpec, ResourceView, TrueUp,
+    Action, Algorithm, Cost, Feedback, FeedbackPatch, FeedbackSpec, InvalidResource, Kind,
+    LeasePatch, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName, LimitPatch, LimitSpec,
+    Load, Patch, Phase, QueuePatch, QueueSpec, Released, ResourcePatch, ResourceSpec, ResourceView,
+    TrueUp, WorkOutcome,
 };
 
 use super::problem::Failure;
-use ratequeue_api::ErrorCode;
+use crate::service::{Updated, wire_pause};
 
 fn limit_name(name: &str) -> Result<LimitName, Failure> {
     LimitName::new(name).map_err(|bad| Failure::bad_request(format!("limits.{name}: {bad}")))
@@ -62,7 +66,7 @@ fn cost(limit: &str, text: &str) -> Result<Cost, Failure> {
     }
 }
 
-pub fn resource_spec(resource: &Resource) -> Result<ResourceSpec, Failure> {
+pub fn resource_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure> {
     let mut limits = BTreeMap::new();
     for (name, limit) in &resource.limits {
         let draft = LimitDraft {
@@ -73,22 +77,34 @@ pub fn resource_spec(resource: &Resource) -> Result<ResourceSpec, Failure> {
             burst: limit.burst,
             cost: limit.cost.as_deref().map(|text| cost(name, text)).transpose()?,
             true_up: limit.true_up.map(true_up),
+            overdraft: limit.overdraft,
         };
         limits.insert(limit_name(name)?, draft);
     }
 
+    let (given, default) = (resource.queue, QueueSpec::default());
     let queue = QueueSpec {
-        max_waiting: u32::try_from(resource.queue.max_waiting).unwrap_or(u32::MAX),
-        max_wait_ms: resource.queue.max_wait_ms,
-        claim_ms: resource.queue.claim_ms,
+        max_waiting: given.max_waiting.map_or(default.max_waiting, saturating_u32),
+        max_wait_ms: given.max_wait_ms.unwrap_or(default.max_wait_ms),
+        claim_ms: given.claim_ms.unwrap_or(default.claim_ms),
     };
-
+    let (given, default) = (resource.lease, LeaseSpec::default());
     let lease = LeaseSpec {
-        default_ttl_ms: resource.lease.default_ttl_ms,
-        max_ttl_ms: resource.lease.max_ttl_ms,
+        default_ttl_ms: given.default_ttl_ms.unwrap_or(default.default_ttl_ms),
+        max_ttl_ms: given.max_ttl_ms.unwrap_or(default.max_ttl_ms),
+    };
+    let (given, default) = (resource.feedback, FeedbackSpec::default());
+    let feedback = FeedbackSpec {
+        max_pause_ms: given.max_pause_ms.unwrap_or(default.max_pause_ms),
+        headroom_percent: given.headroom_percent.unwrap_or(default.headroom_percent),
     };
 
-    ResourceSpec::new(limits, queue, lease).map_err(invalid)
+    let spec = ResourceSpec::new(limits, queue, lease);
+    spec.and_then(|spec| spec.with_feedback(feedback)).map_err(invalid)
+}
+
+fn saturating_u32(n: u64) -> u32 {
+    u32::try_from(n).unwrap_or(u32::MAX)
 }
 
 fn patch<T, U>(field: Option<Option<T>>, map: impl FnOnce(T) -> U) -> Patch<U> {
@@ -99,7 +115,7 @@ fn patch<T, U>(field: Option<Option<T>>, map: impl FnOnce(T) -> U) -> Patch<U> {
     }
 }
 
-fn limit_patch(name: &str, change: &WireLimitPatch) -> Result<LimitPatch, Failure> {
+fn limit_patch(name: &str, change: &LimitUpdate) -> Result<LimitPatch, Failure> {
     let cost = match &change.cost {
         None => Patch::Keep,
         Some(None) => Patch::Reset,
@@ -113,10 +129,11 @@ fn limit_patch(name: &str, change: &WireLimitPatch) -> Result<LimitPatch, Failur
         burst: patch(change.burst, |n| n),
         cost,
         true_up: patch(change.true_up, true_up),
+        overdraft: patch(change.overdraft, |on| on),
     })
 }
 
-pub fn resource_patch(change: &WirePatch) -> Result<ResourcePatch, Failure> {
+pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure> {
     let mut limits = BTreeMap::new();
     for (name, change) in &change.limits {
         let patch = change.as_ref().map(|change| limit_patch(name, change)).transpose()?;
@@ -124,7 +141,7 @@ pub fn resource_patch(change: &WirePatch) -> Result<ResourcePatch, Failure> {
     }
 
     let queue = patch(change.queue, |queue| QueuePatch {
-        max_waiting: patch(queue.max_waiting, |n| u32::try_from(n).unwrap_or(u32::MAX)),
+        max_waiting: patch(queue.max_waiting, saturating_u32),
         max_wait_ms: patch(queue.max_wait_ms, |n| n),
         claim_ms: patch(queue.claim_ms, |n| n),
     });
@@ -133,58 +150,87 @@ pub fn resource_patch(change: &WirePatch) -> Result<ResourcePatch, Failure> {
         default_ttl_ms: patch(lease.default_ttl_ms, |n| n),
         max_ttl_ms: patch(lease.max_ttl_ms, |n| n),
     });
-    Ok(ResourcePatch { limits, queue, lease })
+    let feedback = patch(change.feedback, |feedback| FeedbackPatch {
+        max_pause_ms: patch(feedback.max_pause_ms, |n| n),
+        headroom_percent: patch(feedback.headroom_percent, |n| n),
+    });
+    Ok(ResourcePatch { limits, queue, lease, feedback })
 }
 
-fn wire_limit(spec: &ratequeue_limiter::LimitSpec) -> Limit {
+pub fn cost_name(cost: &Cost) -> &str {
+    match cost {
+        Cost::One => "one",
+        Cost::Load => "load",
+        Cost::Dimension(name) => name.as_str(),
+    }
+}
+
+fn wire_limit(spec: &LimitSpec) -> LimitDetail {
     let draft = LimitDraft::from(spec);
-    Limit {
-        kind: if spec.rule.is_rate() { WireKind::Rate } else { WireKind::Concurrency },
-        algorithm: draft.algorithm.map(|algorithm| match algorithm {
-            Algorithm::SlidingWindow => WireAlgorithm::SlidingWindow,
-            Algorithm::TokenBucket => WireAlgorithm::TokenBucket,
-        }),
-        quota: spec.rule.quota(),
-        window_ms: draft.window_ms,
-        burst: draft.burst,
-        cost: Some(match &spec.cost {
-            Cost::One => "one".to_owned(),
-            Cost::Load => "load".to_owned(),
-            Cost::Dimension(name) => name.to_string(),
-        }),
-        true_up: draft.true_up.map(|true_up| match true_up {
-            TrueUp::Both => WireTrueUp::Both,
-            TrueUp::DebitOnly => WireTrueUp::DebitOnly,
-            TrueUp::None => WireTrueUp::None,
-        }),
-    }
+    let algorithm = draft.algorithm.map(|algorithm| match algorithm {
+        Algorithm::SlidingWindow => "sliding_window",
+        Algorithm::TokenBucket => "token_bucket",
+    });
+    let true_up = draft.true_up.map(|true_up| match true_up {
+        TrueUp::Both => "both",
+        TrueUp::DebitOnly => "debit_only",
+        TrueUp::None => "none",
+    });
+
+    let mut limit = LimitDetail::default();
+    limit.kind = if spec.rule.is_rate() { "rate" } else { "concurrency" }.to_owned();
+    limit.algorithm = algorithm.map(str::to_owned);
+    limit.quota = spec.rule.quota();
+    limit.window_ms = draft.window_ms;
+    limit.burst = draft.burst;
+    limit.cost = Some(cost_name(&spec.cost).to_owned());
+    limit.true_up = true_up.map(str::to_owned);
+    limit.overdraft = spec.overdraft;
+    limit
 }
 
-pub fn resource_view(view: &ResourceView, placement: &str) -> WireView {
-    WireView {
-        name: view.name.to_string(),
-        placement: placement.to_owned(),
-        limits: view
-            .spec
-            .limits
-            .iter()
-            .map(|(name, spec)| (name.to_string(), wire_limit(spec)))
-            .collect(),
-        queue: Queue {
-            max_waiting: u64::from(view.spec.queue.max_waiting),
-            max_wait_ms: view.spec.queue.max_wait_ms,
-            claim_ms: view.spec.queue.claim_ms,
-        },
-        lease: LeaseTimes {
-            default_ttl_ms: view.spec.lease.default_ttl_ms,
-            max_ttl_ms: view.spec.lease.max_ttl_ms,
-        },
-        version: view.version,
-        effective_index: view.effective_index,
-    }
+pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
+    let ResourceSpec { limits, queue, lease, feedback } = &*view.spec;
+    let mut settings = FeedbackSettings::default();
+    settings.max_pause_ms = feedback.max_pause_ms;
+    settings.headroom_percent = feedback.headroom_percent;
+
+    let mut resource = ResourceDetail::default();
+    resource.name = view.name.to_string();
+    resource.placement = placement.to_owned();
+    resource.limits =
+        limits.iter().map(|(name, spec)| (name.to_string(), wire_limit(spec))).collect();
+    resource.queue = Queue {
+        max_waiting: u64::from(queue.max_waiting),
+        max_wait_ms: queue.max_wait_ms,
+        claim_ms: queue.claim_ms,
+    };
+    resource.lease =
+        LeaseTimes { default_ttl_ms: lease.default_ttl_ms, max_ttl_ms: lease.max_ttl_ms };
+    resource.feedback = Some(settings);
+    resource.paused = view.paused.as_ref().map(wire_pause);
+    resource.version = view.version;
+    resource.effective_index = view.effective_index;
+    resource
 }
 
-/// A load whose names the wire type has checked already.
+/// Converts the usage and feedback of a release or extend.
+pub fn report(report: ReleaseOptions) -> Result<(Option<Load>, Feedback), Failure> {
+    let outcome = report.outcome.map(|outcome| match outcome {
+        RequestOutcome::Failed => WorkOutcome::Failed,
+        RequestOutcome::Throttled => WorkOutcome::Throttled,
+        RequestOutcome::Ok | _ => WorkOutcome::Ok,
+    });
+    let mut observed = BTreeMap::new();
+    for (name, observation) in &report.observed {
+        let bad = |bad| Failure::bad_request(format!("observed.{name}: {bad}."));
+        observed.insert(LimitName::new(name).map_err(bad)?, observation.remaining);
+    }
+    let feedback = Feedback { outcome, retry_after_ms: report.retry_after_ms, observed };
+    Ok((report.used.map(load).transpose()?, feedback))
+}
+
+/// Converts a load. The wire type has already validated its dimension names.
 pub fn load(load: WireLoad) -> Result<Load, Failure> {
     match load {
         WireLoad::One(n) => Ok(Load::Scalar(n)),
@@ -229,7 +275,6 @@ pub fn lease_state(state: LeaseState) -> WireState {
     }
 }
 
-/// The wire's name of an action.
 pub fn key_action(action: Action) -> KeyAction {
     match action {
         Action::Acquire => KeyAction::Acquire,
@@ -239,25 +284,20 @@ pub fn key_action(action: Action) -> KeyAction {
     }
 }
 
-/// Takes off what has passed since the time left was right. A started millisecond counts.
-pub fn take_off(lease: &mut Lease, passed: Duration) {
-    let passed_ms = u64::try_from(passed.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
-    lease.expires_in_ms = lease.expires_in_ms.map(|left| left.saturating_sub(passed_ms));
+pub fn released(Updated { value, warnings }: Updated<Released>, group: &str) -> ReleasedDetail {
+    let mut released = ReleasedDetail::from(WireReleased {
+        id: format!("{group}.{}", value.id),
+        state: lease_state(value.state),
+        refunded: amounts(&value.refunded),
+        debited: amounts(&value.debited),
+    });
+    released.warnings = warnings;
+    released
 }
 
-/// What a release has come to.
-pub fn released(released: &Released, group: &str) -> WireReleased {
-    WireReleased {
-        id: format!("{group}.{}", released.id),
-        state: lease_state(released.state),
-        refunded: amounts(&released.refunded),
-        debited: amounts(&released.debited),
-    }
-}
-
-/// A lease as an acquire answers it; `in_full` also says what was asked for.
-pub fn lease(view: &LeaseView, group: &str, in_full: bool) -> Lease {
-    let mut lease = Lease {
+/// Converts a lease. `in_full` adds the load, priority and metadata of its acquire.
+pub fn lease(view: &LeaseView, group: &str, in_full: bool) -> LeaseDetail {
+    let mut lease = LeaseDetail::from(Lease {
         id: format!("{group}.{}", view.id),
         resource: view.resource.to_string(),
         state: lease_state(view.state()),
@@ -274,11 +314,12 @@ pub fn lease(view: &LeaseView, group: &str, in_full: bool) -> Lease {
         load: in_full.then(|| wire_load(&view.load)),
         priority: in_full.then(|| u64::from(view.priority)),
         metadata: in_full.then(|| view.metadata.clone().into()),
-    };
+    });
 
     match &view.phase {
         Phase::Waiting(place) => {
             lease.position = Some(place.position);
+            lease.deferred = place.deferred;
             lease.load_ahead = Some(place.load_ahead);
             lease.retry_after_ms = Some(place.retry_after_ms);
         }
@@ -288,6 +329,7 @@ pub fn lease(view: &LeaseView, group: &str, in_full: bool) -> Lease {
             lease.expires_in_ms = Some(grant.expires_in_ms);
             lease.waited_ms = Some(grant.waited_ms);
             lease.log_index = Some(grant.log_index);
+            lease.granted_ago_ms = grant.has_age.then_some(grant.granted_ago_ms);
         }
         Phase::Ended(end) => {
             lease.fencing_token = end.fencing_token;

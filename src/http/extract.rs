@@ -1,5 +1,6 @@
-//! What handlers take from a request, checked: names, keys, bodies, queries.
+//! Extractors that validate the names, keys, bodies and queries of a request.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,31 +15,32 @@ use ratequeue_api::caps::BODY_BYTES_MAX;
 use ratequeue_api::object::Object;
 use ratequeue_api::{ErrorCode, header as names};
 use ratequeue_limiter::{Condition, LeaseId, RequestId, ResourceName};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::problem::Failure;
 use super::relayed::{self, Relayed};
 use crate::node::peer_calls::ApiCall;
-use crate::service::{Caller, Denied, Incoming, Service};
+use crate::service::{Caller, Denied, RequestContext, Service};
 
-/// How long a body may take to arrive.
+/// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The id of the request: the caller's `Idempotency-Key`, or one made up for it. Handlers get it
-/// as the state knows it: each API key has names of its own.
+/// The request id: the client's `Idempotency-Key`, or a generated one. Handlers receive it scoped
+/// to the client's API key.
 #[derive(Debug, Clone)]
 pub struct RequestKey(pub RequestId);
 
 impl RequestKey {
-    /// The key in the headers, or one that is made up when there is none.
+    /// Reads the key from the headers, or generates one.
     ///
     /// # Errors
-    /// When there are several, or the one that is there is malformed.
+    /// The header is repeated or malformed.
     pub fn of(headers: &HeaderMap) -> Result<Self, Failure> {
         let mut given = headers.get_all(names::IDEMPOTENCY_KEY).iter();
         let text = match (given.next(), given.next()) {
             (None, _) => Self::random_text(),
-            (Some(value), None) => value.to_str().unwrap_or_default().to_owned(),
+            (Some(value), None) => unquote(value.to_str().unwrap_or_default()).to_owned(),
             (Some(_), Some(_)) => {
                 return Err(Failure::bad_request("Idempotency-Key must be there once."));
             }
@@ -48,7 +50,7 @@ impl RequestKey {
         RequestId::new(&text).map(Self).map_err(bad)
     }
 
-    /// The text of a key that nobody else has.
+    /// Generates a unique key.
     pub fn random_text() -> String {
         format!("made-{:032x}", rand::random::<u128>())
     }
@@ -58,7 +60,7 @@ impl<S: Sync> FromRequestParts<S> for RequestKey {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        // Made by the outermost layer, so that the answer can name it.
+        // The outermost layer creates the key, so that an error response can report it.
         let key = match parts.extensions.get::<Self>() {
             Some(key) => key.clone(),
             None => Self::of(&parts.headers)?,
@@ -68,7 +70,14 @@ impl<S: Sync> FromRequestParts<S> for RequestKey {
     }
 }
 
-/// The resource that the path names.
+/// Removes the quotes that the IETF draft puts around an idempotency key. A key with further quotes
+/// or escapes is left unchanged, so that unquoting it again in another region has no effect.
+pub fn unquote(key: &str) -> &str {
+    let inner = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    inner.filter(|inner| !inner.is_empty() && !inner.contains(['"', '\\'])).unwrap_or(key)
+}
+
+/// The resource name in the path.
 #[derive(Debug)]
 pub struct ResourcePath(pub ResourceName);
 
@@ -83,7 +92,7 @@ impl<S: Send + Sync> FromRequestParts<S> for ResourcePath {
     }
 }
 
-/// The lease that the path names: its group and its id there.
+/// The lease id in the path, split into its group and its id within the group.
 #[derive(Debug)]
 pub struct LeasePath {
     pub group: String,
@@ -91,10 +100,10 @@ pub struct LeasePath {
 }
 
 impl LeasePath {
-    /// The lease with an id as callers know it.
+    /// Parses a public lease id.
     ///
     /// # Errors
-    /// When no lease can have this id.
+    /// `lease-not-found` if the id is malformed.
     pub fn of(text: &str) -> Result<Self, Failure> {
         let (group, id) = text.rsplit_once('.').ok_or_else(Failure::lease_not_found)?;
         let id = id.parse().map_err(|_| Failure::lease_not_found())?;
@@ -111,7 +120,7 @@ impl<S: Send + Sync> FromRequestParts<S> for LeasePath {
     }
 }
 
-/// A JSON body; an empty one counts as `{}`.
+/// A JSON body. An empty body counts as `{}`.
 #[derive(Debug)]
 pub struct Json<T>(pub T);
 
@@ -120,26 +129,26 @@ impl<T: DeserializeOwned> FromRequest<Service> for Json<T> {
 
     async fn from_request(request: Request, service: &Service) -> Result<Self, Failure> {
         let (parts, body) = request.into_parts();
-        // First of all: who is answered in the middle of sending may not get to see the answer.
+        // Read the body first: a client that is still sending may never see an early response.
         let text = read(service, &parts, body).await?;
         Self::of(&parts.headers, &text)
     }
 }
 
 impl<T: DeserializeOwned> Json<T> {
-    /// The body of a request whose headers are known too.
+    /// Checks the content type and parses the body.
     ///
     /// # Errors
-    /// When it says that it is no JSON, or is none, or not of this type.
+    /// The content type is not JSON, or the body is invalid.
     pub fn of(headers: &HeaderMap, text: &[u8]) -> Result<Self, Failure> {
         check_content_type(headers)?;
         Self::parse(text)
     }
 
-    /// A value as it came.
+    /// Parses a JSON object.
     ///
     /// # Errors
-    /// When it is no JSON, or not of this type.
+    /// The text is not valid JSON of this type.
     pub fn parse(text: &[u8]) -> Result<Self, Failure> {
         let text: &[u8] = if text.is_empty() { b"{}" } else { text };
         let mut reader = serde_json::Deserializer::from_slice(text);
@@ -169,7 +178,7 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Failure> {
     Err(Failure::new(ErrorCode::UnsupportedMediaType, detail))
 }
 
-/// A request that can be handled, or relayed, more than once.
+/// A buffered request, which can be handled or relayed more than once.
 #[derive(Debug, Clone)]
 pub struct BufferedRequest {
     parts: Parts,
@@ -187,67 +196,63 @@ impl FromRequest<Service> for BufferedRequest {
 }
 
 impl BufferedRequest {
-    /// Its body; an empty one counts as `{}`.
+    /// Parses the body. An empty body counts as `{}`.
     ///
     /// # Errors
-    /// When it says that it is no JSON, or is none, or not of this type.
+    /// The content type is not JSON, or the body is invalid.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         Json::of(&self.parts.headers, &self.body).map(|Json(value)| value)
     }
 
-    /// What the service has to know of it.
-    pub fn into_incoming(self) -> Incoming {
-        Incoming {
-            can_return: self.parts.headers.contains_key(names::IDEMPOTENCY_KEY),
+    pub fn into_context(self) -> RequestContext {
+        RequestContext {
+            can_retry: self.parts.headers.contains_key(names::IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
             caller: self.caller(),
             to_bytes: Arc::new(move || self.to_call()),
         }
     }
 
-    /// What the service has to know of a call that came in this one with others. `key` is that of
-    /// the call, and its caller's own if `is_own`; `alone` gives path and body that it has alone.
-    pub fn item(
+    /// Builds the context of a batch item. `path` and `body` describe the equivalent single request,
+    /// which is what another region receives. `is_own` means that the client chose `key`.
+    pub fn item_context(
         self: &Arc<Self>,
         key: &str,
         is_own: bool,
-        alone: impl Fn() -> (String, Vec<u8>) + Send + Sync + 'static,
-    ) -> Incoming {
+        path: impl Fn() -> String + Send + Sync + 'static,
+        body: impl Serialize + Send + Sync + 'static,
+    ) -> RequestContext {
         let (batch, key) = (Arc::clone(self), key.to_owned());
-        let to_call = move || {
-            let (path, body) = alone();
-            batch.call_as(&key, &path, &body)
-        };
-        Incoming {
-            can_return: is_own || self.parts.headers.contains_key(names::IDEMPOTENCY_KEY),
+        let to_call =
+            move || batch.call_as(&key, &path(), &serde_json::to_vec(&body).unwrap_or_default());
+        RequestContext {
+            can_retry: is_own || self.parts.headers.contains_key(names::IDEMPOTENCY_KEY),
             is_relayed: self.parts.extensions.get::<Relayed>().is_some(),
             caller: self.caller(),
             to_bytes: Arc::new(to_call),
         }
     }
 
-    /// Who calls.
     pub fn caller(&self) -> Caller {
         caller(&self.parts)
     }
 
-    /// The key of the call as its caller gave it, or as it was made up.
+    /// Returns the given or generated idempotency key, not scoped to the API key.
     pub fn key(&self) -> &str {
         self.parts.extensions.get::<RequestKey>().map_or("", |key| key.0.as_str())
     }
 
-    /// The same call for another node, with the key that was made up for it if its caller gave
-    /// none.
+    /// Serializes the request for relaying, including a generated idempotency key.
     fn to_call(&self) -> ApiCall {
         let path = self.parts.uri.path_and_query().map_or("/", |path| path.as_str());
         self.call_as(self.key(), path, &self.body)
     }
 
-    /// Another call of the same caller, for another node.
+    /// Serializes a request with this one's method and credentials.
     fn call_as(&self, key: &str, path: &str, body: &[u8]) -> ApiCall {
         let mut headers = self.parts.headers.clone();
         key.parse().ok().map(|key| headers.insert(names::IDEMPOTENCY_KEY, key));
-        // What a caller says there counts for nothing.
+        // A client must not be able to set this header.
         headers.remove(relayed::CALLER_KEY);
         if let Some(id) = self.caller().key_id()
             && !headers.contains_key(header::AUTHORIZATION)
@@ -259,16 +264,15 @@ impl BufferedRequest {
     }
 }
 
-/// Who makes a call that was let through.
+/// Returns the authenticated client.
 fn caller(parts: &Parts) -> Caller {
     parts.extensions.get().cloned().unwrap_or_default()
 }
 
-/// The whole body of a request. One that is too large is refused as soon as that is known: by its
-/// announced length, or by what has come.
+/// Reads the body, rejecting it as soon as its declared or received size is too large.
 ///
 /// # Errors
-/// When it is too large, or does not arrive in time; and when its caller counts no more at its end.
+/// The body is too large or times out, or the API key became invalid while it was arriving.
 async fn read(service: &Service, parts: &Parts, body: Body) -> Result<Bytes, Failure> {
     let too_large = || {
         Failure::new(ErrorCode::BodyTooLarge, format!("The body is over {BODY_BYTES_MAX} bytes."))
@@ -278,12 +282,12 @@ async fn read(service: &Service, parts: &Parts, body: Body) -> Result<Bytes, Fai
     }
 
     let mut collecting = pin!(collect(body));
-    // Mostly it has come with the head, and no time has passed.
+    // The body usually arrives with the headers, which needs no timer.
     let collected = match poll_immediate(&mut collecting).await {
         Some(collected) => collected,
         None => {
             let late = tokio::time::timeout(BODY_TIMEOUT, collecting).await;
-            // Who holds its end back must not act as what he was when he began.
+            // A client must not outlast the revocation of its key by delaying the body.
             if !service.is_valid(&caller(parts)) {
                 return Err(Denied::Unauthenticated.into());
             }
@@ -294,12 +298,12 @@ async fn read(service: &Service, parts: &Parts, body: Body) -> Result<Bytes, Fai
     collected.map_err(bad)?.ok_or_else(too_large)
 }
 
-/// Collects a body of up to [`BODY_BYTES_MAX`]; gives nothing when it has more.
+/// Collects a body. Returns `None` if it exceeds [`BODY_BYTES_MAX`].
 async fn collect(mut body: Body) -> Result<Option<Bytes>, axum::Error> {
     let mut text = Bytes::new();
     let mut pieces = Vec::new();
     while let Some(frame) = body.frame().await {
-        // What is no data are trailers.
+        // Skip trailers.
         let Ok(data) = frame?.into_data() else { continue };
         if text.len() + pieces.len() + data.len() > BODY_BYTES_MAX {
             return Ok(None);
@@ -308,7 +312,7 @@ async fn collect(mut body: Body) -> Result<Option<Bytes>, axum::Error> {
             text = data;
             continue;
         }
-        // A piece would keep the whole buffer into which it was read.
+        // Copy the chunks, because each one keeps its whole read buffer alive.
         if pieces.is_empty() {
             pieces.extend_from_slice(&std::mem::take(&mut text));
         }
@@ -317,7 +321,7 @@ async fn collect(mut body: Body) -> Result<Option<Bytes>, axum::Error> {
     Ok(Some(if pieces.is_empty() { text } else { pieces.into() }))
 }
 
-/// The parameters of a query; one that is not known is an error.
+/// Query parameters. An unknown parameter is an error.
 #[derive(Debug)]
 pub struct QueryParams<T>(pub T);
 
@@ -332,9 +336,37 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
     }
 }
 
-/// Which version of a resource a change is meant for: `If-Match` and `If-None-Match`.
+/// The conditions in `If-Match` or `If-None-Match`, of which one must hold.
 #[derive(Debug)]
-pub struct Precondition(pub Condition);
+pub struct Precondition {
+    pub first: Condition,
+    /// Further versions, in ascending order so that a concurrent change cannot skip one.
+    pub others: Vec<Condition>,
+}
+
+impl Precondition {
+    /// Maximum number of ETags in `If-Match`. Each one may cost a log entry.
+    const TAGS_MAX: usize = 16;
+
+    fn only(first: Condition) -> Self {
+        Self { first, others: Vec::new() }
+    }
+
+    /// Parses a list of ETags. A weak ETag is well-formed but never matches (RFC 9110).
+    fn any_of(tags: &str) -> Option<Self> {
+        let mut versions = BTreeSet::new();
+        for tag in tags.split(',').map(str::trim) {
+            let opaque =
+                tag.strip_prefix("W/").unwrap_or(tag).strip_prefix('"')?.strip_suffix('"')?;
+            let version: u64 = opaque.parse().ok()?;
+            versions.extend((!tag.starts_with("W/")).then_some(version));
+        }
+        // No resource has version 0.
+        let first = Condition::Version(versions.pop_first().unwrap_or(0));
+        let others: Vec<_> = versions.into_iter().map(Condition::Version).collect();
+        (others.len() < Self::TAGS_MAX).then_some(Self { first, others })
+    }
+}
 
 impl<S: Sync> FromRequestParts<S> for Precondition {
     type Rejection = Failure;
@@ -351,20 +383,16 @@ impl<S: Sync> FromRequestParts<S> for Precondition {
         };
 
         match (text(header::IF_MATCH)?, text(header::IF_NONE_MATCH)?) {
-            (None, None) => Ok(Self(Condition::Any)),
-            (None, Some("*")) => Ok(Self(Condition::Absent)),
+            (None, None) => Ok(Self::only(Condition::Any)),
+            (None, Some("*")) => Ok(Self::only(Condition::Absent)),
             (None, Some(_)) => Err(Failure::bad_request("If-None-Match must be *.")),
-            (Some("*"), None) => Ok(Self(Condition::Present)),
-            (Some(tag), None) => {
-                let version = tag
-                    .strip_prefix('"')
-                    .and_then(|tag| tag.strip_suffix('"'))
-                    .and_then(|n| n.parse().ok());
-                let detail = "If-Match must be an ETag of the resource, like \"7\", or *.";
-                version
-                    .map(|version| Self(Condition::Version(version)))
-                    .ok_or_else(|| Failure::bad_request(detail))
-            }
+            (Some("*"), None) => Ok(Self::only(Condition::Present)),
+            (Some(tags), None) => Self::any_of(tags).ok_or_else(|| {
+                let max = Self::TAGS_MAX;
+                Failure::bad_request(format!(
+                    "If-Match must be *, or up to {max} ETags like \"7\"."
+                ))
+            }),
             (Some(_), Some(_)) => {
                 Err(Failure::bad_request("Use If-Match or If-None-Match, not both."))
             }

@@ -1,12 +1,14 @@
-//! What callers send, decoded from any bytes.
+//! Fuzz targets for the parsers of client input.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
-use ratequeue_api::batch::{AcquireItem, Batch, ReleaseItem};
+use ratequeue_api::batch::{AcquireItem, Batch};
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, TransferLeaderRequest};
+use ratequeue_api::feedback::ReleaseItemOptions;
 use ratequeue_api::header::IDEMPOTENCY_KEY;
 use ratequeue_api::key::{CreateKeyRequest, RotateKeyRequest};
-use ratequeue_api::resource::{Resource, ResourcePatch};
-use ratequeue_api::{AcquireRequest, ExtendRequest, ReleaseRequest};
+use ratequeue_api::{
+    AcquireRequest, ExtendOptions, PauseRequest, ReleaseOptions, ResourceConfig, ResourceUpdate,
+};
 use ratequeue_limiter::{KeyId, LeaseId, NamePattern, ResourceName};
 use serde_json::value::RawValue;
 
@@ -15,13 +17,13 @@ use super::extract::{Json, RequestKey};
 use super::handlers::events;
 use super::origin;
 
-/// A body of each call that has one.
+/// Parses the bytes as every kind of request body.
 pub fn bodies(bytes: &[u8]) {
     let headers = HeaderMap::new();
-    if let Ok(Json(resource)) = Json::<Resource>::of(&headers, bytes) {
+    if let Ok(Json(resource)) = Json::<ResourceConfig>::of(&headers, bytes) {
         let _ = convert::resource_spec(&resource);
     }
-    if let Ok(Json(patch)) = Json::<ResourcePatch>::of(&headers, bytes) {
+    if let Ok(Json(patch)) = Json::<ResourceUpdate>::of(&headers, bytes) {
         let _ = convert::resource_patch(&patch);
     }
     if let Ok(Json(acquire)) = Json::<AcquireRequest>::of(&headers, bytes) {
@@ -31,11 +33,14 @@ pub fn bodies(bytes: &[u8]) {
     if let Ok(Json(batch)) = Json::<Batch<Box<RawValue>>>::of(&headers, bytes) {
         for item in batch.items {
             let _ = Json::<AcquireItem>::parse(item.get().as_bytes());
-            let _ = Json::<ReleaseItem>::parse(item.get().as_bytes());
+            let _ = Json::<ReleaseItemOptions>::parse(item.get().as_bytes());
         }
     }
-    let _ = Json::<ReleaseRequest>::of(&headers, bytes);
-    let _ = Json::<ExtendRequest>::of(&headers, bytes);
+    if let Ok(Json(release)) = Json::<ReleaseOptions>::of(&headers, bytes) {
+        let _ = convert::report(release);
+    }
+    let _ = Json::<PauseRequest>::of(&headers, bytes);
+    let _ = Json::<ExtendOptions>::of(&headers, bytes);
     let _ = Json::<CreateKeyRequest>::of(&headers, bytes);
     let _ = Json::<RotateKeyRequest>::of(&headers, bytes);
     let _ = Json::<AdoptRequest>::of(&headers, bytes);
@@ -43,7 +48,7 @@ pub fn bodies(bytes: &[u8]) {
     let _ = Json::<TransferLeaderRequest>::of(&headers, bytes);
 }
 
-/// A text that stands in a path, a query or a header: names, ids, keys, places.
+/// Parses the bytes as every kind of name, id, key and cursor.
 pub fn texts(bytes: &[u8]) {
     if let Ok(value) = HeaderValue::from_bytes(bytes) {
         let names = [

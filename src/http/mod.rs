@@ -17,9 +17,7 @@ mod openapi;
 mod origin;
 mod problem;
 mod relayed;
-mod respond;
 mod response;
-mod shared;
 
 use axum::Router;
 use axum::extract::{Request, State};

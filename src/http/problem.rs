@@ -1,4 +1,4 @@
-//! The one mapping from what went wrong to `application/problem+json`.
+//! Maps every error to an `application/problem+json` response.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -14,32 +14,40 @@ use crate::node::peer_calls::Verdict;
 use crate::node::slow_reads::{NotRead, READS_MAX};
 use crate::service::{Cause, Denied, ServiceError};
 
-/// When what a busy node has refused may be tried again, in milliseconds.
+/// The retry delay that a busy node suggests.
 const BUSY_RETRY_MS: u64 = 1_000;
 
-/// A call that failed. It becomes a problem on the way out, in [`render`].
+/// An error response. [`render`] writes its body once the request id is known.
 #[derive(Debug, Clone)]
 pub struct Failure {
     problem: Box<Problem>,
-    /// The log entry that decided it, if one did.
+    /// The log index of the rejection, if any.
     index: Option<u64>,
-    /// The group that decided it, if one did.
+    /// The group that rejected the request, if any.
     pub group: Option<Group>,
-    /// The call was relayed to a node whose region does not have the resource.
+    /// The request was relayed to a region that does not own the resource.
     is_wrong_region: bool,
 }
 
 impl Failure {
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
-        Self {
-            problem: Box::new(Problem::new(code, detail)),
-            index: None,
-            group: None,
-            is_wrong_region: false,
-        }
+        Problem::new(code, detail).into()
     }
 
-    /// The problem, as a request with this id is told.
+    pub fn status(&self) -> u16 {
+        self.problem.status
+    }
+
+    pub fn unknown_outcome() -> Self {
+        SubmitError::UnknownOutcome.into()
+    }
+
+    fn paused(retry_after_ms: u64) -> Self {
+        let detail =
+            format!("The resource is paused and wait_ms is 0. Retry in about {retry_after_ms} ms.");
+        Self::from(Problem::paused(detail)).retry_after(retry_after_ms)
+    }
+
     pub fn into_problem(self, request_id: String) -> Problem {
         Problem { request_id: Some(request_id), ..*self.problem }
     }
@@ -78,13 +86,12 @@ impl Failure {
         Self::busy(detail)
     }
 
-    /// It may be worth to try again after this time.
     pub fn retry_after(mut self, ms: u64) -> Self {
         self.problem.retry_after_ms = Some(ms);
         self
     }
 
-    /// The node has too much of something for now.
+    /// Builds a 429 for a temporary overload.
     pub fn busy(detail: impl Into<String>) -> Self {
         Self::new(ErrorCode::TooManyRequests, detail).retry_after(BUSY_RETRY_MS)
     }
@@ -109,10 +116,10 @@ impl Failure {
         failure
     }
 
-    /// What it means for a node that has relayed the call.
+    /// Classifies the error for a node that relayed the request.
     fn verdict(&self) -> Verdict {
         let code = self.code();
-        match code.status() {
+        match self.status() {
             _ if self.is_wrong_region => Verdict::WrongRegion,
             _ if code == ErrorCode::ResourceNotFound => Verdict::NotFound,
             503 => Verdict::Unavailable { no_effect: code.no_effect() },
@@ -134,6 +141,7 @@ const TOO_MANY_SECRETS: &str = "The key has as many earlier secrets as may count
 const LAST_ADMINISTRATOR: &str = "No other API key may change the cluster. Create one first (`ratequeue key create NAME --admin`), then \
     revoke this one.";
 const TOO_MANY_LEASES: &str = "This group has as many leases as it may have. Release some.";
+const COST_HINT: &str = "If this limit should count requests, set its \"cost\" to \"one\".";
 const NOT_NOW: &str = "It cannot be granted now, and the call does not wait.";
 const QUEUE_FULL: &str = "It cannot be granted now, and the queue is full.";
 const WAITED: &str = "The wait ran out before the lease could be granted.";
@@ -141,6 +149,12 @@ const LEASE_OF_BEFORE: &str = "No lease has this id any more. It has ended, or i
     restored. Its work may no longer rely on it: acquire again.";
 const MOVED: &str = "The resource was deleted while it was changed. Nothing happened: try again.";
 const DELETED: &str = "The resource was deleted while the lease waited.";
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        Self { problem: Box::new(problem), index: None, group: None, is_wrong_region: false }
+    }
+}
 
 impl From<OutOfBounds> for Failure {
     fn from(bad: OutOfBounds) -> Self {
@@ -168,9 +182,12 @@ impl From<Refusal> for Failure {
             Refusal::LimitExceeded(blocked) => {
                 Self::blocked(ErrorCode::LimitExceeded, NOT_NOW, blocked)
             }
+            Refusal::Paused { retry_after_ms } => Self::paused(*retry_after_ms),
             Refusal::QueueFull(blocked) => Self::blocked(ErrorCode::QueueFull, QUEUE_FULL, blocked),
             Refusal::WaitTimeout(blocked) => Self::blocked(ErrorCode::WaitTimeout, WAITED, blocked),
-            Refusal::LoadExceedsCapacity { .. } => Self::new(ErrorCode::LoadExceedsCapacity, text),
+            Refusal::LoadExceedsCapacity { .. } => {
+                Self::new(ErrorCode::LoadExceedsCapacity, format!("{text} {COST_HINT}"))
+            }
             Refusal::DimensionNeeded { .. } | Refusal::Malformed(_) => Self::bad_request(text),
             Refusal::Internal(_) => {
                 tracing::error!("{refusal}");
@@ -211,7 +228,7 @@ impl From<Refusal> for Failure {
             ),
             Refusal::TooManySecrets => Self::new(ErrorCode::TooManyRequests, TOO_MANY_SECRETS),
             Refusal::LastAdministrator => Self::new(ErrorCode::Forbidden, LAST_ADMINISTRATOR),
-            // Somebody was faster: whoever is late needs a key by now.
+            // Another client created the first key, so this request now needs one.
             Refusal::KeysExist => Denied::Unauthenticated.into(),
         }
     }
@@ -232,7 +249,6 @@ impl From<ServiceError> for Failure {
     }
 }
 
-/// `resource`: the one that the call is about, if it is about one.
 fn caused(cause: Cause, resource: Option<&str>) -> Failure {
     let name = resource.unwrap_or("It");
     match cause {
@@ -242,7 +258,7 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
         Cause::Refused(refusal) => refusal.into(),
         Cause::Unavailable(error) => error.into(),
         Cause::NotRead(not_read) => not_read.into(),
-        Cause::LeaseOfBefore => Failure::new(ErrorCode::LeaseNotFound, LEASE_OF_BEFORE),
+        Cause::LeaseBeforeRestore => Failure::new(ErrorCode::LeaseNotFound, LEASE_OF_BEFORE),
         Cause::NotCopied(skipped) => {
             let what = "This node can make no copy of its state now";
             Failure::new(
@@ -291,7 +307,7 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
         ),
         Cause::NoRegion(none) => Failure::bad_request(format!("{none}.")),
         Cause::BadPlacement(bad) => Failure::bad_request(format!("{bad}.")),
-        Cause::Contradiction => Failure::new(
+        Cause::UnexpectedReply => Failure::new(
             ErrorCode::UnknownOutcome,
             "The server contradicted itself. Please report this.",
         ),
@@ -304,7 +320,7 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
     }
 }
 
-/// A change of members or of a leader that a group has not made.
+/// Maps a failed membership change or leadership transfer.
 fn unchanged(error: ChangeError) -> Failure {
     match error {
         ChangeError::Submit(SubmitError::NotLeader { leader }) => {
@@ -371,7 +387,7 @@ impl From<NotRead> for Failure {
                 );
                 Self::busy(detail)
             }
-            // The panic is in the log.
+            // The panic has been logged.
             NotRead::Died => {
                 Self::new(ErrorCode::UnknownOutcome, "The read failed. Please report this.")
             }
@@ -386,7 +402,7 @@ impl IntoResponse for Failure {
         let mut response = status.into_response();
 
         if self.code() == ErrorCode::BodyTooLarge {
-            // The rest of the body is not read, so nothing can follow it on this connection.
+            // The rest of the body is unread, so the connection cannot be reused.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         let extensions = response.extensions_mut();
@@ -397,7 +413,7 @@ impl IntoResponse for Failure {
     }
 }
 
-/// Writes the problem that a failure left in a response, now that the id of its request is known.
+/// Writes the body of an error response, now that the request id is known.
 pub fn render(response: &mut Response, request_id: String) {
     let Some(failure) = response.extensions_mut().remove::<Failure>() else { return };
     let index = failure.index;
@@ -414,7 +430,7 @@ pub fn render(response: &mut Response, request_id: String) {
     if let Some(ms) = problem.retry_after_ms {
         headers.insert(header::RETRY_AFTER, HeaderValue::from(ms.div_ceil(1000)));
     }
-    // A problem is made of strings and numbers, which always have a JSON form.
+    // Serializing a problem cannot fail.
     let text = serde_json::to_vec(&problem).unwrap_or_default();
     *response.body_mut() = axum::body::Body::from(text);
 }

@@ -1,4 +1,4 @@
-//! What responses are made of.
+//! Builds HTTP responses from the results of the service.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -6,38 +6,57 @@ use ratequeue_api::header as names;
 use ratequeue_raft::Group;
 use serde::Serialize;
 
-use crate::service::Service;
+use super::relayed;
+use crate::service::{Attempt, Decided, Routed, Service, ServiceError};
 
-/// Room for the body of most responses: those that tell of a lease.
+/// Initial capacity of a body, enough for a lease.
 const USUAL_BYTES: usize = 512;
 
-/// Marks a response with the group that decided it: its leader is named.
+/// Marks a response with the group that decided it, whose leader the response then names.
 #[derive(Debug, Clone)]
 pub struct DecidedBy(pub Group);
 
-/// Marks a response that is about several calls with the leader that it names.
+/// Marks a batch response with the leader that it names.
 #[derive(Debug, Clone)]
 pub struct NamedLeader(pub Option<String>);
 
-/// The URL of the leader that an answer with this status names.
+/// Builds the response for a result. `render` receives a local value and the name of its group.
+pub fn respond<T>(routed: Routed<T>, render: impl FnOnce(T, &str) -> Response) -> Response {
+    match routed {
+        Routed::Local(Decided { value, group, index }) => {
+            let mut response = render(value, group.name());
+            if let Some(index) = index {
+                log_index(response.headers_mut(), index);
+            }
+            response.extensions_mut().insert(DecidedBy(group));
+            response
+        }
+        Routed::Relayed(reply) => relayed::response(reply),
+    }
+}
+
+/// Unwraps the result of a batch of one item.
+pub fn only<T>(mut results: Vec<Attempt<T>>) -> Attempt<T> {
+    results.pop().unwrap_or_else(|| Err(ServiceError::unexpected_reply()))
+}
+
+/// Returns the leader URL for a response with this status.
 pub fn leader(service: &Service, status: u16, decided_by: Option<&Group>) -> Option<String> {
-    // What no group of this node has decided, or lives elsewhere, has nothing to do with the leader
-    // of this region.
+    // An undecided request, or one for a resource elsewhere, is unrelated to this region's leader.
     let elsewhere =
         [StatusCode::SERVICE_UNAVAILABLE, StatusCode::CONFLICT].map(|status| status.as_u16());
     let is_undecided = decided_by.is_none() && elsewhere.contains(&status);
     if is_undecided { None } else { service.leader_url(decided_by) }
 }
 
-/// A JSON response.
 pub fn json_response(body: &impl Serialize) -> Response {
     let mut text = Vec::with_capacity(USUAL_BYTES);
-    // Wire types are made of strings and numbers, which always have a JSON form.
+    // Wire types consist of strings and numbers, so serialization cannot fail.
     let _ = serde_json::to_writer(&mut text, body);
     ([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))], text).into_response()
 }
 
-/// Says at which log index it was decided.
+/// Adds the log index of the decision.
 pub fn log_index(headers: &mut HeaderMap, index: u64) {
     headers.insert(HeaderName::from_static(names::LOG_INDEX), HeaderValue::from(index));
 }

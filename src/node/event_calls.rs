@@ -1,35 +1,35 @@
-//! What nodes ask of each other about what happens in their groups.
+//! The peer RPC that reads the events of another region.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ratequeue_api::event::EventKind;
+use ratequeue_api::event::EventType;
 use ratequeue_limiter::ResourceName;
 use serde::{Deserialize, Serialize};
 
-/// Asks for what happens in a group.
+/// Requests a page of a group's events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventsCall {
     pub group: String,
-    /// After this log index; `None` asks only where the log is.
+    /// The log index to read after. `None` requests only the current position.
     pub after: Option<u64>,
     pub filter: EventFilter,
-    /// How long the call is held open until something happens.
+    /// Longest wait for a matching event.
     pub hold_ms: u64,
 }
 
-/// Which events pass.
+/// Selects events by resource and kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventFilter {
-    /// Of these resources; all when empty.
+    /// Empty means all resources.
     pub resources: BTreeSet<ResourceName>,
-    /// Of these kinds; all when empty.
-    pub kinds: BTreeSet<EventKind>,
+    /// Empty means all kinds.
+    pub kinds: BTreeSet<EventType>,
 }
 
 impl EventFilter {
-    /// Whether an event of this kind passes, of this resource or of a group.
-    pub fn passes(&self, kind: EventKind, resource: Option<&ResourceName>) -> bool {
+    /// Returns true if an event matches. `resource` is `None` for an event about the group.
+    pub fn passes(&self, kind: EventType, resource: Option<&ResourceName>) -> bool {
         let of_kind = self.kinds.is_empty() || self.kinds.contains(&kind);
         of_kind
             && resource.map_or(self.resources.is_empty(), |name| {
@@ -38,26 +38,24 @@ impl EventFilter {
     }
 }
 
-/// An event as callers are told of it, and what decides who is.
+/// A serialized event, with the fields that are needed to filter it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedEvent {
-    pub kind: EventKind,
-    /// `None` when it is about its group.
+    pub kind: EventType,
+    /// `None` for an event about the group.
     pub resource: Option<ResourceName>,
-    /// Its log index.
     pub index: u64,
-    /// Its number among what the log entry did, from 1.
+    /// The position among the events of the log entry, from 1.
     pub ordinal: u32,
-    /// All of it, as JSON.
     pub json: Arc<str>,
 }
 
-/// What has happened in a group.
+/// A page of a group's events.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventsPage {
     pub events: Vec<PublishedEvent>,
-    /// Everything up to this log index is told.
+    /// The log index that was read up to.
     pub after: u64,
-    /// What was asked for is not known any more; from this log index on it is.
+    /// Set if the requested position is no longer retained: the first available log index.
     pub gap: Option<u64>,
 }

@@ -307,7 +307,7 @@ pub(super) mod as_json {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use ratequeue_api::event::EventKind;
+    use ratequeue_api::event::EventType;
 
     use super::*;
     use crate::node::event_calls::EventFilter;
@@ -350,7 +350,7 @@ mod tests {
                     after: Some(300),
                     filter: EventFilter {
                         resources: [ResourceName::new("a").unwrap()].into(),
-                        kinds: [EventKind::Granted].into(),
+                        kinds: [EventType::Granted].into(),
                     },
                     hold_ms: 5,
                 }),

@@ -1,11 +1,8 @@
-//! Reads that are long: made one at a time, on a thread where nobody else waits for them.
+//! Runs slow reads one at a time on the blocking pool.
 //!
-//! ```text
-//!  call ──> place (bounded) ──> turn (one) ──> a thread of the blocking pool ──> rest ──> the next turn
-//! ```
-//! The state is read in pieces of [`PIECE`], so that no entry waits for more than one of them.
-//! After each read comes a rest that is [`RESTS`] times as long, so all readers together, however
-//! eager, take a quarter of one core.
+//! A read locks the state for one chunk of [`PIECE`] items at a time, so it never delays a log
+//! entry for long. Each read is followed by a pause [`RESTS`] times as long, which limits all
+//! readers together to a quarter of one core.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,14 +10,14 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Resources or leases that are read under one lock of the state.
+/// Number of resources or leases that are read under one lock of the state.
 pub const PIECE: usize = 64;
-/// Reads that wait for their turn, or have it. More are refused.
+/// Maximum number of queued and running reads.
 pub const READS_MAX: usize = 64;
-/// How many times as long as a read the rest after it is.
+/// Length of the pause after a read, as a multiple of its duration.
 const RESTS: u32 = 3;
 
-/// Makes reads, one after the other in the order in which they came.
+/// A bounded FIFO queue of slow reads.
 #[derive(Debug)]
 pub struct SlowReadQueue {
     places: Semaphore,
@@ -28,32 +25,31 @@ pub struct SlowReadQueue {
     least_rest: Duration,
 }
 
-/// Why a read was not made.
+/// The reason why a read did not complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotRead {
-    /// Too many others wait.
     #[error("too many reads wait")]
     Busy,
-    /// It has panicked.
+    /// The read panicked.
     #[error("the read failed")]
     Died,
 }
 
 impl SlowReadQueue {
-    /// Reads of which each is followed by a rest of at least `least_rest`: what is read may cost
-    /// less than to send it.
+    /// Creates a queue that pauses at least `least_rest` after each read, because sending a result
+    /// can cost more than reading it.
     pub fn new(least_rest: Duration) -> Self {
         Self { places: Semaphore::new(READS_MAX), turn: Arc::new(Semaphore::new(1)), least_rest }
     }
 
-    /// Makes a read. Whoever leaves while it waits for its turn gives up its place; a read that has
-    /// begun ends.
+    /// Runs a read. Dropping the future cancels a queued read; one that has started runs to
+    /// completion.
     pub async fn run<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, NotRead> {
         let _place = self.places.try_acquire().map_err(|_full| NotRead::Busy)?;
-        // It is never closed.
+        // The semaphore is never closed.
         let turn = Arc::clone(&self.turn).acquire_owned().await.map_err(|_closed| NotRead::Died)?;
         let least_rest = self.least_rest;
         let reading = tokio::task::spawn_blocking(move || {
@@ -64,7 +60,7 @@ impl SlowReadQueue {
     }
 }
 
-/// Gives the turn back after the rest that follows a read, also after one that has panicked.
+/// Lets the next read start after the pause, even if this one panicked.
 struct Resting {
     turn: Option<OwnedSemaphorePermit>,
     since: Instant,

@@ -169,7 +169,7 @@ impl Running {
         let service = Service::new(Arc::clone(&self.node));
         async move {
             let key = service.administrator_key(false, ANOTHER_KEY_TIMEOUT).await?;
-            key.ok_or_else(ServiceError::contradiction)
+            key.ok_or_else(ServiceError::unexpected_reply)
         }
     }
 

@@ -1,237 +1,288 @@
-//! Acquire, and waiting for its turn.
+//! Acquires leases. A single request is a batch of one item.
+//!
+//! 1. **Decide.** Each item is routed to its group, decided, and waits for its grant.
+//! 2. **Refresh.** A result that went stale while it waited for the other items is checked again.
+//! 3. **Commit.** The disconnect guards are disarmed, and the response is sent without delay.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
+use parking_lot::Mutex;
 use ratequeue_limiter::{Acquire, LeaseState, LeaseView, LimitUsage, Phase, Refusal, Reply};
-use ratequeue_raft::{Group, SubmitError, Woken};
+use ratequeue_raft::{Group, SubmitError};
+use tokio::time::{Instant, timeout};
 
+use super::batch::Submission;
 use super::disconnect::DisconnectGuard;
 use super::error::{Cause, ServiceError};
-use super::router::{CallKind, Handled, Router, decided};
-use super::{Answered, Incoming, Service};
-use crate::auth::Denied;
-use crate::node::Node;
+use super::relay::{RemoteLeaseGuard, whole_ms};
+use super::router::{Attempt, Handled, RequestKind, Router, decided, local};
+use super::wait::LongPoll;
+use super::{Decided, RequestContext, Routed, Service, warnings};
+use crate::auth::Permit;
+use crate::node::peer_calls::Verdict;
 
-/// How long a granted call waits for this node to catch up with the leader, to tell what is left.
+/// Longest wait for this node to apply a grant, so that it can report the remaining quota.
 const CATCH_UP: Duration = Duration::from_millis(20);
+/// The delay that a result may have between its last check and the response. A retried acquire does
+/// not return a lease with less time left, and an older result is checked again.
+const SEND_DELAY_MAX: Duration = CATCH_UP.saturating_add(Duration::from_millis(5));
+/// Number of times that one stale result is refreshed.
+pub(super) const REFRESHES_MAX: u8 = 3;
 
-/// An acquire that is repeated does not tell of a lease with less time left than this: it may be
-/// over before the caller hears of it.
-const LEFT_MIN: Duration = CATCH_UP.saturating_add(Duration::from_millis(5));
+/// One acquire of a request.
+#[derive(Debug)]
+pub struct AcquireItem {
+    pub acquire: Acquire,
+    pub context: RequestContext,
+    /// A lease that is still waiting at this time is returned as waiting.
+    pub hold_until: Instant,
+    /// Report the remaining quota with a grant.
+    pub with_limits: bool,
+    /// Counts the item against its API key's concurrent requests until it is dropped.
+    pub _permit: Option<Permit>,
+}
 
-/// A lease that is held, or that still waits.
+/// A held or waiting lease, as of the moment at which the response is built.
 #[derive(Debug)]
 pub struct Acquired {
     pub lease: LeaseView,
-    /// When the lease was as it says.
-    pub at: Instant,
-    /// What is left of the limits, for one that is held.
     pub limits: Option<Vec<LimitUsage>>,
+    pub warnings: Vec<String>,
 }
 
-/// What an acquire has come to, until its caller is told. When it is dropped before, he has hung up.
-#[must_use]
-pub struct PendingResponse {
-    acquired: Acquired,
-    unanswered: DisconnectGuard,
+/// A lease of a local group that has not been sent to its client yet.
+struct PendingLease {
+    guard: DisconnectGuard,
+    view: LeaseView,
+    as_of: Instant,
 }
 
-impl PendingResponse {
-    /// Its caller is being told.
-    pub fn tell(self) -> Acquired {
-        self.unanswered.answered();
-        self.acquired
+impl PendingLease {
+    /// Brings the time left and the age of the grant up to date.
+    fn age(&mut self) {
+        if let Phase::Held(grant) = &mut self.view.phase {
+            grant.age_by(whole_ms(self.as_of.elapsed()));
+        }
+        self.as_of = Instant::now();
     }
+
+    fn is_stale(&self) -> bool {
+        let delay = self.as_of.elapsed();
+        let Phase::Held(grant) = &self.view.phase else { return false };
+        delay >= SEND_DELAY_MAX && {
+            let mut grant = grant.clone();
+            grant.age_by(whole_ms(delay));
+            grant.expires_in_ms == 0 || grant.is_late()
+        }
+    }
+}
+
+/// An item's result until the response is sent. Dropping it counts as a client disconnect.
+struct PendingItem {
+    item: Arc<AcquireItem>,
+    result: Attempt<PendingLease>,
+    remote: Option<RemoteLeaseGuard>,
+    refreshes: u8,
 }
 
 impl Service {
-    /// Acquires, and waits at most `hold` for its turn.
-    ///
-    /// # Errors
-    /// Why it was not granted and does not wait either.
-    pub async fn acquire(
+    /// Acquires a lease for each item, and returns the results in the same order. The caller must
+    /// send them without further waiting.
+    pub async fn acquire(&self, items: Vec<AcquireItem>) -> Vec<Attempt<Acquired>> {
+        let is_batch = items.len() > 1;
+        let mut started: Vec<_> =
+            items.iter().map(|item| is_batch.then(|| self.prepare(item)).flatten()).collect();
+        Submission::start_all(started.iter_mut().flatten().map(|(_, submission)| submission));
+
+        let deciding = items.into_iter().zip(started).map(|(item, started)| {
+            let guard = started.map(|(guard, submission)| guard.track(submission));
+            let item = Arc::new(item);
+            async move {
+                if guard.is_some() || !is_batch {
+                    return self.decide(item, guard).await;
+                }
+                // Continue after a disconnect: a reply from another region may be in transit, and
+                // its lease can be released only by the id that it carries.
+                let (service, own) = (self.clone(), Arc::clone(&item));
+                let task = tokio::spawn(async move { service.decide(own, None).await });
+                task.await.unwrap_or_else(|_panic| {
+                    let result = Err(SubmitError::UnknownOutcome.into());
+                    PendingItem { item, result, remote: None, refreshes: 0 }
+                })
+            }
+        });
+        let mut pending = join_all(deciding).await;
+
+        while pending.iter().any(|item| self.is_stale(item)) {
+            pending = join_all(pending.into_iter().map(|item| Box::pin(self.refresh(item)))).await;
+        }
+        pending.into_iter().map(|item| self.commit(item)).collect()
+    }
+
+    /// Prepares an item for batched submission, if a local group is known to own its resource.
+    fn prepare(&self, item: &AcquireItem) -> Option<(DisconnectGuard, Submission)> {
+        let member = self.node.joined_member().ok().filter(|_| !self.node.is_stopping())?;
+        let group = member.group_of(&member.locate(&item.acquire.resource)?.placement)?;
+        let guard = DisconnectGuard::new(group, item.context.can_retry);
+        let submission = guard.submission(&item.acquire);
+        Some((guard, submission))
+    }
+
+    async fn decide(
         &self,
-        acquire: &Acquire,
-        hold: Duration,
-        call: &Incoming,
-    ) -> Result<Answered<PendingResponse>, ServiceError> {
-        if self.node.is_stopping() {
+        item: Arc<AcquireItem>,
+        started: Option<DisconnectGuard>,
+    ) -> PendingItem {
+        let result = self.route(&item, started).await;
+        let remote = match &result {
+            Ok(Routed::Relayed(reply)) if !item.context.can_retry => {
+                RemoteLeaseGuard::new(&self.node, reply, &item.context)
+            }
+            Ok(_) | Err(_) => None,
+        };
+        PendingItem { item, result, remote, refreshes: 0 }
+    }
+
+    async fn route(
+        &self,
+        item: &AcquireItem,
+        started: Option<DisconnectGuard>,
+    ) -> Attempt<PendingLease> {
+        if started.is_none() && self.node.is_stopping() {
             return Err(Cause::ShuttingDown.into());
         }
-        let node = &*self.node;
-        let router = Router::new(node, call, CallKind::Acquire)?;
+        let router = Router::new(&self.node, &item.context, RequestKind::Acquire)?;
+        let started = Mutex::new(started);
         let decide = async |group: Group| {
-            let mut unanswered = DisconnectGuard::new(&group, call.can_return);
-            let answer = decide_unanswered(node, &group, acquire, &mut unanswered, hold).await;
-            self.untold(unanswered, answer, call)
+            let started = started.lock().take_if(|guard| guard.group.name() == group.name());
+            let mut guard = started.unwrap_or_else(|| {
+                let guard = DisconnectGuard::new(&group, item.context.can_retry);
+                let submission = guard.submission(&item.acquire);
+                guard.track(submission)
+            });
+            let result = self.decide_locally(item, &mut guard).await;
+            self.hold_result(item, guard, result).await
         };
-        router.by_resource(&acquire.resource, decide).await
+        router.by_resource(&item.acquire.resource, decide).await
     }
 
-    /// What an acquire has come to, if its caller still counts.
-    ///
-    /// # Errors
-    /// Those of the acquire, and as [`Service::still_counts`].
-    pub(super) fn untold(
+    async fn decide_locally(
         &self,
-        unanswered: DisconnectGuard,
-        answer: Handled<Acquired>,
-        call: &Incoming,
-    ) -> Handled<PendingResponse> {
-        let unanswered = self.still_counts(unanswered, call)?;
-        match answer {
-            Ok((acquired, index)) => Ok((PendingResponse { acquired, unanswered }, index)),
+        item: &AcquireItem,
+        guard: &mut DisconnectGuard,
+    ) -> Result<(LeaseView, u64), ServiceError> {
+        let applied = guard.decision().await?;
+        let index = applied.index;
+        let (Reply::Acquired(view), _) = decided(applied)? else {
+            return Err(ServiceError::unexpected_reply());
+        };
+        // A new grant is returned however short its TTL is.
+        let is_retry = matches!(&view.phase, Phase::Held(grant) if grant.log_index < index);
+        let min_time_left = if is_retry { SEND_DELAY_MAX } else { Duration::ZERO };
+        self.poll(item, guard, (view, index), min_time_left).await
+    }
+
+    async fn poll(
+        &self,
+        item: &AcquireItem,
+        guard: &mut DisconnectGuard,
+        (view, index): (LeaseView, u64),
+        min_time_left: Duration,
+    ) -> Result<(LeaseView, u64), ServiceError> {
+        let (caller, until) = (&item.context.caller, item.hold_until);
+        let poll = LongPoll { service: self, caller, until, min_time_left, may_deliver: true };
+        let view = poll.run(guard, view, index).await.map_err(ServiceError::after_effect)?;
+        unless_ended(view, index)
+    }
+
+    /// Keeps a lease guarded until the response is sent, or settles the guard after an error.
+    async fn hold_result(
+        &self,
+        item: &AcquireItem,
+        guard: DisconnectGuard,
+        result: Result<(LeaseView, u64), ServiceError>,
+    ) -> Handled<PendingLease> {
+        let (view, index) = match result {
+            Ok(decided) => decided,
             Err(error) => {
-                unanswered.failed();
-                Err(error)
+                let error = error.about(&item.acquire.resource);
+                return self.finish(guard, &item.context.caller, Err(error));
             }
+        };
+        let pending = PendingLease { guard, view, as_of: Instant::now() };
+        if item.with_limits {
+            // A follower applies the grant a moment after the leader.
+            let _ = timeout(CATCH_UP, pending.guard.group.wait_applied(index)).await;
         }
+        Ok((pending, Some(index)))
     }
 
-    /// A call that has come to an answer, if its caller still counts.
-    ///
-    /// # Errors
-    /// When its API key ended while it waited. What it has is given back.
-    fn still_counts(
-        &self,
-        unanswered: DisconnectGuard,
-        call: &Incoming,
-    ) -> Result<DisconnectGuard, ServiceError> {
-        if self.is_valid(&call.caller) {
-            return Ok(unanswered);
-        }
-        unanswered.given_up();
-        Err(Cause::from(Denied::Unauthenticated).into())
+    fn is_stale(&self, pending: &PendingItem) -> bool {
+        pending.refreshes < REFRESHES_MAX
+            && match &pending.result {
+                Ok(Routed::Local(decided)) => decided.value.is_stale(),
+                Ok(Routed::Relayed(reply)) => {
+                    reply.is_late(&self.node) || reply.has_expired_here(SEND_DELAY_MAX)
+                }
+                Err(_) => false,
+            }
     }
 
-    /// Settles a call that has come to an answer, before its caller is told.
-    ///
-    /// # Errors
-    /// As [`Service::still_counts`].
-    pub(super) fn settle(
-        &self,
-        unanswered: DisconnectGuard,
-        is_ok: bool,
-        call: &Incoming,
-    ) -> Result<(), ServiceError> {
-        let unanswered = self.still_counts(unanswered, call)?;
-        if is_ok {
-            unanswered.answered()
+    async fn refresh(&self, pending: PendingItem) -> PendingItem {
+        if !self.is_stale(&pending) {
+            return pending;
+        }
+        let PendingItem { item, result, remote, refreshes } = pending;
+        let result = if let Ok(Routed::Local(Decided { mut value, group, index })) = result {
+            value.age();
+            let PendingLease { mut guard, view, .. } = value;
+            let lease = (view, index.unwrap_or_default());
+            let polled = self.poll(&item, &mut guard, lease, Duration::from_millis(1)).await;
+            local(&group, self.hold_result(&item, guard, polled).await)
         } else {
-            unanswered.failed()
-        }
-        Ok(())
+            // The other region handles the same request as a retry. The lease exists by now, so a
+            // failure must not claim that nothing happened.
+            match self.route(&item, None).await {
+                Ok(Routed::Relayed(reply))
+                    if !matches!(reply.verdict, Verdict::Unavailable { .. }) =>
+                {
+                    Ok(Routed::Relayed(reply))
+                }
+                Ok(_) | Err(_) => Err(SubmitError::UnknownOutcome.into()),
+            }
+        };
+        PendingItem { item, result, remote, refreshes: refreshes + 1 }
+    }
+
+    fn commit(&self, pending: PendingItem) -> Attempt<Acquired> {
+        let PendingItem { item, result, remote, refreshes: _ } = pending;
+        let Decided { mut value, group, index } = match result? {
+            Routed::Local(decided) => decided,
+            Routed::Relayed(reply) => {
+                remote.into_iter().for_each(RemoteLeaseGuard::commit);
+                return Ok(Routed::Relayed(reply));
+            }
+        };
+        value.age();
+        let PendingLease { guard, view: lease, .. } = value;
+        let Acquire { resource, load, .. } = &item.acquire;
+
+        let with_limits = item.with_limits && matches!(lease.phase, Phase::Held(_));
+        let usage = with_limits.then(|| group.read_now(|state, now| state.usage(resource, now)));
+        let limits = usage.flatten().map(|usage| usage.limits);
+        let warnings = warnings::uncounted(&group, resource, "load", load).into_iter().collect();
+        let acquired = (Acquired { lease, limits, warnings }, index);
+        local(&group, self.finish(guard, &item.context.caller, Ok(acquired)))
     }
 }
 
-async fn decide_unanswered(
-    node: &Node,
-    group: &Group,
-    acquire: &Acquire,
-    unanswered: &mut DisconnectGuard,
-    hold: Duration,
-) -> Handled<Acquired> {
-    let resource = &acquire.resource;
-    let about = |error: SubmitError| ServiceError::from(error).about(resource);
-    let applied = unanswered.acquire(acquire.clone()).await.map_err(about)?;
-    let index = applied.index;
-    let (reply, _) = decided(applied).map_err(|refused| refused.about(resource))?;
-    let Reply::Acquired(view) = reply else { return Err(ServiceError::contradiction()) };
-
-    let view = match view.phase {
-        Phase::Waiting(_) => {
-            let waited = wait(node, group, unanswered, view, index, hold).await;
-            // It has a place by now, whatever came after.
-            waited.map_err(ServiceError::after_effect)?
-        }
-        Phase::Held(_) | Phase::Ended(_) => view,
-    };
-    let view =
-        if may_be_over(&view, index) { in_time(unanswered, view, LEFT_MIN).await? } else { view };
-    let at = Instant::now();
-
-    // What is left of the limits is read here, where the grant of a leader elsewhere comes a moment
-    // later.
-    let _ = tokio::time::timeout(CATCH_UP, group.wait_applied(index)).await;
-    let (lease, index) = unless_ended(view, index)?;
-    let is_held = matches!(lease.phase, Phase::Held(_));
-    let usage = is_held.then(|| group.read_now(|state, now| state.usage(resource, now)));
-    Ok((Acquired { lease, at, limits: usage.flatten().map(|usage| usage.limits) }, index))
-}
-
-/// Waits at most `hold` for a lease to leave the queue; gives the lease as it is then. `waiting` is
-/// how it was at a log entry of this index.
-///
-/// What this node has applied tells when the wait is over, and no more: that the lease is held is
-/// what the leader says.
+/// Returns a live lease with the log index to report: that of the grant, or `index` while it waits.
 ///
 /// # Errors
-/// When the node stops, or the leader cannot be asked.
-pub async fn wait(
-    node: &Node,
-    group: &Group,
-    unanswered: &mut DisconnectGuard,
-    waiting: LeaseView,
-    index: u64,
-    hold: Duration,
-) -> Result<LeaseView, ServiceError> {
-    if !hold.is_zero() {
-        let mut attachment = group.attach(waiting.id, index);
-        tokio::select! {
-            woken = attachment.ended_waiting() => match woken {
-                Woken::NoLongerWaiting => {}
-                Woken::ShuttingDown => return Err(Cause::ShuttingDown.into()),
-            },
-            () = tokio::time::sleep(hold) => {}
-            () = node.stopping() => return Err(Cause::ShuttingDown.into()),
-        }
-    }
-
-    if group.applied_index().is_none_or(|applied| applied < index) {
-        return Ok(waiting);
-    }
-    match group.read_now(|state, now| state.lease(waiting.id, now)) {
-        Some(view) if matches!(view.phase, Phase::Waiting(_)) => Ok(view),
-        // In a box, or the future of an acquire that does not wait would have room for it.
-        Some(_) | None => Box::pin(unanswered.confirm(waiting.id)).await,
-    }
-}
-
-/// Whether a lease, granted before the log entry with this index, which decided a call for it, may
-/// be over before its caller hears of it.
-pub(super) fn may_be_over(view: &LeaseView, index: u64) -> bool {
-    let Phase::Held(grant) = &view.phase else { return false };
-    grant.log_index < index && Duration::from_millis(grant.expires_in_ms) < LEFT_MIN
-}
-
-/// A lease as it is told: one that is held has at least this time left. Time runs out while an
-/// answer is on its way, and then the slot is another's. So one that is about to end is looked at
-/// again when it should have ended.
-///
-/// # Errors
-/// As [`DisconnectGuard::confirm`].
-pub(super) async fn in_time(
-    unanswered: &mut DisconnectGuard,
-    mut view: LeaseView,
-    least: Duration,
-) -> Result<LeaseView, ServiceError> {
-    while let Phase::Held(grant) = &view.phase {
-        let left = Duration::from_millis(grant.expires_in_ms);
-        if left >= least {
-            break;
-        }
-        tokio::time::sleep(left + Duration::from_millis(1)).await;
-        view = Box::pin(unanswered.confirm(view.id)).await?;
-    }
-    Ok(view)
-}
-
-/// A lease that was acquired, and the entry that granted it; that which decided the acquire, of this
-/// `index`, while it waits.
-///
-/// # Errors
-/// Why it has ended, if it has.
-pub(super) fn unless_ended(lease: LeaseView, index: u64) -> Handled<LeaseView> {
+/// The reason why the lease has ended.
+fn unless_ended(lease: LeaseView, index: u64) -> Result<(LeaseView, u64), ServiceError> {
     let index = match &lease.phase {
         Phase::Held(grant) => grant.log_index,
         Phase::Waiting(_) => index,
@@ -240,8 +291,8 @@ pub(super) fn unless_ended(lease: LeaseView, index: u64) -> Handled<LeaseView> {
                 (LeaseState::TimedOut | LeaseState::Rejected, Some(refusal)) => refusal.clone(),
                 (state, _) => Refusal::LeaseEnded(state),
             };
-            return Err(ServiceError::refused(&lease.resource, refusal).at(end.ended_index));
+            return Err(ServiceError::from(refusal).at(end.ended_index));
         }
     };
-    Ok((lease, Some(index)))
+    Ok((lease, index))
 }

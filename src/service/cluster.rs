@@ -1,4 +1,4 @@
-//! The cluster: how it stands, forming it, and changing its members.
+//! Cluster status, bootstrap and membership changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::cluster;
 use crate::config::check_view;
 use crate::node::NotJoined;
 
-/// How long a node may take to say that it is ready.
+/// Timeout of the readiness check in a report.
 const READY_WITHIN: Duration = Duration::from_secs(1);
 
 impl Service {
@@ -29,31 +29,31 @@ impl Service {
         cluster::view::of(&self.node).await
     }
 
-    /// What this node says of itself.
+    /// Builds this node's status report.
     pub async fn report(&self) -> NodeReport {
-        // Whoever asks does not wait until it is sure that there is no quorum.
+        // Do not wait for the full timeout that proves a lost quorum.
         let ready = tokio::time::timeout(READY_WITHIN, self.ready()).await;
         cluster::view::report(&self.node, ready.is_ok_and(|ready| ready.is_ok())).await
     }
 
-    /// All nodes of the cluster, and what each says of itself.
+    /// Collects the report of every node.
     pub async fn nodes(&self) -> NodesView {
         cluster::view::nodes(&self.node, self.report().await).await
     }
 
-    /// Has this node form its cluster, unless it is formed; says how far that is.
+    /// Starts bootstrap unless the cluster exists, and returns its progress.
     pub fn form(&self) -> FormAnswer {
         self.node.form()
     }
 
-    /// Makes an empty node part of a cluster; says of which it is part, if it was part of one
-    /// already, and which of the nodes that it is to look for do not answer it.
+    /// Assigns an empty node to a cluster. Returns the cluster that it belongs to, and the nodes in
+    /// `reach` that did not respond.
     ///
     /// # Errors
-    /// When it is meant for another node, or does not fit this one.
+    /// The request is intended for another node or does not match this one's configuration.
     pub async fn adopt(&self, request: AdoptRequest) -> Result<AdoptAnswer, ServiceError> {
         self.check_adoption(&request)?;
-        // On its own, so that it is not left half done when the caller hangs up.
+        // Spawned, so that a client disconnect cannot interrupt it.
         let AdoptRequest { cluster_id, founding, reach, .. } = request;
         let node = Arc::clone(&self.node);
         let adopting = tokio::spawn(async move {
@@ -61,7 +61,7 @@ impl Service {
         });
         let cluster_id = adopting.await.map_err(|_ended| Cause::ShuttingDown)??;
 
-        // Also while it waits for other nodes: this is how they come.
+        // This must work while a restored cluster is still waiting for its nodes.
         let regions = &self.node.member().ok_or(NotJoined)?.regions;
         let unreached = regions.unreached(self.node_id(), &reach).await;
         Ok(AdoptAnswer { cluster_id, unreached })
@@ -97,11 +97,11 @@ impl Service {
         Ok(())
     }
 
-    /// Requests a change of members and returns its progress. Idempotent. On the leader of the
+    /// Requests a membership change and returns its progress. Idempotent. Runs on the leader of the
     /// global group.
     ///
     /// # Errors
-    /// Why it is not made.
+    /// The change is invalid or unsafe, or this node is not the leader.
     pub async fn change_members(
         &self,
         request: ChangeRequest,
@@ -115,7 +115,7 @@ impl Service {
             ChangeRequest::Remove { .. } | ChangeRequest::Rebalance {} => {}
         }
 
-        // On its own, so that what was checked is recorded also when the caller hangs up.
+        // Spawned, so that a client disconnect cannot interrupt it.
         let node = Arc::clone(&self.node);
         let admitting = tokio::spawn(async move {
             Ok::<_, NotJoined>(cluster::admit(&node, node.joined_member()?, &request).await)
@@ -123,15 +123,14 @@ impl Service {
         Ok(admitting.await.map_err(|_ended| Cause::ShuttingDown)???)
     }
 
-    /// A copy of the state of a group of this node, as frames, with all that was acknowledged before.
+    /// Streams a copy of a local group's state that includes every acknowledged write.
     ///
     /// # Errors
-    /// When this node is not in the group, or it cannot be copied now.
+    /// This node is not in the group, or cannot make a copy now.
     pub async fn copy(&self, group: &str) -> Result<BoxStream<'static, Bytes>, ServiceError> {
         Ok(self.group_here(group)?.copy().await?)
     }
 
-    /// A group that this node is in.
     fn group_here(&self, group: &str) -> Result<&Group, ServiceError> {
         let member = self.node.joined_member()?;
         member.group_of(group).ok_or_else(|| {
@@ -141,10 +140,10 @@ impl Service {
         })
     }
 
-    /// Hands the leadership of a group over; says who leads now. On the leader.
+    /// Transfers the leadership of a group and returns the new leader.
     ///
     /// # Errors
-    /// When this node does not lead the group, or it is not taken.
+    /// This node is not the leader, or the target did not take over.
     pub async fn transfer_leader(
         &self,
         group: &str,
@@ -153,25 +152,25 @@ impl Service {
         Ok(self.group_here(group)?.hand_over(to).await?)
     }
 
-    /// Gives the name of a resource back that was claimed for a group of this node, unless the
-    /// resource exists there. Nodes ask this of each other, before they create it elsewhere.
+    /// Frees a name that is reserved for a local group, unless the resource exists. A peer asks for
+    /// this before it creates the resource elsewhere.
     ///
     /// # Errors
-    /// When the groups cannot be asked.
+    /// A group is unavailable.
     pub async fn give_back(&self, name: &ResourceName) -> Result<(), ServiceError> {
         Ok(self.node.joined_member()?.give_back(name).await?)
     }
 
-    /// Whether a resource exists in the group of this node's region.
+    /// Checks whether a resource exists in this node's region.
     ///
     /// # Errors
-    /// When the group cannot be asked.
+    /// The group is unavailable.
     pub async fn exists(&self, name: &ResourceName) -> Result<bool, ServiceError> {
         Ok(exists_in(&self.node.joined_member()?.region, name).await?)
     }
 }
 
-/// Refuses a node that nobody could reach at its addresses.
+/// Validates the addresses of a node.
 fn check_node(node: &NodeView) -> Result<(), ServiceError> {
     check_view(node).map_err(|why| ServiceError::invalid_node(node, why))
 }

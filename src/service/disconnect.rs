@@ -1,222 +1,175 @@
-//! A call whose caller has not been told of its lease yet.
+//! Cleans up a lease whose client disconnects before it receives the response.
 //!
-//! A handler is dropped when its caller has gone: the connection broke, or the node that passed the
-//! call on has lost its own caller. The dropped call must still settle its lease, whether it waits,
-//! was granted just now, or is still being decided. Without an idempotency key nobody can ever come
-//! back for it, so it is released. With one its place is kept for a while, and the group is
-//! told that its caller is away (`limiter/src/lease/caller.rs`). Either way it concerns the lease
-//! only if no other call has come for it: a node may have repeated this one elsewhere, and have
-//! answered.
+//! A handler is dropped when its connection closes, or when the node that relayed the request loses
+//! its own client. The lease may then be waiting, just granted, or still undecided. Without an
+//! idempotency key the client cannot ask for it again, so it is ended. With a key it is detached
+//! and keeps its position for a while (`limiter/src/lease/caller.rs`). Either happens only if this
+//! request is still the latest one for the lease, because a retry at another node may have
+//! delivered it.
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::task::Poll;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use ratequeue_limiter::{
     Acquire, Call, Command, Detach, Keepalive, LEVEL_CALLERS, LeaseId, LeaseView, NO_CALL, Phase,
-    Reattach, Reply,
+    Reattach, Recharge, Reply,
 };
-use ratequeue_raft::{Applied, Group, LeaseRead, SubmitError};
+use ratequeue_raft::{Applied, Group, LeaseRead};
 
+use super::batch::{Decision, Submission};
 use super::error::ServiceError;
+use super::router::decided;
 
-type Decision = Result<Applied, SubmitError>;
-type Deciding = Pin<Box<dyn Future<Output = Decision> + Send>>;
-
-/// A call, until it is answered.
+/// Tracks one request for a lease. Dropping it before [`DisconnectGuard::commit`] counts as a client
+/// disconnect.
 pub struct DisconnectGuard {
-    group: Group,
-    /// Its number: no other call has it.
+    pub group: Group,
+    /// A random number that identifies this request in the log.
     call: u64,
-    can_return: bool,
+    can_retry: bool,
     stage: Stage,
 }
 
 enum Stage {
-    /// It may come to a lease, or have come to one.
-    Deciding(Deciding),
+    /// The acquire is in flight and may create a lease.
+    Deciding(BoxFuture<'static, Decision>),
     Lease(LeaseId),
-    Over,
+    /// There is nothing to clean up.
+    Idle,
 }
 
 impl DisconnectGuard {
-    /// A call that has not begun. `can_return`: its caller knows how to ask for the same lease
-    /// again.
-    pub fn new(group: &Group, can_return: bool) -> Self {
+    /// Creates a guard. `can_retry` means that the client can ask for the same lease again.
+    pub fn new(group: &Group, can_retry: bool) -> Self {
         let call = rand::random::<u64>().max(NO_CALL + 1);
-        Self { group: group.clone(), call, can_return, stage: Stage::Over }
+        Self { group: group.clone(), call, can_retry, stage: Stage::Idle }
     }
 
-    /// A look that does not wait. It leaves the attached call unchanged.
-    pub fn glance(group: &Group) -> Self {
-        Self { group: group.clone(), call: NO_CALL, can_return: true, stage: Stage::Over }
+    /// Creates a guard for a read that does not wait, which leaves the attached request in place.
+    pub fn passive(group: &Group) -> Self {
+        Self { group: group.clone(), call: NO_CALL, can_retry: true, stage: Stage::Idle }
     }
 
-    /// Has an acquire decided.
-    ///
-    /// # Errors
-    /// As [`Group::submit`].
-    pub async fn acquire(&mut self, acquire: Acquire) -> Result<Applied, SubmitError> {
-        let (group, call) = (self.group.clone(), self.call);
-        self.stage = Stage::Deciding(Box::pin(async move {
-            if group.level() >= LEVEL_CALLERS {
-                let command = Command::Call(Call { acquire: acquire.clone(), call });
-                match group.submit(command).await {
-                    // Whoever leads has not applied yet what raises the level.
-                    Err(SubmitError::FeatureNotEnabled { .. }) => {}
-                    decided => return decided,
-                }
-            }
-            group.submit(Command::Acquire(acquire)).await
-        }));
+    /// Builds the command for an acquire by this request.
+    pub fn submission(&self, acquire: &Acquire) -> Submission {
+        let call = Call { acquire: acquire.clone(), call: self.call };
+        Submission::new(&self.group, Command::Call(call))
+    }
 
-        let decided = poll_fn(|context| match &mut self.stage {
-            Stage::Deciding(deciding) => deciding.as_mut().poll(context),
-            Stage::Lease(_) | Stage::Over => std::task::Poll::Pending,
+    /// Takes responsibility for the lease that the submission may create.
+    pub fn track(mut self, submission: Submission) -> Self {
+        self.stage = Stage::Deciding(submission.decide().map(|(decision, _)| decision).boxed());
+        self
+    }
+
+    /// Waits for the decision on the tracked submission. The future stays in the guard, so that
+    /// `drop` can finish it.
+    pub async fn decision(&mut self) -> Decision {
+        let decision = poll_fn(|context| match &mut self.stage {
+            Stage::Deciding(deciding) => deciding.poll_unpin(context),
+            Stage::Lease(_) | Stage::Idle => Poll::Pending,
         });
-        let decided = decided.await;
-        self.note(&decided);
-        decided
+        let decision = decision.await;
+        self.stage = lease_of(&decision).map_or(Stage::Idle, Stage::Lease);
+        decision
     }
 
-    /// What its acquire came to.
-    fn note(&mut self, decided: &Decision) {
-        self.stage = match decided {
-            Ok(Applied { outcome: Ok(Reply::Acquired(view)), .. }) => Stage::Lease(view.id),
-            Ok(_) | Err(_) => Stage::Over,
-        };
-    }
-
-    /// Has acquires of one group decided together, each for a call of its own that has not begun.
-    /// That goes on when the caller leaves, and then each call settles its lease.
+    /// Attaches this request to a lease, which keeps a waiter alive and claims a grant. Returns the
+    /// updated lease and the log index.
     ///
     /// # Errors
-    /// As [`Group::submit`], of each.
-    pub async fn acquire_all(
-        group: &Group,
-        acquires: impl Iterator<Item = (Self, Acquire)>,
-    ) -> Vec<(Self, Decision)> {
-        let (calls, commands): (Vec<Self>, Vec<_>) = acquires
-            .map(|(of, acquire)| {
-                let command = Command::Call(Call { acquire, call: of.call });
-                (of, command)
-            })
-            .unzip();
-
-        let group = group.clone();
-        let deciding = tokio::spawn(async move {
-            let decided = group.submit_all(commands).await;
-            let noted = calls.into_iter().zip(decided).map(|(mut call, decision)| {
-                call.note(&decision);
-                (call, decision)
-            });
-            noted.collect()
-        });
-        // Of one that has panicked nothing is known, and each is asked for again.
-        deciding.await.unwrap_or_default()
-    }
-
-    /// Attends a lease: one that waits has its caller back, one that is held is claimed. Gives it
-    /// as it is then, and the log index of that; no lease of a group that does not know of
-    /// callers.
-    ///
-    /// # Errors
-    /// When the group cannot be asked, or there is no such lease.
-    pub async fn attend(
-        &mut self,
-        lease: LeaseId,
-    ) -> Result<(Option<LeaseView>, u64), ServiceError> {
+    /// The group is unavailable, or the lease does not exist.
+    pub async fn reattach(&mut self, view: LeaseView) -> Result<(LeaseView, u64), ServiceError> {
+        let lease = view.id;
         self.stage = Stage::Lease(lease);
         if self.group.level() < LEVEL_CALLERS {
-            let index = keep_alive(&self.group, lease).await?;
-            return Ok((None, index));
+            let keepalive = Command::Keepalive(Keepalive { leases: vec![lease] });
+            return Ok((view, self.group.submit(keepalive).await?.index));
         }
-        let attend = Command::Reattach(Reattach { lease, call: self.call });
-        let applied = self.group.submit(attend).await?;
-        let reply =
-            applied.outcome.map_err(|refusal| ServiceError::from(refusal).at(applied.index))?;
-        let Reply::Attended(view) = reply else { return Err(ServiceError::contradiction()) };
-        Ok((Some(view), applied.index))
+        self.update(Command::Reattach(Reattach { lease, call: self.call })).await
     }
 
-    /// Whether a lease that was seen has to be claimed before it is said to be held. So has one
-    /// that is claimed, when another call has come for it: a late answer to the earlier call no
-    /// longer counts.
-    pub fn has_to_claim(&self, looked: &LeaseRead) -> bool {
-        let is_held = looked.view.as_ref().is_some_and(|view| matches!(view.phase, Phase::Held(_)));
-        is_held && !(looked.claimed && [self.call, NO_CALL].contains(&looked.call))
-    }
-
-    /// A lease as it is now, for whoever leads, after it was seen to have left the queue: claimed,
-    /// if it is held and was not yet.
+    /// Moves the rate charges of a late grant to the present. If they do not fit, the lease waits
+    /// again, ahead of the whole queue.
     ///
     /// # Errors
-    /// When the group cannot be asked, or the lease is forgotten. It is not known to be held then.
+    /// As [`DisconnectGuard::reattach`].
+    pub async fn recharge(&mut self, lease: LeaseId) -> Result<(LeaseView, u64), ServiceError> {
+        self.update(Command::Recharge(Recharge { lease })).await
+    }
+
+    async fn update(&mut self, command: Command) -> Result<(LeaseView, u64), ServiceError> {
+        let applied = self.group.submit(command).await?;
+        let index = applied.index;
+        let (Reply::Attended(view), _) = decided(applied)? else {
+            return Err(ServiceError::unexpected_reply());
+        };
+        Ok((view, index))
+    }
+
+    /// Returns true if a held lease must be claimed before it is reported as held. That includes a
+    /// lease claimed by an earlier request, so that its late disconnect no longer counts.
+    pub fn must_claim(&self, read: &LeaseRead) -> bool {
+        let is_held = read.view.as_ref().is_some_and(|view| matches!(view.phase, Phase::Held(_)));
+        is_held && !(read.claimed && [self.call, NO_CALL].contains(&read.call))
+    }
+
+    /// Reads the lease from the leader, and claims it if it is held.
+    ///
+    /// # Errors
+    /// The group is unavailable, or the lease was evicted.
     pub async fn confirm(&mut self, lease: LeaseId) -> Result<LeaseView, ServiceError> {
-        let looked = self.group.look(lease).await?;
-        let has_to_claim = self.has_to_claim(&looked);
-        let view = looked.view.ok_or_else(ServiceError::lease_not_found)?;
-        if !has_to_claim {
-            return Ok(view);
-        }
-        let (attended, _) = self.attend(lease).await?;
-        Ok(attended.unwrap_or(view))
+        let read = self.group.look(lease).await?;
+        let must_claim = self.must_claim(&read);
+        let view = read.view.ok_or_else(ServiceError::lease_not_found)?;
+        Ok(if must_claim { self.reattach(view).await?.0 } else { view })
     }
 
-    /// Its caller is being told.
-    pub fn answered(mut self) {
-        self.stage = Stage::Over;
+    /// Disarms the guard because the response is being sent.
+    pub fn commit(mut self) {
+        self.stage = Stage::Idle;
     }
 
-    /// Nobody will come for its lease.
-    pub fn given_up(mut self) {
-        self.can_return = false;
+    /// Ends the lease, because no client will come back for it.
+    pub fn abandon(mut self) {
+        self.can_retry = false;
     }
 
-    /// Marks the call as failed. The caller has the key to repeat it.
-    pub fn failed(mut self) {
-        self.can_return = true;
+    /// Detaches the lease after an error. The error response carries the key for a retry.
+    pub fn detach(mut self) {
+        self.can_retry = true;
     }
 }
 
 impl Drop for DisconnectGuard {
     fn drop(&mut self) {
-        let stage = std::mem::replace(&mut self.stage, Stage::Over);
-        if matches!(stage, Stage::Over) {
+        let stage = std::mem::replace(&mut self.stage, Stage::Idle);
+        if matches!(stage, Stage::Idle) || self.call == NO_CALL {
             return;
         }
 
-        // Without a runtime the process is ending.
+        // Without a runtime the process is exiting.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (group, call, can_return) = (self.group.clone(), self.call, self.can_return);
-
+        let (group, call, for_good) = (self.group.clone(), self.call, !self.can_retry);
         runtime.spawn(async move {
             let lease = match stage {
-                Stage::Lease(lease) => lease,
-                Stage::Deciding(deciding) => match deciding.await {
-                    Ok(Applied { outcome: Ok(Reply::Acquired(view)), .. }) => view.id,
-                    Ok(_) | Err(_) => return,
-                },
-                Stage::Over => return,
+                Stage::Lease(lease) => Some(lease),
+                Stage::Deciding(deciding) => lease_of(&deciding.await),
+                Stage::Idle => None,
             };
-            leave(&group, lease, call, can_return).await;
+            // At feature level 1 the waiter is cancelled when its keepalives stop.
+            let Some(lease) = lease.filter(|_| group.level() >= LEVEL_CALLERS) else { return };
+            let detach = Detach { calls: vec![(lease, call)], for_good };
+            if let Err(error) = group.submit(Command::Detach(detach)).await {
+                tracing::debug!(group = group.name(), %lease, %error, "failed to record a disconnect");
+            }
         });
     }
 }
 
-/// Says through the log that somebody still asks for a waiting lease; gives the log index of that.
-async fn keep_alive(group: &Group, id: LeaseId) -> Result<u64, ServiceError> {
-    let keepalive = Command::Keepalive(Keepalive { leases: vec![id] });
-    Ok(group.submit(keepalive).await?.index)
-}
-
-/// Says that the caller of a lease has gone. A group that does not know of callers lets its place
-/// end by itself, when nobody asks for it.
-async fn leave(group: &Group, lease: LeaseId, call: u64, can_return: bool) {
-    if call == NO_CALL || group.level() < LEVEL_CALLERS {
-        return;
-    }
-    let detach = Detach { calls: vec![(lease, call)], for_good: !can_return };
-    if let Err(error) = group.submit(Command::Detach(detach)).await {
-        tracing::debug!(group = group.name(), %lease, %error, "the end of a call could not be told");
-    }
+fn lease_of(decision: &Decision) -> Option<LeaseId> {
+    let Ok(Applied { outcome: Ok(Reply::Acquired(view)), .. }) = decision else { return None };
+    Some(view.id)
 }

@@ -1,4 +1,4 @@
-//! Why a call is not done: what it means, not how a caller is told.
+//! The errors of the service. `http::problem` turns them into responses.
 
 use ratequeue_api::cluster::NodeView;
 use ratequeue_limiter::{BadName, Refusal, ResourceName};
@@ -10,141 +10,133 @@ use crate::config::InvalidNode;
 use crate::node::slow_reads::NotRead;
 use crate::node::{NoRegion, NotJoined};
 
-/// A call that was not done.
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}")]
 pub struct ServiceError {
     pub cause: Box<Cause>,
-    /// The resource that it is about.
     pub resource: Option<ResourceName>,
-    /// The group that decided it, if one did.
+    /// The group that rejected the request, if any.
     pub group: Option<Group>,
-    /// The log entry that decided it, if one did.
+    /// The log index of the rejection, if any.
     pub index: Option<u64>,
 }
 
-/// Why a call was not done.
+/// The cause of a failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
-    /// The group decided so.
+    /// The limiter rejected the command.
     #[error("{0}")]
     Refused(Refusal),
-    /// The group could not decide it: [`SubmitError`] says whether anything may have happened.
+    /// The group could not decide. [`SubmitError`] tells whether the command may have taken effect.
     #[error("{0}")]
     Unavailable(SubmitError),
-    /// This node is part of no cluster yet.
     #[error("this node is part of no cluster")]
     NotJoined,
-    /// This node is stopping.
     #[error("this node is stopping")]
     ShuttingDown,
-    /// No node of the region can be reached. Nothing happened.
+    /// The request had no effect.
     #[error("region {0} cannot be reached")]
     RegionUnreachable(String),
-    /// A node of the region was lost before it answered: the outcome is unknown.
+    /// The outcome is unknown.
     #[error("a node of region {0} was lost before it answered")]
     RegionLost(String),
-    /// The call was relayed to a node whose region does not have the resource. Nothing happened.
+    /// The request was relayed to a region that does not own the resource. It had no effect.
     #[error("the resource does not live here")]
     WrongRegion,
-    /// The resource goes from one region to another while it is called. Nothing happened.
+    /// The resource changed placement during the request, which had no effect.
     #[error("the resource is being moved")]
     Moving,
-    /// The resource lives in another place than it is wanted in.
     #[error("it lives in {here}, not in {wanted}")]
     LivesElsewhere { here: String, wanted: String },
-    /// The resource is being created in another place than it is wanted in.
     #[error("it is being created in {here}, not in {wanted}")]
     BeingCreated { here: String, wanted: String },
-    /// There is no such placement.
     #[error("there is no placement {wanted:?}: it must be one of {places:?}")]
     NoPlacement { wanted: String, places: Vec<String> },
-    /// There is no such region.
     #[error(transparent)]
     NoRegion(NoRegion),
-    /// The name of a placement is none.
     #[error("{0}")]
     BadPlacement(BadName),
-    /// The list could not be read.
+    /// A slow read was rejected or failed.
     #[error("{0}")]
     NotRead(NotRead),
-    /// There is no such lease, and it was made before the cluster was restored from a backup.
+    /// The lease does not exist, and its id predates a restore from a backup.
     #[error("the lease is of before the cluster was restored")]
-    LeaseOfBefore,
-    /// There is no checkpoint to copy.
+    LeaseBeforeRestore,
     #[error("no copy can be made now: {0}")]
     NotCopied(CheckpointSkipped),
-    /// As many streams of events are open at this node as may be.
     #[error("too many streams of events are open")]
     TooManyStreams,
-    /// The group answered a command with what belongs to another. The caller may rely on nothing.
+    /// The reply does not match the command, which is a bug. The outcome is unknown.
     #[error("the answer does not belong to the command")]
-    Contradiction,
-    /// A change of members, or of a leader, was refused, or not taken.
+    UnexpectedReply,
+    /// A membership change or leadership transfer failed.
     #[error(transparent)]
     Change(Refused),
-    /// A node is described as it cannot be.
     #[error("node {node}: {why}")]
     InvalidNode { node: u64, why: InvalidNode },
-    /// The caller may not do this.
     #[error(transparent)]
     Denied(#[from] Denied),
-    /// The request is meant for another node, or has no meaning for this one.
+    /// The request is intended for another node, or does not apply to this one.
     #[error("{0}")]
     NotForThisNode(String),
 }
 
 impl ServiceError {
-    /// It is about this resource.
+    /// Names the resource that the error concerns.
     pub fn about(mut self, resource: &ResourceName) -> Self {
         self.resource = Some(resource.clone());
         self
     }
 
-    /// It was decided by this log entry.
+    /// Records the log index of the rejection.
     pub fn at(mut self, index: u64) -> Self {
         self.index = Some(index);
         self
     }
 
-    /// It was decided in this group.
+    /// Records the group that rejected the request.
     pub fn by(mut self, group: &Group) -> Self {
         self.group = Some(group.clone());
         self
     }
 
-    /// The refusal of a command about a resource.
     pub fn refused(resource: &ResourceName, refusal: Refusal) -> Self {
         Self::from(refusal).about(resource)
     }
 
-    /// There is no resource of this name.
     pub fn resource_not_found(resource: &ResourceName) -> Self {
         Self::refused(resource, Refusal::ResourceNotFound)
     }
 
-    /// There is no such lease.
     pub fn lease_not_found() -> Self {
         Refusal::LeaseNotFound.into()
     }
 
-    /// The group answered a command with what belongs to another.
-    pub fn contradiction() -> Self {
+    /// Logs and reports a reply that does not match its command.
+    pub fn unexpected_reply() -> Self {
         tracing::error!("an answer that does not belong to its command");
-        Cause::Contradiction.into()
+        Cause::UnexpectedReply.into()
     }
 
-    /// Whether it says that there is no resource of this name.
+    /// Returns true if the resource does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(*self.cause, Cause::Refused(Refusal::ResourceNotFound))
     }
 
-    /// Whether the disk is too full for it.
+    /// Returns true if a precondition failed or the idempotency key belongs to another request.
+    pub fn is_conflict(&self) -> bool {
+        matches!(
+            *self.cause,
+            Cause::Refused(Refusal::VersionConflict { .. } | Refusal::IdempotencyConflict)
+        )
+    }
+
     pub fn is_storage_full(&self) -> bool {
         matches!(*self.cause, Cause::Unavailable(SubmitError::StorageFull))
     }
 
-    /// Whether the group that was asked has refused it for good, rather than not having decided it.
+    /// Returns true for a final rejection, as opposed to a failure to decide.
     pub fn is_refusal(&self) -> bool {
         match &*self.cause {
             Cause::Refused(
@@ -154,7 +146,7 @@ impl ServiceError {
             Cause::LivesElsewhere { .. }
             | Cause::BeingCreated { .. }
             | Cause::NoPlacement { .. }
-            | Cause::LeaseOfBefore
+            | Cause::LeaseBeforeRestore
             | Cause::NoRegion(_)
             | Cause::BadPlacement(_)
             | Cause::Change(_)
@@ -174,11 +166,12 @@ impl ServiceError {
             | Cause::NotCopied(_)
             | Cause::TooManyStreams
             | Cause::Denied(Denied::NotAdmitted(_))
-            | Cause::Contradiction => false,
+            | Cause::UnexpectedReply => false,
         }
     }
 
-    /// The same of a call that has had its effect: that nothing happened may not be said any more.
+    /// Adjusts an error that follows a successful step, so that it does not claim that nothing
+    /// happened.
     #[must_use]
     pub fn after_effect(mut self) -> Self {
         if let Cause::Unavailable(error) = &mut *self.cause {
@@ -187,7 +180,6 @@ impl ServiceError {
         self
     }
 
-    /// Whether it was called where it does not live.
     pub fn is_wrong_region(&self) -> bool {
         matches!(*self.cause, Cause::WrongRegion)
     }
@@ -259,7 +251,7 @@ impl From<ChangeError> for ServiceError {
 }
 
 impl ServiceError {
-    /// A node that nobody could reach at its addresses.
+    /// Reports a node whose addresses are invalid.
     pub fn invalid_node(node: &NodeView, why: InvalidNode) -> Self {
         Cause::InvalidNode { node: node.id, why }.into()
     }

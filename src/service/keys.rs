@@ -241,12 +241,13 @@ impl Service {
     ) -> Result<Option<Secret>, ServiceError> {
         let deadline = Instant::now() + timeout;
         let request = RequestId::new(&format!("admin-{:032x}", rand::random::<u128>()))
-            .map_err(|_| ServiceError::contradiction())?;
-        let draft = KeyDraft::administrator().ok_or_else(ServiceError::contradiction)?;
+            .map_err(|_| ServiceError::unexpected_reply())?;
+        let draft = KeyDraft::administrator().ok_or_else(ServiceError::unexpected_reply)?;
         let supplied = self.options().admin_key.clone().filter(|_| is_first);
         let is_generated = supplied.is_none();
         let text = supplied.unwrap_or_else(|| secret::generate(KeyId(rand::random())).0);
-        let (id, digest) = secret::parse(text.expose()).ok_or_else(ServiceError::contradiction)?;
+        let (id, digest) =
+            secret::parse(text.expose()).ok_or_else(ServiceError::unexpected_reply)?;
         let key = draft.into_key(id, digest);
 
         loop {
@@ -288,7 +289,7 @@ impl Service {
         let global = &self.node.joined_member()?.global;
         let command = Command::ChangeKey(ChangeKey { request, change });
         let (reply, index) = decided(global.submit(command).await?)?;
-        let Reply::Key(key) = reply else { return Err(ServiceError::contradiction()) };
+        let Reply::Key(key) = reply else { return Err(ServiceError::unexpected_reply()) };
         Ok(Decided { value: key, group: global.clone(), index })
     }
 }

@@ -1,34 +1,55 @@
-//! A lease after its acquire: look, release, extend; and the lists of who waits and who holds.
+//! Reads, releases, extends and lists leases.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures::future::join_all;
+use parking_lot::Mutex;
 use ratequeue_limiter::{
-    Action, Command, Extend, LeaseId, LeaseView, Phase, Release, Released, Reply, ResourceName,
+    Action, Command, Extend, LeaseId, LeaseView, Load, Phase, Release, Released, Reply,
+    ResourceName,
 };
 use ratequeue_raft::Group;
+use tokio::time::Instant;
 
-use super::acquire::{in_time, wait};
+use super::acquire::REFRESHES_MAX;
+use super::batch::Submission;
 use super::disconnect::DisconnectGuard;
 use super::error::ServiceError;
-use super::router::{CallKind, Router, decided};
-use super::{Answered, Incoming, Service};
-use crate::auth::Caller;
-use crate::node::Node;
+use super::router::{Attempt, RequestKind, Router, decided};
+use super::wait::LongPoll;
+use super::{RequestContext, Routed, Service, warnings};
+use crate::auth::{Caller, Denied};
 use crate::node::slow_reads::PIECE;
 
-/// Pause between two looks at a lease of somebody else.
-const WATCH_PAUSE: Duration = Duration::from_millis(250);
+/// Interval between two reads of another client's lease during a long poll.
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Which leases a list shows.
+/// One release of a request.
+#[derive(Debug)]
+pub struct ReleaseItem {
+    /// The group that the lease id names.
+    pub group: String,
+    pub release: Release,
+    pub context: RequestContext,
+}
+
+/// The result of a release or extend.
+#[derive(Debug)]
+pub struct Updated<T> {
+    pub value: T,
+    pub warnings: Vec<String>,
+}
+
+/// The state of the leases to list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListState {
-    /// Those in the queue, in its order.
+    /// In queue order.
     Waiting,
-    /// Those that are held, in the order of their acquires.
+    /// In order of arrival.
     Held,
 }
 
-/// Where a page of leases begins: after this lease.
+/// The position after which a page begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseCursor {
     Held(Option<u64>),
@@ -39,10 +60,10 @@ pub enum LeaseCursor {
 #[derive(Debug, Clone)]
 pub struct LeaseQuery {
     pub resource: ResourceName,
-    /// Only those in this state.
+    /// If set, only leases in this state.
     pub state: Option<ListState>,
     pub from: LeaseCursor,
-    /// Leases on the page.
+    /// The page size.
     pub max: usize,
 }
 
@@ -50,15 +71,17 @@ pub struct LeaseQuery {
 #[derive(Debug)]
 pub struct ListedLease {
     pub view: LeaseView,
-    /// How long it has been in the queue, or held, in milliseconds.
+    /// Milliseconds since it was queued or granted.
     pub stage_ms: u64,
+    /// The queue skips this waiter while its client is disconnected.
+    pub is_skipped: bool,
 }
 
-/// Leases of a resource, the held ones first.
+/// A page of leases, held ones first.
 #[derive(Debug)]
 pub struct LeasePage {
     pub leases: Vec<ListedLease>,
-    /// Where the next page begins, if there is one.
+    /// The start of the next page, if any.
     pub next: Option<LeaseCursor>,
 }
 
@@ -72,132 +95,205 @@ impl LeaseCursor {
 }
 
 impl Service {
-    /// A lease in whatever state it is, as soon as it is no longer waiting, or after `hold`.
+    /// Reads a lease. While it is waiting, waits up to `hold` for that to change.
     ///
     /// # Errors
-    /// When there is none, or it is forgotten.
-    pub async fn look(
+    /// The lease does not exist or was evicted, or its group is unavailable.
+    pub async fn get_lease(
         &self,
         group: &str,
         lease: LeaseId,
         hold: Duration,
-        call: &Incoming,
-    ) -> Result<Answered<LeaseView>, ServiceError> {
-        let node = &*self.node;
-        let router = Router::new(node, call, CallKind::Read)?;
-        let look = async |group: Group| {
-            if !check_caller(&group, lease, call, Action::Read).await? {
-                return Ok((watch(&group, lease, hold).await?, None));
+        context: &RequestContext,
+    ) -> Attempt<LeaseView> {
+        let router = Router::new(&self.node, context, RequestKind::Read)?;
+        let (caller, until) = (&context.caller, Instant::now() + hold);
+        let read = async |group: Group| {
+            if !authorize(&group, lease, caller, Action::Read).await? {
+                return Ok((self.observe(&group, lease, caller, until).await?, None));
             }
-            // Whoever has the id can come back.
-            let glances = hold.is_zero();
-            let mut unanswered = if glances {
-                DisconnectGuard::glance(&group)
+            let mut guard = if hold.is_zero() {
+                DisconnectGuard::passive(&group)
             } else {
+                // The client has the id, so it can always come back.
                 DisconnectGuard::new(&group, true)
             };
-            let view = look_unanswered(node, &group, lease, &mut unanswered, hold).await;
-            let view = match view {
-                Ok(view) => in_time(&mut unanswered, view, Duration::from_millis(1)).await,
-                Err(error) => Err(error),
-            };
-            self.settle(unanswered, view.is_ok(), call)?;
-            Ok((view?, None))
+            let min_time_left = Duration::from_millis(1);
+            let may_deliver = !hold.is_zero();
+            let poll = LongPoll { service: self, caller, until, min_time_left, may_deliver };
+            let view = poll_own(poll, &mut guard, lease).await;
+            Ok((self.finish(guard, caller, view)?, None))
         };
-        router.by_lease(group, lease, look).await
+
+        for _ in 0..REFRESHES_MAX {
+            match router.by_lease(group, lease, &read).await {
+                Ok(Routed::Relayed(reply)) if !hold.is_zero() && reply.is_late(&self.node) => {}
+                result => return result,
+            }
+        }
+        router.by_lease(group, lease, &read).await
     }
 
-    /// Gives a held lease back, or a place in the queue up.
-    ///
-    /// # Errors
-    /// When there is none, or it has ended otherwise.
-    pub async fn release(
+    /// Polls another client's lease, without claiming it or keeping it alive.
+    async fn observe(
         &self,
-        group: &str,
-        release: &Release,
-        call: &Incoming,
-    ) -> Result<Answered<Released>, ServiceError> {
-        let router = Router::new(&self.node, call, CallKind::Change)?;
-        let lease = release.lease;
-        let handle = async |group: Group| {
-            check_caller(&group, lease, call, Action::Resources).await?;
-            let (reply, index) = decided(group.submit(Command::Release(release.clone())).await?)?;
-            let Reply::Released(released) = reply else {
-                return Err(ServiceError::contradiction());
-            };
-            Ok((released, index))
-        };
-        router.by_lease(group, lease, handle).await
+        group: &Group,
+        lease: LeaseId,
+        caller: &Caller,
+        until: Instant,
+    ) -> Result<LeaseView, ServiceError> {
+        loop {
+            let view = group.look(lease).await?.view.ok_or_else(ServiceError::lease_not_found)?;
+            if !self.is_valid(caller) {
+                return Err(Denied::Unauthenticated.into());
+            }
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() || !matches!(view.phase, Phase::Waiting(_)) {
+                return Ok(view);
+            }
+            tokio::time::sleep(left.min(OBSERVE_INTERVAL)).await;
+        }
     }
 
-    /// Gives a held lease a new deadline.
+    /// Releases or cancels the lease of each item, and returns the results in the same order. A
+    /// single request is a batch of one item.
+    pub async fn release(&self, items: &[ReleaseItem]) -> Vec<Attempt<Updated<Released>>> {
+        let is_batch = items.len() > 1;
+        let mut started: Vec<_> = items
+            .iter()
+            .map(|item| is_batch.then(|| self.prepare_release(item)).flatten())
+            .collect();
+        Submission::start_all(started.iter_mut().flatten());
+
+        let releasing =
+            items.iter().zip(started).map(|(item, started)| self.release_one(item, started));
+        join_all(releasing).await
+    }
+
+    /// Prepares an item for batched submission, if this node can authorize it without waiting.
+    fn prepare_release(&self, item: &ReleaseItem) -> Option<Submission> {
+        let ReleaseItem { group, release, context } = item;
+        let group = self.node.joined_member().ok()?.group_of(group)?;
+        authorize_locally(group, release.lease, &context.caller, Action::Resources)?.ok()?;
+        Some(Submission::new(group, Command::Release(release.clone())))
+    }
+
+    async fn release_one(
+        &self,
+        ReleaseItem { group, release, context }: &ReleaseItem,
+        started: Option<Submission>,
+    ) -> Attempt<Updated<Released>> {
+        let router = Router::new(&self.node, context, RequestKind::LeaseUpdate)?;
+        let started = Mutex::new(started);
+        let handle = async |group: Group| {
+            let started = started.lock().take();
+            let submission = match started {
+                Some(started) => started,
+                None => {
+                    authorize(&group, release.lease, &context.caller, Action::Resources).await?;
+                    Submission::new(&group, Command::Release(release.clone()))
+                }
+            };
+            let (reply, warnings, index) =
+                update(submission, release.lease, release.used.as_ref()).await?;
+            let Reply::Released(value) = reply else {
+                return Err(ServiceError::unexpected_reply());
+            };
+            Ok((Updated { value, warnings }, index))
+        };
+        router.by_lease(group, release.lease, handle).await
+    }
+
+    /// Extends a held lease, and applies the usage and feedback that come with it.
     ///
     /// # Errors
-    /// When it is not held.
+    /// The lease is not held, or its group is unavailable.
     pub async fn extend(
         &self,
         group: &str,
         extend: &Extend,
-        call: &Incoming,
-    ) -> Result<Answered<LeaseView>, ServiceError> {
-        let router = Router::new(&self.node, call, CallKind::Change)?;
-        let lease = extend.lease;
+        context: &RequestContext,
+    ) -> Attempt<Updated<LeaseView>> {
+        let router = Router::new(&self.node, context, RequestKind::LeaseUpdate)?;
         let handle = async |group: Group| {
-            check_caller(&group, lease, call, Action::Resources).await?;
-            let (reply, index) = decided(group.submit(Command::Extend(extend.clone())).await?)?;
-            let Reply::Extended(view) = reply else { return Err(ServiceError::contradiction()) };
-            Ok((view, index))
+            authorize(&group, extend.lease, &context.caller, Action::Resources).await?;
+            let submission = Submission::new(&group, Command::Extend(extend.clone()));
+            let (reply, warnings, index) =
+                update(submission, extend.lease, extend.used.as_ref()).await?;
+            let Reply::Extended(value) = reply else {
+                return Err(ServiceError::unexpected_reply());
+            };
+            Ok((Updated { value, warnings }, index))
         };
-        router.by_lease(group, lease, handle).await
+        router.by_lease(group, extend.lease, handle).await
     }
 
-    /// Who holds a resource, and who waits for it, in order. `show` makes the answer of the page,
-    /// where the page is read.
+    /// Lists the holders and then the waiters of a resource. `render` builds the response on the
+    /// thread that reads the page.
     ///
     /// # Errors
-    /// When there is no such resource, or too many lists wait.
+    /// The resource does not exist, or too many lists are queued.
     pub async fn list_leases<T, S>(
         &self,
         query: &LeaseQuery,
-        call: &Incoming,
-        show: S,
-    ) -> Result<Answered<T>, ServiceError>
+        context: &RequestContext,
+        render: S,
+    ) -> Attempt<T>
     where
         T: Send + 'static,
         S: Fn(LeasePage, &str) -> T + Clone + Send + 'static,
     {
-        let router = Router::new(&self.node, call, CallKind::Read)?;
+        let router = Router::new(&self.node, context, RequestKind::Read)?;
         let read = async |group: Group| {
-            let (wanted, show) = (query.clone(), show.clone());
-            let read = move || page(&group, &wanted).map(|page| show(page, group.name()));
-            let shown = self.node.lists.run(read).await?;
-            Ok((shown.ok_or_else(|| ServiceError::resource_not_found(&query.resource))?, None))
+            let (wanted, render) = (query.clone(), render.clone());
+            let read = move || page(&group, &wanted).map(|page| render(page, group.name()));
+            let rendered = self.node.lists.run(read).await?;
+            Ok((rendered.ok_or_else(|| ServiceError::resource_not_found(&query.resource))?, None))
         };
         router.by_resource(&query.resource, read).await
     }
 }
 
-/// Checks that a caller may do this to a lease, and says whether the lease is its own. One that it
-/// may not touch is not there for it.
-///
-/// # Errors
-/// When there is no such lease for it, or the group cannot be asked.
-async fn check_caller(
-    group: &Group,
+/// Waits for the decision on a release or extend. Returns its reply, warnings and log index.
+async fn update(
+    submission: Submission,
     lease: LeaseId,
-    call: &Incoming,
-    action: Action,
-) -> Result<bool, ServiceError> {
-    if let Some(known) = check_known(group, lease, &call.caller, action) {
-        return known;
-    }
-    group.read_barrier().await?;
-    let known = check_known(group, lease, &call.caller, action);
-    known.unwrap_or_else(|| Err(ServiceError::lease_not_found()))
+    used: Option<&Load>,
+) -> Result<(Reply, Vec<String>, Option<u64>), ServiceError> {
+    let group = submission.group.clone();
+    let (decision, is_stripped) = submission.decide().await;
+    let (reply, index) = decided(decision?)?;
+
+    let uncounted = used.filter(|used| matches!(used, Load::Map(_))).and_then(|used| {
+        let (_, resource) = group.read(|state| state.lease_request(lease))?;
+        warnings::uncounted(&group, &resource, "used", used)
+    });
+    let stripped = is_stripped.then(|| warnings::FEEDBACK_IGNORED.to_owned());
+    Ok((reply, uncounted.into_iter().chain(stripped).collect(), index))
 }
 
-/// As [`check_caller`], by what this node has applied; `None` when it does not know the lease.
-pub(super) fn check_known(
+/// Checks that the client owns the lease or has `action` on its resource. Returns true for the
+/// owner.
+///
+/// # Errors
+/// `LeaseNotFound` if the lease does not exist or the client has no access to it; or the group is
+/// unavailable.
+async fn authorize(
+    group: &Group,
+    lease: LeaseId,
+    caller: &Caller,
+    action: Action,
+) -> Result<bool, ServiceError> {
+    if let Some(result) = authorize_locally(group, lease, caller, action) {
+        return result;
+    }
+    group.read_barrier().await?;
+    let result = authorize_locally(group, lease, caller, action);
+    result.unwrap_or_else(|| Err(ServiceError::lease_not_found()))
+}
+
+/// As [`authorize`], from the local replica. Returns `None` if it does not have the lease.
+fn authorize_locally(
     group: &Group,
     lease: LeaseId,
     caller: &Caller,
@@ -207,61 +303,40 @@ pub(super) fn check_known(
         return Some(Ok(true));
     }
     let (request, resource) = group.read(|state| state.lease_request(lease))?;
-    let is_own = caller.owns(&request, &resource);
-    let may_touch = is_own || caller.check(action, &resource).is_ok();
-    Some(if may_touch { Ok(is_own) } else { Err(ServiceError::lease_not_found()) })
+    let is_owner = caller.owns(&request, &resource);
+    let has_access = is_owner || caller.check(action, &resource).is_ok();
+    Some(if has_access { Ok(is_owner) } else { Err(ServiceError::lease_not_found()) })
 }
 
-/// A lease of somebody else, as soon as it is no longer waiting, or after `hold`. It is not told to
-/// the one whose it is: so it is neither claimed nor kept alive.
-async fn watch(group: &Group, lease: LeaseId, hold: Duration) -> Result<LeaseView, ServiceError> {
-    let until = Instant::now() + hold;
-    loop {
-        let looked = group.look(lease).await?;
-        let view = looked.view.ok_or_else(ServiceError::lease_not_found)?;
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() || !matches!(view.phase, Phase::Waiting(_)) {
-            return Ok(view);
-        }
-        tokio::time::sleep(left.min(WATCH_PAUSE)).await;
-    }
-}
-
-async fn look_unanswered(
-    node: &Node,
-    group: &Group,
+/// Polls a lease for its owner, which keeps a waiter alive and claims a grant.
+async fn poll_own(
+    mut poll: LongPoll<'_>,
+    guard: &mut DisconnectGuard,
     lease: LeaseId,
-    unanswered: &mut DisconnectGuard,
-    hold: Duration,
 ) -> Result<LeaseView, ServiceError> {
-    let looked = group.look(lease).await?;
-    let has_to_claim = unanswered.has_to_claim(&looked);
-    let now = looked.view.ok_or_else(ServiceError::lease_not_found)?;
+    let read = guard.group.look(lease).await?;
+    let must_claim = guard.must_claim(&read);
+    let view = read.view.ok_or_else(ServiceError::lease_not_found)?;
+    poll.may_deliver |= !read.claimed;
 
-    match now.phase {
-        Phase::Waiting(_) => {
-            let (attended, index) = unanswered.attend(lease).await?;
-            match attended {
-                Some(view) if !matches!(view.phase, Phase::Waiting(_)) => Ok(view),
-                view => wait(node, group, unanswered, view.unwrap_or(now), index, hold).await,
-            }
+    let (view, index) = if must_claim || matches!(view.phase, Phase::Waiting(_)) {
+        match guard.reattach(view.clone()).await {
+            // A full disk cannot record the claim, but a grant that is already claimed is valid.
+            Err(error) if must_claim && read.claimed && error.is_storage_full() => (view, 0),
+            result => result?,
         }
-        Phase::Held(_) if has_to_claim => match unanswered.attend(lease).await {
-            Ok((attended, _)) => Ok(attended.unwrap_or(now)),
-            // A full disk takes no claim. What is claimed already can be told all the same.
-            Err(error) if looked.claimed && error.is_storage_full() => Ok(now),
-            Err(error) => Err(error),
-        },
-        Phase::Held(_) | Phase::Ended(_) => Ok(now),
-    }
+    } else {
+        (view, 0)
+    };
+    poll.run(guard, view, index).await
 }
 
-/// A page of the leases of a resource, read in pieces; `None` when there is no such resource.
+/// Reads a page of a resource's leases in chunks. Returns `None` if the resource does not exist.
 fn page(group: &Group, query: &LeaseQuery) -> Option<LeasePage> {
     let LeaseQuery { resource, state: only, from, max } = query;
     let mut leases: Vec<ListedLease> = Vec::new();
     let mut at = *from;
-    // One more than the page has says whether there is another page.
+    // An extra lease shows that another page follows.
     while leases.len() <= *max {
         let room = PIECE.min(max + 1 - leases.len());
         let piece: Vec<ListedLease> = group.read_now(|state, now| {
@@ -271,6 +346,7 @@ fn page(group: &Group, query: &LeaseQuery) -> Option<LeasePage> {
             };
             let listed = views?.into_iter().map(|view| ListedLease {
                 stage_ms: state.stage_ms(view.id, now).unwrap_or_default(),
+                is_skipped: state.is_skipped(view.id),
                 view,
             });
             Some(listed.collect())

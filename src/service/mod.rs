@@ -1,18 +1,8 @@
-//! The application: what a call does, whoever asks for it. It knows neither HTTP nor how a caller
-//! is told.
+//! The application logic behind the HTTP handlers.
 //!
-//! ```text
-//!   acquire.rs      acquire, and waiting for its turn        leases.rs     look, release, extend, lists
-//!   together.rs     calls that come in one                   resources.rs  get, patch, delete, lists
-//!   unanswered.rs   a call until it is answered
-//!   put.rs          where a resource is put                  watch.rs      stats, metrics, whether it is ready
-//!   router.rs       which group decides a call               cluster.rs    forming a cluster, its members
-//!   events/         events as they happen
-//!   caller.rs       who calls, and what it may do         keys.rs       API keys
-//!   relay.rs        calls relayed to another region, and what other nodes ask of this one
-//! ```
-//! Commands go to a group, which decides them. A call of a resource or a lease is [`Answered`]:
-//! [`Decided`] by a group of this node, or in another region, whose reply is passed on as it is.
+//! The service routes each request to the Raft group that owns its resource or lease. The result is
+//! [`Routed`]: either [`Decided`] by a group of this node, or the reply of another region, which is
+//! passed on unchanged.
 
 mod acquire;
 mod batch;
@@ -26,8 +16,11 @@ mod peers;
 mod put;
 pub mod relay;
 mod resources;
+mod revocation;
 mod router;
 mod stats;
+mod wait;
+pub mod warnings;
 
 use std::fmt;
 use std::sync::Arc;
@@ -35,11 +28,13 @@ use std::sync::Arc;
 use ratequeue_raft::{Group, NodeId};
 
 pub use crate::auth::{Caller, Denied};
-pub use acquire::{Acquired, PendingResponse};
+pub use acquire::{AcquireItem, Acquired};
 pub use error::{Cause, ServiceError};
-pub use events::{EventCursor, EventQuery, EventStream, StreamItem};
+pub use events::{EventCursor, EventQuery, EventStream, StreamItem, original_kinds, wire_pause};
 pub use keys::KeyDraft;
-pub use leases::{LeaseCursor, LeasePage, LeaseQuery, ListState, ListedLease};
+pub use leases::{
+    LeaseCursor, LeasePage, LeaseQuery, ListState, ListedLease, ReleaseItem, Updated,
+};
 pub use peers::{ApiHandler, peer_handler};
 pub use resources::{ResourcePage, ResourceQuery};
 pub use router::Attempt;
@@ -49,57 +44,54 @@ use crate::node::Node;
 use crate::node::peer_calls::ApiCall;
 use relay::RelayReply;
 
-/// What a node does for its callers.
+/// The operations of a node, independent of HTTP.
 #[derive(Debug, Clone)]
 pub struct Service {
     node: Arc<Node>,
+    watched_keys: Arc<revocation::WatchedKeys>,
 }
 
-/// What a group of this node has decided, or has shown.
+/// A result from a group of this node.
 #[derive(Debug)]
 pub struct Decided<T> {
     pub value: T,
     pub group: Group,
-    /// The log entry that decided it; `None` for what is only shown.
+    /// The log index of the decision, or `None` for a read.
     pub index: Option<u64>,
 }
 
 impl<T> Decided<T> {
-    /// The same decision, with another value.
     fn map<U>(self, map: impl FnOnce(T) -> U) -> Decided<U> {
         let Self { value, group, index } = self;
         Decided { value: map(value), group, index }
     }
 }
 
-/// The answer to a call.
+/// The result of a routed request.
 #[derive(Debug)]
-pub enum Answered<T> {
-    /// By a group of this node.
-    Here(Decided<T>),
-    /// In another region.
-    Elsewhere(RelayReply),
+pub enum Routed<T> {
+    Local(Decided<T>),
+    /// The reply of another region.
+    Relayed(RelayReply),
 }
 
-/// A call as it came in, as far as it matters where it is decided.
+/// The properties of a request that matter for routing and authorization.
 #[derive(Clone)]
-pub struct Incoming {
-    /// It came with a key, so it can come again: from its caller, or from the node that relayed
-    /// it, which made the key up.
-    pub can_return: bool,
-    /// Another node has relayed it to this one.
+pub struct RequestContext {
+    /// The request has an idempotency key, so its client or the relaying node can retry it.
+    pub can_retry: bool,
+    /// Another node relayed the request here.
     pub is_relayed: bool,
-    /// Who calls.
     pub caller: Caller,
-    /// Its bytes, to be relayed.
+    /// Serializes the request for relaying.
     pub to_bytes: Arc<dyn Fn() -> ApiCall + Send + Sync>,
 }
 
-impl fmt::Debug for Incoming {
+impl fmt::Debug for RequestContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { can_return, is_relayed, caller, to_bytes: _ } = self;
-        f.debug_struct("Incoming")
-            .field("can_return", can_return)
+        let Self { can_retry, is_relayed, caller, to_bytes: _ } = self;
+        f.debug_struct("RequestContext")
+            .field("can_retry", can_retry)
             .field("is_relayed", is_relayed)
             .field("caller", caller)
             .finish()
@@ -107,18 +99,16 @@ impl fmt::Debug for Incoming {
 }
 
 impl Service {
-    /// The service of a node.
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node }
+        Self { node, watched_keys: Arc::default() }
     }
 
-    /// The node.
     pub fn node_id(&self) -> NodeId {
         self.node.options.id
     }
 
-    /// The URL of the node that leads a group, the one of this node's region when none is given, if
-    /// it is known.
+    /// Returns the URL of a group's leader, if known. The default group is that of this node's
+    /// region.
     pub fn leader_url(&self, group: Option<&Group>) -> Option<String> {
         let member = self.node.member()?;
         member.leader_url(group.unwrap_or(&member.region))

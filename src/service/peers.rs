@@ -1,4 +1,4 @@
-//! Dispatches calls from other nodes to the service.
+//! Dispatches peer RPCs to the service.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,13 +12,13 @@ use super::relay::PeerHandler;
 use super::resources::ResourceQuery;
 use crate::node::peer_calls::{ApiCall, ApiReply, PeerAnswer, PeerCall, RelayAnswer, Verdict};
 
-/// Answers calls of the API in the bytes of their callers, as if they had come to this node.
+/// Serves relayed API requests as if a client had sent them to this node.
 pub trait ApiHandler: Send + Sync + 'static {
-    /// The reply, and what it means. The future is dropped when the caller has gone.
+    /// Serves a request. The future is dropped when the client disconnects.
     fn handle(&self, call: ApiCall) -> BoxFuture<'static, (Verdict, ApiReply)>;
 }
 
-/// Answers other nodes: relayed calls of the API by `api`, all others by the service itself.
+/// Builds the peer RPC handler. Relayed API requests go to `api`, and all others to the service.
 pub fn peer_handler(service: Service, api: impl ApiHandler) -> Arc<dyn PeerHandler> {
     Arc::new(Answers { service, api: Arc::new(api) })
 }

@@ -1,15 +1,14 @@
-//! Putting a resource: finding where it lives, or claiming its name and creating it there.
+//! Creates or replaces a resource: locates it, or reserves its name in the catalog and creates it.
 //!
-//! ```text
-//!  no claim ──> claimed; where the name was a moment ago it is asked first whether the put is remembered
-//!  located here, or claimed for here ──> PutClaimed ──> view
-//!          │                                 └─ claim outdated ──> claim again
-//!  claimed for another region ──> relayed
-//!  another placement is wanted ──> it exists: 409; being created: 409; left over: taken back, claimed anew
-//! ```
-//! Every step may be repeated. What breaks off is finished by the next put of the name, or taken
-//! back by the sweep. Only the node that the caller asked claims names: one that the put was
-//! relayed to does what it can under the claim that there is.
+//! - An unreserved name is reserved, after asking its recent placements whether this is a retry.
+//! - A name placed here gets `PutClaimed`. If the reservation is outdated, it is renewed.
+//! - A name placed in another region is relayed there.
+//! - A name with a different placement than requested is a conflict, unless the reservation was
+//!   abandoned, in which case it is taken over.
+//!
+//! Every step is idempotent. An interrupted put is completed by the next put of the name or rolled
+//! back by the sweep. Only the node that received the request reserves names; a node that it was
+//! relayed to works with the existing reservation.
 
 use std::sync::Arc;
 
@@ -22,61 +21,60 @@ use ratequeue_raft::{Group, SubmitError};
 use super::error::{Cause, ServiceError};
 use super::relay::{ANSWER_WITHIN, RelayError};
 use super::resources::exists_in;
-use super::router::{CallKind, Router, not_relayed};
-use super::{Answered, Decided, Incoming, Service};
+use super::router::{RequestKind, Router, not_relayed};
+use super::{Decided, RequestContext, Routed, Service};
 use crate::config::GLOBAL;
 use crate::node::Member;
 use crate::node::catalog::Home;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, Verdict};
 
-/// Rounds after which others that create and delete the same name have won.
+/// Attempts before giving up against concurrent creates and deletes of the same name.
 const ROUNDS_MAX: usize = 5;
 
-/// What a put has made.
+/// The result of a put.
 #[derive(Debug)]
 pub struct Put {
-    /// It was not there before.
     pub created: bool,
     pub resource: Arc<ResourceView>,
 }
 
-/// A put on its way.
+/// The state of one put.
 struct PutResourceFlow<'a> {
     member: &'a Member,
-    call: &'a Incoming,
+    call: &'a RequestContext,
     router: Router<'a>,
     put: PutResource,
-    /// Where its caller wants it; anywhere when absent.
+    /// The requested placement, if any.
     wanted: Option<Placement>,
 }
 
-/// What became of a name that nobody had claimed.
+/// The result of trying to reserve a name.
 enum Claimed {
-    /// It is claimed; true when by this put.
+    /// The name is reserved; true if this put reserved it.
     Now(Home, bool),
-    /// It was not claimed.
+    /// The put ends or restarts without a reservation.
     Never(Round),
 }
 
-/// What one round came to.
+/// The result of one attempt.
 enum Round {
-    Done(Answered<Put>),
-    /// It lives there now, so far as is known; `None` when nothing is known any more.
+    Done(Routed<Put>),
+    /// Try again at this location, or locate the resource first.
     Again(Option<Home>),
 }
 
 impl Service {
-    /// Creates or replaces a resource, in the placement that is `wanted`. It goes on to its end
-    /// when the caller leaves.
+    /// Creates or replaces a resource at the `wanted` placement. The operation completes even if
+    /// the client disconnects.
     ///
     /// # Errors
-    /// Why it was not put.
+    /// The resource is invalid, has another placement or version, or a group is unavailable.
     pub async fn put(
         &self,
         put: PutResource,
         wanted: Option<&str>,
-        call: &Incoming,
-    ) -> Result<Answered<Put>, ServiceError> {
+        call: &RequestContext,
+    ) -> Result<Routed<Put>, ServiceError> {
         let resource = put.resource.clone();
         let about = |error: ServiceError| error.about(&resource);
         let member = self.node.joined_member()?;
@@ -85,17 +83,17 @@ impl Service {
         let (node, call) = (Arc::clone(&self.node), call.clone());
         let putting = tokio::spawn(async move {
             let (member, call) = (node.joined_member()?, &call);
-            let router = Router::new(&node, call, CallKind::Put)?;
+            let router = Router::new(&node, call, RequestKind::Put)?;
             PutResourceFlow { member, call, router, put, wanted }.run().await
         });
         putting.await.unwrap_or_else(|_| Err(SubmitError::UnknownOutcome.into())).map_err(about)
     }
 }
 
-/// A placement that a resource can have.
+/// Validates a placement.
 ///
 /// # Errors
-/// Names all there are.
+/// The placement does not exist. The error lists the valid ones.
 fn placement(member: &Member, text: &str) -> Result<Placement, ServiceError> {
     if text == GLOBAL || member.regions.has(text) {
         return Placement::new(text).map_err(|bad| Cause::BadPlacement(bad).into());
@@ -104,11 +102,8 @@ fn placement(member: &Member, text: &str) -> Result<Placement, ServiceError> {
 }
 
 impl PutResourceFlow<'_> {
-    /// Finds the place, and puts the resource there.
-    ///
-    /// # Errors
-    /// Why not; what was claimed for it is given back.
-    async fn run(self) -> Result<Answered<Put>, ServiceError> {
+    /// Locates the resource and puts it there. A failed put frees the name that it reserved.
+    async fn run(self) -> Result<Routed<Put>, ServiceError> {
         let mut home = self.member.locate(self.name()).filter(|home| self.may_go_to(home));
         if let Some(answer) = self.recall_from_elsewhere(home.as_ref()).await? {
             return Ok(answer);
@@ -133,8 +128,8 @@ impl PutResourceFlow<'_> {
         matches!(self.put.condition, Condition::Present | Condition::Version(_))
     }
 
-    /// A put that was relayed is for this region alone: its sender may only be looking for an
-    /// answer that is remembered here, and have other places to ask.
+    /// A relayed put applies only to this region: its sender may just be looking for a retained
+    /// result, and have other placements to ask.
     fn may_go_to(&self, home: &Home) -> bool {
         !self.call.is_relayed || home.placement == self.member.region.name()
     }
@@ -163,10 +158,10 @@ impl PutResourceFlow<'_> {
             None => match self.router.relay(&home.placement).await {
                 Ok(reply) => {
                     if fresh && matches!(reply.verdict, Verdict::NotFound | Verdict::Refused) {
-                        // If it cannot be done, the next put of the name takes it over.
+                        // If this fails, the next put of the name takes the reservation over.
                         let _ = self.give_back_at(&home.placement).await;
                     }
-                    Ok(Round::Done(Answered::Elsewhere(reply)))
+                    Ok(Round::Done(Routed::Relayed(reply)))
                 }
                 Err(RelayError::WrongRegion) => Ok(Round::Again(None)),
                 Err(lost) => Err(not_relayed(&home.placement, lost)),
@@ -174,7 +169,7 @@ impl PutResourceFlow<'_> {
         }
     }
 
-    /// Where it is created when nobody has claimed it.
+    /// Returns the placement for a new resource.
     fn default_placement(&self) -> Result<Placement, ServiceError> {
         match &self.wanted {
             Some(wanted) => Ok(wanted.clone()),
@@ -183,10 +178,10 @@ impl PutResourceFlow<'_> {
         }
     }
 
-    /// Claims the name, unless the put was made before and its resource deleted since.
+    /// Reserves the name, unless this is a retry of a put whose resource was since deleted.
     async fn claim_anew(&self) -> Result<Claimed, ServiceError> {
         let placement = self.default_placement()?;
-        // A name is not claimed for a region that could not create it now.
+        // Do not reserve a name for a region that cannot create the resource now.
         let regions = &self.member.regions;
         if self.member.group_of(placement.as_str()).is_none()
             && !regions.is_reachable(placement.as_str()).await
@@ -199,14 +194,14 @@ impl PutResourceFlow<'_> {
             Err(Refusal::NamePast(past)) => past,
             Err(refusal) => return Err(refusal.into()),
         };
-        // A put without a key of its own is a new one.
-        let places = if self.call.can_return { past.placements } else { Vec::new() };
+        // A put without its own idempotency key cannot be a retry.
+        let places = if self.call.can_retry { past.placements } else { Vec::new() };
         if let Some(answer) = self.recall(&places).await? {
             return Ok(Claimed::Never(Round::Done(answer)));
         }
         match self.claim(&placement, past.number).await? {
             Ok((home, fresh)) => Ok(Claimed::Now(home, fresh)),
-            // It was created and given back once more meanwhile.
+            // The name was reserved and freed again in the meantime.
             Err(Refusal::NamePast(_)) => Ok(Claimed::Never(Round::Again(None))),
             Err(refusal) => Err(refusal.into()),
         }
@@ -218,19 +213,19 @@ impl PutResourceFlow<'_> {
         after: u64,
     ) -> Result<Result<(Home, bool), Refusal>, ServiceError> {
         let claimed = self.member.claim(self.name(), placement, after).await.map_err(|error| {
-            // The claim alone changes nothing that anybody sees, and the next put finds it.
+            // A reservation alone has no visible effect, and the next put finds it.
             if error == SubmitError::UnknownOutcome { SubmitError::NoQuorum } else { error }
         });
         Ok(claimed?)
     }
 
-    /// What the put was answered in one of these places, if it is remembered in one.
-    async fn recall(&self, places: &[Placement]) -> Result<Option<Answered<Put>>, ServiceError> {
+    /// Returns the retained result of this put from one of these placements, if any.
+    async fn recall(&self, places: &[Placement]) -> Result<Option<Routed<Put>>, ServiceError> {
         for place in places.iter().filter(|place| self.member.is_there(place)) {
             let remembered = match self.member.group_of(place.as_str()) {
                 Some(group) => self.recall_here(group).await?,
                 None => match self.router.relay(place.as_str()).await {
-                    Ok(reply) => Some(Answered::Elsewhere(reply)),
+                    Ok(reply) => Some(Routed::Relayed(reply)),
                     Err(RelayError::WrongRegion) => None,
                     Err(lost) => return Err(not_relayed(place.as_str(), lost)),
                 },
@@ -242,15 +237,15 @@ impl PutResourceFlow<'_> {
         Ok(None)
     }
 
-    /// The same of the places where the name was before: what the put made, or changed, may have
-    /// been another resource of this name.
+    /// Looks for a retained result at the earlier placements of the name, where the original
+    /// request may have changed a different resource.
     async fn recall_from_elsewhere(
         &self,
         home: Option<&Home>,
-    ) -> Result<Option<Answered<Put>>, ServiceError> {
-        // Who claims a name is told by the catalog where it was.
+    ) -> Result<Option<Routed<Put>>, ServiceError> {
+        // A put that reserves the name gets its earlier placements from the catalog.
         let claims = home.is_none() && !self.must_exist();
-        if claims || !self.call.can_return || self.call.is_relayed {
+        if claims || !self.call.can_retry || self.call.is_relayed {
             return Ok(None);
         }
         let mut places = self.member.past_places(self.name());
@@ -258,21 +253,21 @@ impl PutResourceFlow<'_> {
         self.recall(&places).await
     }
 
-    /// The resource is not here, or not any more.
+    /// Handles a relayed put for a resource that is not in this region.
     async fn recall_or_wrong_region(&self) -> Result<Round, ServiceError> {
         let remembered = self.recall_here(&self.member.region).await?;
         remembered.map(Round::Done).ok_or_else(|| Cause::WrongRegion.into())
     }
 
-    /// Puts without a claim, which creates nothing: it gives the answer that is remembered.
-    async fn recall_here(&self, group: &Group) -> Result<Option<Answered<Put>>, ServiceError> {
+    /// Puts without a reservation, which creates nothing and returns only a retained result.
+    async fn recall_here(&self, group: &Group) -> Result<Option<Routed<Put>>, ServiceError> {
         let command = PutClaimed { put: self.put.clone(), claim: 0, fencing_token: 0 };
         let applied = group.submit(Command::PutClaimed(command)).await?;
         match applied.outcome {
             Ok(Reply::Put { created, resource }) => {
                 Ok(Some(here(group, Put { created, resource }, applied.index)))
             }
-            Ok(_) => Err(ServiceError::contradiction()),
+            Ok(_) => Err(ServiceError::unexpected_reply()),
             Err(Refusal::ClaimOutdated { .. }) => Ok(None),
             Err(refusal) => Err(ServiceError::refused(self.name(), refusal).at(applied.index)),
         }
@@ -295,13 +290,15 @@ impl PutResourceFlow<'_> {
         match applied.outcome {
             Ok(Reply::Put { created, resource }) => {
                 if fresh && resource.effective_index != applied.index {
-                    // Remembered from an earlier try: the resource may be gone since.
+                    // This is the result of an earlier attempt, and the resource may have been
+                    // deleted since.
                     self.member.try_give_back(self.name()).await;
                 }
                 Ok(Round::Done(here(group, Put { created, resource }, applied.index)))
             }
-            Ok(_) => Err(ServiceError::contradiction()),
-            // Deleted since it was found, or given back by somebody who found it half made.
+            Ok(_) => Err(ServiceError::unexpected_reply()),
+            // The resource was deleted since it was located, or its half-finished reservation was
+            // freed.
             Err(Refusal::ClaimOutdated { fence }) => self.claim_again(claim, fence).await,
             Err(refusal) => {
                 if fresh {
@@ -312,7 +309,7 @@ impl PutResourceFlow<'_> {
         }
     }
 
-    /// The claim is fenced: it gets another number if it is still there.
+    /// Renews a fenced reservation, if it still exists.
     async fn claim_again(
         &self,
         claim: Option<&ClaimView>,
@@ -328,7 +325,7 @@ impl PutResourceFlow<'_> {
         Ok(Round::Again(claimed.ok().map(|(home, _)| home)))
     }
 
-    /// Another placement is wanted than the name is claimed for.
+    /// Resolves a name that is reserved for a different placement than the requested one.
     async fn settle(&self, believed: &Home, wanted: &Placement) -> Result<Round, ServiceError> {
         let Some(home) = self.member.locate_linearizable(self.name()).await? else {
             return Ok(Round::Again(None));
@@ -370,7 +367,7 @@ impl PutResourceFlow<'_> {
         }
     }
 
-    /// Has a node of another region give the name back.
+    /// Asks another region to free the name.
     async fn give_back_at(&self, region: &str) -> Result<(), ServiceError> {
         let give_back = PeerCall::GiveBack(self.name().clone());
         match self.member.regions.call_region(region, &give_back, ANSWER_WITHIN).await {
@@ -380,6 +377,6 @@ impl PutResourceFlow<'_> {
     }
 }
 
-fn here(group: &Group, put: Put, index: u64) -> Answered<Put> {
-    Answered::Here(Decided { value: put, group: group.clone(), index: Some(index) })
+fn here(group: &Group, put: Put, index: u64) -> Routed<Put> {
+    Routed::Local(Decided { value: put, group: group.clone(), index: Some(index) })
 }

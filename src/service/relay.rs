@@ -1,14 +1,8 @@
-//! Calls of the API that are relayed to another region, and what other nodes ask of this one.
+//! Relays API requests to another region, and serves the RPCs of other nodes.
 //!
-//! ```text
-//!  a node of us-east-1                                     a node of eu-west-1
-//!    http > service > relay ── the call's bytes ══════════> RelayService > http > service
-//!                           <─ verdict, the reply's bytes ═
-//! ```
-//! A call is relayed once: where it arrives it is decided, or answered with
-//! [`Verdict::WrongRegion`]. It carries its idempotency key, so that it may be repeated at another
-//! node of the region. When the caller leaves, the link tells the other node, whose handler is
-//! dropped too.
+//! A request is relayed at most once: the receiving node decides it or replies with
+//! [`Verdict::WrongRegion`]. It carries an idempotency key, so it can be retried at another node of
+//! that region. When the client disconnects, the link cancels the handler on the other node too.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,42 +11,143 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ratequeue_api::caps::HOLD_MS_MAX;
+use ratequeue_api::path::segment;
 use ratequeue_raft::{CallRefused, Calls, NodeId};
+use serde::Deserialize;
+use serde_json::{Map, Value};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::RequestContext;
+use crate::node::Node;
 use crate::node::peer_calls::{
     ApiCall, ApiReply, Lost, NODES_TRIED_MAX, PeerAnswer, PeerCall, Verdict,
 };
 use crate::node::regions::Regions;
 
-/// How long a node may take to answer: the longest that a call is held open, and some more.
+/// Timeout for a relayed request: the longest poll plus a margin.
 pub const ANSWER_WITHIN: Duration = Duration::from_millis(HOLD_MS_MAX + 15_000);
 
-/// The reply of another region to a call that was relayed to it.
+/// A grant that took this much longer than a round trip to get here is confirmed again. It equals
+/// the smallest margin after which the limiter treats a grant as late.
+const LATE_AFTER: Duration = Duration::from_millis(250);
+
+/// Converts a delay to milliseconds, rounding up so that the time left is never overstated.
+pub fn whole_ms(delay: Duration) -> u64 {
+    u64::try_from(delay.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
+}
+
+/// Another region's reply to a relayed request.
 #[derive(Debug)]
 pub struct RelayReply {
     pub verdict: Verdict,
-    /// How long its way was: what it says of the time that a lease has left is as old.
-    pub way: Duration,
     pub reply: ApiReply,
+    /// The time that request and reply spent in transit.
+    transit: Duration,
+    received: Instant,
+    lease: Option<LeaseTimes>,
 }
 
-/// Why a call that was relayed has no reply.
+/// The fields of a relayed lease that this node needs.
+#[derive(Debug, Deserialize)]
+struct LeaseTimes {
+    id: String,
+    expires_in_ms: Option<u64>,
+    granted_ago_ms: Option<u64>,
+}
+
+impl RelayReply {
+    fn new(verdict: Verdict, reply: ApiReply, transit: Duration) -> Self {
+        let lease = (verdict == Verdict::Done).then(|| serde_json::from_slice(&reply.body).ok());
+        Self { verdict, reply, transit, received: Instant::now(), lease: lease.flatten() }
+    }
+
+    /// Returns an upper bound on the age of the reply.
+    fn age(&self) -> Duration {
+        self.transit + self.received.elapsed()
+    }
+
+    /// Returns true for a grant that was delayed after the other region checked it, so that its
+    /// rate charges may be out of date.
+    pub fn is_late(&self, node: &Node) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.granted_ago_ms.is_some())
+            && self.age() > LATE_AFTER + node.options.cluster.round_trip()
+    }
+
+    /// Returns true for a grant that has no time left after waiting on this node for `delay`.
+    pub fn has_expired_here(&self, delay: Duration) -> bool {
+        let left = self.lease.as_ref().and_then(|lease| lease.expires_in_ms);
+        self.received.elapsed() >= delay && left.is_some_and(|left| left <= whole_ms(self.age()))
+    }
+
+    /// Returns the reply, with the times of a held lease brought up to date.
+    pub fn into_current(mut self) -> ApiReply {
+        let age_ms = whole_ms(self.age());
+        if let Some(LeaseTimes { expires_in_ms: Some(left), granted_ago_ms, .. }) = self.lease
+            && let Ok(mut body) = serde_json::from_slice::<Map<String, Value>>(&self.reply.body)
+        {
+            body.insert("expires_in_ms".to_owned(), left.saturating_sub(age_ms).into());
+            if let Some(ago) = granted_ago_ms {
+                body.insert("granted_ago_ms".to_owned(), ago.saturating_add(age_ms).into());
+            }
+            self.reply.body = Value::Object(body).to_string().into_bytes();
+        }
+        self.reply
+    }
+}
+
+/// Releases a lease of another region when dropped before [`RemoteLeaseGuard::commit`]. It covers a
+/// client without an idempotency key, which cannot come back for the lease.
+pub struct RemoteLeaseGuard(Option<(Arc<Node>, String, RequestContext)>);
+
+impl RemoteLeaseGuard {
+    /// Guards the lease in a reply to an acquire, if it has one.
+    pub fn new(node: &Arc<Node>, reply: &RelayReply, context: &RequestContext) -> Option<Self> {
+        let id = reply.lease.as_ref()?.id.clone();
+        Some(Self(Some((Arc::clone(node), id, context.clone()))))
+    }
+
+    /// Disarms the guard because the response is being sent.
+    pub fn commit(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for RemoteLeaseGuard {
+    fn drop(&mut self) {
+        // Without a runtime the process is exiting.
+        let (Some((node, id, context)), Ok(runtime)) = (self.0.take(), Handle::try_current())
+        else {
+            return;
+        };
+        runtime.spawn(async move {
+            let (Some(member), Some((region, _))) = (node.member(), id.rsplit_once('.')) else {
+                return;
+            };
+            let path = format!("/v1/leases/{}/release", segment(&id));
+            let release = ApiCall { path, body: Vec::new(), ..(context.to_bytes)() };
+            if let Err(error) = relay(&member.regions, region, release).await {
+                tracing::debug!(lease = id, ?error, "failed to release after a disconnect");
+            }
+        });
+    }
+}
+
+/// The reason why a relayed request got no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RelayError {
-    /// Nothing happened: no node of the region can be reached.
+    /// No node of the region is reachable. The request had no effect.
     Unreachable,
-    /// A node was lost before it answered.
+    /// A node failed before it replied. The outcome is unknown.
     Unknown,
-    /// Nothing happened: the resource does not live there.
+    /// The region does not own the resource. The request had no effect.
     WrongRegion,
 }
 
-/// Relays a call to a region, to one node after the other until one answers.
+/// Relays a request to the nodes of a region in turn, until one replies.
 ///
 /// # Errors
-/// [`RelayError`] says whether anything may have happened.
+/// [`RelayError`] tells whether it may have taken effect.
 pub async fn relay(
     regions: &Regions,
     region: &str,
@@ -77,14 +172,13 @@ pub async fn relay(
         };
 
         let way = asked.elapsed().saturating_sub(Duration::from_micros(answer.handled_us));
-        let reply = RelayReply { verdict: answer.verdict, way, reply: answer.reply };
+        let reply = RelayReply::new(answer.verdict, answer.reply, way);
         match answer.verdict {
             Verdict::WrongRegion if lost == RelayError::Unreachable => {
                 return Err(RelayError::WrongRegion);
             }
             Verdict::WrongRegion => {}
-            // Another node of the region may be better off. What may have happened stays so,
-            // whatever the next one says.
+            // Another node may succeed. An unknown outcome stays unknown if it does not.
             Verdict::Unavailable { no_effect } => {
                 if !no_effect {
                     lost = RelayError::Unknown;
@@ -102,21 +196,20 @@ pub async fn relay(
     }
 }
 
-/// Answers what other nodes ask.
+/// Serves peer RPCs.
 pub trait PeerHandler: Send + Sync + 'static {
-    /// The answer. The future is dropped when the caller has gone.
+    /// The future is dropped when the peer cancels the request.
     fn handle(&self, call: PeerCall) -> BoxFuture<'static, PeerAnswer>;
 }
 
-/// Takes the calls of other nodes from the link: each is handled in a task of its own, on the
-/// threads of the clients' calls. The link has its threads for itself.
+/// Runs each peer RPC as a task on the client runtime, to keep the link's threads free.
 pub struct RelayService {
     handler: Arc<dyn PeerHandler>,
     runtime: Handle,
 }
 
 impl RelayService {
-    /// Must be called on the runtime that is to answer.
+    /// Must be called on the runtime that will serve the requests.
     pub fn new(handler: Arc<dyn PeerHandler>) -> Self {
         Self { handler, runtime: Handle::current() }
     }
@@ -143,7 +236,7 @@ impl Calls for RelayService {
         async move {
             match handling.await {
                 Ok(answer) => answer,
-                // A refusal of the link would say that nothing has happened.
+                // A link-level rejection would claim that nothing happened.
                 Err(error) => {
                     tracing::error!(%error, "a call of another node has failed");
                     failed()
@@ -154,7 +247,7 @@ impl Calls for RelayService {
     }
 }
 
-/// The frame of a call that broke off.
+/// Encodes the reply to a request that failed with an unknown outcome.
 fn failed() -> Result<Bytes, CallRefused> {
     PeerAnswer::Failed.encode().map_err(|error| CallRefused(error.to_string()))
 }
@@ -189,6 +282,20 @@ mod tests {
         A: Future<Output = PeerAnswer> + Send + 'static,
     {
         RelayService::new(Arc::new(With(handle)))
+    }
+
+    #[test]
+    fn a_relayed_lease_ages_by_its_transit_and_keeps_unknown_fields() {
+        let current = |body: &str| {
+            let reply = ApiReply { status: 200, headers: Vec::new(), body: body.into() };
+            RelayReply::new(Verdict::Done, reply, Duration::from_millis(400)).into_current().body
+        };
+        let lease = current(r#"{"id":"a.1","expires_in_ms":9000,"granted_ago_ms":5,"future":1}"#);
+        let lease: Value = serde_json::from_slice(&lease).unwrap();
+        let (left, ago) = (lease["expires_in_ms"].as_u64(), lease["granted_ago_ms"].as_u64());
+        assert!(ago >= Some(405), "{lease}");
+        assert_eq!((left.unwrap() + ago.unwrap(), lease["future"].as_u64()), (9005, Some(1)));
+        assert_eq!(current("alive"), b"alive");
     }
 
     fn frame() -> Bytes {

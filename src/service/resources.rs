@@ -1,114 +1,116 @@
-//! Resources: get, patch, delete, and lists over all regions.
+//! Reads, changes, deletes and lists resources.
 
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ratequeue_limiter::{
-    Command, DeleteResource, NamePattern, PatchResource, Refusal, Reply, ResourceName, ResourceView,
+    Command, DeleteResource, NamePattern, Refusal, Reply, ResourceName, ResourceView,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
 use super::error::{Cause, ServiceError};
 use super::relay::ANSWER_WITHIN;
-use super::router::{CallKind, Router, decided};
-use super::{Answered, Incoming, Service};
+use super::router::{RequestKind, Router, decided};
+use super::{RequestContext, Routed, Service};
 use crate::node::peer_calls::{PeerAnswer, PeerCall, RegionPage};
 use crate::node::slow_reads::PIECE;
 use crate::node::{Member, Node};
 
-/// How long the answer to a delete waits for the name to be free again.
+/// Longest time that a delete waits for its name to be freed in the catalog.
 const GIVE_BACK_WAIT: Duration = Duration::from_secs(1);
 
-/// Which page of the resources of all regions.
+/// A query for one page of the resources of all regions.
 #[derive(Debug, Clone)]
 pub struct ResourceQuery {
     pub after: Option<ResourceName>,
-    /// Resources on the page.
+    /// The page size.
     pub max: usize,
-    /// Only names that one of these covers; all when absent.
+    /// If set, only names that match one of these patterns.
     pub readable: Option<Vec<NamePattern>>,
 }
 
 /// Resources of all regions, in name order.
 #[derive(Debug)]
 pub struct ResourcePage {
-    /// Each with its placement.
+    /// Each resource with its placement.
     pub items: Vec<(ResourceView, String)>,
-    /// There are more.
+    /// Another page follows.
     pub more: bool,
-    /// Regions that did not answer.
+    /// Regions that did not respond.
     pub unreachable: Vec<String>,
 }
 
 impl Service {
-    /// A resource, read linearizably.
+    /// Reads a resource linearizably.
     ///
     /// # Errors
-    /// When there is none.
+    /// The resource does not exist.
     pub async fn get(
         &self,
         name: &ResourceName,
-        call: &Incoming,
-    ) -> Result<Answered<ResourceView>, ServiceError> {
-        let router = Router::new(&self.node, call, CallKind::Read)?;
+        call: &RequestContext,
+    ) -> Result<Routed<ResourceView>, ServiceError> {
+        let router = Router::new(&self.node, call, RequestKind::Read)?;
         let read = async |group: Group| {
             group.read_barrier().await?;
-            let view = group.read(|state| state.resource(name));
+            let view = group.read_now(|state, now| state.resource_at(name, now));
             Ok((view.ok_or_else(|| ServiceError::resource_not_found(name))?, None))
         };
         router.by_resource(name, read).await
     }
 
-    /// Changes a resource. `placement`: where its caller believes that it lives.
+    /// Patches, pauses or resumes a resource. `placement` is the one that the client expects.
     ///
     /// # Errors
-    /// When there is none, it lives elsewhere, or cannot be so.
-    pub async fn patch(
+    /// The resource does not exist, has another placement, or would become invalid.
+    pub async fn change(
         &self,
-        patch: &PatchResource,
+        resource: &ResourceName,
+        command: Command,
         placement: Option<&str>,
-        call: &Incoming,
-    ) -> Result<Answered<Arc<ResourceView>>, ServiceError> {
-        let resource = &patch.resource;
-        let router = Router::new(&self.node, call, CallKind::Patch)?;
+        call: &RequestContext,
+    ) -> Result<Routed<Arc<ResourceView>>, ServiceError> {
+        let router = Router::new(&self.node, call, RequestKind::Patch)?;
         let change = async |group: Group| {
             if let Some(wanted) = placement.filter(|wanted| *wanted != group.name()) {
                 return Err(refuse_placement(&group, resource, wanted).await);
             }
-            let applied = group.submit(Command::PatchResource(patch.clone())).await?;
+            let applied = group.submit(command.clone()).await?;
             let (reply, index) = decided(applied).map_err(|refused| refused.about(resource))?;
-            let Reply::Patched(view) = reply else { return Err(ServiceError::contradiction()) };
+            let Reply::Patched(view) = reply else { return Err(ServiceError::unexpected_reply()) };
             Ok((view, index))
         };
         router.change_resource(resource, change).await
     }
 
-    /// Deletes a resource, and gives its name back. It goes on to its end when the caller leaves.
+    /// Deletes a resource and frees its name. The operation completes even if the client
+    /// disconnects.
     ///
     /// # Errors
-    /// When there is none, or it has another version.
+    /// The resource does not exist or has another version.
     pub async fn delete(
         &self,
-        delete: &DeleteResource,
-        call: &Incoming,
-    ) -> Result<Answered<()>, ServiceError> {
+        delete: DeleteResource,
+        call: &RequestContext,
+    ) -> Result<Routed<()>, ServiceError> {
         let resource = &delete.resource;
-        let router = Router::new(&self.node, call, CallKind::Delete)?;
+        let router = Router::new(&self.node, call, RequestKind::Delete)?;
         let handle = async |group: Group| {
             let deleting = tokio::spawn(delete_at(Arc::clone(&self.node), group, delete.clone()));
             let applied = deleting.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
             let (reply, index) = decided(applied).map_err(|refused| refused.about(resource))?;
-            let Reply::Deleted = reply else { return Err(ServiceError::contradiction()) };
+            let Reply::Deleted = reply else { return Err(ServiceError::unexpected_reply()) };
             Ok(((), index))
         };
         router.change_resource(resource, handle).await
     }
 
-    /// The resources of all regions. `show` makes the answer of the page, where the page is read.
+    /// Lists the resources of all regions. `render` builds the response on the thread that reads
+    /// the page.
     ///
     /// # Errors
-    /// When too many lists wait.
+    /// Too many lists are queued.
     pub async fn list_resources<T: Send + 'static>(
         &self,
         query: ResourceQuery,
@@ -123,10 +125,10 @@ impl Service {
         Ok(self.node.lists.run(move || show(page(&groups, others, &query))).await?)
     }
 
-    /// The resources of this node's region.
+    /// Lists the resources of this node's region.
     ///
     /// # Errors
-    /// When too many lists wait.
+    /// Too many lists are queued.
     pub async fn list_region(&self, query: ResourceQuery) -> Result<RegionPage, ServiceError> {
         let region = self.node.joined_member()?.region.clone();
         let read = move || {
@@ -139,16 +141,16 @@ impl Service {
     }
 }
 
-/// Whether a resource exists in a group of this node, read linearizably.
+/// Checks linearizably whether a resource exists in a local group.
 ///
 /// # Errors
-/// When the group cannot be asked.
+/// The group is unavailable.
 pub async fn exists_in(group: &Group, resource: &ResourceName) -> Result<bool, SubmitError> {
     group.read_barrier().await?;
     Ok(group.read(|state| state.has_resource(resource)))
 }
 
-/// Why a patch is not made here that is meant for another placement.
+/// Builds the error for a patch that names a different placement.
 async fn refuse_placement(group: &Group, resource: &ResourceName, wanted: &str) -> ServiceError {
     match exists_in(group, resource).await {
         Ok(true) => {
@@ -160,7 +162,6 @@ async fn refuse_placement(group: &Group, resource: &ResourceName, wanted: &str) 
     }
 }
 
-/// Deletes a resource and gives its name back.
 async fn delete_at(
     node: Arc<Node>,
     group: Group,
@@ -174,14 +175,14 @@ async fn delete_at(
                 member.try_give_back(&resource).await;
             }
         });
-        // The resource is gone in any case. The name follows, at once unless the global group
-        // cannot be asked.
+        // The resource is already deleted. Its name is freed at once unless the global group is
+        // unavailable.
         let _ = tokio::time::timeout(GIVE_BACK_WAIT, giving_back).await;
     }
     Ok(applied)
 }
 
-/// A page of what the groups of this node have and what the other regions have answered.
+/// Merges the local resources with the pages of the other regions.
 fn page(
     groups: &[Group],
     others: Vec<(Option<RegionPage>, String)>,
@@ -209,8 +210,8 @@ fn page(
     ResourcePage { items, more, unreachable }
 }
 
-/// The resources of a group that are asked for, and one more if there is one, in name order. They
-/// are read in pieces: one that changes meanwhile is shown as it was when its piece was read.
+/// Reads up to `max + 1` matching resources of a group in name order. They are read in chunks, so
+/// the result is not a snapshot.
 fn resources_of(group: &Group, query: &ResourceQuery) -> Vec<ResourceView> {
     let ResourceQuery { after, max, readable } = query;
     let is_readable = |view: &ResourceView| {
@@ -226,7 +227,7 @@ fn resources_of(group: &Group, query: &ResourceQuery) -> Vec<ResourceView> {
             from = next;
         }
         let room = PIECE.min(max + 1 - items.len());
-        let piece = group.read(|state| state.resources(from.as_ref(), room));
+        let piece = group.read_now(|state, now| state.resources_at(from.as_ref(), room, now));
         let Some(last) = piece.last() else { break };
         from = Bound::Excluded(last.name.clone());
         items.extend(piece.into_iter().filter(is_readable));
@@ -234,8 +235,8 @@ fn resources_of(group: &Group, query: &ResourceQuery) -> Vec<ResourceView> {
     items
 }
 
-/// Where the first name may be, from a name on, that one of these patterns covers: so the names of
-/// others are not read. `None` when there is none.
+/// Skips ahead to the first name that one of the patterns can match. Returns `None` if there is
+/// none.
 fn first_covered(
     from: Bound<ResourceName>,
     patterns: &[NamePattern],
@@ -248,11 +249,11 @@ fn first_covered(
         return Some(from);
     }
     let next = patterns.iter().map(NamePattern::prefix).filter(|prefix| *prefix > at).min()?;
-    // What is no name, as `..` is none, may begin one.
+    // A prefix such as `..` is not a valid name, but can start one.
     Some(ResourceName::new(next).map_or(from, Bound::Included))
 }
 
-/// The same page of what another region has.
+/// Requests the page from another region.
 async fn page_at(member: &Member, region: &str, query: &ResourceQuery) -> Option<RegionPage> {
     let max = u32::try_from(query.max).unwrap_or(u32::MAX);
     let (after, readable) = (query.after.clone(), query.readable.clone());

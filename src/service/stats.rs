@@ -1,57 +1,56 @@
-//! Watching: how a resource stands, whether the node is ready, the metrics.
+//! Statistics, readiness and metrics.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ratequeue_api::series::{ResourceSeries, StatsSeries};
+use ratequeue_api::detail::{ResourceSeriesDetail, SeriesDetail};
 use ratequeue_limiter::{QueueHead, ResourceName, ResourceUsage};
 use ratequeue_raft::Group;
 
 use super::error::{Cause, ServiceError};
-use super::router::{CallKind, Router};
-use super::{Answered, Decided, Incoming, Service};
-use crate::node::Node;
-use crate::telemetry::metrics::Sources;
+use super::router::{RequestKind, Router};
+use super::{Decided, RequestContext, Routed, Service, wire_pause};
+use crate::node::{Member, Node};
+use crate::telemetry::metrics::{ClusterSources, RegionContact, Sources};
 use crate::telemetry::stats::series::COARSE_STEP_S;
 use crate::telemetry::stats::{RangeQuery, Recent};
 
-/// How a resource stands, and what it did in the last 10 s, as this node sees it.
+/// A resource's current usage and its activity in the last 10 s, as this node sees them.
 #[derive(Debug)]
 pub struct ResourceStanding {
     pub usage: ResourceUsage,
-    /// The first in the queue.
     pub head: Option<QueueHead>,
     pub recent: Recent,
 }
 
-/// Which series are asked for, and from when on.
+/// A query for time series.
 #[derive(Debug, Clone)]
 pub struct SeriesQuery {
     pub range: RangeQuery,
-    /// Of this region, or the global group; of both groups of this node when absent.
+    /// A region or `global`. Defaults to both groups of this node.
     pub region: Option<String>,
-    /// Only buckets that end later, in milliseconds since 1970.
+    /// If set, only buckets that end after this Unix time in milliseconds.
     pub after_ms: Option<u64>,
 }
 
-/// Series, and how the queues of those resources stand that are asked for by name.
+/// Time series, and the first waiters of the resources that were requested by name.
 #[derive(Debug)]
 pub struct SeriesStanding {
-    pub series: StatsSeries,
-    /// The first in each queue, with the name of its group.
+    pub series: SeriesDetail,
+    /// The resource, its group and its first waiter.
     pub heads: Vec<(ResourceName, String, QueueHead)>,
 }
 
 impl Service {
-    /// How resources stood and what they did, over time.
+    /// Reads time series.
     ///
     /// # Errors
-    /// When there is no such region, it cannot be reached, or too many lists wait.
+    /// The region does not exist or is unreachable, or too many lists are queued.
     pub async fn series(
         &self,
         query: SeriesQuery,
-        call: &Incoming,
-    ) -> Result<Answered<SeriesStanding>, ServiceError> {
+        call: &RequestContext,
+    ) -> Result<Routed<SeriesStanding>, ServiceError> {
         let member = self.node.joined_member()?;
         let both = member.groups().map(Group::clone).to_vec();
         let read = async |groups: Vec<Group>| {
@@ -65,28 +64,28 @@ impl Service {
 
         let Some(region) = &query.region else {
             let (value, group) = (read(both).await?, member.region.clone());
-            return Ok(Answered::Here(Decided { value, group, index: None }));
+            return Ok(Routed::Local(Decided { value, group, index: None }));
         };
         member.check_region(region)?;
-        let router = Router::new(&self.node, call, CallKind::Read)?;
+        let router = Router::new(&self.node, call, RequestKind::Read)?;
         router.by_group(region, async |group: Group| Ok((read(vec![group]).await?, None))).await
     }
 
-    /// How many buckets this node has that end after a time, in milliseconds since 1970.
+    /// Counts the buckets that end after a Unix time in milliseconds.
     pub fn buckets_after(&self, after_ms: u64, is_coarse: bool) -> usize {
         buckets_after(&self.node, self.node.stats.range_end(is_coarse), after_ms, is_coarse)
     }
 
-    /// How a resource stands.
+    /// Reads the statistics of a resource.
     ///
     /// # Errors
-    /// When there is none.
+    /// The resource does not exist.
     pub async fn standing(
         &self,
         name: &ResourceName,
-        call: &Incoming,
-    ) -> Result<Answered<ResourceStanding>, ServiceError> {
-        let router = Router::new(&self.node, call, CallKind::Read)?;
+        call: &RequestContext,
+    ) -> Result<Routed<ResourceStanding>, ServiceError> {
+        let router = Router::new(&self.node, call, RequestKind::Read)?;
         let read = async |group: Group| {
             let (usage, head) =
                 group.read_now(|state, now| (state.usage(name, now), state.queue_head(name, now)));
@@ -97,33 +96,45 @@ impl Service {
         router.by_resource(name, read).await
     }
 
-    /// Whether the node is in touch with a quorum of its group, and caught up.
+    /// Checks that the node can reach a quorum of its group and has caught up.
     ///
     /// # Errors
-    /// Why it is not.
+    /// The reason why it is not ready.
     pub async fn ready(&self) -> Result<(), ServiceError> {
         if self.node.is_leaving() {
             return Err(Cause::ShuttingDown.into());
         }
-        Ok(self.node.joined_member()?.region.read_barrier().await?)
+        Ok(self.node.joined_member()?.ready().await?)
     }
 
-    /// The metrics as Prometheus text, at most a second old.
+    /// Renders the metrics as Prometheus text, at most a second old.
     ///
     /// # Errors
-    /// When too many wait for it.
+    /// Too many scrapes are queued.
     pub async fn metrics(&self) -> Result<Bytes, ServiceError> {
         let node = Arc::clone(&self.node);
         let text = self.node.scrapes.run(move || {
-            let (region, stats, member) = (&node.options.region, &node.stats, node.member());
-            node.metrics.text(&Sources { region, stats, member })
+            let cluster = node.member().map(cluster_sources);
+            node.metrics.text(&Sources {
+                region: &node.options.region,
+                stats: &node.stats,
+                cluster,
+            })
         });
         Ok(text.await?)
     }
 }
 
-/// Who is first in the queues of the resources that are named. Each is read by itself, so that
-/// the state is never locked for long.
+fn cluster_sources(member: &Member) -> ClusterSources<'_> {
+    let regions = member.regions.others().into_iter().map(|name| {
+        let contact = member.regions.contact(&name);
+        RegionContact { name, is_reachable: contact.via.is_some(), round_trip: contact.round_trip }
+    });
+    let (groups, moved_aside) = (member.groups(), member.moved_aside);
+    ClusterSources { groups, regions: regions.collect(), moved_aside }
+}
+
+/// Reads the first waiter of each named resource, locking the state once for each.
 fn heads_of(groups: &[Group], range: &RangeQuery) -> Vec<(ResourceName, String, QueueHead)> {
     let names = range.names.iter().filter(|name| range.is_readable(name));
     let named = names.flat_map(|name| groups.iter().map(move |group| (name, group)));
@@ -134,8 +145,8 @@ fn heads_of(groups: &[Group], range: &RangeQuery) -> Vec<(ResourceName, String, 
     heads.collect()
 }
 
-/// The series of these groups, and those of all of their resources together.
-fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> StatsSeries {
+/// Merges the series and the totals of these groups.
+fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> SeriesDetail {
     let SeriesQuery { mut range, region: _, after_ms } = query;
     let end = node.stats.range_end(range.coarse);
     let end_ms = node.stats.second_ms(end);
@@ -144,58 +155,59 @@ fn series_of(node: &Node, groups: &[Group], query: SeriesQuery) -> StatsSeries {
         range.buckets = range.buckets.min(new);
     }
 
-    let since_ms = node.stats.second_ms(0);
-    let step_ms = step_ms(range.coarse);
-    let mut all = StatsSeries { step_ms, end_ms, since_ms, ..StatsSeries::default() };
+    let mut all = SeriesDetail::default();
+    all.step_ms = step_ms(range.coarse);
+    all.end_ms = end_ms;
+    all.since_ms = node.stats.second_ms(0);
     let mut ranked = Vec::new();
     for group in groups {
         all.index.insert(group.name().to_owned(), group.applied_index().unwrap_or_default());
-        let (resources, total) = node.stats.range(group.name(), &range, end);
+        let (mut resources, total) = node.stats.range(group.name(), &range, end);
+        for one in &mut resources {
+            let paused = group.read_now(|state, now| state.resource_at(&one.name, now)?.paused);
+            one.series.paused = paused.as_ref().map(wire_pause);
+        }
         ranked.extend(resources);
         add(&mut all.total, total);
     }
 
-    // Each group has given as many as there may be of all.
+    // Each group returned up to the overall maximum.
     ranked.sort_by(|one, other| (one.rank, &one.name).cmp(&(other.rank, &other.name)));
     ranked.truncate(range.max);
     all.resources = ranked.into_iter().map(|one| (one.name.to_string(), one.series)).collect();
     all
 }
 
-/// Length of a bucket.
 fn step_ms(is_coarse: bool) -> u64 {
     if is_coarse { COARSE_STEP_S * 1_000 } else { 1_000 }
 }
 
-/// How many buckets before the second `end` end after a time, in milliseconds since 1970.
+/// Counts the buckets that end after `after_ms` and up to the second `end`.
 fn buckets_after(node: &Node, end: u64, after_ms: u64, is_coarse: bool) -> usize {
     let new = node.stats.second_ms(end).saturating_sub(after_ms).div_ceil(step_ms(is_coarse));
     usize::try_from(new).unwrap_or(usize::MAX)
 }
 
-/// Adds what another group did. Of two waits the longer one counts.
-fn add(sum: &mut ResourceSeries, other: ResourceSeries) {
-    type Row = Vec<Option<u32>>;
-    let merge = |sum: &mut Row, other: Row, with: fn(u32, u32) -> u32| {
-        if sum.is_empty() {
-            *sum = other;
-            return;
-        }
+/// Adds the totals of another group. Of two wait percentiles, the higher one is kept.
+fn add(sum: &mut ResourceSeriesDetail, other: ResourceSeriesDetail) {
+    merge(&mut sum.queue_depth, &other.queue_depth, u32::saturating_add);
+    merge(&mut sum.held, &other.held, u32::saturating_add);
+    merge(&mut sum.granted, &other.granted, u32::saturating_add);
+    merge(&mut sum.released, &other.released, u32::saturating_add);
+    merge(&mut sum.rejected, &other.rejected, u32::saturating_add);
+    merge(&mut sum.expired, &other.expired, u32::saturating_add);
+    merge(&mut sum.timed_out, &other.timed_out, u32::saturating_add);
+    merge(&mut sum.throttled, &other.throttled, u32::saturating_add);
+    merge(&mut sum.usage_warnings, &other.usage_warnings, u32::saturating_add);
+    merge(&mut sum.load_reserved, &other.load_reserved, u64::saturating_add);
+    merge(&mut sum.load_used, &other.load_used, u64::saturating_add);
+    merge(&mut sum.wait_p50_ms, &other.wait_p50_ms, u32::max);
+    merge(&mut sum.wait_p99_ms, &other.wait_p99_ms, u32::max);
+}
 
-        for (mine, its) in sum.iter_mut().zip(other) {
-            *mine = match (*mine, its) {
-                (Some(mine), Some(its)) => Some(with(mine, its)),
-                (mine, its) => mine.or(its),
-            };
-        }
-    };
-
-    merge(&mut sum.queue_depth, other.queue_depth, u32::saturating_add);
-    merge(&mut sum.held, other.held, u32::saturating_add);
-    merge(&mut sum.granted, other.granted, u32::saturating_add);
-    merge(&mut sum.released, other.released, u32::saturating_add);
-    merge(&mut sum.rejected, other.rejected, u32::saturating_add);
-    merge(&mut sum.expired, other.expired, u32::saturating_add);
-    merge(&mut sum.wait_p50_ms, other.wait_p50_ms, u32::max);
-    merge(&mut sum.wait_p99_ms, other.wait_p99_ms, u32::max);
+fn merge<T: Copy>(sum: &mut Vec<Option<T>>, other: &[Option<T>], combine: fn(T, T) -> T) {
+    sum.resize(other.len(), None);
+    for (sum, other) in sum.iter_mut().zip(other) {
+        *sum = sum.iter().chain(other).copied().reduce(combine);
+    }
 }

@@ -29,7 +29,13 @@ async fn granted_has_its_fields_and_headers() {
         |name| granted.header(name).unwrap().split(", ").map(str::to_owned).collect::<Vec<_>>();
     let mut policy = list("ratelimit-policy");
     policy.sort_unstable();
-    assert_eq!(policy, ["\"slots\";q=20;qu=\"concurrent-requests\"", "\"tpm\";q=90000;w=60"]);
+    assert_eq!(
+        policy,
+        [
+            "\"slots\";q=20;qu=\"concurrent-requests\"",
+            "\"tpm\";q=90000;w=60;ratequeue-unit=\"load\""
+        ]
+    );
     let mut left = list("ratelimit");
     left.sort_unstable();
     assert_eq!(left[0], "\"slots\";r=19");

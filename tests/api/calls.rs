@@ -4,7 +4,7 @@ use crate::harness::{Answer, Client, NodeInside, eventually};
 use serde_json::{Value, json};
 
 /// The fields of a lease that is held.
-pub const GRANTED: [&str; 8] = [
+pub const GRANTED: [&str; 9] = [
     "id",
     "resource",
     "state",
@@ -13,6 +13,7 @@ pub const GRANTED: [&str; 8] = [
     "expires_in_ms",
     "waited_ms",
     "log_index",
+    "granted_ago_ms",
 ];
 /// The fields of one that waits.
 pub const WAITING: [&str; 6] =

@@ -6,7 +6,7 @@ use crate::harness::NodeInside;
 use serde_json::{Value, json};
 
 /// Every code of the contract.
-const CODES: [&str; 26] = [
+const CODES: [&str; 27] = [
     "bad-request",
     "unauthenticated",
     "forbidden",
@@ -19,6 +19,7 @@ const CODES: [&str; 26] = [
     "lease-expired",
     "lease-ended",
     "resource-deleted",
+    "paused",
     "version-conflict",
     "body-too-large",
     "unsupported-media-type",
@@ -108,13 +109,31 @@ async fn the_description_has_every_call_of_the_contract() {
         assert!(description.pointer(pointer).is_some(), "{reference} leads nowhere");
     }
 
-    // What counts when a field is left out.
-    let hold = &description["components"]["schemas"]["AcquireRequest"]["properties"]["hold_ms"];
-    assert_eq!((&hold["default"], &hold["maximum"]), (&json!(20_000), &json!(30_000)));
-
     // The one enum of codes is there, as they stand in bodies.
     let codes = description["components"]["schemas"]["ErrorCode"]["enum"].as_array().unwrap();
     for code in CODES {
         assert!(codes.contains(&json!(code)), "{code} is not among {codes:?}");
     }
+}
+
+#[tokio::test]
+async fn the_document_suits_client_generators() {
+    let document = NodeInside::start().await.client.get("/openapi.json").await;
+    let api = &document.body;
+    let mut ids = std::collections::BTreeSet::new();
+    for (path, item) in api["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            let id = operation["operationId"].as_str();
+            assert!(id.is_some_and(|id| ids.insert(id)), "{method} {path} has the id {id:?}");
+        }
+    }
+
+    let schemas = &api["components"]["schemas"];
+    assert_eq!(api["components"]["securitySchemes"]["apiKey"]["scheme"], "bearer");
+    assert_eq!(api["paths"]["/healthz"]["get"]["security"], json!([]));
+    assert!(!document.text.contains("\"default\":"), "generators make such a field required");
+    assert!(schemas["EventKind"]["enum"].as_array().unwrap().contains(&json!("timed_out")));
+    assert!(schemas["Lease"]["properties"]["granted_ago_ms"].is_object());
+    let name = &api["paths"]["/v1/resources/{name}"]["get"]["parameters"][0];
+    assert_eq!(name["schema"]["maxLength"], 256);
 }

@@ -5,7 +5,7 @@ use futures::future::join_all;
 use serde_json::json;
 
 /// The samples of a metric: labels and value.
-fn samples<'a>(text: &'a str, name: &str) -> Vec<(&'a str, f64)> {
+pub fn samples<'a>(text: &'a str, name: &str) -> Vec<(&'a str, f64)> {
     let lines = text
         .lines()
         .filter_map(|line| line.strip_prefix(name))

@@ -22,6 +22,8 @@ async fn stats_show_how_a_resource_stands() {
             "slots": {"quota": 8, "capacity": 8, "used": 0, "remaining": 8, "utilization": 0.0}
         },
         "head": null,
+        "skipped": 0,
+        "recent": {"timed_out": 0, "throttled": 0, "usage_warnings": 0, "load_reserved": 0, "load_used": 0},
         "throughput": {"granted_per_s": 0.0, "released_per_s": 0.0, "rejected_per_s": 0.0},
         "wait_ms": null
     });

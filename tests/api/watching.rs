@@ -11,7 +11,7 @@ async fn the_cluster_view_shows_regions_nodes_and_groups() {
     let view = eventually("the level is raised", || async {
         let view = node.client.get("/v1/cluster").await;
         view.is(200);
-        (view.body["groups"]["local"]["feature_level"] == 3).then_some(view)
+        (view.body["groups"]["local"]["feature_level"] == crate::harness::LEVEL).then_some(view)
     })
     .await;
     assert_eq!(view.str("name"), "dev");

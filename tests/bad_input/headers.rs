@@ -75,7 +75,7 @@ async fn conditions() {
     let client = &node.client;
     let limits = json!({"limits": concurrency(2)});
 
-    for tag in ["1", "\"a\"", "\"\"", "\"-1\"", "W/\"1\"", "\"1\", \"2\"", "\"1", "", "\u{e9}"] {
+    for tag in ["1", "\"a\"", "\"\"", "\"-1\"", "W/1", "\"1\", 2", "\"1", "", "\u{e9}"] {
         for method in [Method::PUT, Method::PATCH, Method::DELETE] {
             let body = (method != Method::DELETE).then(|| limits.clone());
             let answer = client.call(method, "/v1/resources/r", &[("If-Match", tag)], body).await;

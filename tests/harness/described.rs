@@ -6,9 +6,11 @@ use std::sync::LazyLock;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
-const TEXT: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/openapi.json"));
-
-static DESCRIPTION: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(TEXT).unwrap());
+/// Read at run time, so that regenerating the document does not rebuild every test binary.
+static DESCRIPTION: LazyLock<Value> = LazyLock::new(|| {
+    let text = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/openapi.json")).unwrap();
+    serde_json::from_slice(&text).unwrap()
+});
 
 /// Headers of answers that mean something to a caller; with them all that begin with `ratequeue-`.
 const HEADERS: [&str; 5] = ["retry-after", "location", "etag", "ratelimit", "ratelimit-policy"];

@@ -1,4 +1,4 @@
-//! What nodes say of themselves.
+//! The status that each node reports.
 
 use std::collections::BTreeMap;
 
@@ -8,90 +8,90 @@ use utoipa::ToSchema;
 use super::GroupView;
 use crate::lenient;
 
-/// All nodes of the cluster, and what each says of itself.
+/// The status of every node in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodesView {
-    /// In the order of their ids.
+    /// Ordered by node id.
     pub items: Vec<NodeStanding>,
 }
 
-/// A node, and what it says of itself.
+/// The status of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStanding {
     /// Its id.
     pub node: u64,
     /// Its region.
     pub region: String,
-    /// Where it answers HTTP.
+    /// Its advertised URL.
     pub http: String,
-    /// Where other nodes reach it.
+    /// Its peer address.
     pub peer: String,
-    /// Whether it has answered the asked node within 2 s.
+    /// True if it responded within 2 s.
     pub reachable: bool,
-    /// Why it has not.
+    /// The error, if it did not respond.
     pub error: Option<String>,
-    /// What it says of itself.
+    /// Its report, if it responded.
     pub report: Option<NodeReport>,
 }
 
-/// What a node says of itself.
+/// A node's report about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
     /// Its version.
     pub version: String,
-    /// How long it has been there, in milliseconds.
+    /// Its uptime in milliseconds.
     pub uptime_ms: u64,
-    /// Whether it is in touch with a quorum of its region's group, and caught up.
+    /// True if it can reach a quorum of its region's group and has caught up.
     pub ready: bool,
-    /// The highest feature level that it can follow.
+    /// The highest feature level that it supports.
     pub feature_level_max: u32,
-    /// Its disk; `null` before it is part of a cluster, or when that cannot be read.
+    /// Its disk space, or `null` if it has not joined a cluster or cannot read it.
     pub disk: Option<DiskView>,
     /// Its groups by name.
     pub groups: BTreeMap<String, GroupReport>,
-    /// What the clock of its machine says, in milliseconds since 1970.
+    /// Its wall clock in Unix milliseconds.
     #[serde(default)]
     pub now_ms: Option<u64>,
-    /// When its certificate for the other nodes ends, in milliseconds since 1970; `null` without one.
+    /// The expiry of its peer certificate in Unix milliseconds, or `null` without one.
     #[serde(default)]
     pub certificate_ends_ms: Option<u64>,
-    /// Its open files, sockets among them; `null` when the system does not tell.
+    /// Its file descriptor usage, or `null` if the system does not report it.
     #[serde(default)]
     pub files: Option<FilesView>,
 }
 
-/// The open files of a node.
+/// The file descriptor usage of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FilesView {
-    /// How many there are.
+    /// Open descriptors.
     pub open: u64,
-    /// How many there may be.
+    /// The descriptor limit.
     pub max: u64,
 }
 
-/// The disk of a node.
+/// The disk space of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DiskView {
     /// Free bytes.
     pub free_bytes: u64,
-    /// Free bytes that are kept for the log and the next checkpoint.
+    /// Bytes reserved for the log and the next checkpoint.
     pub reserve_bytes: u64,
-    /// How much room is left.
+    /// The level of disk pressure.
     #[serde(deserialize_with = "lenient::variant")]
     pub room: RoomView,
 }
 
-/// How much room a disk has.
+/// The level of disk pressure, by the writes that are still accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RoomView {
-    /// Nothing may be written any more.
+    /// No writes are accepted.
     Gone,
-    /// Only what ends leases.
+    /// Only writes that end leases are accepted.
     Scarce,
-    /// Nothing new is taken on.
+    /// New leases and resources are rejected.
     Low,
-    /// Everything.
+    /// All writes are accepted.
     Enough,
 }
 
@@ -100,20 +100,19 @@ impl lenient::Fallback for RoomView {
     const FALLBACK: Self = Self::Low;
 }
 
-/// A group, as one of its nodes sees it.
+/// A node's report about one of its groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupReport {
-    /// How it stands.
+    /// The state of the group.
     #[serde(flatten)]
     pub view: GroupView,
-    /// Leaders that it got while the node was there.
+    /// Leader changes since the node started.
     pub leader_changes: u64,
-    /// Bytes of its log on the disk of the node.
+    /// Size of the log on disk.
     pub log_bytes: u64,
-    /// Bytes that the next checkpoint has, without what is around each record.
+    /// Size of the next checkpoint, without record framing.
     pub checkpoint_bytes: u64,
-    /// How long the disk of the node takes to make the log durable, in microseconds: the mean since it
-    /// started. `null` before the first time.
+    /// Mean fsync time of the log since startup, in microseconds, or `null` before the first fsync.
     #[serde(default)]
     pub fsync_us: Option<u64>,
 }

@@ -5,23 +5,23 @@ use ratequeue_codec::{self as codec, CodecError, schema};
 use ratequeue_limiter::{Command, LogTime};
 use serde::{Deserialize, Serialize};
 
-/// What one entry carries, as it is read.
+/// The content of an entry, for decoding.
 #[derive(Debug, Deserialize)]
 pub(crate) struct EntryBatch {
-    /// Stamped by the leader that proposed it.
+    /// The log time, set by the proposing leader.
     pub stamp: LogTime,
     /// Decided in this order.
     pub commands: Vec<Command>,
 }
 
-/// The same, as it is written. Field by field what [`EntryBatch`] is.
+/// The borrowed form of [`EntryBatch`], for encoding.
 #[derive(Serialize)]
 struct EntryBatchRef<'a> {
     stamp: LogTime,
     commands: &'a [Command],
 }
 
-/// The bytes of an entry, made once by its proposer and shared by log, replication and apply.
+/// Encodes an entry once; the log, replication and apply share the bytes.
 pub(crate) fn encode(stamp: LogTime, commands: &[Command]) -> Result<Bytes, CodecError> {
     codec::encode(schema::LOG_ENTRY, &EntryBatchRef { stamp, commands }).map(Bytes::from)
 }
@@ -30,7 +30,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<EntryBatch, CodecError> {
     codec::decode(schema::LOG_ENTRY, bytes)
 }
 
-/// The stamp alone, without its commands.
+/// Decodes only the timestamp.
 pub(crate) fn stamp(bytes: &[u8]) -> Result<LogTime, CodecError> {
     codec::decode_head(schema::LOG_ENTRY, bytes)
 }
@@ -40,7 +40,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// To be changed only together with a new schema ordinal.
+    /// Change these bytes only together with a new schema ordinal.
     #[test]
     fn has_its_golden_bytes() {
         let bytes = encode(LogTime(1_000_000), &[Command::Tick]).unwrap();

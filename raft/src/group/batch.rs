@@ -1,9 +1,5 @@
-//! Commands of one caller that are submitted together.
-//!
-//! ```text
-//!   commands ──> the leader, in one frame ──> the proposer, one after the other ──> results, in one frame
-//!                                                                 lost or refused ──> again, each by itself
-//! ```
+//! Submits several commands to the leader in one frame. A command that fails is retried
+//! individually.
 
 use std::time::Instant;
 
@@ -17,8 +13,8 @@ use crate::node::NodeId;
 use crate::propose::proposal::Applied;
 
 impl Group {
-    /// As [`Group::submit`], of several commands. They go to the leader together and are decided
-    /// in their order; each comes to something by itself. Costs little more than one.
+    /// As [`Group::submit`], for several commands. They are decided in order and independently, at
+    /// little more than the cost of one.
     pub async fn submit_all(&self, commands: Vec<Command>) -> Vec<Result<Applied, SubmitError>> {
         if commands.is_empty() {
             return Vec::new();

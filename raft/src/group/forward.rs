@@ -1,17 +1,11 @@
-//! Forwarding: a command, or a question how far to read, goes to the leader wherever it is.
+//! Forwards commands and reads to the leader, which never forwards them again.
 //!
-//! ```text
-//!  submit --this node leads--> proposer
-//!        |                                  ^
-//!        +--another leads--> Lane::Forward -+   once: the leader does not pass it on
-//! ```
-//! A command can be given to the leader more than once: an acquire and a change of a resource carry
-//! a request id, a release, an extend, a keepalive, and every step by which a name is claimed and
-//! given back mean the same when they come again. So an answer that was lost is asked for again, of
-//! whoever leads then, until the caller's deadline; only then is the outcome unknown.
+//! Every command is safe to submit twice: it either carries a request id or is idempotent. After a
+//! lost reply, the command is therefore resubmitted to the current leader until the retry budget
+//! runs out, and only then is its outcome unknown.
 //!
-//! A call that waits in the queue does not wait at the leader but here, on this node's copy of the
-//! queue: the loss of the leader takes nothing from it.
+//! A long poll waits on this node's replica, not at the leader, so a leader change does not
+//! interrupt it.
 
 use std::time::{Duration, Instant};
 
@@ -30,35 +24,36 @@ use crate::propose::proposal::Applied;
 use crate::time_left;
 use crate::transport::{Lane, Target, TransportError};
 
-/// What a node asks of the leader.
+/// A request to the leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Question {
-    /// To decide a command.
+    /// Decide a command.
     Submit(Box<Command>),
-    /// Up to which log index everything was acknowledged.
+    /// Return a log index that covers every acknowledged write.
     ReadIndex,
-    /// How a lease is.
+    /// Read a lease.
     Look(LeaseId),
-    /// Whether there is room on its disk.
+    /// Report whether the disk has enough free space.
     DiskPressure,
-    /// To decide several commands.
+    /// Decide several commands.
     SubmitAll(Vec<Command>),
 }
 
 impl Question {
-    /// The feature level that the question needs: nodes of a group of a lower one could not read
-    /// it.
+    /// Returns the feature level that a node needs to decode this request.
     pub(super) fn level(&self) -> u32 {
         match self {
             Self::Submit(command) => command.level(),
             Self::ReadIndex => LEVEL_FIRST,
             Self::Look(_) | Self::DiskPressure => LEVEL_CALLERS,
-            Self::SubmitAll(_) => LEVEL_BATCH,
+            Self::SubmitAll(commands) => {
+                commands.iter().map(Command::level).fold(LEVEL_BATCH, u32::max)
+            }
         }
     }
 }
 
-/// What the leader answers.
+/// The leader's reply.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Answer {
     Submitted(Box<Result<Applied, SubmitError>>),
@@ -68,11 +63,11 @@ pub(super) enum Answer {
     SubmittedAll(Vec<Result<Applied, SubmitError>>),
 }
 
-/// What has gone wrong so far, and how long more is tried.
+/// Decides how long a request is retried after each kind of error.
 #[derive(Clone)]
 pub(super) struct Patience {
     since: Instant,
-    /// A try was lost: it may have happened.
+    /// An attempt was lost and may have taken effect.
     unknown: bool,
     without_leader: Duration,
     without_quorum: Duration,
@@ -80,7 +75,7 @@ pub(super) struct Patience {
 }
 
 impl Patience {
-    /// Whether to try again after this error; what to answer otherwise.
+    /// Returns `Ok` if the request should be retried, or else the error to report.
     pub(super) fn after(&mut self, error: SubmitError) -> Result<(), SubmitError> {
         let limit = match error {
             SubmitError::UnknownOutcome => {
@@ -90,7 +85,7 @@ impl Patience {
             SubmitError::NotLeader { .. } | SubmitError::NoQuorum if self.unknown => {
                 self.without_answer
             }
-            // Said by a leader, who has waited for its quorum.
+            // The leader has already waited for its quorum.
             SubmitError::NoQuorum => self.without_leader.min(self.without_quorum),
             SubmitError::NotLeader { .. } => self.without_leader,
             SubmitError::ShuttingDown
@@ -113,23 +108,23 @@ impl Patience {
 }
 
 impl Group {
-    /// As [`Group::submit_local`], but wherever the leader is, and again when an answer was lost.
-    /// The command is then applied on the leader; here it may be a moment later.
+    /// As [`Group::submit_local`], but forwards to the leader and retries after a lost reply. This
+    /// node may apply the command a moment after it returns.
     ///
     /// # Errors
-    /// As [`Group::submit_local`], without [`SubmitError::NotLeader`]: no leader is
-    /// [`SubmitError::NoQuorum`].
+    /// As [`Group::submit_local`], except that a missing leader is [`SubmitError::NoQuorum`].
     pub async fn submit(&self, command: Command) -> Result<Applied, SubmitError> {
         let patience = self.patience();
         let first = self.submit_once(&command).await;
         if first.is_ok() {
             return first;
         }
-        // In a box, or the future of every command would have room for it.
+        // Boxed to keep the common future small.
         Box::pin(self.submit_again(command, patience, first)).await
     }
 
-    /// Goes on with a command whose first try came to this, until it is decided or patience ends.
+    /// Retries a command, given the result of its first attempt, until it is decided or the budget
+    /// runs out.
     pub(super) async fn submit_again(
         &self,
         command: Command,
@@ -148,7 +143,7 @@ impl Group {
 
     pub(super) async fn submit_once(&self, command: &Command) -> Result<Applied, SubmitError> {
         match self.leader() {
-            // One that does not know the level could not even read it.
+            // An older leader could not even decode the command.
             Some(leader) if leader != self.node() && command.level() > self.level() => {
                 Err(SubmitError::FeatureNotEnabled { behind: None })
             }
@@ -157,12 +152,11 @@ impl Group {
         }
     }
 
-    /// As [`Group::read_barrier_local`], but wherever the leader is: afterwards this node has
-    /// applied what was acknowledged before.
+    /// As [`Group::read_barrier_local`], on any node: waits until this node has applied every
+    /// acknowledged write.
     ///
     /// # Errors
-    /// As [`Group::read_barrier_local`], without [`SubmitError::NotLeader`]: no leader is
-    /// [`SubmitError::NoQuorum`].
+    /// As [`Group::read_barrier_local`], except that a missing leader is [`SubmitError::NoQuorum`].
     pub async fn read_barrier(&self) -> Result<(), SubmitError> {
         let mut patience = self.patience();
         loop {
@@ -175,7 +169,7 @@ impl Group {
             };
             match result {
                 Ok(()) => return Ok(()),
-                // A read changes nothing, however it was lost.
+                // A lost read has no effect.
                 Err(SubmitError::UnknownOutcome) => {
                     patience.after(SubmitError::NotLeader { leader: None })?
                 }
@@ -185,7 +179,7 @@ impl Group {
         }
     }
 
-    /// Another voter that answers and has room on its disk.
+    /// Finds another responsive voter with enough disk space.
     pub(crate) async fn voter_with_room(&self) -> Option<NodeId> {
         if self.level() < Question::DiskPressure.level() {
             return None;
@@ -206,8 +200,7 @@ impl Group {
 
     pub(super) fn patience(&self) -> Patience {
         let election = self.timing().election_max;
-        // A leader that was there a moment ago is worth waiting for; where none has been for long,
-        // nobody else should wait.
+        // Wait for an election in progress, but fail fast if the group has long been leaderless.
         let leaderless =
             (election * caps::LEADERLESS_ELECTIONS).saturating_sub(self.leaderless_for());
         Patience {
@@ -219,7 +212,7 @@ impl Group {
         }
     }
 
-    /// A moment, or until somebody else leads.
+    /// Sleeps briefly, or until the leader changes.
     pub(super) async fn pause(&self) {
         let mut roles = self.roles();
         tokio::select! {
@@ -301,14 +294,14 @@ impl Group {
         let mut roles = self.roles();
         let deposed = roles.wait_for(|role| role.leader.is_some_and(|other| other != leader));
         tokio::select! {
-            biased; // An answer that is there is taken.
+            biased; // Prefer a reply that has already arrived.
             answer = self.call(leader, question) => answer,
-            // One that stands still, or is cut off, need not be waited for: whoever leads now knows what it has decided.
+            // Do not wait for a stalled or partitioned leader: its successor knows what it decided.
             _ = deposed => Err(SubmitError::UnknownOutcome),
         }
     }
 
-    /// Asks a node of the group, whoever leads.
+    /// Sends a request to any member of the group.
     async fn call(&self, node: NodeId, question: &Question) -> Result<Answer, SubmitError> {
         let Some(address) = self.address_of(node) else {
             return Err(SubmitError::NotLeader { leader: Some(node) });
@@ -334,11 +327,10 @@ impl Group {
         })
     }
 
-    /// Answers a question that another node of the group forwarded. Only the leader decides;
-    /// nothing is passed on again.
+    /// Serves a request that another member forwarded. It is never forwarded again.
     ///
     /// # Errors
-    /// When the frame is no question, so that nothing has happened.
+    /// The frame cannot be decoded, so it had no effect.
     pub async fn receive_forwarded(&self, frame: Bytes) -> Result<Bytes, CallRefused> {
         let question = codec::decode(schema::FORWARD_QUESTION, &frame)
             .map_err(|error| CallRefused(error.to_string()))?;
@@ -356,7 +348,7 @@ impl Group {
             }
         };
 
-        // It may have been decided: an answer that cannot be sent is no refusal.
+        // The command may have been decided, so an oversized reply must not look like a rejection.
         let encoded = codec::encode(schema::FORWARD_ANSWER, &answer).or_else(|_too_large| {
             codec::encode(
                 schema::FORWARD_ANSWER,
@@ -367,11 +359,11 @@ impl Group {
     }
 }
 
-/// What the leader answered, as it is here after such a way.
+/// Adjusts the leader's result for its time in transit.
 pub(super) fn arrived(result: &mut Result<Applied, SubmitError>, way: Duration) {
     match result {
         Ok(applied) => time_left::take_off(&mut applied.outcome, way),
-        // A leader that is being stopped hands over, and the next one is asked.
+        // A stopping leader transfers leadership, so retry with the next one.
         Err(error @ SubmitError::ShuttingDown) => *error = SubmitError::NotLeader { leader: None },
         Err(_) => {}
     }
@@ -407,7 +399,7 @@ mod tests {
         assert_eq!(patience().after(SubmitError::StorageFull), Err(SubmitError::StorageFull));
     }
 
-    /// To be changed only together with a new schema ordinal.
+    /// Change these bytes only together with a new schema ordinal.
     #[test]
     fn has_its_golden_bytes() {
         let hex =

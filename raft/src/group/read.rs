@@ -1,31 +1,30 @@
-//! Looks at a lease: as whoever leads sees it, which is true everywhere.
+//! Linearizable reads of a lease, served by the leader.
 
 use std::time::Instant;
 
-use ratequeue_limiter::{LeaseId, LeaseView, NO_CALL};
+use ratequeue_limiter::{LeaseId, LeaseView, NO_CALL, Phase};
 use serde::{Deserialize, Serialize};
 
 use crate::error::SubmitError;
 use crate::group::forward::{Answer, Question};
 use crate::group::handle::Group;
 use crate::node::NodeId;
+use crate::propose::space::DiskPressure;
 use crate::time_left;
 
 /// A lease as its leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRead {
-    /// `None` when there is none, or it is forgotten. What it says of the time left counts from
-    /// now.
+    /// `None` if the lease does not exist or was evicted. Its times count from now.
     pub view: Option<LeaseView>,
-    /// The number of the call that came for it last, if one is known.
+    /// The number of the last request that attached to the lease, if known.
     pub call: u64,
-    /// False while it is held and still has to be claimed.
+    /// False while the lease is held but unclaimed.
     pub claimed: bool,
 }
 
 impl Group {
-    /// A lease as whoever leads sees it: what it says is true now, everywhere. What this node has
-    /// applied does not matter.
+    /// Reads a lease from the leader, regardless of what this node has applied.
     ///
     /// # Errors
     /// As [`Group::read_barrier`].
@@ -38,7 +37,7 @@ impl Group {
             };
             match result {
                 Ok(looked) => return Ok(looked),
-                // A look changes nothing, however it was lost.
+                // A lost read has no effect.
                 Err(SubmitError::UnknownOutcome) => {
                     patience.after(SubmitError::NotLeader { leader: None })?
                 }
@@ -48,16 +47,24 @@ impl Group {
         }
     }
 
-    /// On the leader.
+    /// Reads a lease on the leader.
     pub(super) async fn look_here(&self, lease: LeaseId) -> Result<LeaseRead, SubmitError> {
         self.lease_read_barrier().await?;
-        Ok(self.looked(lease))
+        let read = self.looked(lease);
+        // The client would wait forever for an expiry that cannot be written.
+        let phase = read.view.as_ref().map(|view| &view.phase);
+        if matches!(phase, Some(Phase::Held(grant)) if grant.expires_in_ms == 0)
+            && self.disk().is_some_and(|disk| disk.room == DiskPressure::Gone)
+        {
+            return Err(SubmitError::StorageFull);
+        }
+        Ok(read)
     }
 
     async fn look_at(&self, leader: NodeId, lease: LeaseId) -> Result<LeaseRead, SubmitError> {
         let question = Question::Look(lease);
         if self.level() < question.level() {
-            // A leader of before does not know the question.
+            // An older leader does not know this request.
             let index = self.read_index_of(leader).await?;
             self.wait_applied(index).await?;
             return Ok(self.looked(lease));

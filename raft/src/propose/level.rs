@@ -1,4 +1,4 @@
-//! What feature level all members of the group can follow.
+//! Determines the highest feature level that every member supports.
 
 use std::collections::BTreeSet;
 
@@ -9,9 +9,9 @@ use crate::node::NodeId;
 use crate::replica::Replica;
 use crate::transport::Transport;
 
-/// The level that all members can follow, and one of those that can follow no more. A member that
-/// was never met can follow none. `None` while this node has not applied the last membership in its
-/// log, be it the first one: who the members are is not known.
+/// Returns the highest level that all members support, and a member that supports no more. A member
+/// that has never connected supports none. Returns `None` until this node has applied the latest
+/// membership in its log.
 pub(crate) fn followed_by_all(
     raft: &Raft,
     replica: &Replica,

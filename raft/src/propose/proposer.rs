@@ -330,14 +330,21 @@ fn room_for(command: &Command) -> DiskPressure {
         | Command::Call(_)
         | Command::Claim(_)
         | Command::PutClaimed(_) => DiskPressure::Enough,
+        Command::Extend(extend) if extend.used.is_some() && extend.ttl_ms.is_none() => {
+            DiskPressure::Scarce
+        }
         Command::Extend(_)
         | Command::DeleteResource(_)
         | Command::Keepalive(_)
         | Command::Reattach(_)
+        | Command::Recharge(_)
+        | Command::Pause(_)
+        | Command::Resume(_)
         | Command::ChangeKey(_)
         | Command::RaiseLevel(_) => DiskPressure::Low,
         Command::Release(_)
         | Command::Detach(_)
+        | Command::Cancel(_)
         | Command::Unclaim(_)
         | Command::Fence(_)
         | Command::Tick => DiskPressure::Scarce,

@@ -1,4 +1,4 @@
-//! How much room is left on the disk, asked for now and then.
+//! Polls the free disk space and derives the disk pressure from it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,27 +11,28 @@ use crate::caps;
 use crate::checkpoint::slots::Slots;
 use crate::replica::Replica;
 
-/// How much room is left, by what may still be written.
+/// The level of disk pressure, by the writes that are still accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskPressure {
-    /// Nothing may be written any more.
+    /// No writes are accepted.
     Gone,
-    /// Only what ends leases.
+    /// Only writes that end leases are accepted.
     Scarce,
-    /// Nothing new is taken on. The reserve is for the log, and for the next checkpoint.
+    /// New leases and resources are rejected, to keep the reserve for the log and the next
+    /// checkpoint.
     Low,
-    /// Everything.
+    /// All writes are accepted.
     Enough,
 }
 
-/// The disk of a group on this node.
+/// The disk space of a group on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskStatus {
-    /// How much room is left.
+    /// The disk pressure.
     pub room: DiskPressure,
     /// Free bytes.
     pub free_bytes: u64,
-    /// Free bytes below which nothing new is taken on.
+    /// The reserve, below which new leases and resources are rejected.
     pub reserve_bytes: u64,
 }
 
@@ -43,7 +44,7 @@ pub(crate) struct Space {
     last: Mutex<Last>,
 }
 
-/// The last look.
+/// The cached result of the last check.
 #[derive(Debug, Clone, Copy)]
 struct Last {
     room: DiskPressure,
@@ -60,26 +61,26 @@ impl Space {
         }
     }
 
-    /// Bytes of records for which the reserve has room: see [`Slots::lacking_bytes`].
+    /// Returns the record bytes that the reserve must cover: see [`Slots::lacking_bytes`].
     pub fn lacking_bytes(&self) -> u64 {
         self.slots.lacking_bytes(&self.replica.machine.read().state)
     }
 
-    /// How the disk stands; `None` when free space cannot be read.
+    /// Returns `None` if the free space cannot be read.
     pub fn status(&self) -> Option<DiskStatus> {
         let (free_bytes, limit) = self.look()?;
         Some(DiskStatus { room: self.room(), free_bytes, reserve_bytes: limit.free_bytes_min })
     }
 
-    /// Free bytes, and how many there have to be; `None` when that cannot be read.
+    /// Reads the free and the required bytes.
     fn look(&self) -> Option<(u64, SpaceLimit)> {
         let free_bytes = self.slots.store().free_bytes_at(&self.log_dir).ok()?;
         let limit = SpaceLimit::for_checkpoints(self.lacking_bytes(), self.slots.unused_bytes());
         Some((free_bytes, limit))
     }
 
-    /// How much room there is, as of a moment ago. If free space cannot be
-    /// read, the last answer counts.
+    /// Returns the disk pressure, cached briefly. If the free space cannot be read, the last value
+    /// is kept.
     pub fn room(&self) -> DiskPressure {
         let now = Instant::now();
         let mut last = self.last.lock();

@@ -65,7 +65,10 @@ impl Attachments {
         }
         let waiting = self.waiting.lock();
         for event in events {
-            let (EventKind::Granted { lease, .. } | EventKind::Ended { lease, .. }) = &event.kind
+            let (EventKind::Granted { lease, .. }
+            | EventKind::Ended { lease, .. }
+            | EventKind::Recharged { lease }
+            | EventKind::Debited { lease, .. }) = &event.kind
             else {
                 continue;
             };

@@ -27,12 +27,17 @@ fn apply(replica: &Replica, index: u64, stamp: LogTime, commands: Vec<Command>) 
 /// One slot that is held for a second, and the lease that waits for it.
 fn one_waits() -> (Arc<Replica>, LeaseId) {
     let resource = ResourceName::new("api").unwrap();
-    let slot =
-        LimitSpec { rule: Rule::Concurrency { quota: 1 }, cost: Cost::One, true_up: TrueUp::Both };
+    let slot = LimitSpec {
+        rule: Rule::Concurrency { quota: 1 },
+        cost: Cost::One,
+        true_up: TrueUp::Both,
+        overdraft: false,
+    };
     let put = Command::PutResource(PutResource {
         request: RequestId::new("put").unwrap(),
         resource: resource.clone(),
         spec: ResourceSpec {
+            feedback: ratequeue_limiter::FeedbackSpec::default(),
             limits: BTreeMap::from([(LimitName::new("slots").unwrap(), slot)]),
             queue: QueueSpec::default(),
             lease: LeaseSpec::default(),

@@ -46,9 +46,14 @@ pub fn request(text: &str) -> RequestId {
 
 /// A resource with so many slots.
 pub fn put(resource: &str, quota: u64) -> Command {
-    let limit =
-        LimitSpec { rule: Rule::Concurrency { quota }, cost: Cost::One, true_up: TrueUp::Both };
+    let limit = LimitSpec {
+        rule: Rule::Concurrency { quota },
+        cost: Cost::One,
+        true_up: TrueUp::Both,
+        overdraft: false,
+    };
     let spec = ResourceSpec {
+        feedback: ratequeue_limiter::FeedbackSpec::default(),
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
         queue: QueueSpec::default(),
         lease: LeaseSpec { default_ttl_ms: 60_000, max_ttl_ms: 900_000 },
@@ -76,7 +81,7 @@ pub fn acquire(resource: &str, id: &str) -> Command {
 }
 
 pub fn release(lease: LeaseId) -> Command {
-    Command::Release(Release { lease, used: None })
+    Command::Release(Release::new(lease, None))
 }
 
 /// Submits, and expects an accepted acquire.

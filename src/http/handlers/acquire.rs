@@ -1,4 +1,4 @@
-//! Acquire, and waiting for its turn.
+//! The acquire handler.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -6,63 +6,63 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::{AcquireRequest, Lease, Problem, header as names};
+use ratequeue_api::{AcquireRequest, LeaseDetail, header as names};
 use ratequeue_limiter::{
-    Acquire, LimitUsage, Metadata, Phase, Priority, RequestId, ResourceName, TtlMs, WaitMs,
+    Acquire, Cost, LimitUsage, Metadata, Phase, Priority, RequestId, ResourceName, TtlMs, WaitMs,
 };
+use tokio::time::Instant;
 
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::respond::respond;
-use crate::http::response::json_response;
-use crate::service::{Acquired, Service};
+use crate::http::response::{json_response, only, respond};
+use crate::service::{AcquireItem, Acquired, RequestContext, Service};
 
-/// Room for what is said of a limit in a header; more is made when that is not enough.
-const LIMIT_TEXT_LEN: usize = 64;
+/// Initial capacity of a `RateLimit` header for each limit.
+const BYTES_PER_LIMIT: usize = 64;
+/// The largest integer in a structured header field (RFC 9651).
+const HEADER_INTEGER_MAX: u64 = 999_999_999_999_999;
 
-/// Acquire: granted at once, after a wait in the queue, or not.
+/// Acquire a lease
+///
+/// Grants the lease at once, after a wait in the queue, or rejects the request. Only a 200 is a
+/// grant: a 202 means that the lease is still waiting.
 #[utoipa::path(
     post, path = "/v1/resources/{name}/acquire", tag = "leases",
-    params(("name" = String, Path, description = "The resource"),
-           ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
+    params(("name" = String, Path)),
     request_body = AcquireRequest,
     responses(
-        (status = 200, description = "Granted: it is held now", body = Lease,
+        (status = 200, description = "The lease is held", body = LeaseDetail,
          headers(("ratelimit-policy" = String, description = "The limits of the resource"),
-                 ("ratelimit" = String, description = "What is left of them"))),
-        (status = 202, description = "Still in the queue when hold_ms was over; ask again with the same key", body = Lease,
-         headers(("location" = String, description = "Where to look at the lease"))),
-        (status = 400, description = "Malformed", body = Problem, content_type = "application/problem+json"),
-        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
-        (status = 410, description = "The lease of this key has ended", body = Problem, content_type = "application/problem+json"),
-        (status = 422, description = "The load can never fit, or the key was used before", body = Problem, content_type = "application/problem+json"),
-        (status = 429, description = "Not now", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "No quorum, unknown outcome, or the node is stopping", body = Problem, content_type = "application/problem+json"),
-        (status = 507, description = "The disk is nearly full", body = Problem, content_type = "application/problem+json"),
+                 ("ratelimit" = String, description = "The remaining quota of each limit"))),
+        (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
+         headers(("location" = String, description = "The path of the lease"))),
+        (status = 404, description = "The resource does not exist"),
+        (status = 410, description = "The lease of this idempotency key has ended"),
+        (status = 422, description = "The load can never fit, or the idempotency key was used for another request"),
+        (status = 429, description = "A limit is exhausted, the resource is paused, the queue is full, or the wait timed out"),
     )
 )]
 pub async fn acquire(
     State(service): State<Service>,
     ResourcePath(resource): ResourcePath,
-    RequestKey(request): RequestKey,
-    call: BufferedRequest,
+    RequestKey(key): RequestKey,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: AcquireRequest = call.json()?;
-    let hold = Duration::from_millis(body.hold_ms);
-    let acquire = asked(request, resource, body)?;
-
-    let answered = service.acquire(&acquire, hold, &call.into_incoming()).await?;
-    Ok(respond(answered, |untold, group| acquired(untold.tell(), group)))
+    let body: AcquireRequest = request.json()?;
+    let item =
+        AcquireItem { with_limits: true, ..item(key, resource, body, request.into_context())? };
+    Ok(respond(only(service.acquire(vec![item]).await)?, acquire_response))
 }
 
-/// What a call asks for, checked.
-pub fn asked(
+/// Validates an acquire.
+pub fn item(
     request: RequestId,
     resource: ResourceName,
     body: AcquireRequest,
-) -> Result<Acquire, Failure> {
-    Ok(Acquire {
+    context: RequestContext,
+) -> Result<AcquireItem, Failure> {
+    let acquire = Acquire {
         request,
         resource,
         load: convert::load(body.load)?,
@@ -70,55 +70,56 @@ pub fn asked(
         wait_ms: WaitMs::new(body.wait_ms)?,
         ttl_ms: body.ttl_ms.map(TtlMs::new).transpose()?,
         metadata: Metadata::new(body.metadata)?,
-    })
+    };
+    let hold_until = Instant::now() + Duration::from_millis(body.hold_ms);
+    Ok(AcquireItem { acquire, context, hold_until, with_limits: false, _permit: None })
 }
 
-/// 200 for a lease that is held, 202 for one that waits.
-pub fn status(acquired: &Acquired) -> StatusCode {
-    match acquired.lease.phase {
+/// Returns the status and the body for an acquire: 200 if it is held, 202 if it is waiting.
+pub fn status_and_body(acquired: Acquired, group: &str) -> (StatusCode, LeaseDetail) {
+    let status = match acquired.lease.phase {
         Phase::Waiting(_) => StatusCode::ACCEPTED,
         Phase::Held(_) | Phase::Ended(_) => StatusCode::OK,
-    }
-}
-
-/// The lease as it is told to whoever acquired it.
-pub fn told(acquired: &Acquired, group: &str) -> Lease {
+    };
     let mut lease = convert::lease(&acquired.lease, group, false);
-    convert::take_off(&mut lease, acquired.at.elapsed());
-    lease
+    lease.warnings = acquired.warnings;
+    (status, lease)
 }
 
-/// 200 with what is left of the limits, or 202 with where to look.
-fn acquired(acquired: Acquired, group: &str) -> Response {
-    let status = status(&acquired);
-    let lease = told(&acquired, group);
+fn acquire_response(mut acquired: Acquired, group: &str) -> Response {
+    let limits = acquired.limits.take();
+    let (status, lease) = status_and_body(acquired, group);
     let mut response = (status, json_response(&lease)).into_response();
 
     let headers = response.headers_mut();
     if status == StatusCode::ACCEPTED {
         let location = HeaderValue::try_from(format!("/v1/leases/{}", lease.id));
         headers.extend(location.ok().map(|location| (header::LOCATION, location)));
-    } else if let Some(limits) = &acquired.limits {
+    } else if let Some(limits) = &limits {
         rate_limit_headers(headers, limits);
     }
     response
 }
 
-/// The IETF's RateLimit header fields: each limit's policy, and what is left of it.
+/// Adds the IETF `RateLimit-Policy` and `RateLimit` headers.
 fn rate_limit_headers(headers: &mut HeaderMap, limits: &[LimitUsage]) {
-    let room = LIMIT_TEXT_LEN * limits.len();
-    let (mut policy, mut left) = (String::with_capacity(room), String::with_capacity(room));
+    let capacity = BYTES_PER_LIMIT * limits.len();
+    let (mut policy, mut left) = (String::with_capacity(capacity), String::with_capacity(capacity));
     for (nth, limit) in limits.iter().enumerate() {
-        let comma = if nth == 0 { "" } else { ", " };
-        // Text always has room for more.
-        let _ = write!(policy, "{comma}\"{}\";q={}", limit.name, limit.quota);
-        let _ = write!(left, "{comma}\"{}\";r={}", limit.name, limit.remaining);
+        let (comma, name) = (if nth == 0 { "" } else { ", " }, &limit.name);
+        // Writing to a string cannot fail.
+        let _ = write!(policy, "{comma}\"{name}\";q={}", limit.quota.min(HEADER_INTEGER_MAX));
+        let _ = write!(left, "{comma}\"{name}\";r={}", limit.remaining.min(HEADER_INTEGER_MAX));
         let _ = match limit.window_ms {
             Some(ms) => write!(policy, ";w={}", ms.div_ceil(1000)),
             None => write!(policy, ";qu=\"concurrent-requests\""),
         };
+        // The draft's `qu` takes only registered units, so others go into a vendor parameter.
+        if limit.cost != Cost::One {
+            let _ = write!(policy, ";ratequeue-unit=\"{}\"", convert::cost_name(&limit.cost));
+        }
         if let Some(ms) = limit.next_in_ms {
-            let _ = write!(left, ";t={}", ms.div_ceil(1000));
+            let _ = write!(left, ";t={}", ms.div_ceil(1000).min(HEADER_INTEGER_MAX));
         }
     }
     for (name, text) in [(names::RATE_LIMIT_POLICY, policy), (names::RATE_LIMIT, left)] {

@@ -1,5 +1,4 @@
-//! The cluster view, and the calls that form a cluster and change its members: what `ratequeue
-//! cluster` is made of.
+//! Handlers for cluster status, bootstrap and membership, which `ratequeue cluster` uses.
 
 use std::convert::Infallible;
 
@@ -8,7 +7,6 @@ use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
-use ratequeue_api::Problem;
 use ratequeue_api::cluster::{
     AdoptAnswer, AdoptRequest, ChangeAnswer, ChangeRequest, ClusterView, FormAnswer, NodesView,
     TransferLeaderAnswer, TransferLeaderRequest,
@@ -20,32 +18,34 @@ use crate::http::problem::Failure;
 use crate::http::response::json_response;
 use crate::service::Service;
 
-/// The cluster as the asked node sees it.
+/// Get the cluster view of this node
 #[utoipa::path(
-    get, path = "/v1/cluster", tag = "watching",
+    get, path = "/v1/cluster", tag = "monitoring",
     responses((status = 200, description = "Regions, nodes and groups", body = ClusterView))
 )]
 pub async fn look(State(service): State<Service>) -> Response {
     json_response(&service.cluster().await)
 }
 
-/// All nodes of the cluster, and what each says of itself.
+/// List the nodes with their status
 #[utoipa::path(
-    get, path = "/v1/cluster/nodes", tag = "watching",
+    get, path = "/v1/cluster/nodes", tag = "monitoring",
     responses((status = 200, description = "Each as it has answered the asked node within 2 s", body = NodesView))
 )]
 pub async fn nodes(State(service): State<Service>) -> Response {
     json_response(&service.nodes().await)
 }
 
-/// A copy of all that a group of the asked node has: what `ratequeue backup` keeps.
+/// Copy the state of a group
+///
+/// `ratequeue backup` stores this copy.
 #[utoipa::path(
     get, path = "/v1/cluster/groups/{group}/copy", tag = "cluster",
     params(("group" = String, Path, description = "A region, or `global`")),
     responses(
         (status = 200, description = "Frames, each behind its length in 4 bytes, little endian", body = [u8], content_type = "application/octet-stream"),
-        (status = 400, description = "The asked node is not in the group", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "The group cannot be asked, or no copy can be made now", body = Problem, content_type = "application/problem+json"),
+        (status = 400, description = "The asked node is not in the group"),
+        (status = 503, description = "The group cannot be asked, or no copy can be made now"),
     )
 )]
 pub async fn copy(
@@ -58,8 +58,10 @@ pub async fn copy(
     Ok((kind, Body::from_stream(frames)).into_response())
 }
 
-/// Has the asked node form the cluster of its file with the other nodes, unless it is formed; says how far
-/// that is. To be repeated until it is.
+/// Bootstrap the cluster
+///
+/// Starts bootstrap from this node's cluster file unless the cluster exists. Repeat the request
+/// until `formed` is true.
 #[utoipa::path(
     post, path = "/v1/cluster/form", tag = "cluster",
     responses((status = 200, description = "How far it is", body = FormAnswer))
@@ -68,13 +70,14 @@ pub async fn form(State(service): State<Service>) -> Response {
     json_response(&service.form())
 }
 
-/// Makes an empty node part of a cluster; says of which it is part, if it was part of one already.
-/// Then it looks for the nodes in `reach`, and says which of them do not answer it.
+/// Assign an empty node to a cluster
+///
+/// Returns the cluster that the node belongs to, and the nodes in `reach` that it could not reach.
 #[utoipa::path(
     post, path = "/v1/cluster/adopt", tag = "cluster", request_body = AdoptRequest,
     responses(
         (status = 200, description = "The cluster it is part of now", body = AdoptAnswer),
-        (status = 400, description = "Meant for another node", body = Problem, content_type = "application/problem+json"),
+        (status = 400, description = "Meant for another node"),
     )
 )]
 pub async fn adopt(
@@ -84,14 +87,16 @@ pub async fn adopt(
     Ok(json_response(&service.adopt(body).await?))
 }
 
-/// Asks for a change of members, and how far it is: repeating it does nothing else. The leaders
-/// carry it out by themselves. On the leader of the global group.
+/// Change the membership
+///
+/// Send this to the leader of the global group. The change completes automatically, and repeating
+/// the request only reports its progress.
 #[utoipa::path(
     post, path = "/v1/cluster/changes", tag = "cluster", request_body = ChangeRequest,
     responses(
         (status = 200, description = "How far it is", body = ChangeAnswer),
-        (status = 400, description = "Refused; nothing was changed", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "This node does not lead the global group", body = Problem, content_type = "application/problem+json"),
+        (status = 400, description = "Refused; nothing was changed"),
+        (status = 503, description = "This node does not lead the global group"),
     )
 )]
 pub async fn change(
@@ -101,11 +106,13 @@ pub async fn change(
     Ok(json_response(&service.change_members(body).await?))
 }
 
-/// Hands leadership over. On the leader.
+/// Transfer leadership
+///
+/// Send this to the current leader of the group.
 #[utoipa::path(
     post, path = "/v1/cluster/transfer-leader", tag = "cluster", request_body = TransferLeaderRequest,
     responses((status = 200, description = "Who leads now", body = TransferLeaderAnswer),
-              (status = 400, description = "Refused", body = Problem, content_type = "application/problem+json"))
+              (status = 400, description = "Refused"))
 )]
 pub async fn transfer_leader(
     State(service): State<Service>,

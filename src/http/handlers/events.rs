@@ -1,12 +1,9 @@
-//! Events as server-sent events (WHATWG HTML, "Server-sent events").
+//! Streams events as server-sent events.
 //!
-//! The id of a message is the place of its event, and after it that of each other group in the
-//! stream: whoever comes back with it gets what follows, of all of them. `ready` and `gap` have one
-//! too, so that nothing is lost when a stream breaks off before its first event. While nothing happens
-//! that is asked for, a message with an id alone says how far the stream is.
-//!
-//! Many read the same: the JSON of an event is made once for all, and what is told at once is written
-//! at once.
+//! A message id is the position of its event, followed by the positions of the stream's other
+//! groups, so a client can resume all of them. `ready` and `gap` have ids too, so nothing is lost
+//! if a stream breaks before its first event. While no event matches, a message with only an id
+//! reports progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -20,9 +17,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, header};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, StreamExt, stream};
-use ratequeue_api::Problem;
 use ratequeue_api::caps::{EVENT_PLACE_LEN_MAX, EVENT_RESOURCES_MAX};
-use ratequeue_api::event::Event;
+use ratequeue_api::detail::EventDetail;
 use ratequeue_limiter::ResourceName;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -30,48 +26,47 @@ use tokio::time::timeout;
 use crate::http::extract::QueryParams;
 use crate::http::problem::Failure;
 use crate::node::event_calls::PublishedEvent;
-use crate::service::{Caller, EventCursor, EventQuery, EventStream, Service, StreamItem};
+use crate::service::{
+    Caller, EventCursor, EventQuery, EventStream, Service, StreamItem, original_kinds,
+};
 
-/// The header with which a reader comes back.
 pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// A stream that tells nothing for so long shows that it is there.
+/// Idle time after which a stream sends a comment.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// How old the id may be that a reader has, while other things happen than it asks for. A busy group
-/// keeps the events of some seconds.
+/// Maximum age of a client's last id while only other events occur. A busy group retains only a few
+/// seconds of events.
 const ID_AGE_MAX: Duration = Duration::from_secs(1);
-/// A line that readers skip.
+/// An SSE comment, which clients ignore.
 const COMMENT: &str = ":\n\n";
-/// Tells proxies that gather answers to pass these on as they come.
+/// Disables response buffering in nginx and compatible proxies.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// The parameters of a stream of events.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct EventParams {
-    /// Of these resources, with commas between them, at most 100; of all when absent.
+    /// Up to 100 comma-separated resource names. Defaults to all resources.
     resource: Option<String>,
-    /// Of these kinds, with commas between them; of all when absent.
+    /// Comma-separated event kinds. Defaults to all kinds.
     kinds: Option<String>,
-    /// Of this region, or `global`; of the groups that the asked node is in when absent.
+    /// A region or `global`. Defaults to both groups of this node.
     region: Option<String>,
 }
 
-/// Tells what happens, as it happens: server-sent events.
+/// Stream events
 ///
-/// The first message is `ready`, with the log index of each group after which its events follow.
-/// Then each message is an event: `event:` is its kind, `data:` the event as JSON, and `id:` its
-/// place, for `Last-Event-ID`. `gap` says that what was to be resumed is not known any more, and
-/// where it goes on; `lagged` that the reader was too slow, and ends the stream. A message with an
-/// `id:` alone says how far the stream is, while nothing happens that is asked for. A comment comes
-/// after 15 s without a message.
+/// Returns server-sent events. The first message is `ready`, with the starting log index of each
+/// group. In every later event, `event:` is the kind, `data:` is JSON, and `id:` is the position
+/// for `Last-Event-ID`. `gap` reports that the requested position is no longer retained. `lagged`
+/// reports that the client is too slow, and ends the stream. Skip messages without data: they only
+/// update the id.
 #[utoipa::path(
-    get, path = "/v1/events", tag = "watching",
+    get, path = "/v1/events", tag = "monitoring",
     params(EventParams, ("Last-Event-ID" = Option<String>, Header, description = "The id of the last message, to go on after it")),
     responses(
-        (status = 200, description = "A stream of events", body = Event, content_type = "text/event-stream"),
-        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
-        (status = 429, description = "Too many streams are open", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "A stream of events", body = EventDetail, content_type = "text/event-stream"),
+        (status = 404, description = "No such resource"),
+        (status = 429, description = "Too many streams are open"),
     )
 )]
 pub async fn events(
@@ -80,9 +75,14 @@ pub async fn events(
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
+    let mut kinds = list(params.kinds.as_deref())?;
+    if kinds.is_empty() && !headers.contains_key(header::USER_AGENT) {
+        // The Rust client and CLI of version 0.1 send no User-Agent and fail on an unknown kind.
+        kinds = original_kinds();
+    }
     let query = EventQuery {
         resources: resource_names(params.resource.as_deref())?,
-        kinds: list(params.kinds.as_deref())?,
+        kinds,
         region: params.region,
         resume: resume(&headers)?,
         caller: caller.map(|Extension(caller)| caller).unwrap_or_default(),
@@ -99,7 +99,7 @@ pub async fn events(
     Ok((headers, Body::from_stream(messages)).into_response())
 }
 
-/// What stands in a list with commas; nothing when it is absent.
+/// Parses an optional comma-separated list.
 fn list<T: FromStr<Err: std::fmt::Display> + Ord>(
     text: Option<&str>,
 ) -> Result<BTreeSet<T>, Failure> {
@@ -107,7 +107,7 @@ fn list<T: FromStr<Err: std::fmt::Display> + Ord>(
     items.collect::<Result<_, _>>().map_err(|error| Failure::bad_request(format!("{error}.")))
 }
 
-/// The names in a list with commas; nothing when it is absent.
+/// Parses an optional comma-separated list of resource names.
 pub fn resource_names(text: Option<&str>) -> Result<BTreeSet<ResourceName>, Failure> {
     let names = text.into_iter().flat_map(|text| text.split(',')).map(ResourceName::new);
     let names: BTreeSet<_> = names
@@ -120,7 +120,7 @@ pub fn resource_names(text: Option<&str>) -> Result<BTreeSet<ResourceName>, Fail
     Ok(names)
 }
 
-/// The places from which a reader comes back.
+/// Parses `Last-Event-ID`.
 pub fn resume(headers: &HeaderMap) -> Result<Vec<EventCursor>, Failure> {
     let Some(value) = headers.get(&LAST_EVENT_ID) else { return Ok(Vec::new()) };
     let bad = || Failure::bad_request("Last-Event-ID must be the id of an event, as it was told.");
@@ -140,7 +140,7 @@ fn parse_place(text: &str) -> Option<EventCursor> {
     Some(EventCursor { group, index: index.parse().ok()?, ordinal: ordinal.parse().ok()? })
 }
 
-/// What is told, as messages.
+/// Formats stream items as SSE messages.
 fn messages(told: EventStream, resume: Vec<EventCursor>) -> impl Stream<Item = String> + Send {
     let (mut places, mut told_at) = (Places::default(), Instant::now());
     let messages = told.map(move |told| {
@@ -168,7 +168,7 @@ fn messages(told: EventStream, resume: Vec<EventCursor>) -> impl Stream<Item = S
     messages.filter(|messages| std::future::ready(!messages.is_empty()))
 }
 
-/// Messages, and a comment when there is none for long.
+/// Inserts a comment into an idle stream.
 fn kept_alive(messages: impl Stream<Item = String> + Send) -> impl Stream<Item = String> + Send {
     stream::unfold(Box::pin(messages), async |mut messages| {
         let next = timeout(KEEP_ALIVE, messages.next()).await;
@@ -177,7 +177,7 @@ fn kept_alive(messages: impl Stream<Item = String> + Send) -> impl Stream<Item =
     })
 }
 
-/// How far each group of a stream has been told: an entry, and an ordinal in it.
+/// The log index and ordinal up to which each group has been sent.
 #[derive(Debug, Default)]
 struct Places(BTreeMap<String, (u64, u32)>);
 
@@ -190,17 +190,17 @@ impl Places {
         }
     }
 
-    /// The messages of events of one group, which tell all of it up to a place.
+    /// Formats the events of one group and advances its position to `up_to`.
     fn tell(&mut self, events: &[PublishedEvent], up_to: EventCursor) -> String {
         let EventCursor { group, index, ordinal } = up_to;
-        // Meanwhile the places of the other groups stay.
+        // The positions of the other groups do not change.
         let id = self.id(&group);
         let others = id.find(',').and_then(|at| id.get(at..)).unwrap_or_default();
         self.0.insert(group.clone(), (index, ordinal));
 
         let mut messages = String::new();
         for PublishedEvent { kind, index, ordinal, json, .. } in events {
-            // A string takes all that is written.
+            // Writing to a string cannot fail.
             let _ = write!(
                 messages,
                 "event: {kind}\ndata: {json}\nid: {group}:{index}:{ordinal}{others}\n\n"
@@ -209,7 +209,7 @@ impl Places {
         messages
     }
 
-    /// The places of all groups: first that of the one that is told of, if any.
+    /// Builds a message id from all positions, starting with that of `group`.
     fn id(&self, group: &str) -> String {
         let mut places: Vec<_> = self.0.iter().collect();
         places.sort_by_key(|(name, _)| *name != group);
@@ -219,9 +219,9 @@ impl Places {
     }
 }
 
-/// A message; without an id when that is empty.
+/// Formats a message. An empty id is omitted.
 fn message(kind: &str, data: &impl Serialize, id: &str) -> String {
-    // Strings and numbers always have a JSON form, which has no line breaks.
+    // Serialization cannot fail, and compact JSON has no line breaks.
     let data = serde_json::to_string(data).unwrap_or_default();
     let id = if id.is_empty() { String::new() } else { format!("id: {id}\n") };
     format!("event: {kind}\ndata: {data}\n{id}\n")
@@ -230,7 +230,7 @@ fn message(kind: &str, data: &impl Serialize, id: &str) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use ratequeue_api::event::EventKind;
+    use ratequeue_api::event::EventType;
 
     use super::*;
 
@@ -258,7 +258,7 @@ mod tests {
         let mut places =
             Places(BTreeMap::from([("eu".to_owned(), (7, 0)), ("global".to_owned(), (3, 0))]));
         let event = |index, ordinal| PublishedEvent {
-            kind: EventKind::Granted,
+            kind: EventType::Granted,
             resource: None,
             index,
             ordinal,
@@ -274,13 +274,13 @@ mod tests {
 
     #[test]
     fn lists_are_read_and_what_is_wrong_is_named() {
-        let kinds: BTreeSet<EventKind> = list(Some("granted,released")).unwrap();
+        let kinds: BTreeSet<EventType> = list(Some("granted,released")).unwrap();
         assert_eq!(
             kinds.into_iter().collect::<Vec<_>>(),
-            [EventKind::Granted, EventKind::Released]
+            [EventType::Granted, EventType::Released]
         );
-        assert!(list::<EventKind>(None).unwrap().is_empty());
-        assert!(list::<EventKind>(Some("granted,")).is_err());
+        assert!(list::<EventType>(None).unwrap().is_empty());
+        assert!(list::<EventType>(Some("granted,")).is_err());
         assert!(resource_names(Some("a,b")).is_ok() && resource_names(Some("a,,b")).is_err());
         let many: Vec<_> = (0..=EVENT_RESOURCES_MAX).map(|n| format!("r{n}")).collect();
         assert!(resource_names(Some(&many.join(","))).is_err());

@@ -21,9 +21,8 @@ use crate::http::audit::Created;
 use crate::http::convert;
 use crate::http::extract::{Json, QueryParams, RequestKey};
 use crate::http::problem::Failure;
-use crate::http::respond::respond;
-use crate::http::response::json_response;
-use crate::service::{Answered, KeyDraft, Service};
+use crate::http::response::{json_response, respond};
+use crate::service::{KeyDraft, Routed, Service};
 
 /// The id of the API key in the path.
 #[derive(Debug)]
@@ -75,7 +74,7 @@ pub async fn create(
         return Err(Failure::bad_request(detail));
     }
     let created = service.create_key(request, draft, is_first).await?;
-    Ok(respond(Answered::Here(created), |(key, secret), _| {
+    Ok(respond(Routed::Local(created), |(key, secret), _| {
         (StatusCode::CREATED, with_secret(&key, secret)).into_response()
     }))
 }
@@ -192,7 +191,7 @@ pub async fn rotate(
 ) -> Result<Response, Failure> {
     let overlap = Duration::from_millis(body.overlap_ms);
     let rotated = service.rotate_key(request, id, overlap).await?;
-    Ok(respond(Answered::Here(rotated), |(key, secret), _| with_secret(&key, secret)))
+    Ok(respond(Routed::Local(rotated), |(key, secret), _| with_secret(&key, secret)))
 }
 
 /// Revoke an API key
@@ -213,7 +212,7 @@ pub async fn revoke(
     RequestKey(request): RequestKey,
 ) -> Result<Response, Failure> {
     let revoked = service.revoke_key(request, id).await?;
-    Ok(respond(Answered::Here(revoked), |_, _| StatusCode::NO_CONTENT.into_response()))
+    Ok(respond(Routed::Local(revoked), |_, _| StatusCode::NO_CONTENT.into_response()))
 }
 
 /// Builds a response that contains a secret and must not be cached.

@@ -1,124 +1,150 @@
-//! A lease after its acquire: look, release, extend; and the lists of who waits and who holds.
+//! Handlers that read, release, extend and list leases.
 
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
 use ratequeue_api::caps::{CURSOR_LEN_MAX, HOLD_MS_MAX, PAGE_ITEMS_DEFAULT, PAGE_ITEMS_MAX};
-use ratequeue_api::{ExtendRequest, Lease, List, Problem, ReleaseRequest, Released};
-use ratequeue_limiter::{Extend, Phase, Release, TtlMs};
+use ratequeue_api::{ExtendOptions, LeaseDetail, List, ReleaseOptions, ReleasedDetail};
+use ratequeue_limiter::{Extend, Phase, Release, TtlMs, WorkOutcome};
 use serde::Deserialize;
 
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, LeasePath, QueryParams, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::respond::respond;
-use crate::http::response::json_response;
-use crate::service::{self, LeaseCursor, LeasePage, LeaseQuery, ListedLease, Service};
+use crate::http::response::{json_response, only, respond};
+use crate::service::{
+    self, LeaseCursor, LeasePage, LeaseQuery, ListedLease, ReleaseItem, RequestContext, Service,
+};
 
-/// The parameters of a look at a lease.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub struct LookParams {
-    /// Waits up to so many milliseconds, at most 30,000, for the lease to leave the queue.
+pub struct GetParams {
+    /// Milliseconds to wait for the lease to leave the queue.
     #[serde(default)]
+    #[param(maximum = 30000)]
     wait_ms: u64,
 }
 
-/// A lease in whatever state it is; with `wait_ms` as soon as it is no longer waiting.
+/// Get a lease
+///
+/// Returns the lease in any state. With `wait_ms`, this is a long poll that ends when the lease
+/// leaves the queue.
 #[utoipa::path(
     get, path = "/v1/leases/{id}", tag = "leases",
-    params(("id" = String, Path, description = "The lease"), LookParams),
+    params(("id" = String, Path, description = "The lease id"), GetParams),
     responses(
-        (status = 200, description = "The lease", body = Lease),
-        (status = 404, description = "Never there, or forgotten", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The lease", body = LeaseDetail),
+        (status = 404, description = "The lease does not exist or was evicted"),
+        (status = 507, description = "The disk is too full to record the state of the lease"),
     )
 )]
-pub async fn look(
+pub async fn get(
     State(service): State<Service>,
     lease: LeasePath,
-    QueryParams(params): QueryParams<LookParams>,
-    call: BufferedRequest,
+    QueryParams(params): QueryParams<GetParams>,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
     if params.wait_ms > HOLD_MS_MAX {
         return Err(Failure::bad_request(format!("wait_ms must be 0 to {HOLD_MS_MAX}.")));
     }
 
     let hold = Duration::from_millis(params.wait_ms);
-    let answered = service.look(&lease.group, lease.id, hold, &call.into_incoming()).await?;
-    Ok(respond(answered, |view, group| json_response(&convert::lease(&view, group, true))))
+    let routed = service.get_lease(&lease.group, lease.id, hold, &request.into_context()).await?;
+    Ok(respond(routed, |view, group| json_response(&convert::lease(&view, group, true))))
 }
 
-/// Gives a held lease back, or a place in the queue up.
+/// Release a lease
+///
+/// Releases a held lease or cancels a waiting one, and reports its usage and the provider's
+/// feedback.
 #[utoipa::path(
     post, path = "/v1/leases/{id}/release", tag = "leases",
-    params(("id" = String, Path, description = "The lease"),
-           ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
-    request_body = ReleaseRequest,
+    params(("id" = String, Path, description = "The lease id")),
+    request_body = ReleaseOptions,
     responses(
-        (status = 200, description = "Released, or cancelled if it was still in the queue", body = Released),
-        (status = 404, description = "Never there, or forgotten", body = Problem, content_type = "application/problem+json"),
-        (status = 410, description = "It has expired", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The lease was released or cancelled", body = ReleasedDetail),
+        (status = 404, description = "The lease does not exist or was evicted"),
+        (status = 410, description = "The lease has expired or ended otherwise"),
     )
 )]
 pub async fn release(
     State(service): State<Service>,
     lease: LeasePath,
-    call: BufferedRequest,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: ReleaseRequest = call.json()?;
-    let release = Release { lease: lease.id, used: body.used.map(convert::load).transpose()? };
-
-    let answered = service.release(&lease.group, &release, &call.into_incoming()).await?;
-    Ok(respond(answered, |released, group| json_response(&convert::released(&released, group))))
+    let body: ReleaseOptions = request.json()?;
+    let item = release_item(lease, body, request.into_context())?;
+    let routed = only(service.release(&[item]).await)?;
+    Ok(respond(routed, |released, group| json_response(&convert::released(released, group))))
 }
 
-/// Gives a held lease a new deadline.
+/// Validates a release.
+pub fn release_item(
+    lease: LeasePath,
+    body: ReleaseOptions,
+    context: RequestContext,
+) -> Result<ReleaseItem, Failure> {
+    let (used, mut feedback) = convert::report(body)?;
+    // On a release `ok` has no effect, and without it the command needs no newer feature level.
+    feedback.outcome.take_if(|outcome| *outcome == WorkOutcome::Ok);
+    let release = Release { lease: lease.id, used, feedback };
+    Ok(ReleaseItem { group: lease.group, release, context })
+}
+
+/// Extend a lease
+///
+/// Sets a new deadline for a held lease, reports its usage so far and the provider's feedback, or
+/// both.
 #[utoipa::path(
     post, path = "/v1/leases/{id}/extend", tag = "leases",
-    params(("id" = String, Path, description = "The lease"),
-           ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters")),
-    request_body = ExtendRequest,
+    params(("id" = String, Path, description = "The lease id")),
+    request_body = ExtendOptions,
     responses(
-        (status = 200, description = "The lease with its new deadline", body = Lease),
-        (status = 404, description = "Never there, or forgotten", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It is not held", body = Problem, content_type = "application/problem+json"),
-        (status = 410, description = "It has expired", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The updated lease", body = LeaseDetail),
+        (status = 404, description = "The lease does not exist or was evicted"),
+        (status = 409, description = "The lease is not held"),
+        (status = 410, description = "The lease has expired"),
     )
 )]
 pub async fn extend(
     State(service): State<Service>,
     lease: LeasePath,
-    call: BufferedRequest,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: ExtendRequest = call.json()?;
-    let extend = Extend { lease: lease.id, ttl_ms: body.ttl_ms.map(TtlMs::new).transpose()? };
+    let (ttl_ms, report) = request.json::<ExtendOptions>()?.into_parts();
+    let (used, feedback) = convert::report(report)?;
+    let ttl_ms = ttl_ms.map(TtlMs::new).transpose()?;
+    let extend = Extend { lease: lease.id, ttl_ms, used, feedback };
 
-    let answered = service.extend(&lease.group, &extend, &call.into_incoming()).await?;
-    Ok(respond(answered, |view, group| json_response(&convert::lease(&view, group, true))))
+    let routed = service.extend(&lease.group, &extend, &request.into_context()).await?;
+    Ok(respond(routed, |extended, group| {
+        let mut lease = convert::lease(&extended.value, group, true);
+        lease.warnings = extended.warnings;
+        json_response(&lease)
+    }))
 }
 
-/// Which leases a list shows.
+/// The state of the leases to list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ListState {
-    /// Those in the queue, in its order.
+    /// Waiting leases, in queue order.
     Waiting,
-    /// Those that are held, in the order of their acquires.
+    /// Held leases, in order of arrival.
     Held,
 }
 
-/// The parameters of a list of leases.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ListParams {
-    /// Which leases: `waiting` or `held`; first the held ones, then the queue, when absent.
+    /// Lists only leases in this state. By default, held leases are followed by waiting ones.
     state: Option<ListState>,
-    /// Items on the page, 1 to 1,000; 100 when absent.
+    /// Page size. Defaults to 100.
     limit: Option<u64>,
-    /// `next_cursor` of the page before.
+    /// The `next_cursor` of the previous page.
     cursor: Option<String>,
 }
 
@@ -142,35 +168,33 @@ fn cursor_text(cursor: LeaseCursor) -> String {
     }
 }
 
-/// Whether the list of these leases has a page that begins there.
-fn is_of(cursor: LeaseCursor, state: Option<ListState>) -> bool {
+fn matches_state(cursor: LeaseCursor, state: Option<ListState>) -> bool {
     match cursor {
         LeaseCursor::Held(_) => state != Some(ListState::Waiting),
         LeaseCursor::Waiting(_) => state != Some(ListState::Held),
     }
 }
 
-/// Who holds a resource, and who waits for it, in order.
+/// List the leases of a resource
 #[utoipa::path(
     get, path = "/v1/resources/{name}/leases", tag = "resources",
-    params(("name" = String, Path, description = "The resource"), ListParams),
+    params(("name" = String, Path), ListParams),
     responses(
-        (status = 200, description = "One page", body = List<Lease>),
-        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
-        (status = 429, description = "Too many lists wait", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "One page of held and waiting leases", body = List<LeaseDetail>),
+        (status = 404, description = "The resource does not exist"),
     )
 )]
 pub async fn list(
     State(service): State<Service>,
     ResourcePath(resource): ResourcePath,
     QueryParams(params): QueryParams<ListParams>,
-    call: BufferedRequest,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let max = page_items(params.limit)?;
     let from = match (page_cursor(params.cursor.as_deref())?, params.state) {
-        (Some(text), state) => {
-            parse_cursor(text).filter(|cursor| is_of(*cursor, state)).ok_or_else(bad_cursor)?
-        }
+        (Some(text), state) => parse_cursor(text)
+            .filter(|cursor| matches_state(*cursor, state))
+            .ok_or_else(bad_cursor)?,
         (None, Some(ListState::Waiting)) => LeaseCursor::Waiting(None),
         (None, Some(ListState::Held) | None) => LeaseCursor::Held(None),
     };
@@ -180,25 +204,27 @@ pub async fn list(
     });
 
     let query = LeaseQuery { resource, state, from, max };
-    let answered = service.list_leases(&query, &call.into_incoming(), show_page).await?;
-    Ok(respond(answered, |response, _| response))
+    let routed = service.list_leases(&query, &request.into_context(), page_response).await?;
+    Ok(respond(routed, |response, _| response))
 }
 
-fn show_page(page: LeasePage, group: &str) -> Response {
-    let items: Vec<Lease> = page.leases.iter().map(|lease| show_listed(lease, group)).collect();
+fn page_response(page: LeasePage, group: &str) -> Response {
+    let items: Vec<_> = page.leases.iter().map(|lease| listed_lease(lease, group)).collect();
     json_response(&List { items, next_cursor: page.next.map(cursor_text), unreachable: Vec::new() })
 }
 
-fn show_listed(listed: &ListedLease, group: &str) -> Lease {
-    let lease = convert::lease(&listed.view, group, true);
+fn listed_lease(listed: &ListedLease, group: &str) -> LeaseDetail {
+    let mut lease = convert::lease(&listed.view, group, true);
+    lease.skipped = listed.is_skipped;
     match listed.view.phase {
-        Phase::Waiting(_) => Lease { waited_ms: Some(listed.stage_ms), ..lease },
-        Phase::Held(_) => Lease { held_ms: Some(listed.stage_ms), ..lease },
-        Phase::Ended(_) => lease,
+        Phase::Waiting(_) => lease.waited_ms = Some(listed.stage_ms),
+        Phase::Held(_) => lease.held_ms = Some(listed.stage_ms),
+        Phase::Ended(_) => {}
     }
+    lease
 }
 
-/// The cursor of a page that is not the first one. An empty one is none.
+/// Validates the length of a cursor. An empty cursor means the first page.
 pub fn page_cursor(cursor: Option<&str>) -> Result<Option<&str>, Failure> {
     match cursor {
         Some(text) if text.len() > CURSOR_LEN_MAX => Err(bad_cursor()),
@@ -207,10 +233,10 @@ pub fn page_cursor(cursor: Option<&str>) -> Result<Option<&str>, Failure> {
 }
 
 pub fn bad_cursor() -> Failure {
-    Failure::bad_request("cursor must be the next_cursor of the page before.")
+    Failure::bad_request("cursor must be the next_cursor of the previous page.")
 }
 
-/// The number of items on a page, checked.
+/// Validates a page size.
 pub fn page_items(limit: Option<u64>) -> Result<usize, Failure> {
     match limit.unwrap_or(PAGE_ITEMS_DEFAULT) {
         n @ 1..=PAGE_ITEMS_MAX => Ok(usize::try_from(n).unwrap_or(usize::MAX)),

@@ -1,190 +1,277 @@
-//! Resources: put, patch, get, list, delete.
+//! Handlers that create, change, pause, read and delete resources.
 
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::resource::{ResourcePatch, ResourceView};
-use ratequeue_api::{List, Problem, Resource};
-use ratequeue_limiter::{Condition, DeleteResource, PatchResource, PutResource, ResourceName};
+use ratequeue_api::{List, PauseRequest, ResourceConfig, ResourceDetail, ResourceUpdate};
+use ratequeue_limiter::{
+    Command, Condition, DeleteResource, PatchResource, Pause, PutResource, ResourceName,
+    ResourceView, Resume,
+};
 use serde::Deserialize;
 
 use super::leases::{bad_cursor, page_cursor, page_items};
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, Precondition, QueryParams, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::respond::respond;
-use crate::http::response::json_response;
-use crate::service::{ResourcePage, ResourceQuery, Service};
+use crate::http::response::{json_response, respond};
+use crate::service::{Attempt, ResourcePage, ResourceQuery, Service, warnings};
 
-fn show(view: &ratequeue_limiter::ResourceView, group: &str, status: StatusCode) -> Response {
-    let mut response =
-        (status, json_response(&convert::resource_view(view, group))).into_response();
+/// The body of a request that takes no fields.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Empty {}
+
+fn resource_response(view: &ResourceView, group: &str, warnings: Vec<String>) -> Response {
+    let mut resource = convert::resource_view(view, group);
+    resource.warnings = warnings;
+    let mut response = json_response(&resource);
     if let Ok(tag) = HeaderValue::from_str(&format!("\"{}\"", view.version)) {
         response.headers_mut().insert(header::ETAG, tag);
     }
     response
 }
 
-/// Creates or replaces a resource. What is in use carries over to the limits that keep their names.
+/// Tries a change with each condition until one holds. A command carries only one version, and
+/// `If-Match` may list several. An idempotency conflict also moves on, because the original request
+/// may have succeeded with a later one.
+async fn first_match<T, F: Future<Output = Attempt<T>>>(
+    Precondition { first, others }: Precondition,
+    change: impl Fn(Condition) -> F,
+) -> Attempt<T> {
+    let mut result = change(first).await;
+    for condition in others {
+        if !result.as_ref().is_err_and(|error| error.is_conflict()) {
+            break;
+        }
+        result = change(condition).await;
+    }
+    result
+}
+
+/// Create or replace a resource
+///
+/// Current usage carries over to the limits that keep their names.
 #[utoipa::path(
     put, path = "/v1/resources/{name}", tag = "resources",
-    params(("name" = String, Path, description = "The resource"),
-           ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters"),
-           ("If-None-Match" = Option<String>, Header, description = "`*` creates only"),
-           ("If-Match" = Option<String>, Header, description = "The ETag that is to be replaced")),
-    request_body = Resource,
+    params(("name" = String, Path),
+           ("If-None-Match" = Option<String>, Header, description = "`*` to create the resource only if it does not exist"),
+           ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be replaced, or `*`")),
+    request_body = ResourceConfig,
     responses(
-        (status = 200, description = "Replaced", body = ResourceView,
-         headers(("etag" = String, description = "The version of the resource"))),
-        (status = 201, description = "Created", body = ResourceView,
-         headers(("etag" = String, description = "The version of the resource"))),
-        (status = 400, description = "Malformed", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It lives elsewhere", body = Problem, content_type = "application/problem+json"),
-        (status = 412, description = "Not in that version", body = Problem, content_type = "application/problem+json"),
-        (status = 422, description = "Invalid resource", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The resource was replaced", body = ResourceDetail),
+        (status = 201, description = "The resource was created", body = ResourceDetail),
+        (status = 409, description = "The resource has a different placement"),
+        (status = 412, description = "The precondition does not hold"),
+        (status = 422, description = "The resource is invalid, or the idempotency key was used for another request"),
     )
 )]
 pub async fn put(
     State(service): State<Service>,
     ResourcePath(resource): ResourcePath,
-    RequestKey(request): RequestKey,
-    Precondition(condition): Precondition,
-    call: BufferedRequest,
+    RequestKey(key): RequestKey,
+    precondition: Precondition,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: Resource = call.json()?;
+    let body: ResourceConfig = request.json()?;
     let spec = convert::resource_spec(&body).map_err(|failure| failure.about(resource.as_str()))?;
-    let put = PutResource { request, resource, spec, condition };
+    let put = PutResource { request: key, resource, spec, condition: Condition::Any };
 
-    let answered = service.put(put, body.placement.as_deref(), &call.into_incoming()).await?;
-    Ok(respond(answered, |put, group| {
+    let (context, placement) = (request.into_context(), body.placement.as_deref());
+    let change =
+        |condition| service.put(PutResource { condition, ..put.clone() }, placement, &context);
+    Ok(respond(first_match(precondition, change).await?, |put, group| {
+        let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
+        let warnings =
+            warnings::missing_cost(&put.resource.spec, without_cost.map(|(name, _)| name));
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
-        show(&put.resource, group, status)
+        (status, resource_response(&put.resource, group, warnings)).into_response()
     }))
 }
 
-/// Changes a resource, with the meaning of a JSON merge patch. The next decision follows it.
+/// Change a resource
+///
+/// Applies a JSON merge patch. The change takes effect with the next decision.
 #[utoipa::path(
     patch, path = "/v1/resources/{name}", tag = "resources",
-    params(("name" = String, Path, description = "The resource"),
-           ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters"),
-           ("If-Match" = Option<String>, Header, description = "The ETag that is to be changed")),
-    request_body = ResourcePatch,
+    params(("name" = String, Path),
+           ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be changed, or `*`")),
+    request_body = ResourceUpdate,
     responses(
-        (status = 200, description = "Changed, from `effective_index` on", body = ResourceView,
-         headers(("etag" = String, description = "The version of the resource"))),
-        (status = 400, description = "Malformed", body = Problem, content_type = "application/problem+json"),
-        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
-        (status = 409, description = "It lives elsewhere", body = Problem, content_type = "application/problem+json"),
-        (status = 412, description = "Not in that version", body = Problem, content_type = "application/problem+json"),
-        (status = 422, description = "The patch would make it invalid", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The changed resource", body = ResourceDetail),
+        (status = 404, description = "The resource does not exist"),
+        (status = 409, description = "The resource has a different placement"),
+        (status = 412, description = "The precondition does not hold"),
+        (status = 422, description = "The result would be invalid, or the idempotency key was used for another request"),
     )
 )]
 pub async fn patch(
     State(service): State<Service>,
     ResourcePath(resource): ResourcePath,
-    RequestKey(request): RequestKey,
-    Precondition(condition): Precondition,
-    call: BufferedRequest,
+    RequestKey(key): RequestKey,
+    precondition: Precondition,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: ResourcePatch = call.json()?;
+    let body: ResourceUpdate = request.json()?;
     let patch =
         convert::resource_patch(&body).map_err(|failure| failure.about(resource.as_str()))?;
-    let patch = PatchResource { request, resource, patch, condition };
+    let patch = PatchResource { request: key, resource, patch, condition: Condition::Any };
 
-    let answered = service.patch(&patch, body.placement.as_deref(), &call.into_incoming()).await?;
-    Ok(respond(answered, |view, group| show(&view, group, StatusCode::OK)))
+    let (context, placement) = (request.into_context(), body.placement.as_deref());
+    let change = |condition| {
+        let command = Command::PatchResource(PatchResource { condition, ..patch.clone() });
+        service.change(&patch.resource, command, placement, &context)
+    };
+    Ok(respond(first_match(precondition, change).await?, |view, group| {
+        // A patch that sets `kind` defines the limit; one that sets only a quota does not.
+        let without_cost = body.limits.iter().filter_map(|(name, limit)| {
+            let limit = limit.as_ref()?;
+            let is_default = limit.cost.as_ref().map_or(limit.kind.is_some(), Option::is_none);
+            is_default.then_some(name)
+        });
+        resource_response(&view, group, warnings::missing_cost(&view.spec, without_cost))
+    }))
 }
 
-/// A resource, read linearizably.
+/// Pause a resource
+///
+/// Nothing is granted until the pause ends. Held leases are unaffected, and requests that may wait
+/// join the queue.
+#[utoipa::path(
+    post, path = "/v1/resources/{name}/pause", tag = "resources",
+    params(("name" = String, Path)),
+    request_body = PauseRequest,
+    responses(
+        (status = 200, description = "The paused resource", body = ResourceDetail),
+        (status = 404, description = "The resource does not exist"),
+    )
+)]
+pub async fn pause(
+    State(service): State<Service>,
+    ResourcePath(resource): ResourcePath,
+    RequestKey(key): RequestKey,
+    request: BufferedRequest,
+) -> Result<Response, Failure> {
+    let PauseRequest { for_ms, reason, .. } = request.json()?;
+    let pause = Command::Pause(Pause { request: key, resource: resource.clone(), for_ms, reason });
+    pause.validate()?;
+    let routed = service.change(&resource, pause, None, &request.into_context()).await?;
+    Ok(respond(routed, |view, group| resource_response(&view, group, Vec::new())))
+}
+
+/// Resume a resource
+///
+/// Ends a pause of either cause. Has no effect if the resource is not paused.
+#[utoipa::path(
+    post, path = "/v1/resources/{name}/resume", tag = "resources",
+    params(("name" = String, Path)),
+    responses(
+        (status = 200, description = "The resource", body = ResourceDetail),
+        (status = 404, description = "The resource does not exist"),
+        (status = 413, description = "The body exceeds 64 KiB"),
+        (status = 415, description = "The body is not JSON"),
+    )
+)]
+pub async fn resume(
+    State(service): State<Service>,
+    ResourcePath(resource): ResourcePath,
+    RequestKey(key): RequestKey,
+    request: BufferedRequest,
+) -> Result<Response, Failure> {
+    let Empty {} = request.json()?;
+    let resume = Command::Resume(Resume { request: key, resource: resource.clone() });
+    let routed = service.change(&resource, resume, None, &request.into_context()).await?;
+    Ok(respond(routed, |view, group| resource_response(&view, group, Vec::new())))
+}
+
+/// Get a resource
+///
+/// The read is linearizable.
 #[utoipa::path(
     get, path = "/v1/resources/{name}", tag = "resources",
-    params(("name" = String, Path, description = "The resource")),
+    params(("name" = String, Path)),
     responses(
-        (status = 200, description = "The resource; its version is the ETag", body = ResourceView,
-         headers(("etag" = String, description = "The version of the resource"))),
-        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "The resource", body = ResourceDetail),
+        (status = 404, description = "The resource does not exist"),
     )
 )]
 pub async fn get(
     State(service): State<Service>,
     ResourcePath(name): ResourcePath,
-    call: BufferedRequest,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let answered = service.get(&name, &call.into_incoming()).await?;
-    Ok(respond(answered, |view, group| show(&view, group, StatusCode::OK)))
+    let routed = service.get(&name, &request.into_context()).await?;
+    Ok(respond(routed, |view, group| resource_response(&view, group, Vec::new())))
 }
 
-/// The parameters of a list of resources.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct ListParams {
-    /// Items on the page, 1 to 1,000; 100 when absent.
+    /// Page size. Defaults to 100.
     limit: Option<u64>,
-    /// `next_cursor` of the page before.
+    /// The `next_cursor` of the previous page.
     cursor: Option<String>,
 }
 
-/// The resources of all regions, in name order.
+/// List resources
+///
+/// Lists the resources of all regions in name order.
 #[utoipa::path(
     get, path = "/v1/resources", tag = "resources", params(ListParams),
-    responses(
-        (status = 200, description = "One page", body = List<ResourceView>),
-        (status = 429, description = "Too many lists wait", body = Problem, content_type = "application/problem+json"),
-    )
+    responses((status = 200, description = "One page of resources", body = List<ResourceDetail>))
 )]
 pub async fn list(
     State(service): State<Service>,
     QueryParams(params): QueryParams<ListParams>,
-    call: BufferedRequest,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let max = page_items(params.limit)?;
     let cursor = page_cursor(params.cursor.as_deref())?.map(ResourceName::new);
     let after = cursor.transpose().map_err(|_| bad_cursor())?;
 
-    let readable = call.into_incoming().caller.readable();
-    Ok(service.list_resources(ResourceQuery { after, max, readable }, show_page).await?)
+    let readable = request.caller().readable();
+    Ok(service.list_resources(ResourceQuery { after, max, readable }, page_response).await?)
 }
 
-fn show_page(page: ResourcePage) -> Response {
+fn page_response(page: ResourcePage) -> Response {
     let ResourcePage { items, more, unreachable } = page;
     let next_cursor = items.last().filter(|_| more).map(|(view, _)| view.name.to_string());
-    let items: Vec<ResourceView> =
+    let items: Vec<_> =
         items.iter().map(|(view, placement)| convert::resource_view(view, placement)).collect();
     json_response(&List { items, next_cursor, unreachable })
 }
 
-/// The body of a call that needs none.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Nothing {}
-
-/// Deletes a resource: its waiting leases end, its held ones are forgotten.
+/// Delete a resource
+///
+/// Rejects its waiting leases and discards its held ones.
 #[utoipa::path(
     delete, path = "/v1/resources/{name}", tag = "resources",
-    params(("name" = String, Path, description = "The resource"),
-           ("Idempotency-Key" = Option<String>, Header, description = "1 to 128 visible ASCII characters"),
-           ("If-Match" = Option<String>, Header, description = "The ETag that is to be deleted")),
+    params(("name" = String, Path),
+           ("If-Match" = Option<String>, Header, description = "The ETags of the versions that may be deleted, or `*`")),
     responses(
-        (status = 204, description = "Deleted"),
-        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
-        (status = 412, description = "Not in that version", body = Problem, content_type = "application/problem+json"),
-        (status = 503, description = "No quorum, or unknown outcome", body = Problem, content_type = "application/problem+json"),
+        (status = 204, description = "The resource was deleted"),
+        (status = 404, description = "The resource does not exist"),
+        (status = 412, description = "The precondition does not hold"),
     )
 )]
 pub async fn delete(
     State(service): State<Service>,
     ResourcePath(resource): ResourcePath,
-    RequestKey(request): RequestKey,
-    Precondition(condition): Precondition,
-    call: BufferedRequest,
+    RequestKey(key): RequestKey,
+    precondition: Precondition,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let Nothing {} = call.json()?;
-    if condition == Condition::Absent {
-        return Err(Failure::bad_request("If-None-Match is not for this method: use If-Match."));
+    let Empty {} = request.json()?;
+    if precondition.first == Condition::Absent {
+        return Err(Failure::bad_request("If-None-Match is not valid for DELETE; use If-Match."));
     }
 
-    let delete = DeleteResource { request, resource, condition };
-    let answered = service.delete(&delete, &call.into_incoming()).await?;
-    Ok(respond(answered, |(), _| StatusCode::NO_CONTENT.into_response()))
+    let context = request.into_context();
+    let change = |condition| {
+        let delete = DeleteResource { request: key.clone(), resource: resource.clone(), condition };
+        service.delete(delete, &context)
+    };
+    let routed = first_match(precondition, change).await?;
+    Ok(respond(routed, |(), _| StatusCode::NO_CONTENT.into_response()))
 }

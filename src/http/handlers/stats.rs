@@ -1,10 +1,9 @@
-//! Watching: stats, health, metrics.
+//! Handlers for statistics, health checks and metrics.
 
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::Problem;
-use ratequeue_api::series::StatsSeries;
+use ratequeue_api::detail::{SeriesDetail, StatsDetail};
 use ratequeue_api::watch::{LimitStats, QueueHead, ResourceStats};
 use ratequeue_limiter as core;
 use serde::Deserialize;
@@ -15,22 +14,23 @@ use crate::http::ALIVE;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, QueryParams, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::respond::respond;
-use crate::http::response::json_response;
-use crate::service::{ResourceStanding, SeriesQuery, SeriesStanding, Service};
+use crate::http::response::{json_response, respond};
+use crate::service::{ResourceStanding, SeriesQuery, SeriesStanding, Service, wire_pause};
 use crate::telemetry::stats::series::{COARSE_S, COARSE_STEP_S, FINE_S};
 use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
 
-/// Buckets in one answer, over all resources: some MiB of JSON.
+/// Maximum number of buckets in a response over all resources, which is several MiB of JSON.
 const BUCKETS_MAX: usize = 250_000;
 
-/// How a resource stands, and what it did in the last 10 s.
+/// Get the statistics of a resource
+///
+/// Returns its current usage and its activity in the last 10 s.
 #[utoipa::path(
-    get, path = "/v1/resources/{name}/stats", tag = "watching",
+    get, path = "/v1/resources/{name}/stats", tag = "monitoring",
     params(("name" = String, Path, description = "The resource")),
     responses(
-        (status = 200, description = "As the asked node sees it", body = ResourceStats),
-        (status = 404, description = "No such resource", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "As the asked node sees it", body = StatsDetail),
+        (status = 404, description = "No such resource"),
     )
 )]
 pub async fn stats(
@@ -38,7 +38,7 @@ pub async fn stats(
     ResourcePath(name): ResourcePath,
     call: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let answered = service.standing(&name, &call.into_incoming()).await?;
+    let answered = service.standing(&name, &call.into_context()).await?;
     Ok(respond(answered, show))
 }
 
@@ -55,7 +55,7 @@ fn show(standing: ResourceStanding, group: &str) -> Response {
         (limit.name.to_string(), stats)
     });
 
-    json_response(&ResourceStats {
+    let mut stats = StatsDetail::from(ResourceStats {
         queue_depth: usage.queue_depth,
         queue_load: usage.queue_load,
         oldest_wait_ms: usage.oldest_wait_ms,
@@ -64,7 +64,11 @@ fn show(standing: ResourceStanding, group: &str) -> Response {
         head: head.map(|head| show_head(&head, group)),
         throughput: recent.throughput,
         wait_ms: recent.wait_ms,
-    })
+    });
+    stats.paused = usage.paused.as_ref().map(wire_pause);
+    stats.skipped = usage.skipped;
+    stats.recent = recent.counts;
+    json_response(&stats)
 }
 
 fn show_head(head: &core::QueueHead, group: &str) -> QueueHead {
@@ -80,33 +84,32 @@ fn show_head(head: &core::QueueHead, group: &str) -> QueueHead {
     }
 }
 
-/// The parameters of series.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct SeriesParams {
-    /// How far back: `1m` to `6h`, or in seconds, `90s`. In buckets of 1 s up to `15m`, and of 10 s
-    /// beyond. `15m` when absent.
+    /// The time range, from `1m` to `6h`, such as `90s`. Buckets are 1 s long up to `15m` and 10 s
+    /// beyond. Defaults to `15m`.
     range: Option<String>,
-    /// Of these resources, with commas between them, at most 100; of the first ones when absent.
+    /// Up to 100 comma-separated resource names. Defaults to the first ones in `sort` order.
     resource: Option<String>,
-    /// Of this region, or `global`; of the groups that the asked node is in when absent.
+    /// A region or `global`. Defaults to both groups of this node.
     region: Option<String>,
-    /// Resources at most, 1 to 1,000; 100 when absent.
+    /// Maximum number of resources. Defaults to 100.
     limit: Option<u64>,
-    /// What comes first: `queue_depth` (when absent), `held`, `granted`, `rejected`, `utilization`
-    /// or `name`.
+    /// The sort order: `queue_depth` (default), `held`, `granted`, `rejected`, `utilization` or
+    /// `name`.
     sort: Option<String>,
-    /// Only buckets that end after this time, in milliseconds since 1970.
+    /// Returns only buckets that end after this Unix time in milliseconds.
     after_ms: Option<u64>,
 }
 
-/// How resources stood and what they did, over time.
+/// Get time series
 #[utoipa::path(
-    get, path = "/v1/stats", tag = "watching", params(SeriesParams),
+    get, path = "/v1/stats", tag = "monitoring", params(SeriesParams),
     responses(
-        (status = 200, description = "As the asked node has seen them", body = StatsSeries),
-        (status = 429, description = "Too many lists wait", body = Problem, content_type = "application/problem+json"),
+        (status = 200, description = "As the asked node has seen them", body = SeriesDetail),
+        (status = 429, description = "Too many lists wait"),
     )
 )]
 pub async fn series(
@@ -114,7 +117,7 @@ pub async fn series(
     QueryParams(params): QueryParams<SeriesParams>,
     call: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let call = call.into_incoming();
+    let call = call.into_context();
     let range_s = range_s(params.range.as_deref().unwrap_or("15m"))?;
     let coarse = range_s > FINE_S;
     let step_s = if coarse { COARSE_STEP_S } else { 1 };
@@ -141,12 +144,13 @@ pub async fn series(
     Ok(respond(answered, |standing, _| json_response(&show_series(standing))))
 }
 
-fn show_series(SeriesStanding { series, heads }: SeriesStanding) -> StatsSeries {
+fn show_series(SeriesStanding { mut series, heads }: SeriesStanding) -> SeriesDetail {
     let heads = heads.iter().map(|(name, group, head)| (name.to_string(), show_head(head, group)));
-    StatsSeries { heads: heads.collect(), ..series }
+    series.heads = heads.collect();
+    series
 }
 
-/// Seconds of a range.
+/// Parses a range into seconds.
 fn range_s(text: &str) -> Result<u64, Failure> {
     let bad = || Failure::bad_request("range must be 1m to 6h, as 90s, 15m or 6h.");
     let (number, factor) = match text.split_at_checked(text.len().saturating_sub(1)) {
@@ -175,30 +179,34 @@ fn sort_by(text: &str) -> Result<SortBy, Failure> {
     })
 }
 
-/// Alive: the process answers.
-#[utoipa::path(get, path = "/healthz", tag = "watching", responses((status = 200, description = "Alive")))]
+/// Check liveness
+#[utoipa::path(get, path = "/healthz", tag = "monitoring", responses((status = 200, description = "Alive")))]
 pub async fn healthz() -> &'static str {
     ALIVE
 }
 
-/// Started: it listens and has opened its data folder.
+/// Check startup
+///
+/// Succeeds once the node has opened its data directory.
 #[utoipa::path(
-    get, path = "/startupz", tag = "watching",
+    get, path = "/startupz", tag = "monitoring",
     responses(
         (status = 200, description = "Started"),
-        (status = 503, description = "It is opening its data folder", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "It is opening its data folder"),
     )
 )]
 pub async fn startupz() -> &'static str {
     "started\n"
 }
 
-/// Ready: in touch with a quorum of its group, and caught up.
+/// Check readiness
+///
+/// Succeeds while the node can reach a quorum of its group and has caught up.
 #[utoipa::path(
-    get, path = "/readyz", tag = "watching",
+    get, path = "/readyz", tag = "monitoring",
     responses(
         (status = 200, description = "Ready"),
-        (status = 503, description = "Not ready, and why", body = Problem, content_type = "application/problem+json"),
+        (status = 503, description = "Not ready, and why"),
     )
 )]
 pub async fn readyz(State(service): State<Service>) -> Result<&'static str, Failure> {
@@ -206,12 +214,14 @@ pub async fn readyz(State(service): State<Service>) -> Result<&'static str, Fail
     Ok("ready\n")
 }
 
-/// Metrics in Prometheus' text format, at most a second old.
+/// Get Prometheus metrics
+///
+/// The values are at most a second old.
 #[utoipa::path(
-    get, path = "/metrics", tag = "watching",
+    get, path = "/metrics", tag = "monitoring",
     responses(
         (status = 200, description = "Prometheus text"),
-        (status = 429, description = "Too many wait for it", body = Problem, content_type = "application/problem+json"),
+        (status = 429, description = "Too many wait for it"),
     )
 )]
 pub async fn metrics(State(service): State<Service>) -> Result<Response, Failure> {

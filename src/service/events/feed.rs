@@ -1,4 +1,4 @@
-//! The events of one group, for one caller: from its journal here, or asked for in another region.
+//! Reads the events of one group from its local journal or from another region.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,29 +7,29 @@ use ratequeue_raft::{EventReader, EventsError, Group, SubmitError};
 use tokio::time::sleep;
 
 use super::EventCursor;
-use super::shown;
+use super::publish;
 use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
 use crate::node::peer_calls::{PeerAnswer, PeerCall};
 use crate::node::{Member, Node};
 use crate::service::error::{Cause, ServiceError};
 
-/// Events that a feed reads at once.
+/// Number of journal events read at once.
 pub const EVENTS_AT_ONCE: usize = 512;
-/// Pause of a feed after it has told something, in which more gathers.
+/// Pause at the end of the journal, which lets events accumulate.
 const REST: Duration = Duration::from_millis(200);
-/// How long another region holds a question for events open.
+/// Duration of a long poll for events in another region.
 const HOLD: Duration = Duration::from_secs(10);
-/// How long the answer may take beyond that.
+/// Extra time allowed for the reply.
 const WAY: Duration = Duration::from_secs(5);
 
-/// A reader of a group's events after a log index, and where it begins if it cannot begin there.
+/// Opens a reader after a log index. If that is impossible, also returns the index where it starts.
 pub async fn open(
     group: &Group,
     after: Option<u64>,
 ) -> Result<(EventReader, Option<u64>), SubmitError> {
     let is_ahead = |after: u64| after > group.applied_index().unwrap_or_default();
     if after.is_some_and(is_ahead) {
-        // This node lags behind the one that told it, or it was told of another log.
+        // Either this node lags behind the client's last node, or the position is from another log.
         group.read_barrier().await?;
     }
     match after {
@@ -42,17 +42,16 @@ pub async fn open(
     }
 }
 
-/// The events of one group, for one caller.
+/// The events of one group for one client.
 pub struct Feed {
     pub group: String,
     source: Source,
     filter: Arc<EventFilter>,
-    /// The caller knows what the entry with this index did up to this ordinal.
+    /// The log index and ordinal of the last event that the client has.
     known: (u64, u32),
-    /// Where it begins, if it cannot begin where it should.
+    /// The actual start, if the requested one is unavailable.
     gap: Option<u64>,
-    /// It has told something, or waited for it: what it misses from now on, it misses because its
-    /// reader is slow.
+    /// After the first read, a gap means that the client is too slow.
     has_begun: bool,
     rest: bool,
 }
@@ -62,9 +61,9 @@ enum Source {
     Elsewhere { node: Arc<Node>, after: u64 },
 }
 
-/// What a feed comes to next.
+/// The result of reading a feed.
 pub enum Next {
-    /// All that is asked for up to its position: maybe nothing.
+    /// The matching events up to the feed's position, possibly none.
     Events(Vec<PublishedEvent>),
     Gap(u64),
     Lagged,
@@ -79,7 +78,7 @@ impl Feed {
         place: Option<&EventCursor>,
         filter: &Arc<EventFilter>,
     ) -> Result<Self, ServiceError> {
-        // The entry is read again: its later events are not known.
+        // Read the entry again, because the client lacks its later events.
         let after = place.map(|place| place.index.saturating_sub(1));
         let (source, gap) = match member.group_of(&group) {
             Some(here) => {
@@ -93,7 +92,7 @@ impl Feed {
                 (Source::Elsewhere { node: Arc::clone(node), after }, page.gap)
             }
         };
-        // After a gap nothing is known: the place may be one of another log, far ahead of this one.
+        // After a gap, ignore the position: it may be from another log, far ahead of this one.
         let place = place.filter(|_| gap.is_none());
         let known = place.map_or((0, 0), |place| (place.index, place.ordinal));
         let filter = Arc::clone(filter);
@@ -107,7 +106,7 @@ impl Feed {
         }
     }
 
-    /// Where a caller goes on that knows all up to the position.
+    /// Returns the cursor for a client that has everything read so far.
     pub fn place(&self) -> EventCursor {
         EventCursor { group: self.group.clone(), index: self.position() + 1, ordinal: 0 }
     }
@@ -125,17 +124,20 @@ impl Feed {
             other @ (Next::Gap(_) | Next::Lagged | Next::Ended) => return other,
         };
         self.has_begun = true;
+        self.rest = match &self.source {
+            Source::Here { reader, .. } => reader.is_at_end(),
+            Source::Elsewhere { .. } => events.len() < EVENTS_AT_ONCE,
+        };
 
         let events: Vec<_> =
             events.into_iter().filter(|e| (e.index, e.ordinal) > self.known).collect();
-        self.rest = events.len() < EVENTS_AT_ONCE;
         Next::Events(events)
     }
 
     async fn read(&mut self) -> Next {
         match &mut self.source {
             Source::Here { group, reader } => match reader.next(EVENTS_AT_ONCE).await {
-                Ok(batches) => Next::Events(shown::all(group, &batches, &self.filter)),
+                Ok(batches) => Next::Events(publish::all(group, &batches, &self.filter)),
                 Err(EventsError::Gap(gap)) => Next::Gap(gap.first_index),
                 Err(EventsError::Ended) => Next::Ended,
             },
@@ -151,7 +153,7 @@ impl Feed {
     }
 }
 
-/// Asks another region for what follows a log index, or for where its log is.
+/// Requests the events after a log index from another region, or just its current position.
 async fn ask(
     node: &Node,
     region: &str,

@@ -1,19 +1,11 @@
-//! Events as they happen, in the groups of this node and in those of other regions.
+//! Streams the events of local groups and of other regions.
 //!
-//! ```text
-//!   journal of a group here ── EventReader ──────────────┐
-//!                                                        ├─ feed ──┐
-//!   journal in another region ── PeerCall::Events, held ─┘         ├─> one stream, for one caller
-//!                                                          feed ───┘
-//! ```
-//! ```text
-//!   feed.rs    the events of one group        shown.rs   an event as callers see it
-//! ```
-//! A stream keeps its place in each journal and what it tells next, and no more: who is slow falls
-//! out of the journal, and is told so.
+//! A stream merges one [`Feed`] for each group. It buffers nothing beyond its next message and
+//! keeps only a position in each journal, so a slow client falls out of the journal and is
+//! notified.
 
 mod feed;
-mod shown;
+mod publish;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -21,8 +13,8 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{Stream, StreamExt};
-use ratequeue_api::event::{EventKind, EventsGap, EventsLagged, EventsReady};
-use ratequeue_limiter::{Action, ResourceName};
+use ratequeue_api::event::{EventKind, EventType, EventsGap, EventsLagged, EventsReady};
+use ratequeue_limiter::{Action, LEVEL_FEEDBACK, ResourceName};
 use ratequeue_raft::EventsError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, timeout_at};
@@ -33,23 +25,24 @@ use crate::auth::{Caller, Permit};
 use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
 use crate::node::{Member, Node};
 use feed::{EVENTS_AT_ONCE, Feed, Next};
+pub use publish::wire_pause;
 
-/// Which events a caller wants.
+/// A query for an event stream.
 #[derive(Debug, Clone, Default)]
 pub struct EventQuery {
-    /// Of these resources; all when empty.
+    /// Empty means all resources.
     pub resources: BTreeSet<ResourceName>,
-    /// Of these kinds; all when empty.
-    pub kinds: BTreeSet<EventKind>,
-    /// Of this region, or the global group; of both groups of this node when absent.
+    /// Empty means all kinds.
+    pub kinds: BTreeSet<EventType>,
+    /// A region or `global`. Defaults to both groups of this node.
     pub region: Option<String>,
-    /// From these places on; from now on in groups without one.
+    /// The positions to resume from. A group without one starts now.
     pub resume: Vec<EventCursor>,
-    /// Who asks: events of what it may not see are left out.
+    /// Events of resources that this client may not read are omitted.
     pub caller: Caller,
 }
 
-/// A place in the log of a group: the event with this ordinal, or the beginning of the entry (0).
+/// A position in a group's log: an event, or the start of an entry if `ordinal` is 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventCursor {
     pub group: String,
@@ -57,30 +50,30 @@ pub struct EventCursor {
     pub ordinal: u32,
 }
 
-/// What a stream tells next.
+/// A message of an event stream.
 #[derive(Debug)]
 pub enum StreamItem {
     Ready(EventsReady),
-    /// What is asked for of a group, maybe nothing, and the place up to which that is all.
+    /// The matching events of one group, possibly none, and the position that was read up to.
     Events(Vec<PublishedEvent>, EventCursor),
     Gap(EventsGap),
-    /// The last that it tells.
+    /// Ends the stream.
     Lagged(EventsLagged),
 }
 
-/// The place of a stream at this node, and in the share of its API key.
+/// The stream's share of the node's and the API key's stream limits.
 type Seat = (OwnedSemaphorePermit, Option<Permit>);
 
-/// A stream of events. It ends when the node stops, its reader has lagged, or a region is lost.
+/// A stream of events. It ends when the node stops, the client lags, or a region is unreachable.
 pub type EventStream = Pin<Box<dyn Stream<Item = StreamItem> + Send>>;
 
 impl Service {
-    /// The events that a caller wants, as they happen.
+    /// Opens an event stream.
     ///
     /// # Errors
-    /// When a resource or the region is not there, it cannot be reached, or too many read already.
+    /// A resource or the region does not exist or is unreachable, or too many streams are open.
     pub async fn events(&self, query: EventQuery) -> Result<EventStream, ServiceError> {
-        // First of all: whether there is such a resource is nobody's business who may not see it.
+        // Authorize first, so that the error does not reveal whether a resource exists.
         query.resources.iter().try_for_each(|name| query.caller.check(Action::Read, name))?;
         let member = self.node.joined_member()?;
         let seat = Arc::clone(&self.node.event_streams).try_acquire_owned();
@@ -98,10 +91,10 @@ impl Service {
         Ok(if is_anybody { told } else { told_to(self.clone(), query.caller, told) })
     }
 
-    /// A page of the events of a group of this node, for a node of another region.
+    /// Reads a page of a local group's events for a node of another region.
     ///
     /// # Errors
-    /// When this node is not in the group, or cannot reach its leader.
+    /// This node is not in the group, or cannot reach its leader.
     pub async fn events_page(&self, call: EventsCall) -> Result<EventsPage, ServiceError> {
         let member = self.node.joined_member()?;
         let group = member.group_of(&call.group).ok_or(Cause::WrongRegion)?;
@@ -111,10 +104,17 @@ impl Service {
             return Ok(page);
         }
 
+        let mut filter = call.filter;
+        if filter.kinds.is_empty() && member.global.level() < LEVEL_FEEDBACK {
+            // The asking node may be too old to decode the newer kinds.
+            filter.kinds = original_kinds();
+        }
+
+        // A page that is not full means that the journal is exhausted, so that the reader may rest.
         let until = Instant::now() + Duration::from_millis(call.hold_ms);
-        while page.events.is_empty() {
+        while page.events.is_empty() || page.events.len() < EVENTS_AT_ONCE && !reader.is_at_end() {
             match timeout_at(until, reader.next(EVENTS_AT_ONCE)).await {
-                Ok(Ok(batches)) => page.events = shown::all(group, &batches, &call.filter),
+                Ok(Ok(batches)) => page.events.extend(publish::all(group, &batches, &filter)),
                 Ok(Err(EventsError::Gap(gap))) => {
                     page.gap = Some(gap.first_index);
                     break;
@@ -128,7 +128,12 @@ impl Service {
     }
 }
 
-/// The placements whose events are asked for.
+/// Returns the event kinds that version 0.1 knows.
+pub fn original_kinds() -> BTreeSet<EventType> {
+    EventKind::ALL.iter().filter_map(|kind| kind.as_str().parse().ok()).collect()
+}
+
+/// Returns the groups that a stream must read.
 async fn placements(
     member: &Member,
     resources: &BTreeSet<ResourceName>,
@@ -154,7 +159,7 @@ async fn placements(
     Ok(placements)
 }
 
-/// A stream without what its caller may not see. It ends when the caller no longer counts.
+/// Filters a stream by the client's scopes, and ends it when the API key becomes invalid.
 fn told_to(service: Service, caller: Caller, told: EventStream) -> EventStream {
     let (watched, key) = (service.clone(), caller.clone());
     let told = told.take_until(Box::pin(async move { watched.invalidated(&key).await }));
@@ -173,7 +178,7 @@ fn told_to(service: Service, caller: Caller, told: EventStream) -> EventStream {
     .boxed()
 }
 
-/// One stream of several feeds.
+/// Merges feeds into one stream.
 fn stream_of(node: Arc<Node>, seat: Seat, feeds: Vec<Feed>) -> EventStream {
     let at: BTreeMap<_, _> =
         feeds.iter().map(|feed| (feed.group.clone(), feed.position())).collect();
@@ -181,20 +186,20 @@ fn stream_of(node: Arc<Node>, seat: Seat, feeds: Vec<Feed>) -> EventStream {
         stream::select_all(feeds.into_iter().map(|feed| told_by(feed).boxed()));
 
     let ready = stream::once(async { Some(StreamItem::Ready(EventsReady { at })) });
-    // The first feed that ends, ends them all: its reader is to come back.
+    // When one feed ends, the stream ends and the client must reconnect.
     let told = ready.chain(told).take_while(|told| std::future::ready(told.is_some()));
     let told = told.filter_map(std::future::ready);
     let stopping = async move { node.stopping().await };
     told.take_until(Box::pin(stopping))
         .map(move |told| {
-            // It is given back when the stream ends.
+            // The permits are released when the stream is dropped.
             let _seat = &seat;
             told
         })
         .boxed()
 }
 
-/// What a feed tells; `None` when it ends.
+/// Converts a feed into messages, followed by `None` when it ends.
 fn told_by(feed: Feed) -> impl Stream<Item = Option<StreamItem>> + Send {
     stream::unfold(Some((feed, false)), async |state| {
         let (mut feed, is_over) = state?;

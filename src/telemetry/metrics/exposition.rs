@@ -1,4 +1,4 @@
-//! The samples of one scrape, by metric, and their text.
+//! Collects the samples of one scrape and encodes them as Prometheus text.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use ratequeue_raft::HistogramCounts;
 use super::table::{Kind, Metric, TABLE};
 use crate::telemetry::stats::{ratio, shown};
 
-/// Histograms of times count microseconds; their metrics are in seconds.
+/// Durations are recorded in microseconds and exported in seconds.
 pub(super) const MICROS: u64 = 1_000_000;
 
 /// The samples of one scrape.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
-    /// By the name of their metric.
+    /// Keyed by metric name.
     samples: BTreeMap<&'static str, Vec<Sample>>,
 }
 
@@ -41,12 +41,12 @@ impl Exposition {
         self.samples.entry(metric.name).or_default().push(sample);
     }
 
-    /// Adds a sample that is a whole number.
+    /// Adds an integer sample.
     pub fn count(&mut self, metric: &Metric, labels: &[&str], value: u64) {
         self.set(metric, labels, shown(value));
     }
 
-    /// Adds a histogram whose values count `unit` for one of the metric's.
+    /// Adds a histogram, dividing its values by `unit`.
     pub fn histogram(
         &mut self,
         metric: &Metric,
@@ -72,7 +72,7 @@ impl Exposition {
         self.samples.entry(metric.name).or_default().push(sample);
     }
 
-    /// The metrics that have samples, in the order of the table.
+    /// Encodes the metrics that have samples, in table order.
     pub fn into_text(mut self) -> String {
         let families = TABLE.iter().filter_map(|metric| {
             let mut family = MetricFamily::default();

@@ -1,13 +1,11 @@
-//! How the groups of the node, their disks and the other regions stand.
+//! Metrics of the Raft groups, their disks, and the other regions.
 
 use ratequeue_raft::{Group, GroupStatus};
 
 use super::exposition::{Exposition, MICROS};
-use super::table;
-use crate::node::regions::Regions;
+use super::{RegionContact, table};
 
-/// Adds how a group stands on this node. What its state says is the same on all nodes, so the
-/// leader says it.
+/// Adds the metrics of a group. Only the leader exports those derived from replicated state.
 pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64) {
     let of = &[group.name()][..];
     let status = group.status();
@@ -67,13 +65,12 @@ fn expose_state(out: &mut Exposition, of: &[&str], group: &Group) {
     out.count(&table::FORGOTTEN_EARLY, of, forgotten);
 }
 
-/// Adds how the other regions were reached last.
-pub(super) fn expose_regions(out: &mut Exposition, regions: &Regions) {
-    for region in regions.others() {
-        let contact = regions.contact(&region);
-        out.count(&table::REGION_REACHABLE, &[&region], u64::from(contact.via.is_some()));
-        if let Some(took) = contact.round_trip {
-            out.set(&table::REGION_ROUND_TRIP, &[&region], took.as_secs_f64());
+/// Adds the reachability of the other regions.
+pub(super) fn expose_regions(out: &mut Exposition, regions: &[RegionContact]) {
+    for RegionContact { name, is_reachable, round_trip } in regions {
+        out.count(&table::REGION_REACHABLE, &[name], u64::from(*is_reachable));
+        if let Some(round_trip) = round_trip {
+            out.set(&table::REGION_ROUND_TRIP, &[name], round_trip.as_secs_f64());
         }
     }
 }

@@ -1,13 +1,4 @@
-//! The metrics of a node, as Prometheus text. Counters are as they were counted, gauges as they are
-//! now; nothing is kept between two scrapes but the last text.
-//!
-//! ```text
-//!   table.rs        every metric: its name, kind, unit, labels and help
-//!   exposition.rs   the samples of one scrape, and their text
-//!   resources.rs    what resources did, and how they stand
-//!   groups.rs       how the groups, their disks and the other regions stand
-//!   process.rs      what the system says of the process
-//! ```
+//! Renders the Prometheus metrics that `table` defines. Only the last text is kept between scrapes.
 
 mod exposition;
 mod groups;
@@ -21,35 +12,51 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use ratequeue_raft::Group;
 
-use crate::node::member::Member;
 use crate::telemetry::stats::Stats;
 use exposition::{Exposition, MICROS};
 pub use process::open_files;
 
-/// How long a text is given to whoever asks.
+/// Time for which a rendered text is reused.
 const TEXT_FRESH: Duration = Duration::from_secs(1);
 
-/// What the metrics are made of.
+/// The inputs of a scrape.
 #[derive(Debug)]
 pub struct Sources<'a> {
     /// The region of the node.
     pub region: &'a str,
     pub stats: &'a Stats,
-    /// The node's part in its cluster, once it has one.
-    pub member: Option<&'a Member>,
+    /// `None` until the node has joined a cluster.
+    pub cluster: Option<ClusterSources<'a>>,
+}
+
+/// The node's view of its cluster.
+#[derive(Debug)]
+pub struct ClusterSources<'a> {
+    pub groups: [&'a Group; 2],
+    pub regions: Vec<RegionContact>,
+    /// The node quarantined unreadable checkpoints at startup.
+    pub moved_aside: bool,
+}
+
+/// The result of the last probe of another region.
+#[derive(Debug)]
+pub struct RegionContact {
+    pub name: String,
+    pub is_reachable: bool,
+    pub round_trip: Option<Duration>,
 }
 
 /// The metrics of a node.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// The last text, and when it was made.
+    /// The last text and the time it was rendered.
     last: Mutex<Option<(Instant, Bytes)>>,
 }
 
 impl Metrics {
-    /// The text, or that of a moment ago: one text serves all who scrape at a time. It takes a
-    /// while, in which nothing is locked for long.
+    /// Returns the metrics, reusing a recent text. Rendering is slow but holds no lock for long.
     pub fn text(&self, sources: &Sources<'_>) -> Bytes {
         let last = self.last.lock().clone();
         if let Some((made, text)) = last
@@ -72,13 +79,13 @@ impl Sources<'_> {
         out.count(&table::EVENTS_MISSED, &[], self.stats.gaps());
         out.histogram(&table::ACQUIRE_WAIT, &[], &self.stats.waits(), MICROS);
 
-        let Some(member) = self.member else { return out };
-        resources::expose(&mut out, self.stats, member.groups());
-        for group in member.groups() {
+        let Some(cluster) = &self.cluster else { return out };
+        resources::expose(&mut out, self.stats, cluster.groups);
+        for group in cluster.groups {
             groups::expose(&mut out, group, self.stats.leader_changes(group.name()));
         }
-        groups::expose_regions(&mut out, &member.regions);
-        out.count(&table::MOVED_ASIDE, &[], u64::from(member.moved_aside));
+        groups::expose_regions(&mut out, &cluster.regions);
+        out.count(&table::MOVED_ASIDE, &[], u64::from(cluster.moved_aside));
         out
     }
 }

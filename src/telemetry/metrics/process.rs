@@ -1,8 +1,8 @@
-//! What the system says of the process, under the names that all programs use.
+//! The standard Prometheus process metrics.
 
 use super::exposition::Exposition;
 
-/// Adds what `/proc` has. What cannot be read is left out.
+/// Adds the metrics that can be read from `/proc`.
 #[cfg(target_os = "linux")]
 pub(super) fn expose(out: &mut Exposition) {
     use procfs::process::Process;
@@ -27,7 +27,7 @@ pub(super) fn expose(out: &mut Exposition) {
     }
 }
 
-/// How many files the process has open, and how many it may have.
+/// Returns the number of open file descriptors and their limit.
 #[cfg(target_os = "linux")]
 pub fn open_files() -> Option<(u64, u64)> {
     use procfs::process::{LimitValue, Process};
@@ -36,12 +36,12 @@ pub fn open_files() -> Option<(u64, u64)> {
     let open = u64::try_from(process.fd_count().ok()?).ok()?;
     match process.limits().ok()?.max_open_files.soft_limit {
         LimitValue::Value(max) => Some((open, max)),
-        // Linux knows no such thing for files.
+        // Linux never reports this for file descriptors.
         LimitValue::Unlimited => None,
     }
 }
 
-/// Nobody knows: there is no `/proc`.
+/// Returns `None`, because there is no `/proc`.
 #[cfg(not(target_os = "linux"))]
 pub fn open_files() -> Option<(u64, u64)> {
     None

@@ -1,23 +1,22 @@
-//! What resources did, and how they stand: those that are listed one by one, all others together.
+//! Per-resource metrics. Listed resources have their own series, and the rest are summed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_limiter::{LiveLeases, ResourceName, ResourceUsage};
+use ratequeue_limiter::{LiveLeases, PauseCause, ResourceName, ResourceUsage};
 use ratequeue_raft::Group;
 
 use super::exposition::Exposition;
 use super::table;
-use crate::node::slow_reads::PIECE;
-use crate::telemetry::stats::{LISTED_MAX, Stats, Tally, Units, ratio};
+use crate::telemetry::stats::{CHUNK, LISTED_MAX, Stats, Tally, Units, ratio};
 
-/// Stands for all resources that are not listed, and for their limits. Neither can have this name.
+/// The label for the sum of unlisted resources or limits. It is not a valid name for either.
 const OTHER: &str = "(other)";
 
 /// The resources of both groups that are not listed.
 #[derive(Debug, Default)]
 struct Others {
     tally: Tally,
-    /// Where this node leads: how they stand.
+    /// The gauges, if this node leads a group.
     live: Option<Live>,
 }
 
@@ -45,8 +44,8 @@ impl Live {
     }
 }
 
-/// Adds the counters of the resources that the counters choose and of those that are pinned; where
-/// a group is led also their gauges, and those of others as far as there is room.
+/// Adds the counters of the busiest and the pinned resources. A leader also adds their gauges, and
+/// those of further resources up to the listing limit.
 pub(super) fn expose(out: &mut Exposition, stats: &Stats, groups: [&Group; 2]) {
     let mut others = Others::default();
     for group in groups {
@@ -90,12 +89,12 @@ fn expose_listed(
     is_leader: bool,
 ) {
     let names: Vec<&ResourceName> = names.iter().collect();
-    for piece in names.chunks(PIECE) {
+    for piece in names.chunks(CHUNK) {
         let usages: Vec<_> =
             group.read_now(|state, now| piece.iter().map(|name| state.usage(name, now)).collect());
 
         for (name, usage) in piece.iter().zip(usages) {
-            // One that was deleted meanwhile has none.
+            // The resource may have been deleted in the meantime.
             let Some(usage) = usage else { continue };
             if is_leader {
                 expose_usage(out, name.as_str(), &usage);
@@ -107,12 +106,12 @@ fn expose_listed(
     }
 }
 
-/// Adds the first resources that are not listed, as far as there is room, and sums up the rest.
+/// Fills the list with resources in name order, and sums the rest.
 fn fill_up(group: &Group, names: &mut BTreeSet<ResourceName>) -> Live {
     let mut others = Live::default();
     let mut after = None;
     loop {
-        let piece = group.read(|state| state.live_leases(after.as_ref(), PIECE));
+        let piece = group.read(|state| state.live_leases(after.as_ref(), CHUNK));
         let Some(last) = piece.last() else { return others };
         after = Some(last.resource.clone());
 
@@ -129,7 +128,7 @@ fn fill_up(group: &Group, names: &mut BTreeSet<ResourceName>) -> Live {
     }
 }
 
-/// Adds what was counted of a resource.
+/// Adds the counters of a resource.
 fn expose_tally(out: &mut Exposition, name: &str, tally: &Tally) {
     let counts = &tally.counts;
     for (metric, outcome, n) in [
@@ -145,6 +144,11 @@ fn expose_tally(out: &mut Exposition, name: &str, tally: &Tally) {
         out.count(metric, &[name, outcome], n);
     }
 
+    out.count(&table::THROTTLED, &[name], counts.throttled);
+    out.count(&table::USAGE_WARNINGS, &[name], counts.usage_warnings);
+    out.count(&table::LOAD_RESERVED, &[name], counts.load_reserved);
+    out.count(&table::LOAD_USED, &[name], counts.load_used);
+
     let limits = tally.corrected.by_limit().map(|(limit, units)| (limit.as_str(), units));
     let others =
         Some((OTHER, tally.corrected.others)).filter(|(_, units)| *units != Units::default());
@@ -154,12 +158,17 @@ fn expose_tally(out: &mut Exposition, name: &str, tally: &Tally) {
     }
 }
 
-/// Adds how a resource stands.
+/// Adds the gauges of a resource.
 fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
     out.count(&table::QUEUE_DEPTH, &[name], usage.queue_depth);
     out.count(&table::QUEUE_LOAD, &[name], usage.queue_load);
     out.set(&table::OLDEST_WAIT, &[name], ratio(usage.oldest_wait_ms, 1_000));
     out.count(&table::HELD, &[name], usage.held);
+    out.count(&table::QUEUE_SKIPPED, &[name], usage.skipped);
+    for cause in [PauseCause::Manual, PauseCause::Throttled] {
+        let is_paused = usage.paused.as_ref().is_some_and(|pause| pause.cause == cause);
+        out.count(&table::PAUSED, &[name, cause.as_str()], u64::from(is_paused));
+    }
 
     for limit in &usage.limits {
         let labels = [name, limit.name.as_str()];

@@ -1,29 +1,26 @@
-//! Every metric of a node. `docs/metrics.md` has this table; `make fix` writes it.
+//! The definition of every metric. `make fix` copies this table to `docs/metrics.md`.
 
 /// A metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Metric {
     pub name: &'static str,
     pub kind: Kind,
-    /// What it counts or measures, in base units.
+    /// The base unit.
     pub unit: &'static str,
-    /// Each has few values: never an id or a key.
+    /// Labels have low cardinality: never an id or a key.
     pub labels: &'static [&'static str],
     pub help: &'static str,
 }
 
-/// What a metric may do.
+/// The Prometheus metric type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It rises, and begins at 0 with the process.
     Counter,
-    /// It is as it is now.
     Gauge,
-    /// It counts values by how large they are.
     Histogram,
 }
 
-/// Makes a constant of each metric, and the table of all.
+/// Defines a constant for each metric, and the table of all of them.
 macro_rules! table {
     ($($id:ident: $kind:ident $name:literal, $unit:literal, [$($label:literal),*], $help:literal;)*) => {
         $(
@@ -32,7 +29,7 @@ macro_rules! table {
             };
         )*
 
-        /// All metrics, in the order in which they are told.
+        /// All metrics, in output order.
         pub(super) const TABLE: &[Metric] = &[$($id),*];
     };
 }
@@ -48,7 +45,19 @@ table! {
         "Units given back when leases ended, since less was used than charged.";
     DEBITED: Counter "ratequeue_debited_units_total", "units", ["resource", "limit"],
         "Units charged on top when leases ended, since more was used than charged: debts.";
+    LOAD_RESERVED: Counter "ratequeue_load_reserved_total", "units", ["resource"],
+        "Total load of released and expired leases, summed over its dimensions.";
+    LOAD_USED: Counter "ratequeue_load_used_total", "units", ["resource"],
+        "Total usage of the same leases. A lease that reported none counts with its load.";
+    THROTTLED: Counter "ratequeue_throttled_total", "reports", ["resource"],
+        "Provider 429s that clients reported with the outcome throttled.";
+    USAGE_WARNINGS: Counter "ratequeue_usage_warnings_total", "requests", ["resource"],
+        "Requests whose load or used map matched no limit, usually because of a misspelled dimension.";
 
+    PAUSED: Gauge "ratequeue_paused", "boolean", ["resource", "cause"],
+        "1 while the resource is paused for this cause: manual or throttled. Leader only.";
+    QUEUE_SKIPPED: Gauge "ratequeue_queue_skipped", "leases", ["resource"],
+        "Waiters that are skipped while their clients are disconnected; not part of the queue depth. Leader only.";
     QUEUE_DEPTH: Gauge "ratequeue_queue_depth", "leases", ["resource"],
         "Leases in the queue; from the leader.";
     QUEUE_LOAD: Gauge "ratequeue_queue_load", "units", ["resource"],

@@ -1,5 +1,4 @@
-//! The activities of the resources of one group, bounded in number, and which of them the metrics
-//! show.
+//! Tracks a bounded number of a group's resources, and chooses those that the metrics list.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,42 +9,39 @@ use super::activity::{Activity, Counts, RECENT_S, Tally};
 use super::pinned::Pinned;
 use super::series::Series;
 
-/// Resources of a group of which activity is remembered. When there are more, the least busy half
-/// is forgotten.
+/// Maximum number of tracked resources per group. At this size the less busy half is evicted.
 pub(super) const RESOURCES_MAX: usize = 10_000;
-/// Resources of a group that the metrics list, beside pinned ones; the others are summed up in one
-/// row.
+/// Maximum number of resources per group with their own metric series. The others are summed into
+/// one.
 pub const LISTED_MAX: usize = 1_000;
-/// Resources of a group of which there are series.
+/// Maximum number of resources per group with time series.
 pub(super) const SERIES_MAX: usize = 1_000;
-/// How many times as busy a resource must be to take the place of one that is listed. So a counter
-/// does not vanish and come back again and again while its resource is active.
+/// A resource must be this many times busier to displace a listed one, so that series do not flap.
 const LISTED_FACTOR: u64 = 2;
 
-/// The activities of a group.
+/// The tracked resources of a group.
 #[derive(Debug, Default)]
 pub(super) struct Activities {
     by_resource: BTreeMap<ResourceName, Activity>,
     pinned: Pinned,
-    /// What happened to resources while they were not listed. It never falls, whoever enters or
-    /// leaves the list.
+    /// Counted while resources were not listed. It never decreases when the list changes.
     pub(super) unlisted: Tally,
-    /// How often events were not there any more when they were to be counted.
+    /// Number of times that events left the journal before they were counted.
     pub(super) gaps: u64,
-    /// Leaders that began since the node started.
+    /// Leader changes since the node started.
     pub(super) leader_changes: u64,
     /// The series of the busiest resources, at most [`SERIES_MAX`].
     pub(super) series: BTreeMap<ResourceName, Series>,
-    /// What happened to all resources.
+    /// The sum over all resources.
     total: Activity,
     pub(super) total_series: Series,
-    /// Some of it may be recent.
+    /// Some resource may have recent activity.
     pub(super) has_recent: bool,
-    /// When what is old was last forgotten.
+    /// The second of the last cleanup.
     forgot_s: u64,
 }
 
-/// Where a resource stands: the busiest comes first, and of equal ones the first by name.
+/// The sort key of a resource: busiest first, then by name.
 type Rank = (Reverse<u64>, ResourceName);
 
 fn busy(activity: &Activity, second: u64) -> u64 {
@@ -70,7 +66,7 @@ impl Activities {
         self.series.remove(name);
     }
 
-    /// Counts what happens to a resource that is remembered; in the counters too, if `is_counted`.
+    /// Counts an event of a tracked resource. `is_counted` also updates the exported counters.
     pub(super) fn count(
         &mut self,
         name: &ResourceName,
@@ -87,7 +83,7 @@ impl Activities {
         }
     }
 
-    /// Counts how the charges of a resource that is remembered were corrected.
+    /// Counts the refunds and debits of a tracked resource.
     pub(super) fn correct(&mut self, name: &ResourceName, corrections: &Corrections) {
         match self.by_resource.get_mut(name) {
             Some(activity) if activity.listed => activity.shown.corrected.add(corrections),
@@ -96,7 +92,7 @@ impl Activities {
         }
     }
 
-    /// Counts how long a grant of a resource that is remembered waited.
+    /// Records the wait of a grant.
     pub(super) fn waited(&mut self, name: &ResourceName, second: u64, ms: u64) {
         if let Some(activity) = self.by_resource.get_mut(name) {
             activity.waited(second, ms);
@@ -104,15 +100,14 @@ impl Activities {
         }
     }
 
-    /// Makes a resource that is remembered busier.
+    /// Raises the activity score of a tracked resource.
     pub(super) fn busy(&mut self, name: &ResourceName, second: u64) {
         if let Some(activity) = self.by_resource.get_mut(name) {
             activity.busy.add(second);
         }
     }
 
-    /// Begins to remember a resource, which is listed if there is room. When there are too many,
-    /// half of them are forgotten, so it happens rarely.
+    /// Starts tracking a resource. Eviction removes half of them at once, so it is rare.
     pub(super) fn add(&mut self, name: &ResourceName, second: u64) {
         if self.by_resource.contains_key(name) {
             return;
@@ -128,9 +123,9 @@ impl Activities {
         }
     }
 
-    /// Gives the series of those that are no longer among the busiest to those that are.
+    /// Reassigns the time series to the busiest resources.
     pub(super) fn follow_busiest(&mut self, second: u64) {
-        // Nothing is cut off when there is room for all, as after many were deleted.
+        // There is no cutoff when all resources fit.
         let cut = self.cut(SERIES_MAX + 1, SERIES_MAX, second);
         for (name, activity) in &self.by_resource {
             if cut.as_ref().is_none_or(|cut| is_before(name, activity, second, cut)) {
@@ -143,26 +138,33 @@ impl Activities {
         self.series.retain(|name, _| by_resource.contains_key(name));
     }
 
-    /// Adds the bucket of a second that is over to the series of a resource, which stands so.
+    /// Adds a finished second to the series of a resource.
     pub(super) fn sample(&mut self, name: &ResourceName, second: u64, usage: &ResourceUsage) {
         let Some(series) = self.series.get_mut(name) else { return };
         let activity = self.by_resource.get(name);
         series.add(second, usage, activity.and_then(|activity| activity.of_second(second)));
     }
 
-    /// Adds the bucket of a second that is over to the series of all resources together.
+    /// Adds a finished second to the total series.
     pub(super) fn sample_total(&mut self, second: u64) {
         let newest = self.series.values().filter_map(|series| series.fine.buckets.back());
         let (queue_depth, held) = newest.fold((0, 0), |(depth, held), bucket| {
             (depth + u64::from(bucket.queue_depth), held + u64::from(bucket.held))
         });
-        let limits = Vec::new();
-        let usage = ResourceUsage { queue_depth, queue_load: 0, oldest_wait_ms: 0, held, limits };
+        let (queue_load, oldest_wait_ms, skipped, paused, limits) = (0, 0, 0, None, Vec::new());
+        let usage = ResourceUsage {
+            queue_depth,
+            queue_load,
+            oldest_wait_ms,
+            held,
+            skipped,
+            paused,
+            limits,
+        };
         self.total_series.add(second, &usage, self.total.of_second(second));
     }
 
-    /// The resources that the metrics list, at most `max`, with what was counted of each while it
-    /// was listed.
+    /// Chooses up to `max` resources for the metrics, and returns their counters.
     pub(super) fn choose(&mut self, max: usize, second: u64) -> BTreeMap<ResourceName, Tally> {
         let cut = self.cut(max.saturating_add(1), max, second);
         let mut chosen = BTreeMap::new();
@@ -176,7 +178,7 @@ impl Activities {
         chosen
     }
 
-    /// The first one beyond the `kept` first ones, once there are as many as `full`.
+    /// Returns the rank just after the top `kept`, once at least `full` resources are tracked.
     fn cut(&self, full: usize, kept: usize, second: u64) -> Option<Rank> {
         if self.by_resource.len() < full {
             return None;
@@ -191,7 +193,7 @@ impl Activities {
         Some((*busy, (*name).clone()))
     }
 
-    /// Drops what is no longer recent, unless that was done a short while ago.
+    /// Frees activity that is no longer recent, at most once per window.
     pub(super) fn forget_old(&mut self, second: u64) {
         if self.forgot_s + RECENT_S > second {
             return;

@@ -1,20 +1,21 @@
-//! The activity of one resource: counters, its last seconds, and how busy it is.
+//! The activity of one resource: its counters, its last seconds and its activity score.
 
 use std::collections::VecDeque;
 
+use ratequeue_api::detail::RecentCounts;
 use ratequeue_api::watch::{Percentiles, Throughput};
 
 use super::corrected::Corrected;
 use super::histogram::Histogram;
 
-/// Over how many seconds rates and percentiles are taken.
+/// The window for rates and percentiles, in seconds.
 pub(super) const RECENT_S: u64 = 10;
-/// Seconds in which business halves.
+/// Half-life of the activity score, in seconds.
 const BUSY_HALVED_S: u64 = 60;
-/// Business of one event: it is remembered for as many halvings as this has bits.
+/// The score of one event, which decays to zero after ten half-lives.
 const BUSY_UNIT: u64 = 1 << 10;
 
-/// Acquires by how they ended.
+/// Event counters.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Counts {
     pub granted: u64,
@@ -25,9 +26,13 @@ pub struct Counts {
     pub rejected: u64,
     pub lapsed: u64,
     pub refused: u64,
+    pub throttled: u64,
+    pub usage_warnings: u64,
+    pub load_reserved: u64,
+    pub load_used: u64,
 }
 
-/// What the metrics count of a resource, or of several.
+/// The exported counters of one or more resources.
 #[derive(Debug, Default, Clone)]
 pub struct Tally {
     pub counts: Counts,
@@ -35,7 +40,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts everything that another one has counted, without its limits.
+    /// Adds another tally, merging its limits into `others`.
     pub fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.corrected.add_all_to_others(&other.corrected);
@@ -43,7 +48,6 @@ impl Tally {
 }
 
 impl Counts {
-    /// Counts everything that another one has counted.
     pub(super) fn add(&mut self, other: &Self) {
         self.granted += other.granted;
         self.released += other.released;
@@ -53,38 +57,44 @@ impl Counts {
         self.rejected += other.rejected;
         self.lapsed += other.lapsed;
         self.refused += other.refused;
+        self.throttled += other.throttled;
+        self.usage_warnings += other.usage_warnings;
+        self.add_load(other.load_reserved, other.load_used);
     }
 
-    /// Acquires that were not granted, but for those that were given up: what the API calls
-    /// rejected.
+    pub(super) fn add_load(&mut self, reserved: u64, used: u64) {
+        self.load_reserved = self.load_reserved.saturating_add(reserved);
+        self.load_used = self.load_used.saturating_add(used);
+    }
+
+    /// Returns the acquires that the API reports as rejected: all failures except cancellations.
     pub(super) fn turned_away(&self) -> u64 {
         self.rejected + self.refused + self.timed_out
     }
 }
 
-/// Business: a number that every event raises, and that halves again and again.
+/// An exponentially decaying count of events.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Busy {
     weight: u64,
-    /// Which period of [`BUSY_HALVED_S`] seconds `weight` is of.
+    /// The half-life period in which `weight` was last updated.
     period: u64,
 }
 
-/// The activity of a resource.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    /// What happened while it was listed.
+    /// Counted while the resource was listed.
     pub(super) shown: Tally,
     pub(super) busy: Busy,
-    /// The metrics list it.
+    /// The resource has its own metric series.
     pub(super) listed: bool,
-    /// They always do.
+    /// The resource is always listed.
     pub(super) pinned: bool,
-    /// The last seconds, by second since the start; at most [`RECENT_S`].
+    /// The last [`RECENT_S`] seconds, keyed by seconds since the start.
     seconds: VecDeque<(u64, Second)>,
 }
 
-/// What happened to a resource in a second, or in several.
+/// The activity in one or more seconds.
 #[derive(Debug, Default)]
 pub(super) struct Second {
     pub(super) counts: Counts,
@@ -92,7 +102,6 @@ pub(super) struct Second {
 }
 
 impl Second {
-    /// Takes in what happened in another one.
     pub(super) fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.waits.add(&other.waits);
@@ -104,6 +113,7 @@ impl Second {
 pub struct Recent {
     pub throughput: Throughput,
     pub wait_ms: Option<Percentiles>,
+    pub counts: RecentCounts,
 }
 
 impl Busy {
@@ -113,7 +123,7 @@ impl Busy {
         self.period = second / BUSY_HALVED_S;
     }
 
-    /// How busy it is; 0 when nothing has happened for a while.
+    /// Returns the decayed score.
     pub(super) fn at(self, second: u64) -> u64 {
         let halvings = (second / BUSY_HALVED_S).saturating_sub(self.period);
         u32::try_from(halvings)
@@ -128,7 +138,7 @@ impl Activity {
         Self { listed: listed || pinned, pinned, ..Self::default() }
     }
 
-    /// Counts it among the last seconds.
+    /// Updates the counters of a recent second.
     pub(super) fn count(&mut self, second: u64, count: impl Fn(&mut Counts)) {
         self.add(second, |now| count(&mut now.counts));
     }
@@ -149,19 +159,19 @@ impl Activity {
         }
     }
 
-    /// What happened in a second that is recent; nothing, if nothing did.
+    /// Returns the activity in a recent second, if there was any.
     pub(super) fn of_second(&self, second: u64) -> Option<&Second> {
         self.seconds.iter().find(|(at, _)| *at == second).map(|(_, happened)| happened)
     }
 
-    /// Drops what is too old to be recent at `second`.
+    /// Drops the seconds that are no longer recent.
     fn forget_before(&mut self, second: u64) {
         while self.seconds.front().is_some_and(|(at, _)| at + RECENT_S <= second) {
             self.seconds.pop_front();
         }
     }
 
-    /// Drops what is too old, and gives back its memory. Says whether anything recent is left.
+    /// Frees the seconds that are no longer recent. Returns true if any are left.
     pub(super) fn forget_old(&mut self, second: u64) -> bool {
         self.forget_before(second);
         self.seconds.shrink_to_fit();
@@ -174,8 +184,16 @@ impl Activity {
         recent.for_each(|(_, happened)| sum.add(happened));
         let Second { counts, waits } = sum;
 
+        let mut totals = RecentCounts::default();
+        totals.timed_out = counts.timed_out;
+        totals.throttled = counts.throttled;
+        totals.usage_warnings = counts.usage_warnings;
+        totals.load_reserved = counts.load_reserved;
+        totals.load_used = counts.load_used;
+
         let per_s = |n: u64| ratio(n, RECENT_S);
         Recent {
+            counts: totals,
             throughput: Throughput {
                 granted_per_s: per_s(counts.granted),
                 released_per_s: per_s(counts.released),
@@ -190,14 +208,14 @@ impl Activity {
     }
 }
 
-/// A number for people to look at.
+/// Converts a count to a float, for display only.
 pub fn shown(n: u64) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "shown, never decided on")]
     let n = n as f64;
     n
 }
 
-/// A quotient for people to look at.
+/// Divides two counts, for display only.
 pub fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { shown(part) / shown(whole) }
 }

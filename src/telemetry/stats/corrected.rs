@@ -1,20 +1,19 @@
-//! What the ends of leases gave back and charged on top, by limit.
+//! Counts refunded and debited units by limit.
 
 use ratequeue_limiter::{Corrections, LimitName, caps};
 
-/// Units by which charges were corrected.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Units {
     pub refunded: u64,
     pub debited: u64,
 }
 
-/// Corrections of the charges of a resource, or of several.
+/// The corrections of one or more resources.
 #[derive(Debug, Default, Clone)]
 pub struct Corrected {
-    /// At most as many as a resource has limits. The one that was corrected last is at the end.
+    /// Least recently corrected first, bounded by the number of limits per resource.
     by_limit: Vec<(LimitName, Units)>,
-    /// Those of all other limits.
+    /// The sum over all other limits.
     pub others: Units,
 }
 
@@ -26,28 +25,26 @@ impl Units {
 }
 
 impl Corrected {
-    /// The limits that are counted one by one.
     pub fn by_limit(&self) -> impl Iterator<Item = (&LimitName, Units)> {
         self.by_limit.iter().map(|(limit, units)| (limit, *units))
     }
 
-    /// Counts a correction under its limits.
     pub(super) fn add(&mut self, corrections: &Corrections) {
         each(corrections).for_each(|(limit, units)| self.add_units(limit, units));
     }
 
-    /// Counts a correction without its limits.
+    /// Adds a correction to `others`.
     pub(super) fn add_to_others(&mut self, corrections: &Corrections) {
         each(corrections).for_each(|(_, units)| self.others.add(units));
     }
 
-    /// Counts all of another one without its limits.
+    /// Adds everything in `other` to `others`.
     pub(super) fn add_all_to_others(&mut self, other: &Self) {
         other.by_limit().for_each(|(_, units)| self.others.add(units));
         self.others.add(other.others);
     }
 
-    /// Names of limits that are gone make room for new ones.
+    /// Adds to a limit, evicting the least recently corrected one if necessary.
     fn add_units(&mut self, limit: &LimitName, units: Units) {
         let known = self.by_limit.iter().position(|(name, _)| name == limit);
         let mut entry = match known {

@@ -1,23 +1,23 @@
-//! A histogram of waiting times that is as small as what it has seen is uniform.
+//! A sparse log-linear histogram of wait times.
 //!
-//! Values below 16 ms have a bucket each; above, each doubling has 8. A percentile is the highest
-//! value of its bucket, so it is at most an eighth too high, and never too low. Only buckets that
-//! are in use take memory, 8 bytes each: the waits of one resource are mostly alike. (Histograms of
-//! libraries have all their buckets at once, some KiB each, and here may be 100,000.)
+//! Values below 16 ms have their own bucket; above that, each doubling has 8. A percentile is the
+//! upper bound of its bucket, so it is never too low and at most an eighth too high. Only used
+//! buckets take memory, 8 bytes each. Library histograms allocate several KiB up front, and a node
+//! may hold 100,000 of these.
 
-/// log2 of the buckets of a doubling.
+/// log2 of the number of buckets per doubling.
 const STEPS_LOG2: u32 = 3;
-/// Below this each value has a bucket of its own.
+/// Values below this are exact.
 const EXACT_BELOW: u32 = 1 << (STEPS_LOG2 + 1);
 
-/// How many values were seen, by bucket.
+/// Counts by bucket.
 #[derive(Debug, Default)]
 pub(super) struct Histogram {
-    /// In the order of the buckets. At most 240, as many as 32 bits have.
+    /// Sorted by bucket. A 32-bit value needs at most 240.
     buckets: Vec<(u8, u32)>,
 }
 
-/// The bucket of a value. Those above 49 days count as 49 days.
+/// Returns the bucket of a value, saturating at 49 days.
 fn bucket(ms: u64) -> u8 {
     let ms = u32::try_from(ms).unwrap_or(u32::MAX);
     let doublings = ms.checked_ilog2().unwrap_or_default().saturating_sub(STEPS_LOG2);
@@ -25,7 +25,7 @@ fn bucket(ms: u64) -> u8 {
     u8::try_from(bucket).unwrap_or(u8::MAX)
 }
 
-/// The highest value of a bucket.
+/// Returns the upper bound of a bucket.
 fn highest(bucket: u8) -> u64 {
     let bucket = u32::from(bucket);
     if bucket < EXACT_BELOW {
@@ -41,7 +41,6 @@ impl Histogram {
         self.count(bucket(ms), 1);
     }
 
-    /// Counts everything that another one has seen.
     pub(super) fn add(&mut self, other: &Self) {
         other.buckets.iter().for_each(|(bucket, n)| self.count(*bucket, *n));
     }
@@ -58,7 +57,7 @@ impl Histogram {
         debug_assert!(self.buckets.is_sorted(), "buckets are found by a binary search");
     }
 
-    /// The value that `percent` of 100 are at most.
+    /// Returns a percentile, or `None` if the histogram is empty.
     pub(super) fn percentile(&self, percent: u64) -> Option<u64> {
         let total: u64 = self.buckets.iter().map(|(_, n)| u64::from(*n)).sum();
         let rank = (total * percent).div_ceil(100).max(1);

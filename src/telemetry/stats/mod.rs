@@ -1,15 +1,5 @@
-//! What a node remembers of what it did: counters, and the last 10 seconds of each active resource.
-//! Not replicated.
-//!
-//! ```text
-//!   activity.rs     one resource: its counters, its last seconds, how busy it is
-//!   corrected.rs    what was given back and charged on top at the ends of its leases
-//!   histogram.rs    how long its grants waited
-//!   activities.rs   those of a group: how many are remembered, and which the metrics list
-//!   pinned.rs       those that the metrics always list
-//!   series.rs       how a resource stood and what it did, second by second
-//!   ranges.rs       series as they are asked for
-//! ```
+//! Per-node statistics, derived from the events of its groups: counters, the last 10 s of each
+//! active resource, and time series. They are not replicated.
 
 mod activities;
 mod activity;
@@ -24,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use ratequeue_limiter::{Event, EventKind, LeaseState, ResourceName};
+use ratequeue_limiter::{Corrections, Event, EventKind, LeaseState, ResourceName, WorkOutcome};
 use ratequeue_raft::{
     AtomicHistogram, EntrySource, EventBatch, EventsError, Group, HistogramCounts, JournalEntry,
 };
@@ -36,10 +26,11 @@ pub use activity::{Counts, Recent, Tally, ratio, shown};
 pub use corrected::Units;
 pub use pinned::{Pinned, TooManyPinned};
 
-use crate::node::slow_reads::PIECE;
 pub use ranges::{RangeQuery, SortBy};
 
-/// Bounds of waiting times, in microseconds.
+/// Number of resources that are read under one lock of the state.
+pub const CHUNK: usize = 64;
+/// Bucket bounds of the wait histogram, in microseconds.
 const WAITS_US: &[u64] = &[
     1_000,
     2_000,
@@ -59,40 +50,38 @@ const WAITS_US: &[u64] = &[
     120_000_000,
     600_000_000,
 ];
-/// Events that are counted before the next ones are read.
+/// Number of events read from the journal at once.
 const EVENTS_AT_ONCE: usize = 1_024;
-/// How long events come together on a node that does not lead: to wake up takes longer than to
-/// count many, and its counters are those of others.
+/// Interval at which a follower counts events. Waking up costs more than counting many, and a
+/// follower exports no counters.
 const COUNTED_EVERY: Duration = Duration::from_millis(50);
-/// How long after its end a second is sampled: what happened in it has been counted by then.
+/// Delay before a finished second is sampled, so that its events have been counted.
 const SAMPLED_AFTER: Duration = Duration::from_millis(250);
-/// How long nothing must have happened for everything to be old.
+/// Idle time after which no activity is recent any more.
 const QUIET: Duration = Duration::from_secs(RECENT_S + 1);
 
-/// What a node remembers of what it did.
+/// The statistics of a node.
 #[derive(Debug)]
 pub struct Stats {
     start: Instant,
-    /// The same in milliseconds since 1970. It is read once: all buckets are told by it, each time
-    /// alike.
+    /// `start` in Unix milliseconds. The wall clock is read once, so bucket times never shift.
     start_ms: u64,
     /// By group.
     activities: Mutex<BTreeMap<String, Activities>>,
     pinned: Pinned,
-    /// How long granted leases waited, over all resources.
+    /// The waits of granted leases over all resources.
     waits: AtomicHistogram,
-    /// Seconds of which there is a bucket: all before this one.
+    /// The first second that has not been sampled.
     sampled: AtomicU64,
 }
 
-/// The wall clock, in milliseconds since 1970. To be shown, never to be decided by.
+/// Reads the wall clock in Unix milliseconds, for display only.
 fn unix_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Stats {
-    /// Counters at their beginning.
     pub fn new(pinned: Pinned) -> Self {
         Self {
             start: Instant::now(),
@@ -104,14 +93,14 @@ impl Stats {
         }
     }
 
-    /// Counts what a group tells, until it ends.
+    /// Counts the events of a group until it stops.
     pub async fn follow(&self, group: &Group) {
         let mut events = group.events(None);
         let name = group.name();
         loop {
             let read = tokio::select! {
                 read = events.next(EVENTS_AT_ONCE) => read,
-                // Once, and not again before something happens: an idle node sleeps.
+                // Fires once per idle period, so that an idle node sleeps.
                 () = tokio::time::sleep(QUIET), if self.of(name, |activities| activities.has_recent) => {
                     self.of(name, |activities| activities.forget_old(self.second()));
                     continue;
@@ -131,7 +120,7 @@ impl Stats {
         }
     }
 
-    /// Samples how the resources of these groups stand, each second.
+    /// Samples the usage of these groups' resources every second.
     pub async fn sample(&self, groups: [&Group; 2]) {
         loop {
             let sampled = self.sampled.load(Ordering::Relaxed);
@@ -152,7 +141,7 @@ impl Stats {
             activities.series.keys().cloned().collect()
         });
 
-        for piece in names.chunks(PIECE) {
+        for piece in names.chunks(CHUNK) {
             let usages: Vec<_> = group
                 .read_now(|state, now| piece.iter().map(|name| state.usage(name, now)).collect());
             self.of(group.name(), |activities| {
@@ -167,17 +156,17 @@ impl Stats {
         self.of(group.name(), |activities| activities.sample_total(second));
     }
 
-    /// Full seconds since the start.
+    /// Returns the whole seconds since the start.
     fn second(&self) -> u64 {
         self.start.elapsed().as_secs()
     }
 
-    /// The second of an instant; the first one for what was before the start.
+    /// Returns the second that contains an instant, or 0 for one before the start.
     fn second_of(&self, at: Instant) -> u64 {
         at.saturating_duration_since(self.start).as_secs()
     }
 
-    /// Does something with the activities of a group.
+    /// Runs `act` on the activities of a group.
     fn of<T>(&self, group: &str, act: impl FnOnce(&mut Activities) -> T) -> T {
         let mut groups = self.activities.lock();
         if let Some(activities) = groups.get_mut(group) {
@@ -193,14 +182,14 @@ impl Stats {
             return self.of(group, |activities| activities.leader_changes += u64::from(is_new));
         };
         let is_counted = match batch.witness {
-            // It was there before the start.
+            // The event predates this process.
             EntrySource::Replay => return,
-            // Each event is counted on one node, so that the counters of all nodes add up.
+            // Only the leader counts an event, so that counters can be summed across nodes.
             EntrySource::Follower => false,
             EntrySource::Leader => true,
         };
 
-        // What comes after the bucket of its second was made counts in the next one.
+        // An event that arrives after its second was sampled counts in the next one.
         let second = self.second_of(batch.at).max(self.sampled.load(Ordering::Relaxed));
         self.of(group, |activities| {
             for event in events {
@@ -215,11 +204,13 @@ impl Stats {
         if matches!(event.kind, EventKind::Deleted) {
             return activities.remove(&event.resource);
         }
-        // What an operator does is no activity of callers. The line of a deleted resource ends
-        // after it, which brings nothing back.
+        // Administrative events do not start tracking a resource. Nor do the rejections that follow
+        // a delete.
         let begins_nothing = matches!(
             event.kind,
-            EventKind::LimitsChanged { .. } | EventKind::Ended { state: LeaseState::Rejected, .. }
+            EventKind::LimitsChanged { .. }
+                | EventKind::Resumed
+                | EventKind::Ended { state: LeaseState::Rejected, .. }
         );
         if !begins_nothing {
             activities.add(&event.resource, second);
@@ -236,7 +227,7 @@ impl Stats {
                 }
                 activities.waited(&event.resource, second, waited_us / 1000);
             }
-            EventKind::Ended { state, corrections, .. } => {
+            EventKind::Ended { state, corrections, load, used, .. } => {
                 match state {
                     LeaseState::Released => count(|counts| counts.released += 1),
                     LeaseState::Expired => count(|counts| counts.expired += 1),
@@ -246,28 +237,50 @@ impl Stats {
                     LeaseState::Lapsed => count(|counts| counts.lapsed += 1),
                     LeaseState::Waiting | LeaseState::Held => {}
                 }
+                if matches!(state, LeaseState::Released | LeaseState::Expired) {
+                    let add = |counts: &mut Counts| counts.add_load(*load, used.unwrap_or(*load));
+                    activities.count(&event.resource, second, is_counted, add);
+                }
                 if let Some(corrections) = corrections.as_deref().filter(|_| is_counted) {
                     activities.correct(&event.resource, corrections);
                 }
             }
             EventKind::Refused { .. } => count(|counts| counts.refused += 1),
-            EventKind::Queued { .. } => {}
-            EventKind::LimitsChanged { .. } | EventKind::Deleted => return,
+            EventKind::Reported { outcome: WorkOutcome::Throttled, .. } => {
+                count(|counts| counts.throttled += 1);
+            }
+            EventKind::UsageWarning => count(|counts| counts.usage_warnings += 1),
+            EventKind::Refunded { refunded, .. } if is_counted => {
+                let corrections = Corrections { refunded: refunded.clone(), debited: Vec::new() };
+                activities.correct(&event.resource, &corrections);
+            }
+            EventKind::Debited { debited, .. } if is_counted => {
+                let corrections = Corrections { refunded: Vec::new(), debited: debited.clone() };
+                activities.correct(&event.resource, &corrections);
+            }
+            EventKind::Queued { .. }
+            | EventKind::Reported { .. }
+            | EventKind::Debited { .. }
+            | EventKind::Refunded { .. }
+            | EventKind::Observed { .. }
+            | EventKind::Deferred { .. }
+            | EventKind::Recharged { .. }
+            | EventKind::Paused(_) => {}
+            EventKind::LimitsChanged { .. } | EventKind::Resumed | EventKind::Deleted => return,
         }
         activities.busy(&event.resource, second);
     }
 
-    /// How many leaders a group has got while this node was there.
+    /// Returns the number of leader changes in a group since the start.
     pub fn leader_changes(&self, group: &str) -> u64 {
         self.of(group, |activities| activities.leader_changes)
     }
 
-    /// How long the node has been there.
     pub fn uptime(&self) -> Duration {
         self.start.elapsed()
     }
 
-    /// The last 10 seconds of a resource of a group.
+    /// Returns the last 10 s of a resource.
     pub fn recent(&self, group: &str, name: &ResourceName) -> Recent {
         let second = self.second();
         self.of(group, |activities| {
@@ -275,14 +288,12 @@ impl Stats {
         })
     }
 
-    /// How often events came faster than they could be counted, or were passed over by a
-    /// snapshot.
+    /// Returns how often events were missed, through overload or a snapshot.
     pub fn gaps(&self) -> u64 {
         self.activities.lock().values().map(|activities| activities.gaps).sum()
     }
 
-    /// The resources of a group that the metrics list with what was counted of each, and what was
-    /// counted of the others.
+    /// Returns the counters of a group's listed resources, and the sum of the others.
     pub fn choose(&self, group: &str) -> (BTreeMap<ResourceName, Tally>, Tally) {
         let second = self.second();
         self.of(group, |activities| {
@@ -290,12 +301,11 @@ impl Stats {
         })
     }
 
-    /// The resources that the metrics always list.
     pub fn pinned(&self) -> &Pinned {
         &self.pinned
     }
 
-    /// How long granted leases waited, over all resources, in microseconds.
+    /// Returns the wait histogram in microseconds.
     pub fn waits(&self) -> HistogramCounts {
         self.waits.counts()
     }

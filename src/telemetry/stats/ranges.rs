@@ -1,39 +1,40 @@
-//! Series as they are asked for: of which resources, over which time.
+//! Queries over the time series.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use ratequeue_api::detail::ResourceSeriesDetail;
 use ratequeue_api::series::ResourceSeries;
 use ratequeue_limiter::{NamePattern, ResourceName};
 
 use super::Stats;
 use super::series::{Bucket, COARSE_STEP_S, Series, Track};
 
-/// Which series are asked for.
+/// Selects resources and a time range.
 #[derive(Debug, Clone)]
 pub struct RangeQuery {
-    /// Of these resources; the first ones in the order of `sort` when empty.
+    /// Empty means the first resources in `sort` order.
     pub names: BTreeSet<ResourceName>,
-    /// Only names that one of these covers, and no total; all when absent.
+    /// If set, only names that match one of these patterns, and no total.
     pub readable: Option<Vec<NamePattern>>,
     pub sort: SortBy,
-    /// Resources at most.
+    /// Maximum number of resources.
     pub max: usize,
-    /// Coarse buckets instead of fine ones.
+    /// Use coarse buckets.
     pub coarse: bool,
-    /// Buckets at most.
+    /// Number of buckets.
     pub buckets: usize,
 }
 
 impl RangeQuery {
-    /// Whether whoever asks may see a resource.
+    /// Returns true if the client may read a resource.
     pub fn is_readable(&self, name: &ResourceName) -> bool {
         let covers = |pattern: &NamePattern| pattern.covers(name.as_str());
         self.readable.as_ref().is_none_or(|patterns| patterns.iter().any(covers))
     }
 }
 
-/// What comes first.
+/// The sort order of resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SortBy {
     QueueDepth,
@@ -45,7 +46,7 @@ pub enum SortBy {
 }
 
 impl SortBy {
-    /// How high a resource stands, by what it did in the last coarse bucket and how it is.
+    /// Ranks a resource by its latest gauge or its last 10 s.
     fn rank(self, series: &Series) -> u64 {
         let last = series.fine.buckets.iter().rev();
         let mut last = last.take(usize::try_from(COARSE_STEP_S).unwrap_or(usize::MAX));
@@ -62,34 +63,33 @@ impl SortBy {
     }
 }
 
-/// The series of a resource, and where it stands in the order that is asked for.
+/// The series of a resource with its rank.
 #[derive(Debug)]
 pub struct RankedSeries {
     pub rank: Reverse<u64>,
     pub name: ResourceName,
-    pub series: ResourceSeries,
+    pub series: ResourceSeriesDetail,
 }
 
 impl Stats {
-    /// When the last bucket ended that a range may have, in seconds since the start.
+    /// Returns the end of the last complete bucket, in seconds since the start.
     pub fn range_end(&self, coarse: bool) -> u64 {
         let sampled = self.sampled.load(std::sync::atomic::Ordering::Relaxed);
         if coarse { sampled / COARSE_STEP_S * COARSE_STEP_S } else { sampled }
     }
 
-    /// When a second began, in milliseconds since 1970.
+    /// Converts seconds since the start to Unix milliseconds.
     pub fn second_ms(&self, second: u64) -> u64 {
         self.start_ms.saturating_add(second.saturating_mul(1_000))
     }
 
-    /// The series of a group that are asked for, up to the second `end` and in their order, and
-    /// those of all of its resources together.
+    /// Returns a group's matching series in rank order, and its total, up to the second `end`.
     pub fn range(
         &self,
         group: &str,
         query: &RangeQuery,
         end: u64,
-    ) -> (Vec<RankedSeries>, ResourceSeries) {
+    ) -> (Vec<RankedSeries>, ResourceSeriesDetail) {
         self.of(group, |activities| {
             let all = activities.series.iter().filter(|(name, _)| query.is_readable(name));
             let mut chosen: Vec<(Reverse<u64>, &ResourceName, &Series)> = all
@@ -100,8 +100,8 @@ impl Stats {
             chosen.truncate(query.max);
 
             let shown = chosen.into_iter().map(|(rank, name, series)| {
-                let series =
-                    ResourceSeries { group: Some(group.to_owned()), ..show(query, series, end) };
+                let mut series = show(query, series, end);
+                series.group = Some(group.to_owned());
                 RankedSeries { rank, name: name.clone(), series }
             });
             let unknown = Series::default();
@@ -111,8 +111,8 @@ impl Stats {
     }
 }
 
-/// Series up to the second `end`: those of a group may be a bucket further than those of the other.
-fn show(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeries {
+/// Renders a series up to the second `end`. One group may be sampled a bucket ahead of the other.
+fn show(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeriesDetail {
     let (track, step_s): (&Track, u64) =
         if query.coarse { (&series.coarse, COARSE_STEP_S) } else { (&series.fine, 1) };
     let newer = usize::try_from(track.end.saturating_sub(end) / step_s).unwrap_or(usize::MAX);
@@ -124,7 +124,7 @@ fn show(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeries {
         (limit.to_string(), last(query.buckets, newer, parts))
     });
 
-    ResourceSeries {
+    let mut detail = ResourceSeriesDetail::from(ResourceSeries {
         group: None,
         queue_depth: column(|bucket| Some(bucket.queue_depth)),
         held: column(|bucket| Some(bucket.held)),
@@ -135,10 +135,18 @@ fn show(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeries {
         wait_p50_ms: column(Bucket::wait_p50_ms),
         wait_p99_ms: column(Bucket::wait_p99_ms),
         utilization: rows.collect(),
-    }
+    });
+    let widened = |row: Vec<Option<u32>>| row.into_iter().map(|n| n.map(u64::from)).collect();
+    detail.timed_out = column(|bucket| Some(bucket.timed_out));
+    detail.throttled = column(|bucket| Some(bucket.throttled));
+    detail.usage_warnings = column(|bucket| Some(bucket.usage_warnings));
+    detail.load_reserved = widened(column(|bucket| Some(bucket.load_reserved)));
+    detail.load_used = widened(column(|bucket| Some(bucket.load_used)));
+    detail
 }
 
-/// The last `len` values before the `newer` newest, after as many that are not known as are missing.
+/// Skips the `newer` newest values and returns the last `len` of the rest, padded at the front with
+/// `None`.
 fn last<T>(
     len: usize,
     newer: usize,
@@ -171,6 +179,8 @@ mod tests {
             queue_load: 0,
             oldest_wait_ms: 0,
             held,
+            skipped: 0,
+            paused: None,
             limits: Vec::new(),
         };
         let mut series = Series::default();
@@ -185,7 +195,7 @@ mod tests {
             buckets: 2,
         };
 
-        let held = |coarse, end| show(&query(coarse), &series, end).held;
+        let held = |coarse, end| show(&query(coarse), &series, end).base.held;
         assert_eq!(held(false, 20), [Some(18), Some(19)]);
         assert_eq!(held(false, 19), [Some(17), Some(18)]);
         assert_eq!(held(true, 20), [Some(9), Some(19)]);

@@ -1,5 +1,4 @@
-//! How a resource stood and what it did, second by second: a bucket each second for 15 minutes, and
-//! one each ten seconds for 6 hours. Not replicated.
+//! The time series of a resource: 1 s buckets for 15 minutes, and 10 s buckets for 6 hours.
 
 use std::collections::VecDeque;
 
@@ -7,16 +6,16 @@ use ratequeue_limiter::{LimitName, ResourceUsage};
 
 use super::activity::{RECENT_S, Second};
 
-/// Seconds of which there is a bucket each.
+/// Range of the fine buckets, in seconds.
 pub const FINE_S: u64 = 15 * 60;
-/// Seconds of a coarse bucket.
+/// Length of a coarse bucket, in seconds.
 pub const COARSE_STEP_S: u64 = RECENT_S;
-/// Seconds that the coarse buckets reach back.
+/// Range of the coarse buckets, in seconds.
 pub const COARSE_S: u64 = 6 * 3_600;
-/// What stands for a number that is not known.
+/// Marks an unknown value.
 const NONE: u32 = u32::MAX;
 
-/// How a resource stood at the end of a bucket, and what it did in it.
+/// The gauges at the end of a bucket and the counts within it. Values saturate at 32 bits.
 #[derive(Debug, Clone, Copy)]
 pub struct Bucket {
     pub queue_depth: u32,
@@ -25,6 +24,11 @@ pub struct Bucket {
     pub released: u32,
     pub rejected: u32,
     pub expired: u32,
+    pub timed_out: u32,
+    pub throttled: u32,
+    pub usage_warnings: u32,
+    pub load_reserved: u32,
+    pub load_used: u32,
     wait_p50_ms: u32,
     wait_p99_ms: u32,
 }
@@ -51,6 +55,11 @@ impl Bucket {
             released: short(counts.released),
             rejected: short(counts.turned_away()),
             expired: short(counts.expired),
+            timed_out: short(counts.timed_out),
+            throttled: short(counts.throttled),
+            usage_warnings: short(counts.usage_warnings),
+            load_reserved: short(counts.load_reserved),
+            load_used: short(counts.load_used),
             wait_p50_ms: percentile(50),
             wait_p99_ms: percentile(99),
         }
@@ -61,10 +70,10 @@ impl Bucket {
 #[derive(Debug, Default)]
 pub struct Track {
     pub buckets: VecDeque<Bucket>,
-    /// When the newest of them ended, in seconds since the start.
+    /// The end of the newest bucket, in seconds since the start.
     pub end: u64,
-    /// Of each limit, by bucket: thousandths of its capacity in use. Those of a limit that came
-    /// later are fewer.
+    /// For each limit, its utilization per bucket in thousandths. A limit that was added later has
+    /// a shorter row.
     pub utilization: Vec<(LimitName, VecDeque<u16>)>,
 }
 
@@ -95,7 +104,7 @@ impl Track {
     }
 }
 
-/// A quotient in thousandths, rounded up; at most 65.
+/// Divides in thousandths, rounding up and saturating at about 65.
 fn thousandths(part: u64, whole: u64) -> u16 {
     let quotient = (u128::from(part) * 1_000).div_ceil(u128::from(whole.max(1)));
     u16::try_from(quotient).unwrap_or(u16::MAX)
@@ -106,13 +115,12 @@ fn thousandths(part: u64, whole: u64) -> u16 {
 pub struct Series {
     pub fine: Track,
     pub coarse: Track,
-    /// What happened since the last coarse bucket.
+    /// The activity since the last coarse bucket.
     since_coarse: Second,
 }
 
 impl Series {
-    /// Adds the bucket of a second that is over: how the resource stands after it, and what
-    /// happened in it, if anything.
+    /// Adds a finished second, with the usage at its end and the activity within it.
     pub(super) fn add(&mut self, second: u64, usage: &ResourceUsage, happened: Option<&Second>) {
         let quiet = Second::default();
         let happened = happened.unwrap_or(&quiet);
@@ -129,7 +137,7 @@ impl Series {
 
 #[cfg(test)]
 mod tests {
-    use ratequeue_limiter::LimitUsage;
+    use ratequeue_limiter::{Cost, LimitUsage};
 
     use super::*;
 
@@ -143,12 +151,15 @@ mod tests {
             used,
             remaining: 10 - used,
             next_in_ms: None,
+            cost: Cost::Load,
         };
         ResourceUsage {
             queue_depth: depth,
             queue_load: 0,
             oldest_wait_ms: 0,
             held: 1,
+            skipped: 0,
+            paused: None,
             limits: vec![limit],
         }
     }
@@ -183,6 +194,6 @@ mod tests {
         assert!(series.fine.utilization.is_empty());
         assert_eq!(thousandths(1, 3), 334);
         assert_eq!(thousandths(u64::MAX, 1), u16::MAX);
-        assert_eq!(size_of::<Bucket>(), 32);
+        assert_eq!(size_of::<Bucket>(), 52);
     }
 }

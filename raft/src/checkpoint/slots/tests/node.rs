@@ -75,9 +75,14 @@ pub(super) struct Node<'a> {
 
 fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
     let resource = ResourceName::new(&format!("r{}", random.random_range(0..4))).unwrap();
-    let limit =
-        LimitSpec { rule: Rule::Concurrency { quota: 2 }, cost: Cost::One, true_up: TrueUp::Both };
+    let limit = LimitSpec {
+        rule: Rule::Concurrency { quota: 2 },
+        cost: Cost::One,
+        true_up: TrueUp::Both,
+        overdraft: false,
+    };
     let spec = ResourceSpec {
+        feedback: ratequeue_limiter::FeedbackSpec::default(),
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
         queue: QueueSpec::default(),
         lease: LeaseSpec::default(),

@@ -1,4 +1,6 @@
-//! The routes, and the description of the API that is made from them.
+//! The routes, and the OpenAPI document that is generated from them.
+
+mod document;
 
 use std::sync::OnceLock;
 
@@ -8,16 +10,7 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::handlers::acquire;
-use super::handlers::batch;
-use super::handlers::cluster;
-use super::handlers::dashboard;
-use super::handlers::events;
-use super::handlers::keys;
-use super::handlers::leases;
-use super::handlers::resources;
-use super::handlers::stats;
-use super::shared;
+use super::handlers::{acquire, batch, cluster, dashboard, events, keys, leases, resources, stats};
 use crate::service::Service;
 
 #[derive(OpenApi)]
@@ -32,7 +25,7 @@ use crate::service::Service;
     tags(
         (name = "resources", description = "Named things with limits"),
         (name = "leases", description = "Acquire, wait, release"),
-        (name = "watching", description = "What goes on"),
+        (name = "monitoring", description = "What goes on"),
         (name = "cluster", description = "Forming a cluster, and its members"),
         (name = "keys", description = "API keys: who may do what")
     ),
@@ -40,17 +33,19 @@ use crate::service::Service;
 )]
 struct Api;
 
-/// Every route with its description.
+/// Returns every route with its OpenAPI operation.
 pub fn routes() -> OpenApiRouter<Service> {
     OpenApiRouter::with_openapi(Api::openapi())
         .routes(routes!(resources::list))
         .routes(routes!(resources::get, resources::put, resources::patch, resources::delete))
+        .routes(routes!(resources::pause))
+        .routes(routes!(resources::resume))
         .routes(routes!(acquire::acquire))
         .routes(routes!(leases::list))
         .routes(routes!(stats::stats))
         .routes(routes!(stats::series))
         .routes(routes!(events::events))
-        .routes(routes!(leases::look))
+        .routes(routes!(leases::get))
         .routes(routes!(leases::release))
         .routes(routes!(leases::extend))
         .routes(routes!(batch::acquire))
@@ -75,17 +70,15 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(dashboard::asset))
 }
 
-/// The description as JSON, the same text each time.
+/// Renders the OpenAPI document. The output is deterministic.
 pub fn document() -> String {
-    let (_, mut api) = routes().split_for_parts();
-    shared::complete(&mut api);
-    let mut text = api.to_pretty_json().unwrap_or_default();
-    text.push('\n');
-    text
+    let mut api = serde_json::to_value(routes().split_for_parts().1).unwrap_or_default();
+    document::complete(&mut api);
+    format!("{api:#}\n")
 }
 
-/// This description: OpenAPI 3.1.
-#[utoipa::path(get, path = "/openapi.json", tag = "watching", responses((status = 200, description = "OpenAPI, as JSON")))]
+/// Get this OpenAPI document
+#[utoipa::path(get, path = "/openapi.json", tag = "monitoring", responses((status = 200, description = "OpenAPI, as JSON")))]
 pub async fn serve() -> impl IntoResponse {
     static DOCUMENT: OnceLock<String> = OnceLock::new();
     let json = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];

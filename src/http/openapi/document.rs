@@ -1,0 +1,219 @@
+//! Completes the generated OpenAPI document with the parts that all operations share: ids,
+//! security, error responses, headers and parameter bounds.
+
+use ratequeue_api::caps::{CURSOR_LEN_MAX, EVENT_PLACE_LEN_MAX, PAGE_ITEMS_MAX};
+use ratequeue_api::{Problem, header as names};
+use ratequeue_limiter::caps::{REQUEST_ID_LEN_MAX, RESOURCE_NAME_LEN_MAX};
+use serde_json::{Map, Value, json};
+
+use crate::http::auth::{Needs, ROUTES};
+use crate::http::conn::server::HEALTH;
+
+/// Operation ids, which become the method names of generated clients. They must not change.
+const OPERATION_IDS: &[(&str, &str, &str)] = &[
+    ("get", "/v1/resources", "listResources"),
+    ("get", "/v1/resources/{name}", "getResource"),
+    ("put", "/v1/resources/{name}", "putResource"),
+    ("patch", "/v1/resources/{name}", "patchResource"),
+    ("delete", "/v1/resources/{name}", "deleteResource"),
+    ("post", "/v1/resources/{name}/pause", "pauseResource"),
+    ("post", "/v1/resources/{name}/resume", "resumeResource"),
+    ("post", "/v1/resources/{name}/acquire", "acquireLease"),
+    ("get", "/v1/resources/{name}/leases", "listLeases"),
+    ("get", "/v1/resources/{name}/stats", "getResourceStats"),
+    ("get", "/v1/leases/{id}", "getLease"),
+    ("post", "/v1/leases/{id}/release", "releaseLease"),
+    ("post", "/v1/leases/{id}/extend", "extendLease"),
+    ("post", "/v1/acquire:batch", "acquireBatch"),
+    ("post", "/v1/release:batch", "releaseBatch"),
+    ("get", "/v1/stats", "getStatsSeries"),
+    ("get", "/v1/events", "streamEvents"),
+    ("get", "/v1/cluster", "getCluster"),
+    ("get", "/v1/cluster/nodes", "listNodes"),
+    ("get", "/v1/cluster/groups/{group}/copy", "copyGroup"),
+    ("post", "/v1/cluster/form", "bootstrapCluster"),
+    ("post", "/v1/cluster/adopt", "adoptNode"),
+    ("post", "/v1/cluster/changes", "changeMembers"),
+    ("post", "/v1/cluster/transfer-leader", "transferLeader"),
+    ("get", "/v1/keys", "listKeys"),
+    ("post", "/v1/keys", "createKey"),
+    ("get", "/v1/keys/self", "getCurrentKey"),
+    ("delete", "/v1/keys/{id}", "revokeKey"),
+    ("post", "/v1/keys/{id}/rotate", "rotateKey"),
+    ("get", "/healthz", "getHealth"),
+    ("get", "/startupz", "getStartup"),
+    ("get", "/readyz", "getReadiness"),
+    ("get", "/metrics", "getMetrics"),
+    ("get", "/openapi.json", "getOpenApi"),
+    ("get", "/", "getDashboard"),
+    ("get", "/assets/{file}", "getAsset"),
+];
+
+/// The operations that can return an error.
+#[derive(Debug, Clone, Copy)]
+enum Scope {
+    All,
+    /// All but the health checks, which are served even when nothing else is.
+    Api,
+    WithBody,
+    Writes,
+}
+
+/// The status, component name and description of each shared error.
+const ERRORS: [(&str, &str, &str, Scope); 10] = [
+    ("400", "BadRequest", "A header, parameter or body is malformed", Scope::All),
+    ("401", "Unauthenticated", "The API key is missing or invalid", Scope::Api),
+    ("403", "Forbidden", "The API key lacks the required scope", Scope::Api),
+    ("413", "BodyTooLarge", "The body exceeds 64 KiB", Scope::WithBody),
+    ("415", "UnsupportedMediaType", "The body is not JSON", Scope::WithBody),
+    (
+        "422",
+        "IdempotencyConflict",
+        "The idempotency key was used for another request",
+        Scope::Writes,
+    ),
+    ("429", "TooManyRequests", "The node or the API key has too many requests", Scope::Api),
+    ("431", "HeadTooLarge", "The request headers are too large", Scope::All),
+    (
+        "503",
+        "Unavailable",
+        "No quorum, unknown outcome, or the node is starting or stopping",
+        Scope::Api,
+    ),
+    ("507", "StorageFull", "The disk is nearly full", Scope::Writes),
+];
+
+/// Completes a generated document in place.
+pub fn complete(api: &mut Value) {
+    simplify(api);
+    api["security"] = json!([{"apiKey": []}, {}]);
+    api["components"]["securitySchemes"]["apiKey"] = json!({
+        "type": "http",
+        "scheme": "bearer",
+        "description": "An API key, `rq_<id>_<secret>`. Not needed if the node has keys disabled.",
+    });
+    for (status, name, description, _) in ERRORS {
+        let mut response = json!({"description": description});
+        complete_response(status, true, &mut response);
+        api["components"]["responses"][name] = response;
+    }
+    if let Some(Value::Array(codes)) = api.pointer_mut("/components/schemas/ErrorCode/enum") {
+        codes.push(Problem::PAUSED.into());
+    }
+
+    for (path, item) in entries(&mut api["paths"]) {
+        for (method, operation) in entries(item) {
+            complete_operation(method, path, operation);
+        }
+    }
+}
+
+fn entries(value: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+    value.as_object_mut().into_iter().flatten()
+}
+
+fn complete_operation(method: &str, path: &str, operation: &mut Value) {
+    let id = OPERATION_IDS.iter().find(|(known, at, _)| (*known, *at) == (method, path));
+    operation["operationId"] = json!(id.map(|(_, _, id)| id));
+    let is_public = |(known, at, needs): &(&str, &str, Needs)| {
+        known.eq_ignore_ascii_case(method) && *at == path && *needs == Needs::Nothing
+    };
+    if ROUTES.iter().any(is_public) {
+        operation["security"] = json!([]);
+    }
+
+    let is_write = method != "get";
+    let mut parameters = operation["parameters"].as_array().cloned().unwrap_or_default();
+    if is_write && parameters.iter().all(|parameter| parameter["name"] != "Idempotency-Key") {
+        parameters.push(json!({"name": "Idempotency-Key", "in": "header", "required": false}));
+    }
+    parameters.iter_mut().for_each(|parameter| add_bounds(path, parameter));
+    operation["parameters"] = parameters.into();
+
+    let has_body = operation.get("requestBody").is_some();
+    let responses = &mut operation["responses"];
+    for (status, response) in entries(responses) {
+        complete_response(status, is_write, response);
+    }
+    for (status, name, _, scope) in ERRORS {
+        let applies = match scope {
+            Scope::All => true,
+            Scope::Api => !HEALTH.contains(&path),
+            Scope::WithBody => has_body,
+            Scope::Writes => is_write,
+        };
+        if applies && responses.get(status).is_none() {
+            responses[status] = json!({"$ref": format!("#/components/responses/{name}")});
+        }
+    }
+}
+
+/// Declares the bounds that the server enforces for a parameter.
+fn add_bounds(path: &str, parameter: &mut Value) {
+    let text = |pattern: &str, max: usize| json!({"type": "string", "pattern": pattern, "minLength": 1, "maxLength": max});
+    parameter["schema"] = match parameter["name"].as_str().unwrap_or_default() {
+        "name" => {
+            parameter["description"] = "The resource name, percent-encoded".into();
+            text(r"^[A-Za-z0-9._:@/+=~\[\]-]+$", RESOURCE_NAME_LEN_MAX)
+        }
+        "Idempotency-Key" => {
+            parameter["description"] = "A unique key that makes the request safe to retry".into();
+            let item_suffix = if path.ends_with(":batch") { "#255".len() } else { 0 };
+            text("^[!-~]+$", REQUEST_ID_LEN_MAX - item_suffix)
+        }
+        "range" => json!({"type": "string", "pattern": "^[0-9]+[smh]$"}),
+        "limit" => json!({"type": "integer", "minimum": 1, "maximum": PAGE_ITEMS_MAX}),
+        "cursor" => json!({"type": "string", "maxLength": CURSOR_LEN_MAX}),
+        "Last-Event-ID" => json!({"type": "string", "maxLength": EVENT_PLACE_LEN_MAX}),
+        _ => return,
+    };
+}
+
+fn complete_response(status: &str, is_write: bool, response: &mut Value) {
+    if !status.starts_with(['2', '3']) {
+        let problem = json!({"$ref": "#/components/schemas/Problem"});
+        response["content"] = json!({"application/problem+json": {"schema": problem}});
+    }
+    let body = response.pointer("/content/application~1json/schema/$ref");
+    let is_resource = body.is_some_and(|body| body == "#/components/schemas/ResourceView");
+
+    for (applies, name, kind, description) in [
+        (true, names::SERVED_BY, "integer", "The id of the node that served the request"),
+        (true, names::LEADER, "string", "The URL of the group's leader, if known"),
+        (is_write, names::LOG_INDEX, "integer", "The log index of the decision"),
+        (status == "429", "retry-after", "integer", "Seconds to wait before retrying"),
+        (is_resource, "etag", "string", "The version of the resource"),
+    ] {
+        if applies {
+            response["headers"][name] =
+                json!({"schema": {"type": kind}, "description": description});
+        }
+    }
+}
+
+/// Rewrites two patterns that client generators handle badly. A `default` makes openapi-typescript
+/// require the field, so it is left to the description. A flattened struct becomes one object
+/// instead of an `allOf`.
+fn simplify(value: &mut Value) {
+    if let Value::Array(items) = value {
+        return items.iter_mut().for_each(simplify);
+    }
+    let Value::Object(object) = value else { return };
+    object.values_mut().for_each(simplify);
+    object.remove("default");
+
+    let parts = object.get("allOf").and_then(Value::as_array);
+    let Some(parts) = parts.filter(|parts| parts.iter().all(|part| part["type"] == "object"))
+    else {
+        return;
+    };
+    let (mut properties, mut required) = (Map::new(), Vec::new());
+    for part in parts {
+        properties.extend(part["properties"].as_object().cloned().unwrap_or_default());
+        required.extend(part["required"].as_array().cloned().unwrap_or_default());
+    }
+    object.remove("allOf");
+    object.insert("type".to_owned(), "object".into());
+    object.insert("properties".to_owned(), properties.into());
+    object.insert("required".to_owned(), required.into());
+}

@@ -1,0 +1,50 @@
+//! Warnings about requests that are accepted but probably mistaken.
+
+use ratequeue_limiter::{Cost, Load, ResourceName, ResourceSpec};
+use ratequeue_raft::Group;
+
+/// The warning for a release or extend whose newer fields were dropped.
+pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
+    level 4, which is enabled once every node has been upgraded.";
+
+/// Warns about a map in `field` that no limit counts, because one typo would disable a limit.
+pub fn uncounted(
+    group: &Group,
+    resource: &ResourceName,
+    field: &str,
+    load: &Load,
+) -> Option<String> {
+    let Load::Map(map) = load else { return None };
+    let spec = group.read(|state| state.resource(resource))?.spec;
+    spec.ignores(load).then(|| {
+        let given: Vec<_> = map.keys().map(|name| name.as_str()).collect();
+        let known: Vec<_> = spec.dimensions().into_iter().map(|name| name.as_str()).collect();
+        format!(
+            "No limit of {resource} counts any dimension in {field} ({}). Its dimensions are: {}.",
+            given.join(", "),
+            known.join(", ")
+        )
+    })
+}
+
+/// Warns about each of these limits, which were defined without a `cost`, if it is charged the load
+/// although its name suggests that it should count requests.
+pub fn missing_cost<'a>(
+    spec: &ResourceSpec,
+    limits: impl Iterator<Item = &'a String>,
+) -> Vec<String> {
+    let means_requests = |word| {
+        matches!(word, "rps" | "rpm" | "rph" | "rpd" | "qps" | "qpm" | "req" | "reqs" | "requests")
+    };
+    let counts_load = |name: &str| {
+        spec.limits.iter().any(|(known, limit)| known.as_str() == name && limit.cost == Cost::Load)
+    };
+    let suspect = limits.filter(|name| name.split('_').any(means_requests) && counts_load(name));
+    let warning = |name| {
+        format!(
+            "Limit \"{name}\" has no cost, so each acquire is charged its load, not 1. Set \
+             \"cost\": \"one\" to count requests, or \"cost\": \"load\" to silence this warning."
+        )
+    };
+    suspect.map(warning).collect()
+}

@@ -1,0 +1,104 @@
+//! The time between a decision and its response: late grants, and waiters without an open request.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::calls::{keyed, node_with, open_call};
+use crate::harness::{NodeInside, concurrency, eventually, rate};
+
+/// Twenty waiters are granted over two seconds while their clients are not polling.
+#[tokio::test]
+async fn the_limit_holds_by_the_time_of_the_first_200() {
+    let node = node_with(rate(10, 1000)).await;
+    let client = &node.client;
+    client.granted("r", json!({"load": 10})).await;
+    let body = |hold_ms: u64| json!({"wait_ms": 60_000, "hold_ms": hold_ms});
+    let item = |n| json!({"resource": "r", "key": format!("k{n}"), "wait_ms": 60_000});
+    let batch = json!({"items": (0..20).map(item).collect::<Vec<_>>()});
+    let queued = client.post("/v1/acquire:batch", batch).await.body;
+    sleep(Duration::from_millis(2500)).await;
+
+    // Half come back by their key, and half by their lease id.
+    let start = Instant::now();
+    let polls = (0..20).map(async |n: usize| {
+        let id = queued["items"][n]["id"].as_str().unwrap();
+        let lease = match n % 2 {
+            0 => keyed(client, &format!("k{n}"), body(20_000)).await,
+            _ => client.get(&format!("/v1/leases/{id}?wait_ms=20000")).await,
+        };
+        assert_eq!(lease.is(200).str("state"), "held");
+        assert!(lease.body["granted_ago_ms"].is_u64());
+        start.elapsed()
+    });
+    let delivered = join_all(polls).await;
+    let early = delivered.iter().filter(|at| **at < Duration::from_millis(700)).count();
+    assert!(early <= 10, "{delivered:?}");
+}
+
+#[tokio::test]
+async fn a_late_grant_in_a_batch_waits_again_while_the_resource_is_paused() {
+    let node = node_with(rate(2, 1000)).await;
+    let client = &node.client;
+    let batch = json!({"items": [{"resource": "r"}, {"resource": "r"}]});
+    // The response to this request is considered lost.
+    let lost = client.keyed("/v1/acquire:batch", "lost", batch.clone()).await.body;
+    sleep(Duration::from_millis(400)).await;
+    client.post("/v1/resources/r/pause", json!({})).await.is(200);
+
+    let retried = client.keyed("/v1/acquire:batch", "lost", batch).await.body;
+    for n in 0..2 {
+        let item = &retried["items"][n];
+        assert_eq!((&item["status"], &item["id"]), (&json!(202), &lost["items"][n]["id"]));
+        assert_eq!(item["deferred"], true);
+    }
+}
+
+#[tokio::test]
+async fn revoking_a_key_ends_its_waiters_without_a_charge() {
+    let node = NodeInside::with_keys().await;
+    let admin = &node.client;
+    let limits = json!({"slots": concurrency(1)["slots"], "tpm": rate(1000, 3_600_000)["tpm"]});
+    admin.create("r", limits).await;
+    let holder = admin.granted("r", json!({})).await.id();
+    let scopes = json!([{"action": "acquire"}, {"action": "read"}]);
+    let key = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
+    let worker = admin.with_key(key.str("key"));
+
+    let open = open_call(&worker, json!({"load": 300})).await;
+    worker.waiting("r", json!({"load": 50})).await;
+    let innocent = admin.waiting("r", json!({"load": 2})).await.id();
+    let path = format!("/v1/leases/{innocent}?wait_ms=20000");
+    let observer = tokio::spawn(async move { worker.get(&path).await });
+    sleep(Duration::from_millis(100)).await;
+    admin.delete(&format!("/v1/keys/{}", key.str("id"))).await.is(204);
+
+    open.await.unwrap().problem(401, "unauthenticated");
+    observer.await.unwrap().problem(401, "unauthenticated");
+    let cancelled = async || (admin.stats("r").await["queue_depth"] == 1).then_some(());
+    eventually("only the other key's waiter is left", cancelled).await;
+    admin.release(&holder).await.is(200);
+    assert_eq!(admin.lease(&innocent).await.str("state"), "held");
+    assert_eq!(admin.stats("r").await["limits"]["tpm"]["used"], 3);
+}
+
+#[tokio::test]
+async fn skipped_waiters_are_listed_and_counted() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client
+        .put("/v1/resources/r", json!({"limits": concurrency(1), "queue": {"claim_ms": 0}}))
+        .await;
+    client.granted("r", json!({})).await;
+    let waiter = client.clone();
+    let request =
+        tokio::spawn(async move { keyed(&waiter, "k", json!({"wait_ms": 60_000})).await });
+    let has = async |field: &str| (client.stats("r").await[field] == 1).then_some(());
+    eventually("it waits", || has("queue_depth")).await;
+
+    request.abort();
+    eventually("it is skipped", || has("skipped")).await;
+    assert_eq!(client.leases("r", "waiting").await[0]["skipped"], true);
+}

@@ -1,0 +1,244 @@
+//! Usage reports, warnings, pauses and provider feedback, and how monitoring shows them.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::calls::{becomes, node_with};
+use crate::harness::{Client, NodeInside, bare_client, concurrency, eventually, rate};
+use crate::metrics::samples;
+
+const PAUSE: &str = "/v1/resources/r/pause";
+const RESUME: &str = "/v1/resources/r/resume";
+const HOUR_MS: u64 = 3_600_000;
+
+fn dimensions() -> Value {
+    let limit = |cost| json!({"kind": "rate", "quota": 1000, "window_ms": HOUR_MS, "cost": cost});
+    json!({"itpm": limit("input"), "otpm": limit("output")})
+}
+
+fn release_path(id: &str) -> String {
+    format!("/v1/leases/{id}/release")
+}
+
+async fn used(client: &Client, limit: &str) -> Value {
+    client.stats("r").await["limits"][limit]["used"].clone()
+}
+
+#[tokio::test]
+async fn a_pause_queues_waiters_and_rejects_the_rest_until_it_is_resumed() {
+    let node = node_with(concurrency(5)).await;
+    let client = &node.client;
+    let held = client.granted("r", json!({})).await;
+
+    let paused = client.keyed(PAUSE, "p", json!({"reason": "maintenance"})).await;
+    assert_eq!(paused.is(200).body["paused"], json!({"reason": "maintenance", "cause": "manual"}));
+    assert_eq!(paused.u64("version"), 1);
+    assert_eq!(client.stats("r").await["paused"], paused.body["paused"]);
+    assert_eq!(client.get("/v1/resources").await.body["items"][0]["paused"], paused.body["paused"]);
+
+    let rejected = client.acquire("r", json!({})).await;
+    assert_eq!(rejected.problem(429, "paused").u64("retry_after_ms"), 60_000);
+    assert_eq!(rejected.header("retry-after"), Some("60"));
+    let batch = json!({"items": [{"resource": "r"}, {"resource": "r", "wait_ms": 60_000}]});
+    let items = &client.post("/v1/acquire:batch", batch).await.body["items"];
+    assert_eq!((&items[0]["code"], &items[1]["status"]), (&json!("paused"), &json!(202)));
+    client.extend(&held.id(), json!({})).await.is(200);
+
+    assert!(client.post(RESUME, json!({})).await.is(200).body.get("paused").is_none());
+    becomes(client, items[1]["id"].as_str().unwrap(), "held").await;
+    // A retry of the pause must not pause the resource again.
+    client.keyed(PAUSE, "p", json!({"reason": "maintenance"})).await.is(200);
+    client.granted("r", json!({})).await;
+
+    let timed = client.post(PAUSE, json!({"for_ms": 200})).await;
+    assert_eq!(timed.body["paused"]["remaining_ms"], 200);
+    client.granted("r", json!({"wait_ms": 10_000})).await;
+}
+
+#[tokio::test]
+async fn bad_pauses_and_reports_are_rejected_with_their_cause() {
+    let node =
+        node_with(json!({"slots": concurrency(1)["slots"], "tpm": rate(9, 1000)["tpm"]})).await;
+    let client = &node.client;
+    for (body, word) in [
+        (json!({"for_ms": 0}), "for_ms"),
+        (json!({"reason": "x".repeat(257)}), "reason"),
+        (json!({"until": 1}), "until"),
+    ] {
+        client.post(PAUSE, body).await.problem(400, "bad-request").says(&[word]);
+    }
+    client.post("/v1/resources/none/pause", json!({})).await.problem(404, "resource-not-found");
+
+    let id = client.granted("r", json!({})).await.id();
+    for (body, word) in [
+        (json!({"outcome": "slow"}), "throttled"),
+        (json!({"retry_after_ms": -1}), "retry_after_ms"),
+        (json!({"observed": {"none": {"remaining": 1}}}), "none"),
+        (json!({"observed": {"slots": {"remaining": 1}}}), "slots"),
+        (json!({"observed": {"tpm": {"remaining": -1}}}), "remaining"),
+        (json!({"observed": {"tpm": {"remaining": 1, "reset": 1}}}), "reset"),
+    ] {
+        client.extend(&id, body.clone()).await.problem(400, "bad-request").says(&[word]);
+        client.post(&release_path(&id), body).await.problem(400, "bad-request").says(&[word]);
+    }
+    assert_eq!(client.lease(&id).await.str("state"), "held");
+}
+
+#[tokio::test]
+async fn reports_on_an_extend_keep_the_deadline_and_lower_the_limit() {
+    let node = node_with(rate(1000, HOUR_MS)).await;
+    let client = &node.client;
+    let id = client.granted("r", json!({"load": 100, "ttl_ms": 600_000})).await.id();
+
+    for _ in 0..2 {
+        let lease = client.extend(&id, json!({"used": 300})).await;
+        assert!(lease.is(200).u64("expires_in_ms") > 500_000, "the default TTL is 60 s");
+        assert_eq!(used(client, "tpm").await, 300);
+    }
+    client.extend(&id, json!({"observed": {"tpm": {"remaining": 50}}})).await.is(200);
+    assert_eq!(client.stats("r").await["limits"]["tpm"]["remaining"], 50);
+}
+
+#[tokio::test]
+async fn usage_after_expiry_is_debited() {
+    let node = node_with(rate(1000, HOUR_MS)).await;
+    let client = &node.client;
+    let id = client.granted("r", json!({"load": 0, "ttl_ms": 1})).await.id();
+    becomes(client, &id, "expired").await;
+    client.post(&release_path(&id), json!({"used": 1000})).await.problem(410, "lease-expired");
+    assert_eq!(used(client, "tpm").await, 1000);
+}
+
+#[tokio::test]
+async fn a_misspelled_dimension_keeps_its_charge_and_is_reported_everywhere() {
+    let node = node_with(dimensions()).await;
+    let client = &node.client;
+    let warns = |body: &Value| {
+        let warning = body["warnings"][0].as_str().unwrap_or_default();
+        assert!(warning.contains("inptu") && warning.contains("input, output"), "{body}");
+    };
+    let typo = json!({"inptu": 5});
+
+    warns(&client.granted("r", json!({"load": typo})).await.body);
+    let items = json!({"items": [{"resource": "r", "load": typo}, {"resource": "r", "load": {"input": 70}}]});
+    let items = &client.post("/v1/acquire:batch", items).await.body["items"];
+    warns(&items[0]);
+    assert!(items[1].get("warnings").is_none());
+
+    let id = items[1]["id"].as_str().unwrap();
+    warns(&client.extend(id, json!({"used": typo})).await.body);
+    warns(&client.post(&release_path(id), json!({"used": typo})).await.body);
+    assert_eq!(used(client, "itpm").await, 70);
+    let counted = async || (client.stats("r").await["recent"]["usage_warnings"] == 4).then_some(());
+    eventually("the warnings are counted", counted).await;
+}
+
+#[tokio::test]
+async fn a_request_limit_without_a_cost_gets_a_warning() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let limit = &rate(400, 60_000)["tpm"];
+    let created = client.create("r", json!({"rpm": limit, "tpm": limit})).await;
+    let warnings = created.body["warnings"].as_array().unwrap();
+    assert!(matches!(&warnings[..], [one] if one.as_str().unwrap().contains("\"rpm\"")));
+    client
+        .acquire("r", json!({"load": 401}))
+        .await
+        .problem(422, "load-exceeds-capacity")
+        .says(&["cost"]);
+
+    for (patch, has_warning) in [
+        (json!({"rpm": {"quota": 500}}), false),
+        (json!({"rpm": {"cost": "load"}}), false),
+        (json!({"requests_per_day": limit}), true),
+        (json!({"requests": concurrency(1)["slots"]}), false),
+    ] {
+        let patched = client.patch("/v1/resources/r", json!({"limits": patch})).await;
+        assert_eq!(patched.is(200).body.get("warnings").is_some(), has_warning, "{patch}");
+    }
+}
+
+#[tokio::test]
+async fn new_settings_are_stored_and_hidden_inside_a_limit_at_their_default() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let tpm = json!({
+        "kind": "rate", "algorithm": "token_bucket", "quota": 1000, "window_ms": HOUR_MS,
+        "burst": 100, "overdraft": true,
+    });
+    let body = json!({"limits": {"tpm": tpm}, "feedback": {"headroom_percent": 4}});
+    let created = client.put("/v1/resources/r", body).await;
+    assert_eq!(
+        created.is(201).body["feedback"],
+        json!({"max_pause_ms": 60_000, "headroom_percent": 4})
+    );
+    assert_eq!(created.body["limits"]["tpm"]["overdraft"], true);
+    client.granted("r", json!({"load": 900})).await;
+
+    let patch = json!({"limits": {"tpm": {"overdraft": null}}, "feedback": {"max_pause_ms": 0}});
+    let patched = client.patch("/v1/resources/r", patch).await;
+    assert_eq!(patched.is(200).body["feedback"], json!({"max_pause_ms": 0, "headroom_percent": 4}));
+    assert!(patched.body["limits"]["tpm"].get("overdraft").is_none());
+    let too_much = json!({"feedback": {"headroom_percent": 51}});
+    client.patch("/v1/resources/r", too_much).await.problem(400, "bad-request").says(&["0 to 50"]);
+}
+
+/// Reads an event stream up to the first event of this kind.
+async fn read_until(stream: &mut reqwest::Response, kind: &str) -> String {
+    let mut text = String::new();
+    while !text.contains(&format!("event: {kind}\n")) {
+        let chunk = tokio::time::timeout(Duration::from_secs(10), stream.chunk()).await;
+        text += &String::from_utf8_lossy(&chunk.expect(kind).unwrap().unwrap());
+    }
+    text
+}
+
+#[tokio::test]
+async fn a_providers_429_shows_in_stats_series_metrics_and_events() {
+    let node = node_with(rate(1000, HOUR_MS)).await;
+    let client = &node.client;
+    let events = || bare_client().get(format!("{}/v1/events", node.url()));
+    let mut current = events().header("user-agent", "test").send().await.unwrap();
+    let mut released_client = events().send().await.unwrap();
+
+    let first = client.granted("r", json!({"load": 100})).await.id();
+    let second = client.granted("r", json!({"load": 20})).await.id();
+    let items = json!([{"id": first, "used": 30, "outcome": "throttled", "retry_after_ms": 50_000}, {"id": second}]);
+    let released = client.post("/v1/release:batch", json!({"items": items})).await;
+    assert_eq!(released.body["items"][0]["refunded"], json!({"tpm": 70}));
+
+    let expected = json!({
+        "timed_out": 0, "throttled": 1, "usage_warnings": 0, "load_reserved": 120, "load_used": 50,
+    });
+    let counted =
+        async || Some(client.stats("r").await).filter(|stats| stats["recent"] == expected);
+    assert_eq!(eventually("it is counted", counted).await["paused"]["cause"], "throttled");
+
+    let sum = |row: &Value| row.as_array().into_iter().flatten().filter_map(Value::as_u64).sum();
+    let series = eventually("it is in the series", async || {
+        let series = client.get("/v1/stats?range=1m").await.body;
+        let columns = ["throttled", "load_reserved", "load_used"];
+        let sums = |of: &Value| -> [u64; 3] { columns.map(|column| sum(&of[column])) };
+        let is_complete =
+            [&series["resources"]["r"], &series["total"]].map(sums) == [[1, 120, 50]; 2];
+        is_complete.then_some(series)
+    });
+    assert_eq!(series.await["resources"]["r"]["paused"]["cause"], "throttled");
+
+    let metrics = client.get("/metrics").await.text;
+    for (name, value) in [("throttled_total", 1.0), ("load_used_total", 50.0), ("paused", 1.0)] {
+        let total: f64 =
+            samples(&metrics, &format!("ratequeue_{name}")).iter().map(|(_, n)| n).sum();
+        assert_eq!(total, value, "{name}");
+    }
+
+    client.post(RESUME, json!({})).await.is(200);
+    client.delete("/v1/resources/r").await.is(204);
+    let current = read_until(&mut current, "deleted").await;
+    let old = read_until(&mut released_client, "deleted").await;
+    assert!(current.contains("\"used\":30") && current.contains("\"cause\":\"throttled\""));
+    for kind in ["event: throttled", "event: paused", "event: resumed"] {
+        assert!(current.contains(kind) && !old.contains(kind), "{kind}\n{current}\n{old}");
+    }
+}
