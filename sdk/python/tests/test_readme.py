@@ -1,4 +1,4 @@
-"""The calls of the README run as they stand there, one after the other."""
+"""Runs the README's examples in order, with the real OpenAI SDK against the mock provider."""
 
 from __future__ import annotations
 
@@ -6,11 +6,10 @@ import ast
 import asyncio
 import inspect
 import re
-from collections.abc import Generator
 from pathlib import Path
-from types import CodeType, SimpleNamespace
 from typing import Any
 
+import provider
 import pytest
 
 import ratequeue
@@ -19,39 +18,21 @@ from ratequeue.testing import Node
 README = (Path(__file__).parents[1] / "README.md").read_text()
 
 
-class Response:
-    """Answer of the stub of OpenAI's client, which may be awaited or not."""
+def test_the_examples_run(own_node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    names: dict[str, Any] = {}
+    with provider.running() as account:
+        monkeypatch.setenv("RATEQUEUE_URL", own_node.url)
+        monkeypatch.setenv("OPENAI_BASE_URL", f"{account.url}/v1")
+        monkeypatch.setenv("OPENAI_API_KEY", "test")
+        monkeypatch.setenv("NO_PROXY", "127.0.0.1")
+        for block in re.findall(r"^```python\n(.*?)^```", README, re.DOTALL | re.MULTILINE):
+            result = eval(compile(block, "README.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
+            if inspect.iscoroutine(result):
+                asyncio.run(result)
+        names["summarise"]("x" * 300)
+        for name in ("openai_client", "plain"):
+            names[name].close()
+        assert account.counts()["requests"] == 5
 
-    usage = SimpleNamespace(prompt_tokens=900, completion_tokens=600, total_tokens=1500)
-
-    def __await__(self) -> Generator[None, None, Response]:
-        yield from ()
-        return self
-
-
-def run(code: CodeType, names: dict[str, Any]) -> None:
-    if code.co_flags & inspect.CO_COROUTINE:
-        asyncio.run(eval(code, names))
-    else:
-        exec(code, names)
-
-
-def test_the_five_calls(own_node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("RATEQUEUE_URL", own_node.url)
-    completions = SimpleNamespace(create=lambda model, messages: Response())
-    names: dict[str, Any] = {
-        "openai_client": SimpleNamespace(chat=SimpleNamespace(completions=completions)),
-        "messages": [],
-        "RATEQUEUE_API_KEY": "secret",
-    }
-    used = []
-    for block in re.findall(r"^```python\n(.*?)^```", README, re.DOTALL | re.MULTILINE):
-        run(compile(block, "README.md", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names)
-        if "summarise" in names:
-            names["summarise"]("x" * 300)
-        with ratequeue.Client() as client:
-            stats = client.stats("openai-eu")
-        used.append(stats["limits"]["tpm"]["used"])
-    # Reported; not reported; without waiting; with a load that follows from the text.
-    assert used == [0, 1500, 3500, 3501, 4101]
-    assert stats["held"] == 0
+    with ratequeue.Client() as client:
+        assert client.stats("openai/gpt-4o")["held"] == 0
