@@ -82,8 +82,8 @@ export class Worker {
     }
   }
 
-  async release(id: string): Promise<void> {
-    await send(`${this.url}/v1/leases/${encodeURIComponent(id)}/release`, "POST", {});
+  async release(id: string, report: Record<string, unknown> = {}): Promise<void> {
+    await send(`${this.url}/v1/leases/${encodeURIComponent(id)}/release`, "POST", report);
   }
 }
 

@@ -46,7 +46,7 @@ test("a leader dies, and the page goes on by itself; its own node dies and comes
     await expect(page.getByRole("button", { name: "eu" })).not.toContainText(`led by node ${leader}`);
 
     await page.getByRole("link", { name: "Cluster" }).click();
-    await expect(page.locator(`[data-node="${leader}"]`)).toContainText("Does not answer");
+    await expect(page.locator(`[data-node="${leader}"]`)).toContainText("Unreachable");
     await expect(page.getByText("1 of 3 need attention")).toBeVisible();
     await page.getByRole("link", { name: "Overview", exact: true }).click();
 

@@ -80,7 +80,7 @@ function startCallers(url: string): ChildProcess {
   return callers;
 }
 
-/** Grants, refusals and expiries a second, as the node has counted them. Places in the queue come on top. */
+/** Grants, rejections and expiries a second, as the node has counted them. Places in the queue come on top. */
 async function eventsPerSecond(node: Node): Promise<number> {
   const stats = (await (await fetch(`${node.url}/v1/stats?range=1m&limit=1`)).json()) as StatsRange;
   const { granted, rejected, expired } = stats.total;

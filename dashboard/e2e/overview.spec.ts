@@ -5,15 +5,17 @@ test("an empty node says what to do next, and the form does it", async ({ page, 
   await page.goto(home);
   await expect(page.getByText("No resources yet")).toBeVisible();
   await page.getByRole("link", { name: "Create a resource" }).click();
-  await page.getByText("Concurrent calls").click();
+  await page.getByText("Concurrency").click();
   await page.getByLabel("Name").fill("pdf/render[a]");
-  await page.getByLabel("Calls at once").fill("3");
+  await page.getByLabel("Slots").fill("3");
   await page.getByRole("button", { name: "Create", exact: true }).click();
-  await expect(page.locator(".done")).toContainText("pdf/render[a] is there since log index");
+  await expect(page.locator(".done")).toContainText("pdf/render[a] was created at log index");
 
   await page.getByRole("link", { name: "pdf/render[a]" }).click();
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("pdf/render[a]");
-  await expect(page.getByTestId("blocks")).toHaveText("Nothing blocks: the next acquire is granted at once.");
+  await expect(page.getByTestId("blocks")).toHaveText(
+    "No limit is full: the next request is granted immediately.",
+  );
 });
 
 test("a queue grows while workers wait, and shrinks when a quota is raised in the page", async ({
@@ -43,7 +45,9 @@ test("a queue grows while workers wait, and shrinks when a quota is raised in th
   );
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toHaveText(/Version 2 took effect at log index \d/);
-  await expect(page.getByTestId("blocks")).toHaveText("Nothing blocks: the next acquire is granted at once.");
+  await expect(page.getByTestId("blocks")).toHaveText(
+    "No limit is full: the next request is granted immediately.",
+  );
 
   await page.getByRole("link", { name: "Overview" }).first().click();
   await expect(depth).toHaveText("0");

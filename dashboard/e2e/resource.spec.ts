@@ -7,7 +7,7 @@ test("what blocks: a rate that is full", async ({ page, worker, home }) => {
   await worker.acquire("llm", { load: 2_000 });
   await page.goto(resourceUrl(home, "llm"));
   await expect(page.getByTestId("blocks")).toHaveText(
-    /^tpm is full: 89,4\d\d of 90,000 used, 2,000 needed by the head, fits in (1 min|\d+ s)\.$/,
+    /^tpm is full: 89,4\d\d of 90,000 used, 2,000 needed next, fits in (1 min|\d+ s)\.$/,
   );
   await expect(page.locator('[data-limit="rpm"]')).toContainText("1 of 500 used");
 });
@@ -20,10 +20,10 @@ test("what blocks: concurrency that is full, and the next release", async ({ pag
   await page.goto(resourceUrl(home, "render"));
   await live(page);
   const blocks = page.getByTestId("blocks");
-  await expect(blocks).toHaveText("slots is full: 2 of 2 held; the next release lets the head through.");
+  await expect(blocks).toHaveText("slots is full: 2 of 2 held; the next release grants the first request.");
 
   await worker.release(first.id);
-  await expect(blocks).toHaveText("slots is full, and nobody waits: the next acquire will wait.");
+  await expect(blocks).toHaveText("slots is full: the next request will wait.");
   const decisions = page.getByRole("region", { name: "Recent decisions", exact: true });
   await expect(decisions).toContainText("released");
   await expect(decisions).toContainText("granted");
@@ -40,7 +40,7 @@ test("why each lease waits: the head, those behind it, and a higher priority", a
   const mine = await worker.acquire("q", { priority: 5, metadata: { job: "Invoice-7" } });
   await page.goto(resourceUrl(home, "q"));
   const why = page.getByRole("region", { name: "Waiting leases" }).locator(".why");
-  await expect(why).toHaveText(["first: waits for slots", "behind the head"]);
+  await expect(why).toHaveText(["first: waits for slots", "next after the first"]);
 
   await worker.acquire("q", { priority: 0 });
   await expect(why).toHaveText([
@@ -77,7 +77,7 @@ test("cancel a waiting lease and revoke a held one, both after a question", asyn
   await expect(waiting).toHaveCount(1);
 
   await page.getByRole("region", { name: "Held leases" }).getByRole("button").click();
-  await expect(page.getByRole("dialog")).toContainText("may go on");
+  await expect(page.getByRole("dialog")).toContainText("may continue");
   await page.getByRole("dialog").getByRole("button", { name: "Revoke the lease" }).click();
   await expect(page.getByText("The queue is empty")).toBeVisible();
   await expect(page.locator('.figures [data-figure="held"]')).toHaveText("1");
@@ -90,7 +90,7 @@ test("a change that meets another is refused, and can be made again", async ({ p
   await page.getByLabel("At once").fill("7");
   await worker.put("q", slots(3));
   await page.getByRole("button", { name: "Apply" }).click();
-  await expect(page.getByRole("dialog").getByRole("alert")).toContainText("Somebody else has changed it");
+  await expect(page.getByRole("dialog").getByRole("alert")).toContainText("changed in the meantime");
   await expect(page.locator(".preview")).toContainText("3 at once → 7 at once");
   await page.getByRole("button", { name: "Apply" }).click();
   await expect(page.locator(".done")).toContainText("Version 3 took effect");
@@ -102,7 +102,7 @@ test("history: charts say their newest figures as text", async ({ page, worker, 
   await page.goto(resourceUrl(home, "q"));
   const queue = page.getByRole("group", { name: "Queue" });
   await expect(queue.locator(".legend")).toHaveText(/waiting 3.*held 2/);
-  await expect(page.getByRole("group", { name: "Fill of limits" }).locator(".legend")).toContainText(
+  await expect(page.getByRole("group", { name: "Utilization" }).locator(".legend")).toContainText(
     "slots 100%",
   );
   await page.getByText("1 h", { exact: true }).click();
@@ -111,6 +111,6 @@ test("history: charts say their newest figures as text", async ({ page, worker, 
 
 test("what does not exist says what to do", async ({ page, home }) => {
   await page.goto(resourceUrl(home, "no/such"));
-  await expect(page.getByText("There is no such resource")).toBeVisible();
+  await expect(page.getByText("Resource not found")).toBeVisible();
   await expect(page.getByRole("link", { name: "Create one" })).toBeVisible();
 });

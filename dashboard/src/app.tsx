@@ -25,7 +25,7 @@ const THEMES: Record<Theme, string> = { system: "Auto", light: "Light", dark: "D
 function ThemeSwitch() {
   return (
     <label class="theme">
-      <span class="sr">Colours</span>
+      <span class="sr">Theme</span>
       <span class="half" aria-hidden="true" />
       <select value={theme.value} onChange={(event) => chooseTheme(event.currentTarget.value as Theme)}>
         {Object.entries(THEMES).map(([value, label]) => (
@@ -84,7 +84,7 @@ function View({ of }: { of: Route }) {
       return <CreatePage />;
     case "unknown":
       return (
-        <Empty title="There is no such page">
+        <Empty title="Page not found">
           <p>
             Go to the <a href="#/">overview</a>.
           </p>

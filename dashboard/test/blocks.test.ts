@@ -49,28 +49,28 @@ const said = (of: ResourceStats) => blocking(of, LIMITS).map(plain);
 describe("what blocks", () => {
   test("a rate that is full", () => {
     expect(said(stats({}, { tpm: 90_000 }))).toEqual([
-      "`tpm` is full: 90,000 of 90,000 used, 2,000 needed by the head, fits in 4.1 s",
+      "`tpm` is full: 90,000 of 90,000 used, 2,000 needed next, fits in 4.1 s",
     ]);
   });
 
   test("a rate that has some room, but too little", () => {
     expect(said(stats({}, { tpm: 89_400 }))).toEqual([
-      "`tpm` is full: 89,400 of 90,000 used, 2,000 needed by the head, fits in 4.1 s",
+      "`tpm` is full: 89,400 of 90,000 used, 2,000 needed next, fits in 4.1 s",
     ]);
   });
 
   test("concurrency that is full", () => {
     const head = { violated: ["slots"], fits_in_ms: null, fits_at_release: true };
     expect(said(stats(head, { slots: 20 }))).toEqual([
-      "`slots` is full: 20 of 20 held; the next release lets the head through",
+      "`slots` is full: 20 of 20 held; the next release grants the first request",
     ]);
   });
 
   test("a rate and concurrency at once", () => {
     const head = { violated: ["rpm", "slots"], fits_in_ms: null, fits_at_release: true };
     expect(said(stats(head, { rpm: 500, slots: 20 }))).toEqual([
-      "`rpm` is full: 500 of 500 used, 1 needed by the head",
-      "`slots` is full: 20 of 20 held; it fits once enough is released and the rates have room",
+      "`rpm` is full: 500 of 500 used, 1 needed next",
+      "`slots` is full: 20 of 20 held; it fits once enough is released and the rate limits allow it",
     ]);
   });
 
@@ -98,9 +98,7 @@ describe("what blocks", () => {
   });
 
   test("nothing, for a moment", () => {
-    expect(said(stats({ violated: [] }))).toEqual([
-      "Nothing is in the way of the head: it is about to be granted",
-    ]);
+    expect(said(stats({ violated: [] }))).toEqual(["The first request is about to be granted"]);
   });
 
   test("the capacity of a token bucket is its burst", () => {
@@ -111,9 +109,11 @@ describe("what blocks", () => {
   });
 
   test("nobody waits", () => {
-    expect(plain(idle(stats(null), LIMITS))).toBe("Nothing blocks: the next acquire is granted at once");
+    expect(plain(idle(stats(null), LIMITS))).toBe(
+      "No limit is full: the next request is granted immediately",
+    );
     expect(plain(idle(stats(null, { slots: 20 }), LIMITS))).toBe(
-      "`slots` is full, and nobody waits: the next acquire will wait",
+      "`slots` is full: the next request will wait",
     );
   });
 });
@@ -132,9 +132,9 @@ describe("why a lease waits", () => {
     expect(plain(whyWaiting(queue[0] as Lease, queue, HEAD))).toBe("first: waits for `tpm`");
   });
 
-  test("behind the head, and behind earlier ones", () => {
+  test("next after the first, and behind earlier ones", () => {
     const queue = [lease(1), lease(2), lease(3)];
-    expect(plain(whyWaiting(queue[1] as Lease, queue, HEAD))).toBe("behind the head");
+    expect(plain(whyWaiting(queue[1] as Lease, queue, HEAD))).toBe("next after the first");
     expect(plain(whyWaiting(queue[2] as Lease, queue, HEAD))).toBe("behind 2 earlier");
   });
 

@@ -37,5 +37,5 @@ test("who is behind is known from itself, or from its leader", () => {
   const told = toldBy(VIEW, items);
   expect([1, 2, 3, 4].map((node) => lagOf(told, "eu", node))).toEqual([0, 300, 700, null]);
   expect(verdict(items[1] as NodeItem, told).words).toEqual(["300 entries behind in eu"]);
-  expect(verdict(items[2] as NodeItem, told).words).toEqual(["does not answer"]);
+  expect(verdict(items[2] as NodeItem, told).words).toEqual(["unreachable"]);
 });

@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
+import { cases } from "../../sdk/conformance/presets.json";
 import type { Resource, ResourceStats } from "../src/api/types.ts";
 import { draftOf, type LimitDraft, preview } from "../src/words/limits.ts";
-import { make, nameError, SHAPES } from "../src/words/shapes.ts";
+import { EMPTY_DRAFT, make, nameError, SHAPES } from "../src/words/shapes.ts";
 import { curlPut, python, shellWord } from "../src/words/snippets.ts";
 
 const RESOURCE: Resource = {
@@ -51,7 +52,7 @@ test("a preview says what would be free and whether the head would fit", () => {
     "90,000 a minute, bursts of 90,000 → 120,000 a minute, bursts of 120,000",
   );
   expect(change.lines[0]).toContain(
-    "89,400 are used, so 30,600 would be free; the head needs 2,000 and would fit.",
+    "89,400 are used, so 30,600 would be free; the first request needs 2,000 and would fit.",
   );
 });
 
@@ -62,7 +63,7 @@ test("a preview warns of a limit below what is used", () => {
 
 test("nothing changed is no change, and nonsense is told", () => {
   expect(preview(RESOURCE, drafts({}), STATS).lines).toEqual([]);
-  for (const quota of ["", "0", "-1", "1.5", "9007199254740993", "many"]) {
+  for (const quota of ["", "0", "-1", "1.5", "1,5", "0,5", "1 5", "9007199254740993", "many"]) {
     expect(preview(RESOURCE, drafts({ slots: { quota } }), STATS).errors.slots).toBe(
       "The quota is a whole number from 1.",
     );
@@ -83,8 +84,18 @@ test("the form makes what the server takes", () => {
   expect(nameError("..")).not.toBe("");
 });
 
+test("the form's presets match the shared cases", () => {
+  for (const { preset, quotas, resource } of cases.filter((each) => each.resource)) {
+    const shape = SHAPES.find((each) => each.id === preset);
+    if (!shape) throw new Error(`no preset ${preset}`);
+    const given = quotas as unknown as Record<string, number>;
+    const values = Object.fromEntries(shape.fields.map(({ key }) => [key, String(given[key] ?? "")]));
+    expect(make(shape, { ...EMPTY_DRAFT, name: "a", values })).toEqual({ body: resource, errors: {} });
+  }
+});
+
 test("lines to copy are safe to paste", () => {
   expect(shellWord("it's")).toBe("'it'\\''s'");
   expect(curlPut("http://n:1", "a/b", { limits: {} })).toContain("http://n:1/v1/resources/a%2Fb");
-  expect(python("http://n:1", 'a"b', { input: 1 }, 30)).toContain('"a\\"b", load={"input": 1}, timeout=30');
+  expect(python("http://n:1", 'a"b', { input: 1 })).toContain('"a\\"b", load={"input": 1},');
 });

@@ -59,7 +59,7 @@ export class ApiError extends Error {
 /** What to tell people about a failure. */
 export function failureWords(error: unknown): string {
   if (error instanceof ApiError) return error.message;
-  if (error instanceof TypeError) return "The node does not answer.";
+  if (error instanceof TypeError) return "The node is unreachable.";
   return error instanceof Error ? error.message : String(error);
 }
 
@@ -74,7 +74,7 @@ async function problemOf(response: Response): Promise<Problem> {
   try {
     return { ...fallback, ...((await response.json()) as Partial<Problem>), status: response.status };
   } catch {
-    return { ...fallback, detail: `The node answered ${response.status}.` };
+    return { ...fallback, detail: `The node returned ${response.status}.` };
   }
 }
 

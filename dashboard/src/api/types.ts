@@ -1,4 +1,4 @@
-// What the server says, as far as the dashboard reads it. docs/openapi.json has all of it.
+// The response types that the dashboard reads. docs/openapi.json has all of it.
 
 export type Load = number | Record<string, number>;
 
@@ -9,6 +9,14 @@ export interface Limit {
   algorithm?: "sliding_window" | "token_bucket" | null;
   burst?: number | null;
   cost?: string | null;
+  overdraft?: boolean;
+}
+
+export interface Pause {
+  /** Absent for a pause without an end. */
+  remaining_ms?: number;
+  reason?: string;
+  cause: string;
 }
 
 export interface Resource {
@@ -19,6 +27,7 @@ export interface Resource {
   lease: { default_ttl_ms: number; max_ttl_ms: number };
   version: number;
   effective_index: number;
+  paused?: Pause | null;
 }
 
 export interface LimitStats {
@@ -47,6 +56,11 @@ export interface ResourceStats {
   held: number;
   limits: Record<string, LimitStats>;
   head?: Head | null;
+  paused?: Pause | null;
+  /** Disconnected waiters, which `queue_depth` does not count. */
+  skipped?: number;
+  /** Totals of the last 10 s. */
+  recent?: { timed_out: number; throttled: number; usage_warnings: number };
 }
 
 export interface Lease {
@@ -85,6 +99,11 @@ export interface Series {
   wait_p50_ms: Column;
   wait_p99_ms: Column;
   utilization?: Record<string, Column>;
+  timed_out?: Column;
+  throttled?: Column;
+  load_reserved?: Column;
+  load_used?: Column;
+  paused?: Pause | null;
 }
 
 export interface StatsRange {
@@ -108,6 +127,10 @@ export type EventKind =
   | "rejected"
   | "limit_changed"
   | "deleted"
+  | "paused"
+  | "resumed"
+  | "throttled"
+  | "usage_warning"
   | "leader_changed";
 
 export interface LogEvent {
@@ -125,6 +148,8 @@ export interface LogEvent {
   fencing_token?: number;
   waited_ms?: number;
   reason?: string;
+  used?: number;
+  paused?: Pause;
   version?: number;
   leader?: number | null;
   term?: number;

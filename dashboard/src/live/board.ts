@@ -1,8 +1,9 @@
 // What the overview knows: one row a resource. Rows are plain objects that are changed in place; views look at them
 // when the ticker says so, so that a thousand events a second cost a thousand assignments and four paints.
 
-import type { Head, LogEvent, Resource, Series, StatsRange } from "../api/types.ts";
+import type { Head, LogEvent, Pause, Resource, Series, StatsRange } from "../api/types.ts";
 import { clock } from "./clock.ts";
+import { RecentCount } from "./recent.ts";
 import { Ring } from "./ring.ts";
 
 export class Row {
@@ -14,6 +15,9 @@ export class Row {
   /** When the depth was so, by the node's clock. */
   atMs = 0;
   rejectedAtMs = 0;
+  paused: Pause | null = null;
+  /** Set once the server has a series for the resource. */
+  failures: { timeouts: RecentCount; throttled: RecentCount } | null = null;
   #ring: Ring | null = null;
   readonly lower: string;
 
@@ -56,13 +60,11 @@ export class Board {
   shape = 0;
 
   upsert(spec: Resource): Row {
-    const known = this.rows.get(spec.name);
-    if (known) {
-      known.spec = spec;
-      known.placement = spec.placement;
-      return known;
-    }
-    return this.#add(new Row(spec.name, spec.placement, spec));
+    const row = this.rows.get(spec.name) ?? this.#add(new Row(spec.name, spec.placement, spec));
+    row.spec = spec;
+    row.placement = spec.placement;
+    row.paused = spec.paused ?? null;
+    return row;
   }
 
   #add(row: Row): Row {
@@ -113,6 +115,7 @@ export class Board {
     row.depth = event.queue_depth ?? row.depth;
     row.held = event.held ?? row.held;
     row.atMs = event.at_ms;
+    if (event.kind === "paused" || event.kind === "resumed") row.paused = event.paused ?? null;
     if (event.kind === "rejected" || event.kind === "timed_out") row.rejectedAtMs = event.at_ms;
     row.ring.record(Math.floor(event.at_ms / 1_000), row.depth ?? 0, event.kind === "granted" ? 1 : 0);
     return !known || event.kind === "limit_changed" ? name : null;
@@ -161,6 +164,10 @@ function takeSeries(row: Row, series: Series, endMs: number, endSecond: number, 
     row.depth = depth ?? row.depth;
     row.held = lastKnown(series.held) ?? row.held;
   }
+  row.paused = series.paused ?? null;
+  row.failures ??= { timeouts: new RecentCount(), throttled: new RecentCount() };
+  row.failures.timeouts.fill(endSecond, series.timed_out);
+  row.failures.throttled.fill(endSecond, series.throttled);
   if (first) row.ring.fill(endSecond, series.queue_depth, series.granted);
   if (series.utilization) row.utilization = fullestOf(series.utilization) ?? row.utilization;
 }

@@ -35,6 +35,9 @@ const COLUMNS = [
   "expired",
   "wait_p50_ms",
   "wait_p99_ms",
+  "throttled",
+  "load_reserved",
+  "load_used",
 ] as const;
 
 /** `old` with the buckets of `fresh` after it, as long as before. Null when they do not join. */
@@ -43,7 +46,8 @@ export function join(old: History, fresh: History, length: number): History | nu
   if (old.stepMs !== fresh.stepMs || fresh.endMs - count * fresh.stepMs !== old.endMs) return null;
 
   const series = { ...fresh.series };
-  for (const name of COLUMNS) series[name] = joinColumn(old.series[name], fresh.series[name], length);
+  for (const name of COLUMNS)
+    series[name] = joinColumn(old.series[name] ?? [], fresh.series[name] ?? [], length);
   series.utilization = {};
   for (const [name, column] of Object.entries(fresh.series.utilization ?? {})) {
     // A limit that has come since has no past.

@@ -37,7 +37,12 @@ interface Scored {
 function heat(row: Row, rate: number): number {
   const waiting = row.depth ?? 0;
   const full = Math.min(1, row.utilization?.ratio ?? 0);
-  return (waiting > 0 ? 10 + Math.log2(1 + waiting) * 10 : 0) + full * 5 + Math.log2(1 + rate);
+  return (
+    (row.paused ? 10 : 0) +
+    (waiting > 0 ? 10 + Math.log2(1 + waiting) * 10 : 0) +
+    full * 5 +
+    Math.log2(1 + rate)
+  );
 }
 
 function score(row: Row, sort: Sort, second: number): number {

@@ -129,7 +129,8 @@ export class ResourceModel {
   async #round(): Promise<void> {
     if (this.#stop.signal.aborted) return;
     if (!document.hidden) await this.read();
-    const waits = (this.snapshot.value?.stats.queue_depth ?? 0) > 0;
+    const stats = this.snapshot.value?.stats;
+    const waits = stats?.queue_depth || stats?.paused || stats?.recent?.throttled;
     const next = this.#stale ? this.#untilNext() : waits ? WHILE_WAITING_MS : WHILE_IDLE_MS;
     if (!this.#stop.signal.aborted) this.#schedule(next);
   }
@@ -198,6 +199,20 @@ export class ResourceModel {
     this.resource.value = answer.body;
     this.#now();
     return { index: answer.logIndex ?? String(answer.body.effective_index), version: answer.body.version };
+  }
+
+  pause(forMs: number | undefined, reason: string | undefined): Promise<void> {
+    return this.#post("/pause", { for_ms: forMs, reason });
+  }
+
+  resume(): Promise<void> {
+    return this.#post("/resume", {});
+  }
+
+  async #post(action: string, body: unknown): Promise<void> {
+    const headers = { "Idempotency-Key": idempotencyKey() };
+    await call(resourcePath(this.name, action), { method: "POST", body, headers });
+    this.#now();
   }
 
   /** Gives up a waiting lease, or takes a held one back. */

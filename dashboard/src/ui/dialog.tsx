@@ -73,7 +73,7 @@ export function Confirm({ title, action, onClose, run, children }: ConfirmProps)
       {error && <Problem text={error} />}
       <div class="actions">
         <button type="button" class="button" onClick={onClose}>
-          Keep it
+          Back
         </button>
         <button type="button" class="button danger" disabled={busy} onClick={go}>
           {action}

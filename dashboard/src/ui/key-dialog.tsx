@@ -19,8 +19,8 @@ export function KeyDialog() {
     <Dialog title="API key" onClose={close}>
       <form onSubmit={submit}>
         <p class="muted">
-          {hasKey() && "The key was not accepted. "}This server takes calls with a key only. The page keeps it
-          until the browser session ends, and sends it nowhere else.
+          {hasKey() && "The key was not accepted. "}This server requires an API key. The page keeps it until
+          the browser session ends, and sends it nowhere else.
         </p>
         <label class="field">
           <span>Key</span>
@@ -54,9 +54,9 @@ export function KeyBanner() {
   };
   return (
     <div class="banner" role="status">
-      This server takes calls with a key only.{" "}
+      This server requires an API key.{" "}
       <button type="button" class="button small" onClick={ask}>
-        Give a key
+        Enter a key
       </button>
     </div>
   );

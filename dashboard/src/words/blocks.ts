@@ -1,7 +1,7 @@
 // Why somebody waits, in words. Everything here is pure.
 
-import type { Head, Lease, Limit, LimitStats, ResourceStats } from "../api/types.ts";
-import { count, countdown } from "./format.ts";
+import type { Head, Lease, Limit, LimitStats, Pause, ResourceStats } from "../api/types.ts";
+import { count, countdown, plural } from "./format.ts";
 
 /** A piece of a sentence; `code` is a name of the user's. */
 export type Piece = string | { code: string };
@@ -31,23 +31,23 @@ export function capacity(stats: LimitStats, limit: Limit | undefined): number {
 
 function rateSentence(name: string, head: Head, stats: LimitStats, most: number): Sentence {
   const need = head.needs[name] ?? 0;
-  const said = `: ${count(stats.used)} of ${count(most)} used, ${count(need)} needed by the head`;
+  const said = `: ${count(stats.used)} of ${count(most)} used, ${count(need)} needed next`;
   return [code(name), " is full", said];
 }
 
 function concurrencySentence(name: string, head: Head, stats: LimitStats, most: number): Sentence {
   const need = head.needs[name] ?? 1;
   const said = `: ${count(stats.used)} of ${count(most)} held`;
-  return [code(name), " is full", said, need > 1 ? `, ${count(need)} needed by the head` : ""];
+  return [code(name), " is full", said, need > 1 ? `, ${count(need)} needed next` : ""];
 }
 
 function when(head: Head, limits: Record<string, Limit>): string {
   const waitsForRelease = head.violated.some((name) => limits[name]?.kind === "concurrency");
   const alone = head.violated.length === 1;
   if (head.fits_at_release || waitsForRelease) {
-    if (!alone) return "; it fits once enough is released and the rates have room";
+    if (!alone) return "; it fits once enough is released and the rate limits allow it";
     const need = head.needs[head.violated[0] ?? ""] ?? 1;
-    return need > 1 ? "; it fits once enough is released" : "; the next release lets the head through";
+    return need > 1 ? "; it fits once enough is released" : "; the next release grants the first request";
   }
   if (head.fits_in_ms == null) return "";
   return head.fits_in_ms === 0 ? ", fits any moment now" : `, fits in ${countdown(head.fits_in_ms)}`;
@@ -66,12 +66,12 @@ export function briefly(head: Head): Sentence {
 export function blocking(stats: ResourceStats, limits: Record<string, Limit>): Sentence[] {
   const { head } = stats;
   if (!head) return [];
-  if (head.violated.length === 0) return [["Nothing is in the way of the head: it is about to be granted"]];
+  if (head.violated.length === 0) return [["The first request is about to be granted"]];
 
   const sentences = head.violated.map((name): Sentence => {
     const limit = limits[name];
     const now = stats.limits[name];
-    if (!now) return [code(name), " has no room for the head"];
+    if (!now) return [code(name), " blocks the first request"];
     const most = capacity(now, limit);
     return limit?.kind === "concurrency"
       ? concurrencySentence(name, head, now, most)
@@ -81,17 +81,33 @@ export function blocking(stats: ResourceStats, limits: Record<string, Limit>): S
   return sentences;
 }
 
-/** What it means that nobody waits. */
+/** A pause with its cause and its end. `passed`: milliseconds since it was read. */
+export function pauseWords(pause: Pause, passed: number): string {
+  const cause = pause.cause === "throttled" ? " after a 429 from the provider" : "";
+  const end =
+    pause.remaining_ms == null ? "until resumed" : `for another ${countdown(pause.remaining_ms - passed)}`;
+  return `Paused${cause} ${end}${pause.reason ? `: ${pause.reason}` : ""}`;
+}
+
+/** Problems that the limits alone do not show. */
+export function alerts({ recent, skipped }: ResourceStats): string[] {
+  const lines = [
+    recent?.throttled && `The provider rejected ${plural(recent.throttled, "request")} in the last 10 s.`,
+    recent?.timed_out && `${plural(recent.timed_out, "request")} timed out in the queue in the last 10 s.`,
+    recent?.usage_warnings &&
+      `${plural(recent.usage_warnings, "request")} in the last 10 s named only dimensions that no limit counts. Check their spelling.`,
+    skipped && `${plural(skipped, "disconnected waiter")} still in the queue.`,
+  ];
+  return lines.filter((line) => typeof line === "string");
+}
+
+/** The state of a resource whose queue is empty. */
 export function idle(stats: ResourceStats, limits: Record<string, Limit>): Sentence {
   const full = Object.entries(stats.limits)
     .filter(([name, now]) => now.used >= capacity(now, limits[name]))
     .map(([name]) => name);
-  if (full.length === 0) return ["Nothing blocks: the next acquire is granted at once"];
-  return [
-    ...names(full),
-    full.length === 1 ? " is full" : " are full",
-    ", and nobody waits: the next acquire will wait",
-  ];
+  if (full.length === 0) return ["No limit is full: the next request is granted immediately"];
+  return [...names(full), full.length === 1 ? " is full" : " are full", ": the next request will wait"];
 }
 
 /**
@@ -122,7 +138,8 @@ export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | und
   }
   const ahead = queue.slice(0, position - 1);
   const higher = ahead.filter((other) => (other.priority ?? 5) < (lease.priority ?? 5)).length;
-  if (higher === 0) return position === 2 ? ["behind the head"] : [`behind ${count(position - 1)} earlier`];
+  if (higher === 0)
+    return position === 2 ? ["next after the first"] : [`behind ${count(position - 1)} earlier`];
 
   // Only when the queue is known up to this lease.
   const earlier = position - 1 - higher;

@@ -38,7 +38,7 @@ export function lagOf(told: Told, group: string, node: number): number | null {
 }
 
 export function verdict(item: NodeItem, told: Told): Verdict {
-  if (!item.reachable || !item.report) return { bad: true, words: ["does not answer"] };
+  if (!item.reachable || !item.report) return { bad: true, words: ["unreachable"] };
   const words: string[] = [];
   if (!item.report.ready) words.push("not ready");
   const room = item.report.disk && ROOM[item.report.disk.room];

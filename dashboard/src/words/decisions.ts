@@ -1,6 +1,7 @@
 // Events in words. Everything here is pure.
 
 import type { EventKind, LogEvent } from "../api/types.ts";
+import { pauseWords } from "./blocks.ts";
 import { count, duration, load } from "./format.ts";
 
 export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
@@ -12,8 +13,11 @@ export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
     case "expired":
     case "lapsed":
     case "deleted":
+    case "throttled":
+    case "usage_warning":
       return "bad";
     case "queued":
+    case "paused":
       return "warm";
     default:
       return "plain";
@@ -27,7 +31,7 @@ export function decisionWords(event: LogEvent): string {
       return [
         ...weighs,
         event.waited_ms ? `after ${duration(event.waited_ms)}` : "at once",
-        `token ${count(event.fencing_token)}`,
+        `fencing token ${count(event.fencing_token)}`,
       ].join(", ");
     case "queued":
       return [...weighs, `priority ${event.priority}`].join(", ");
@@ -37,7 +41,13 @@ export function decisionWords(event: LogEvent): string {
       return `version ${count(event.version)}, at log index ${event.log_index}`;
     case "leader_changed":
       return event.leader == null ? "no leader" : `node ${event.leader} leads, term ${count(event.term)}`;
+    case "paused":
+      return event.paused ? pauseWords(event.paused, 0) : "";
+    case "throttled":
+      return "the provider rejected the request";
+    case "usage_warning":
+      return "no limit counts the reported dimensions";
     default:
-      return weighs.join(", ");
+      return [...weighs, ...(event.used === undefined ? [] : [`used ${count(event.used)}`])].join(", ");
   }
 }

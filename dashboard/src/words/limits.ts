@@ -14,8 +14,8 @@ export function limitWords(limit: Limit): string {
 /** What an acquire costs of a limit, in words. */
 export function costWords(limit: Limit): string {
   const cost = limit.cost ?? (limit.kind === "rate" ? "load" : "one");
-  if (cost === "one") return "each call counts one";
-  return cost === "load" ? "each call counts its load" : `each call counts the ${cost} of its load`;
+  if (cost === "one") return "counts requests";
+  return cost === "load" ? "counts the load" : `counts the ${cost} of the load`;
 }
 
 export interface LimitDraft {
@@ -34,7 +34,9 @@ export function draftOf(limit: Limit): LimitDraft {
 
 /** A whole number from 1 to 2^53, or null. */
 export function amount(text: string): number | null {
-  const plain = text.replace(/[\s,_]/g, "");
+  // A separator counts only between groups of three digits: `1,5` is not 15.
+  const trimmed = text.trim();
+  const plain = /^\d{1,3}([\s,_]\d{3})+$/.test(trimmed) ? trimmed.replace(/\D/g, "") : trimmed;
   // As a BigInt: numbers above 2^53 are rounded before they can be compared.
   if (!/^\d{1,16}$/.test(plain) || BigInt(plain) > 2n ** 53n) return null;
   return Number(plain) || null;
@@ -72,13 +74,13 @@ function effect(name: string, next: Limit, now: LimitStats | undefined, stats: R
   const most = next.algorithm === "token_bucket" ? (next.burst ?? next.quota) : next.quota;
   const free = most - now.used;
   if (free < 0) {
-    const how = next.kind === "concurrency" ? "released" : "worn off";
+    const how = next.kind === "concurrency" ? "released" : "refilled";
     return ` ${count(now.used)} are used: nothing is granted until ${count(-free + 1)} are ${how}.`;
   }
   const need = stats?.head?.needs[name];
   const room = ` ${count(now.used)} are used, so ${free === 0 ? "none" : count(free)} would be free`;
   if (need === undefined) return `${room}.`;
-  return `${room}; the head needs ${count(need)} and ${need <= free ? "would fit" : "would still wait"}.`;
+  return `${room}; the first request needs ${count(need)} and ${need <= free ? "would fit" : "would still wait"}.`;
 }
 
 /** What the drafts change: the patch, what it does in words, and what is wrong with them. */
@@ -102,7 +104,7 @@ export function preview(
     const next: Limit = { ...limit, ...patch };
     change.patch.limits[name] = patch;
     let line = `${name}: ${limitWords(limit)} → ${limitWords(next)}.${effect(name, next, stats?.limits[name], stats)}`;
-    if (patch.window_ms !== undefined) line += " Another window forgives what it no longer counts.";
+    if (patch.window_ms !== undefined) line += " Usage outside the new window no longer counts.";
     change.lines.push(line);
   }
   return change;
@@ -111,6 +113,6 @@ export function preview(
 /** One line for a queue's settings. */
 export function queueWords(resource: Resource): string {
   if (resource.queue.max_wait_ms === 0 || resource.queue.max_waiting === 0)
-    return "Nobody waits: what does not fit is refused.";
-  return `Up to ${plural(resource.queue.max_waiting, "lease")} wait, each for at most ${duration(resource.queue.max_wait_ms)}.`;
+    return "No queue: a request that does not fit is rejected.";
+  return `Up to ${plural(resource.queue.max_waiting, "request")} may wait, each for at most ${duration(resource.queue.max_wait_ms)}.`;
 }

@@ -1,13 +1,15 @@
 // The common shapes of a resource, and what a form makes of them. Everything here is pure.
 
-import type { Limit, Load } from "../api/types.ts";
+import type { Limit } from "../api/types.ts";
 import { amount } from "./limits.ts";
+import { PRESETS, type Preset, presetLimits } from "./presets.ts";
 
 export interface ShapeField {
   key: string;
   label: string;
   value: string;
   hint: string;
+  optional?: boolean;
 }
 
 export interface Shape {
@@ -16,42 +18,51 @@ export interface Shape {
   text: string;
   name: string;
   fields: ShapeField[];
-  load: Load;
+  settings?: Preset["settings"];
   limits: (values: Record<string, number>) => Record<string, Limit>;
 }
 
-const MINUTE = 60_000;
+const QUOTAS: Record<string, { label: string; value: string }> = {
+  rpm: { label: "Requests per minute", value: "500" },
+  tpm: { label: "Tokens per minute", value: "90000" },
+  itpm: { label: "Input tokens per minute", value: "60000" },
+  otpm: { label: "Output tokens per minute", value: "30000" },
+  rpd: { label: "Requests per day", value: "" },
+  tpd: { label: "Tokens per day", value: "" },
+};
+
+const PROVIDERS = Object.entries(PRESETS).map(
+  ([id, preset]): Shape => ({
+    id,
+    title: preset.description,
+    text: `Preset ${id}`,
+    name: `${id}/model`,
+    fields: Object.keys(preset.limits).map((key) => ({
+      key,
+      ...(QUOTAS[key] ?? { label: key, value: "" }),
+      hint: "Empty: no limit.",
+      optional: true,
+    })),
+    settings: preset.settings,
+    limits: (values) => presetLimits(preset, values),
+  }),
+);
 
 export const SHAPES: readonly Shape[] = [
-  {
-    id: "llm",
-    title: "LLM API",
-    text: "Tokens and requests a minute",
-    name: "openai-eu",
-    fields: [
-      { key: "tpm", label: "Tokens a minute", value: "90000", hint: "Each call counts its load." },
-      { key: "rpm", label: "Requests a minute", value: "500", hint: "Each call counts one." },
-    ],
-    load: 2000,
-    limits: (values) => ({
-      tpm: { kind: "rate", quota: values.tpm ?? 1, window_ms: MINUTE },
-      rpm: { kind: "rate", quota: values.rpm ?? 1, window_ms: MINUTE, cost: "one" },
-    }),
-  },
+  ...PROVIDERS,
   {
     id: "concurrent",
-    title: "Concurrent calls",
-    text: "So many at the same time",
+    title: "Concurrency",
+    text: "A fixed number of slots",
     name: "pdf-render",
     fields: [
       {
         key: "slots",
-        label: "Calls at once",
+        label: "Slots",
         value: "20",
         hint: "A slot is free again when its holder releases.",
       },
     ],
-    load: 1,
     limits: (values) => ({ slots: { kind: "concurrency", quota: values.slots ?? 1 } }),
   },
   {
@@ -60,10 +71,9 @@ export const SHAPES: readonly Shape[] = [
     text: "A steady rate, with bursts",
     name: "stripe",
     fields: [
-      { key: "rps", label: "Calls a second", value: "25", hint: "What comes back each second." },
-      { key: "burst", label: "Burst", value: "100", hint: "What a full bucket holds." },
+      { key: "rps", label: "Requests per second", value: "25", hint: "The refill rate." },
+      { key: "burst", label: "Burst", value: "100", hint: "The size of the bucket." },
     ],
-    load: 1,
     limits: (values) => ({
       rps: {
         kind: "rate",
@@ -82,9 +92,9 @@ export const FIRST_SHAPE = SHAPES[0] as Shape;
 export const NAME = /^[A-Za-z0-9._:@/+=~\-[\]]{1,256}$/;
 
 export function nameError(name: string): string {
-  if (name === "") return "A name is needed.";
+  if (name === "") return "Enter a name.";
   if (name.length > 256) return "A name has at most 256 characters.";
-  if (name === "." || name === "..") return "This name would be lost in a path.";
+  if (name === "." || name === "..") return "This name is not valid in a URL.";
   return NAME.test(name) ? "" : "Letters, digits and . _ : @ / + = ~ - [ ] only.";
 }
 
@@ -95,7 +105,7 @@ export interface Draft {
   maxWaitS: string;
 }
 
-export const EMPTY_DRAFT: Draft = { name: "", placement: "", values: {}, maxWaitS: "60" };
+export const EMPTY_DRAFT: Draft = { name: "", placement: "", values: {}, maxWaitS: "600" };
 
 export interface Made {
   body: { placement?: string; limits: Record<string, Limit>; queue?: { max_wait_ms: number } };
@@ -110,15 +120,18 @@ export function make(shape: Shape, draft: Draft): Made {
 
   const values: Record<string, number> = {};
   for (const field of shape.fields) {
-    const value = amount(draft.values[field.key] ?? field.value);
+    const text = draft.values[field.key] ?? field.value;
+    if (field.optional && text.trim() === "") continue;
+    const value = amount(text);
     if (value === null) errors[field.key] = "A whole number from 1.";
     else values[field.key] = value;
   }
 
-  const body: Made["body"] = { limits: shape.limits(values) };
+  const body: Made["body"] = { limits: shape.limits(values), ...shape.settings };
+  if (Object.keys(values).length === 0) errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
   if (draft.placement) body.placement = draft.placement;
   const wait = draft.maxWaitS.trim() === "0" ? 0 : amount(draft.maxWaitS);
   if (wait === null || wait > 31 * 86_400) errors.maxWaitS = "Whole seconds, up to 31 days.";
-  else if (wait !== 60) body.queue = { max_wait_ms: wait * 1_000 };
+  else body.queue = { ...body.queue, max_wait_ms: wait * 1_000 };
   return { body, errors };
 }

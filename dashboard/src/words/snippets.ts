@@ -18,7 +18,15 @@ export function curlPut(origin: string, name: string, body: unknown): string {
 
 export function curlAcquire(origin: string, name: string, load: Load, waitMs: number): string {
   const json = JSON.stringify({ load, wait_ms: waitMs });
-  return `curl ${shellWord(`${origin + pathOf(name)}/acquire`)} \\\n  --json ${shellWord(json)}`;
+  return [
+    "# 202 means still waiting: repeat with the same key. Only 200 is a grant.",
+    "key=$(date +%s)-$$-$RANDOM status=202",
+    'while [ "$status" = 202 ]; do',
+    `  status=$(curl -s -o lease.json -w '%{http_code}' -H "Idempotency-Key: $key" \\`,
+    `    ${shellWord(`${origin + pathOf(name)}/acquire`)} \\`,
+    `    --json ${shellWord(json)})`,
+    "done",
+  ].join("\n");
 }
 
 function pythonLoad(load: Load): string {
@@ -27,15 +35,28 @@ function pythonLoad(load: Load): string {
   return `{${parts.join(", ")}}`;
 }
 
-/** A worker: it waits its turn, calls, and gives back. */
-export function python(origin: string, name: string, load: Load, waitS: number): string {
+/** A worker that waits as long as the resource allows. */
+export function python(origin: string, name: string, load: Load): string {
   return [
     "import ratequeue",
     "",
     "with ratequeue.acquire(",
-    `    ${JSON.stringify(name)}, load=${pythonLoad(load)}, timeout=${waitS},`,
+    `    ${JSON.stringify(name)}, load=${pythonLoad(load)},`,
     `    base_url=${JSON.stringify(origin)},`,
     ") as lease:",
-    "    ...  # your call",
+    "    ...  # your request",
+  ].join("\n");
+}
+
+/** One line around an LLM SDK, which also counts its retries and reports usage and 429s. */
+export function pythonWrap(origin: string, name: string, limits: Record<string, unknown>): string {
+  const [module, client] =
+    "itpm" in limits || "otpm" in limits ? ["anthropic", "Anthropic"] : ["openai", "OpenAI"];
+  return [
+    "import ratequeue",
+    `from ${module} import ${client}`,
+    "",
+    `client = ratequeue.wrap(${client}(), ${JSON.stringify(name)},`,
+    `    client=ratequeue.Client(${JSON.stringify(origin)}))`,
   ].join("\n");
 }

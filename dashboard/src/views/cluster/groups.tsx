@@ -19,7 +19,7 @@ function MemberRow({ name, node, told }: MemberProps) {
       <th scope="row">Node {node}</th>
       <td>
         <span class={`tone ${alone || !group ? "bad" : group.role === "leader" ? "good" : "plain"}`}>
-          {alone ? "leader without a majority" : (group?.role ?? "no answer")}
+          {alone ? "leader without a majority" : (group?.role ?? "unreachable")}
         </span>
       </td>
       <td class="right num" data-label="Term">
@@ -28,7 +28,7 @@ function MemberRow({ name, node, told }: MemberProps) {
       <td class="right num" data-label="Applied">
         {count(group?.applied_index)}
       </td>
-      <td class={`right num ${(lag ?? 0) >= LAG_SEEN ? "warn-text" : ""}`} data-label="Behind">
+      <td class={`right num ${(lag ?? 0) >= LAG_SEEN ? "warn-text" : ""}`} data-label="Lag">
         {count(lag)}
       </td>
       <td class="right num" data-label="Leader changes">
@@ -68,7 +68,7 @@ function Group({ name, view, told }: { name: string; view: ClusterView; told: To
               <th>Role</th>
               <th class="right">Term</th>
               <th class="right">Applied</th>
-              <th class="right">Behind</th>
+              <th class="right">Lag</th>
               <th class="right">Leader changes</th>
               <th class="right">Log</th>
               <th class="right">Checkpoint</th>

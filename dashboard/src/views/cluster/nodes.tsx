@@ -4,7 +4,7 @@ import { toldBy, type Verdict, verdict } from "../../words/cluster.ts";
 import { bytes, duration } from "../../words/format.ts";
 
 function stateWords(verdict: Verdict | null): string {
-  if (verdict === null) return "Known by its address";
+  if (verdict === null) return "Status unknown";
   if (!verdict.bad) return "Healthy";
   const text = verdict.words.join("; ");
   return text.charAt(0).toUpperCase() + text.slice(1);
@@ -36,7 +36,7 @@ function NodeCard({ id, region, http, verdict, item, leads }: CardProps) {
         <dd>{leads.length ? leads.join(", ") : "–"}</dd>
         {item?.error && (
           <>
-            <dt>Why</dt>
+            <dt>Error</dt>
             <dd class="break">{item.error}</dd>
           </>
         )}
@@ -46,7 +46,7 @@ function NodeCard({ id, region, http, verdict, item, leads }: CardProps) {
             <dd>
               {report.version}, feature level up to {report.feature_level_max}
             </dd>
-            <dt>Up for</dt>
+            <dt>Uptime</dt>
             <dd>{duration(report.uptime_ms)}</dd>
             <dt>Disk</dt>
             <dd>

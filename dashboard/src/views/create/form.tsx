@@ -59,8 +59,8 @@ function Placement({ draft, onDraft }: Pick<Props, "draft" | "onDraft">) {
         <option value="global">global</option>
       </select>
       <span class="hint">
-        A region decides by itself. global is one limit over all regions, and slower. It cannot be changed
-        later.
+        A regional resource is decided locally. A global one is shared by all regions, and slower. It cannot
+        be changed later.
       </span>
     </label>
   );
@@ -70,7 +70,7 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
   return (
     <form class="card list" onSubmit={onSubmit} noValidate>
       <fieldset class="shapes">
-        <legend>What is limited</legend>
+        <legend>Type</legend>
         {SHAPES.map((choice) => (
           <label key={choice.id} class={`shape ${choice === shape ? "on" : ""}`}>
             <input type="radio" name="shape" checked={choice === shape} onChange={() => onShape(choice)} />
@@ -83,7 +83,7 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
         label="Name"
         value={draft.name}
         placeholder={shape.name}
-        hint="What workers acquire. Letters, digits and . _ : @ / + = ~ - [ ]"
+        hint="The name that workers acquire. Letters, digits and . _ : @ / + = ~ - [ ]"
         error={errors.name}
         onInput={(name) => onDraft({ ...draft, name })}
       />
@@ -101,9 +101,9 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
         ))}
       </div>
       <Field
-        label="Longest wait in the queue (s)"
+        label="Maximum wait in the queue (s)"
         value={draft.maxWaitS}
-        hint="0: nobody waits, what does not fit is refused."
+        hint="With 0, a request that does not fit is rejected."
         error={errors.maxWaitS}
         numeric
         onInput={(maxWaitS) => onDraft({ ...draft, maxWaitS })}

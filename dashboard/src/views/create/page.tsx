@@ -9,7 +9,8 @@ import { Code, Problem } from "../../ui/parts.tsx";
 import { count } from "../../words/format.ts";
 import { costWords, limitWords } from "../../words/limits.ts";
 import { type Draft, EMPTY_DRAFT, FIRST_SHAPE, make, type Shape } from "../../words/shapes.ts";
-import { curlAcquire, curlPut, python } from "../../words/snippets.ts";
+import { curlPut } from "../../words/snippets.ts";
+import { Snippets } from "../resource/use-it.tsx";
 import { CreateForm } from "./form.tsx";
 
 interface Created {
@@ -52,7 +53,7 @@ export function CreatePage() {
     } catch (failure) {
       const taken = failure instanceof ApiError && failure.status === 412;
       setError(
-        taken ? `${draft.name} exists already: change its limits on its page.` : failureWords(failure),
+        taken ? `${draft.name} already exists: change its limits on its page.` : failureWords(failure),
       );
     } finally {
       setBusy(false);
@@ -60,7 +61,7 @@ export function CreatePage() {
   };
 
   const name = draft.name || created?.name || shape.name;
-  const waitMs = Math.min(30_000, made.body.queue?.max_wait_ms ?? 60_000);
+  const waitMs = made.body.queue?.max_wait_ms ?? 60_000;
   return (
     <>
       <div class="page-head">
@@ -68,8 +69,8 @@ export function CreatePage() {
       </div>
       {created && (
         <p class="done" role="status">
-          <a href={resourceHref(created.name)}>{created.name}</a> is there
-          {created.index && <> since log index {count(Number(created.index))}</>}. Workers can acquire from it
+          <a href={resourceHref(created.name)}>{created.name}</a> was created
+          {created.index && <> at log index {count(Number(created.index))}</>}. Workers can acquire from it
           now.
         </p>
       )}
@@ -84,8 +85,8 @@ export function CreatePage() {
           onDraft={setDraft}
           onSubmit={submit}
         />
-        <section class="card list" aria-label="What it means">
-          <h2>What it means</h2>
+        <section class="card list" aria-label="Summary">
+          <h2>Summary</h2>
           <ul class="meaning">
             {Object.entries(made.body.limits).map(([key, limit]) => (
               <li key={key}>
@@ -94,8 +95,7 @@ export function CreatePage() {
               </li>
             ))}
           </ul>
-          <Code label="Use it from Python" text={python(NODE_URL, name, shape.load, waitMs / 1_000)} />
-          <Code label="Use it with curl" text={curlAcquire(NODE_URL, name, shape.load, waitMs)} />
+          <Snippets name={name} limits={made.body.limits} waitMs={waitMs} />
           <Code label="Create it with curl" text={curlPut(NODE_URL, name, made.body)} />
         </section>
       </div>

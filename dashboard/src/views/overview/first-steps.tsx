@@ -9,8 +9,8 @@ export function FirstSteps() {
   return (
     <Empty title="No resources yet">
       <p>
-        A resource is a thing with limits, such as an API that you call. Workers acquire from it before they
-        call.
+        A resource is a named set of limits, such as those of an API. Workers acquire a lease on it before
+        each request.
       </p>
       <p>
         <a class="button primary" href="#/new">

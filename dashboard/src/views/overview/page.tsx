@@ -65,11 +65,11 @@ export function OverviewPage() {
       {error && <Problem text={error} />}
       {overview.unreachable.value.length > 0 && (
         <p class="note">
-          The resources of {overview.unreachable.value.join(", ")} may be missing: the region does not answer.
+          The resources of {overview.unreachable.value.join(", ")} may be missing: the region is unreachable.
         </p>
       )}
       {empty && <FirstSteps />}
-      {waiting && <p class="note">Reading the resources…</p>}
+      {waiting && <p class="note">Loading…</p>}
       {!empty && !waiting && (
         <>
           <Toolbar filter={filter} sort={sort} onFilter={setFilter} onSort={setSort} />

@@ -32,7 +32,7 @@ function cards(view: ClusterView, items: NodeItem[]): Card[] {
     const nodes = plural(region.nodes.length, "node");
     const lines = [down ? `${down} of ${nodes} down` : nodes, leaderWords(leader), far].filter(Boolean);
     const lost = !region.reachable || leader === null || down > 0;
-    return { name, lines: region.reachable ? lines : ["does not answer", ...lines], bad: lost };
+    return { name, lines: region.reachable ? lines : ["unreachable", ...lines], bad: lost };
   });
   const global = view.groups.global;
   if (!global || regions.length < 2) return regions;

@@ -12,21 +12,23 @@ import { resourceHref } from "../../router.ts";
 import { Empty, Meter, Words } from "../../ui/parts.tsx";
 import { Spark } from "../../ui/spark.tsx";
 import { useMedia, useWindowRange } from "../../ui/virtual.ts";
-import { briefly } from "../../words/blocks.ts";
+import { briefly, pauseWords } from "../../words/blocks.ts";
 import { compact, count, rate } from "../../words/format.ts";
 
 /** As in the style sheet. */
 const ROW = 56;
-const ROW_NARROW = 104;
+const ROW_NARROW = 148;
 /** Rows that change places under the eye can not be read. */
 const REORDER_MS = 2_000;
 
 const STATE_WORDS = {
-  waiting: "Callers wait",
+  paused: "Paused",
+  failing: "Timeouts or provider 429s in the last minute",
+  waiting: "Requests are waiting",
   full: "Full",
   busy: "In use",
   idle: "Idle",
-  unknown: "Not known",
+  unknown: "Unknown",
 };
 
 interface RowProps {
@@ -42,7 +44,12 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
   const now = clock.now();
   const state = stateOf(row, now);
   const granted = state === "unknown" ? null : row.rate(Math.floor(now / 1_000));
-  const reason = state === "waiting" && row.head ? briefly(row.head) : null;
+  const second = Math.floor(now / 1_000);
+  const timeouts = state === "unknown" ? null : (row.failures?.timeouts.total(second) ?? 0);
+  const throttled = state === "unknown" ? null : (row.failures?.throttled.total(second) ?? 0);
+  const blocked = state === "waiting" && row.head ? briefly(row.head) : null;
+  const reason = row.paused ? [pauseWords(row.paused, 0)] : blocked;
+  const status = row.paused ? "paused" : timeouts || throttled ? "failing" : state;
   return (
     <div
       role="row"
@@ -54,9 +61,9 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
       <div role="cell" class="cell-name">
         <span
           role="img"
-          class={`dot state-${state}`}
-          title={STATE_WORDS[state]}
-          aria-label={STATE_WORDS[state]}
+          class={`dot state-${status}`}
+          title={STATE_WORDS[status]}
+          aria-label={STATE_WORDS[status]}
         />
         <a href={resourceHref(row.name)} title={row.name}>
           {row.name}
@@ -88,6 +95,22 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
       </div>
       <div role="cell" class={`cell-figure ${row.held ? "" : "zero"}`} data-name="Held" data-figure="held">
         {compact(row.held)}
+      </div>
+      <div
+        role="cell"
+        class={`cell-figure ${timeouts ? "failing" : "zero"}`}
+        data-name="Timeouts"
+        data-figure="timeouts"
+      >
+        {compact(timeouts)}
+      </div>
+      <div
+        role="cell"
+        class={`cell-figure ${throttled ? "failing" : "zero"}`}
+        data-name="429s"
+        data-figure="throttled"
+      >
+        {compact(throttled)}
       </div>
       <Meter
         role="cell"
@@ -167,6 +190,8 @@ export function Table({ overview, filter, sort, loading }: Props) {
           <span role="columnheader">Waiting</span>
           <span role="columnheader">Granted</span>
           <span role="columnheader">Held</span>
+          <span role="columnheader">Timeouts</span>
+          <span role="columnheader">429s</span>
           <span role="columnheader">Fullest limit</span>
         </div>
       </div>
@@ -181,9 +206,10 @@ export function Table({ overview, filter, sort, loading }: Props) {
         ))}
       </div>
       <p class="note table-foot">
-        {count(rows.length)} of {count(overview.board.rows.size)} shown.
+        {count(rows.length)} of {count(overview.board.rows.size)} shown. Timeouts and the provider's 429s
+        count the last minute.
         {shown.some((row) => row.depth === null) &&
-          " – stands for what is not known: the region does not answer, or follows busier resources."}
+          " A dash means unknown: the region is unreachable, or tracks only busier resources."}
       </p>
     </div>
   );

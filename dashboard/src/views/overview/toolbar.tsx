@@ -11,7 +11,7 @@ const STATES: readonly Choice<State>[] = [
 ];
 
 const SORTS: readonly Choice<Sort>[] = [
-  { value: "hottest", label: "Hottest first" },
+  { value: "hottest", label: "Busiest first" },
   { value: "waiting", label: "Most waiting" },
   { value: "throughput", label: "Most granted" },
   { value: "utilization", label: "Fullest" },

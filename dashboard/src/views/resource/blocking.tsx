@@ -4,7 +4,7 @@ import type { Resource, ResourceStats } from "../../api/types.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Words } from "../../ui/parts.tsx";
-import { behindHead, blocking, idle, turn } from "../../words/blocks.ts";
+import { alerts, behindHead, blocking, idle, pauseWords, turn } from "../../words/blocks.ts";
 import { compact, duration } from "../../words/format.ts";
 
 interface Props {
@@ -13,17 +13,19 @@ interface Props {
 }
 
 function title(stats: ResourceStats): string {
-  if (stats.head) return "What blocks right now";
-  return stats.queue_depth > 0 ? "Callers wait" : "Nobody waits";
+  if (stats.paused) return "Paused";
+  if (stats.head) return "Why requests wait";
+  return stats.queue_depth > 0 ? "Requests are waiting" : "No requests are waiting";
 }
 
 export function Blocking({ model, resource }: Props) {
   tick.value; // What is left of a time runs on between two readings.
   const snapshot = model.snapshot.value;
-  if (!snapshot) return <section class="card blocking" aria-label="What blocks right now" />;
+  if (!snapshot) return <section class="card blocking" aria-label="Why requests wait" />;
 
   const passed = Date.now() - snapshot.readAt;
-  const { head } = snapshot.stats;
+  const { paused } = snapshot.stats;
+  const head = paused ? null : snapshot.stats.head;
   const later = head
     ? { ...head, fits_in_ms: head.fits_in_ms == null ? null : Math.max(0, head.fits_in_ms - passed) }
     : head;
@@ -31,22 +33,29 @@ export function Blocking({ model, resource }: Props) {
   const sentences = blocking(stats, resource.limits);
   const last = snapshot.waiting.next_cursor ? undefined : snapshot.waiting.items.at(-1);
   return (
-    <section class={`card blocking ${head ? "waits" : "clear"}`} aria-label="What blocks right now">
+    <section class={`card blocking ${head || paused ? "waits" : "clear"}`} aria-label="Why requests wait">
       <h2>{title(stats)}</h2>
       <div class="sentences" data-testid="blocks">
+        {paused && <p class="break">{pauseWords(paused, passed)}.</p>}
         {head
           ? sentences.map((sentence, i) => (
               <p key={i}>
                 <Words of={sentence} />.
               </p>
             ))
-          : stats.queue_depth === 0 && (
+          : !paused &&
+            stats.queue_depth === 0 && (
               <p>
                 <Words of={idle(stats, resource.limits)} />.
               </p>
             )}
-        {!head && stats.queue_depth > 0 && <p>Callers wait; this node does not say what for.</p>}
+        {!head && !paused && stats.queue_depth > 0 && <p>This node does not report the cause.</p>}
         {head && <p class="then">{behindHead(stats.queue_depth, last ? turn(last, later, passed) : "")}</p>}
+        {alerts(stats).map((line) => (
+          <p key={line} class="then warn-text">
+            {line}
+          </p>
+        ))}
       </div>
       <dl class="figures">
         <div>
@@ -54,11 +63,11 @@ export function Blocking({ model, resource }: Props) {
           <dd data-figure="depth">{compact(stats.queue_depth)}</dd>
         </div>
         <div>
-          <dt>Their load</dt>
+          <dt>Queued load</dt>
           <dd>{compact(stats.queue_load)}</dd>
         </div>
         <div>
-          <dt>Oldest waits</dt>
+          <dt>Longest wait</dt>
           <dd>{stats.queue_depth > 0 ? duration(stats.oldest_wait_ms + passed) : "–"}</dd>
         </div>
         <div>

@@ -17,12 +17,18 @@ function perSecond(column: Column, stepMs: number): Column {
   return trailing(column, RATE_MS / stepMs).map((n) => (n === null ? null : (n * 1_000) / stepMs));
 }
 
+function perMinute(column: Column | undefined, stepMs: number): Column {
+  return perSecond(column ?? [], stepMs).map((n) => (n === null ? null : n * 60));
+}
+
 interface Figures {
   times: number[];
   depth: Line[];
   throughput: Line[];
   wait: Line[];
   fill: Line[];
+  load: Line[];
+  throttled: Line[];
 }
 
 /** A young node knows only the end of a range: the charts begin there. */
@@ -48,12 +54,17 @@ function figures(history: History): Figures {
     ],
     throughput: [
       { ...line("granted", "accent", folded(perSecond(series.granted, stepMs), "mean")), filled: true },
-      line("refused", "red", folded(perSecond(series.rejected, stepMs), "mean")),
+      line("rejected", "red", folded(perSecond(series.rejected, stepMs), "mean")),
     ],
     wait: [
       line("p99", "violet", folded(series.wait_p99_ms, "most")),
       line("p50", "accent", folded(series.wait_p50_ms, "mean")),
     ],
+    load: [
+      line("reserved", "violet", folded(perMinute(series.load_reserved, stepMs), "mean")),
+      { ...line("used", "accent", folded(perMinute(series.load_used, stepMs), "mean")), filled: true },
+    ],
+    throttled: [line("429s", "red", folded(perSecond(series.throttled ?? [], stepMs), "mean"))],
     fill: limits.map(([label, values], i) =>
       line(label, LIMIT_COLORS[i % LIMIT_COLORS.length] ?? "accent", folded(values, "most")),
     ),
@@ -87,7 +98,7 @@ export function Charts({ name, region }: { name: string; region: string | undefi
       {reader.error.value && !history && <Problem text={reader.error.value} />}
       {reader.unknown.value && !history && (
         <p class="note">
-          No history yet: it begins with the first acquire. The busiest 1,000 resources are followed.
+          No history yet: it begins with the first acquire. The busiest 1,000 resources are tracked.
         </p>
       )}
       {drawn && history && (
@@ -95,7 +106,15 @@ export function Charts({ name, region }: { name: string; region: string | undefi
           <Chart title="Queue" times={drawn.times} lines={drawn.depth} format={compact} floor={4} />
           <Chart title="Throughput" times={drawn.times} lines={drawn.throughput} format={rate} floor={2} />
           <Chart title="Wait" times={drawn.times} lines={drawn.wait} format={duration} floor={10} />
-          <Chart title="Fill of limits" times={drawn.times} lines={drawn.fill} format={percent} floor={1} />
+          <Chart title="Utilization" times={drawn.times} lines={drawn.fill} format={percent} floor={1} />
+          <Chart title="Load per minute" times={drawn.times} lines={drawn.load} format={compact} floor={10} />
+          <Chart
+            title="Provider rejections"
+            times={drawn.times}
+            lines={drawn.throttled}
+            format={rate}
+            floor={1}
+          />
         </div>
       )}
     </section>

@@ -33,7 +33,7 @@ export function DecisionList({ model }: { model: ResourceModel }) {
     <section class="card list" aria-label="Recent decisions">
       <div class="section-head">
         <h2>Recent decisions</h2>
-        <span class="muted num">{count(model.decisions.count)} since you came</span>
+        <span class="muted num">{count(model.decisions.count)} since the page opened</span>
         <span class="grow" />
         <button
           type="button"
@@ -41,12 +41,12 @@ export function DecisionList({ model }: { model: ResourceModel }) {
           aria-pressed={held !== null}
           onClick={() => hold(held ? null : shown)}
         >
-          {held ? "Go on" : "Pause"}
+          {held ? "Follow" : "Freeze"}
         </button>
       </div>
       {shown.length === 0 ? (
-        <Empty title="Nothing was decided yet">
-          <p>Grants, refusals and releases appear here as they happen.</p>
+        <Empty title="No events since the page opened">
+          <p>Grants, rejections and releases appear here as they happen.</p>
         </Empty>
       ) : (
         <div class="scroll" tabIndex={0} role="region" aria-label="Decisions">

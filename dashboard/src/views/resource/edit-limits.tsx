@@ -67,7 +67,7 @@ export function EditLimits({ model, resource, onClose, onDone }: Props) {
         await model.readResource();
         if (model.resource.value) setBase(model.resource.value);
         setError(
-          "Somebody else has changed it meanwhile. The preview now shows the change of the newest version.",
+          "The resource was changed in the meantime. The preview now compares with its latest version.",
         );
       }
       setBusy(false);
@@ -100,7 +100,7 @@ export function EditLimits({ model, resource, onClose, onDone }: Props) {
               {limit.algorithm === "token_bucket" && (
                 <Field
                   label="Burst"
-                  hint="as the quota"
+                  hint="same as the quota"
                   value={draft.burst}
                   onInput={(value) => set(name, "burst", value)}
                 />
@@ -112,7 +112,7 @@ export function EditLimits({ model, resource, onClose, onDone }: Props) {
         <div class="preview" aria-live="polite">
           <h3>Preview</h3>
           {change.lines.length === 0 ? (
-            <p class="muted">Nothing is changed yet.</p>
+            <p class="muted">No changes yet.</p>
           ) : (
             <ul>
               {change.lines.map((line) => (
@@ -124,7 +124,7 @@ export function EditLimits({ model, resource, onClose, onDone }: Props) {
         {error && <Problem text={error} />}
         <div class="actions">
           <button type="button" class="button" onClick={onClose}>
-            Leave as it is
+            Cancel
           </button>
           <button type="submit" class="button primary" disabled={!ready || busy}>
             Apply

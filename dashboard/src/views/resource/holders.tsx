@@ -11,9 +11,9 @@ import { Metadata } from "./metadata.tsx";
 const COLUMNS: Column[] = [
   { label: "Lease" },
   { label: "Load", right: true },
-  { label: "Token", right: true },
+  { label: "Fencing token", right: true },
   { label: "Held for", right: true },
-  { label: "Ends in", right: true },
+  { label: "Expires in", right: true },
 ];
 
 /** Who holds, since when, and until when. */
@@ -32,7 +32,7 @@ export function Holders({ model }: { model: ResourceModel }) {
         <span class="muted num">{count(snapshot?.stats.held)}</span>
       </div>
       {snapshot && held.length === 0 ? (
-        <Empty title="Nobody holds a lease">
+        <Empty title="No leases are held">
           <p>A lease is held from its grant until it is released or expires.</p>
         </Empty>
       ) : (
@@ -50,7 +50,7 @@ export function Holders({ model }: { model: ResourceModel }) {
               <td class="right num" data-label="Load">
                 {load(lease.load)}
               </td>
-              <td class="right num" data-label="Token">
+              <td class="right num" data-label="Fencing token">
                 {count(lease.fencing_token)}
               </td>
               <td
@@ -62,7 +62,7 @@ export function Holders({ model }: { model: ResourceModel }) {
               </td>
               <td
                 class="right num"
-                data-label="Ends in"
+                data-label="Expires in"
                 title={`at ${clockTime(Date.now() + leftOf(lease))}, unless it is extended`}
               >
                 {duration(leftOf(lease))}
@@ -94,8 +94,8 @@ export function Holders({ model }: { model: ResourceModel }) {
             holds is free for others.
           </p>
           <p class="muted">
-            Its holder learns of it only when it extends or releases: work that it has begun may go on. What
-            it writes can be refused by its fencing token, {count(ending.fencing_token)}.
+            The holder finds out only when it extends or releases, so its work may continue. Its writes can be
+            rejected by their fencing token, {count(ending.fencing_token)}.
           </p>
         </Confirm>
       )}

@@ -5,13 +5,13 @@ import { cluster, readCluster } from "../../live/cluster.ts";
 import { ResourceModel } from "../../live/resource.ts";
 import { shownLink } from "../../ui/link-badge.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
-import { count } from "../../words/format.ts";
 import { Blocking } from "./blocking.tsx";
 import { Charts } from "./charts.tsx";
 import { DecisionList } from "./decision-list.tsx";
 import { EditLimits } from "./edit-limits.tsx";
 import { Holders } from "./holders.tsx";
 import { LimitList } from "./limit-list.tsx";
+import { PauseButton } from "./pause.tsx";
 import { QueueList } from "./queue-list.tsx";
 import { UseIt } from "./use-it.tsx";
 
@@ -35,7 +35,7 @@ function useModel(name: string): ResourceModel {
 
 function Missing({ name }: { name: string }) {
   return (
-    <Empty title="There is no such resource">
+    <Empty title="Resource not found">
       <p class="break">
         <code>{name}</code> does not exist, or was deleted.
       </p>
@@ -59,21 +59,21 @@ export function ResourcePage({ name }: { name: string }) {
   const resource = model.resource.value;
   const error = model.error.value;
   if (error?.missing) return <Missing name={name} />;
-  if (error && !resource) return <Problem text={`${error.text} The page tries again by itself.`} />;
-  if (!resource) return <p class="note">Reading the resource…</p>;
+  if (error && !resource) return <Problem text={`${error.text} Retrying.`} />;
+  if (!resource) return <p class="note">Loading…</p>;
 
   return (
     <>
-      <nav class="crumbs" aria-label="Where you are">
+      <nav class="crumbs" aria-label="Breadcrumb">
         <a href="#/">Overview</a>
       </nav>
       <div class="page-head">
         <h1 class="break">{resource.name}</h1>
         <p class="facts">
-          {resource.placement} · version {resource.version}, in effect since log index{" "}
-          {count(resource.effective_index)}
+          {resource.placement} · version {resource.version}
         </p>
         <span class="grow" />
+        <PauseButton model={model} />
         <button type="button" class="button" onClick={() => setEditing(true)}>
           Change limits
         </button>

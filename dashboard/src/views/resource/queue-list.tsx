@@ -16,7 +16,7 @@ const COLUMNS: Column[] = [
   { label: "Lease" },
   { label: "Load", right: true },
   { label: "Priority", right: true },
-  { label: "Waits", right: true },
+  { label: "Waiting for", right: true },
 ];
 
 /** Whether a lease is looked for: by its id, or by what came with it. */
@@ -58,7 +58,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
       {snapshot && queue.length === 0 ? (
         <Empty title="The queue is empty">
           <p>
-            Callers that do not fit under the limits wait here, if they say how long (<code>wait_ms</code>).
+            Requests that exceed a limit wait here if they set a maximum wait (<code>wait_ms</code>).
           </p>
         </Empty>
       ) : (
@@ -87,7 +87,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
                 <td class="right num" data-label="Priority">
                   {lease.priority ?? "–"}
                 </td>
-                <td class="right num" data-label="Waits">
+                <td class="right num" data-label="Waiting for">
                   {age(lease.waited_ms == null ? null : lease.waited_ms + passed)}
                 </td>
                 <td class="right act">
@@ -117,7 +117,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
             Lease <code class="break">{ending.id}</code>, load {load(ending.load)}, loses its place in the
             queue.
           </p>
-          <p class="muted">Its caller is told that the lease was cancelled, and has to acquire again.</p>
+          <p class="muted">The client is notified and has to acquire again.</p>
         </Confirm>
       )}
     </section>

@@ -1,0 +1,24 @@
+import type { Column } from "../api/types.ts";
+
+const SPAN_S = 60;
+
+/** A count over the last minute, from per-second buckets that may be read more than once. */
+export class RecentCount {
+  #bySecond = new Map<number, number>();
+
+  /** Records a column whose last bucket is `endSecond`. */
+  fill(endSecond: number, column: Column | undefined): void {
+    column?.forEach((value, i) => {
+      if (value) this.#bySecond.set(endSecond - column.length + 1 + i, value);
+    });
+    for (const second of this.#bySecond.keys()) {
+      if (second <= endSecond - SPAN_S) this.#bySecond.delete(second);
+    }
+  }
+
+  total(nowSecond: number): number {
+    let sum = 0;
+    for (const [second, value] of this.#bySecond) if (second >= nowSecond - SPAN_S) sum += value;
+    return sum;
+  }
+}

@@ -1,0 +1,67 @@
+// The Pause and Resume buttons, and the dialog that asks for a duration and a reason.
+
+import { useState } from "preact/hooks";
+import { failureWords } from "../../api/client.ts";
+import type { ResourceModel } from "../../live/resource.ts";
+import { Confirm } from "../../ui/dialog.tsx";
+import { Problem } from "../../ui/parts.tsx";
+
+const DURATIONS = [
+  { label: "Until resumed", ms: "" },
+  { label: "1 minute", ms: "60000" },
+  { label: "10 minutes", ms: "600000" },
+  { label: "1 hour", ms: "3600000" },
+];
+
+function PauseDialog({ model, onClose }: { model: ResourceModel; onClose: () => void }) {
+  const [forMs, setForMs] = useState("");
+  const [reason, setReason] = useState("");
+  const run = () => model.pause(Number(forMs) || undefined, reason.trim() || undefined);
+  return (
+    <Confirm title={`Pause ${model.name}?`} action="Pause the resource" onClose={onClose} run={run}>
+      <p>Nothing is granted during a pause. Requests queue up in order, and held leases are not affected.</p>
+      <label class="field">
+        <span>Duration</span>
+        <select value={forMs} onChange={(event) => setForMs(event.currentTarget.value)}>
+          {DURATIONS.map(({ label, ms }) => (
+            <option key={ms} value={ms}>
+              {label}
+            </option>
+          ))}
+        </select>
+      </label>
+      <label class="field">
+        <span>Reason (optional)</span>
+        <input autocomplete="off" value={reason} onInput={(event) => setReason(event.currentTarget.value)} />
+      </label>
+    </Confirm>
+  );
+}
+
+export function PauseButton({ model }: { model: ResourceModel }) {
+  const [asking, setAsking] = useState(false);
+  const [error, setError] = useState("");
+  const paused = model.snapshot.value?.stats.paused;
+  const resume = () => {
+    setError("");
+    model.resume().catch((failure: unknown) => setError(failureWords(failure)));
+  };
+
+  return (
+    <>
+      {error && <Problem text={error} />}
+      {paused && (
+        <button type="button" class="button primary" onClick={resume}>
+          Resume
+        </button>
+      )}
+      {/* A pause that a 429 caused ends soon, so a manual one may replace it. */}
+      {paused?.cause !== "manual" && (
+        <button type="button" class="button" onClick={() => setAsking(true)}>
+          Pause
+        </button>
+      )}
+      {asking && <PauseDialog model={model} onClose={() => setAsking(false)} />}
+    </>
+  );
+}
