@@ -66,7 +66,7 @@ def _compare(stage: Simulated) -> None:
 
 
 def _states(stage: Simulated, node: int) -> list[str]:
-    life = stage.said(node).rpartition("opening the data folder")[2]
+    life = stage.said(node).rpartition("opening the data directory")[2]
     checkpoints = life.count(f'checkpoint group="{stage.region_of(node)}"')
     waits = any(stage.ask("GET", f"/v1/resources/{resource.name}/stats")[1]["queue_depth"]
                 for resource in stage.load.resources if resource.placement == stage.region_of(node))
