@@ -1,4 +1,3 @@
 #!/usr/bin/env bash
-# The mutants, without building them: every patch fits the code and says what it breaks and what notices, and
-# docs/testing.md has their table.
+# Checks, without building, that every mutant patch applies and names its checks.
 exec "$(dirname "$0")/../chaos/mutants" --check
