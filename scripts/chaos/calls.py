@@ -11,7 +11,8 @@ from history import History
 # A problem with one of these codes leaves open whether the call had its effect.
 _DOUBTFUL = ("unknown-outcome", "shutting-down")
 # Of what an answer says, this is written down.
-_SAID = ("state", "expires_in_ms", "charged", "position", "refunded", "debited", "version", "code", "violated")
+_SAID = ("state", "expires_in_ms", "charged", "position", "refunded", "debited", "version", "code", "violated",
+         "granted_ago_ms", "deferred")
 _IDLE_MAX = 64
 _END_OF_HEAD = b"\r\n\r\n"
 

@@ -157,7 +157,10 @@ class Client:
 
     def asks(self, resource: Resource, wait_ms: int, hold_ms: int) -> dict[str, Any]:
         priority = self.random.randint(3, 7) if resource.has_priorities else 5
-        return {"load": self.draw(resource.load), "priority": priority, "wait_ms": wait_ms, "hold_ms": hold_ms,
+        load: Any = self.draw(resource.load)
+        if resource.is_corrected and self.random.random() < 0.5:
+            load = {"input": load // 2, "output": load - load // 2}
+        return {"load": load, "priority": priority, "wait_ms": wait_ms, "hold_ms": hold_ms,
                 "ttl_ms": self.draw(resource.ttl_ms)}
 
     async def acquire_once(self, resource: Resource, key: str, asks: dict[str, Any]) -> Answer:
@@ -199,19 +202,38 @@ class Client:
         is_late = self.random.random() < _LATE
         if is_late:
             await asyncio.sleep(answer.body["expires_in_ms"] / 1000)
-        if self.random.random() < (0.5 if is_late else 0.15):
-            ttl_ms = self.draw(resource.ttl_ms)
-            await self.caller.call(self.node(resource), "POST", f"/v1/leases/{lease}/extend", {"ttl_ms": ttl_ms}, _CALL_S,
-                                   do="extend", lease=lease, resource=resource.name, ttl_ms=ttl_ms)
-            await asyncio.sleep(self.draw(resource.hold_ms) / 1000)
         asked = max(load.values(), default=0)
+        # Only groups of feature level 4 report the age of a grant, and only they take feedback.
+        gives_feedback = resource.is_corrected and "granted_ago_ms" in answer.body
+        if self.random.random() < (0.5 if is_late else 0.15):
+            extend = {"ttl_ms": self.draw(resource.ttl_ms)} | ({"used": self.random.randint(0, asked + 1)} if gives_feedback else {})
+            await self.caller.call(self.node(resource), "POST", f"/v1/leases/{lease}/extend", extend, _CALL_S,
+                                   do="extend", lease=lease, resource=resource.name, **extend)
+            await asyncio.sleep(self.draw(resource.hold_ms) / 1000)
         used = {"used": self.random.randint(0, asked)} if resource.is_corrected and asked else {}
-        await self.release(resource, lease, used)
+        await self.release(resource, lease, used | (self.feedback(resource, asked) if gives_feedback else {}))
+        if gives_feedback and self.random.random() < 0.02:
+            pause = {"for_ms": self.random.randint(20, 300)}
+            await self.caller.call(self.node(resource), "POST", f"/v1/resources/{resource.name}/pause", pause, _CALL_S,
+                                   do="pause", resource=resource.name, **pause)
 
-    async def release(self, resource: Resource, lease: str, used: dict[str, int]) -> None:
+    def feedback(self, resource: Resource, asked: int) -> dict[str, Any]:
+        """Draws a release's report: usage by dimension, a debt, a provider's 429, or the provider's remaining quota."""
+        dimensions = self.random.sample(("input", "output"), self.random.randint(0, 2))
+        reports: list[dict[str, Any]] = [
+            {},
+            {"used": {name: self.random.randint(0, (asked + 1) // 2) for name in dimensions}},
+            {"used": asked + self.random.randint(1, 3)},
+            {"outcome": "throttled", "retry_after_ms": self.random.randint(20, 200)},
+            {"observed": {limit: {"remaining": self.random.randint(0, 10)} for limit in resource.limits}},
+        ]
+        return self.random.choices(reports, (50, 30, 12, 3, 5))[0]
+
+    async def release(self, resource: Resource, lease: str, used: dict[str, Any]) -> None:
         await self.settle(lambda: self.caller.call(
             self.node(resource), "POST", f"/v1/leases/{lease}/release", used, _CALL_S,
-            do="release", lease=lease, resource=resource.name, **used))
+            do="release", lease=lease, resource=resource.name,
+            **{"reported" if name == "outcome" else name: value for name, value in used.items()}))
         if self.random.random() < 0.25:
             await self.look_everywhere(resource, lease)
 

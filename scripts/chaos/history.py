@@ -11,8 +11,9 @@ did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one ma
 `n` counts within a file. A key ends with the life of its caller (clients.py). `do` is one of
 
     acquire   resource, key, load, priority, wait_ms, ttl_ms, hold_ms. The same key again is the same request again.
-    release   lease, used (a number, or absent)
-    extend    lease, ttl_ms
+    release   lease, used (a number, a map of dimensions, or absent), and any feedback
+    extend    lease, ttl_ms, used (a running total, or absent)
+    pause     resource, for_ms
     look      lease, wait_ms: GET of the lease
     patch     resource, key, limits: {name: {"quota": n}}
     put       resource, key, spec: the whole resource, as in the API
@@ -20,7 +21,8 @@ did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one ma
 `outcome` is one of
 
     ok        a 2xx answer. What it says stands beside it: lease, state, token, index, expires_in_ms, charged, position,
-              refunded, debited, version; each only if the answer has it. `index` is the RateQueue-Log-Index of a write,
+              refunded, debited, version, granted_ago_ms, deferred;
+              each only if the answer has it. `index` is the RateQueue-Log-Index of a write,
               or the log_index of the body.
     refused   for certain nothing was granted or changed: a 4xx, or a 503 or 507 that says that nothing happened. `code`
               is that of the problem; `state` of the lease if it says one.

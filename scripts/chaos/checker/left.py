@@ -39,7 +39,8 @@ def check(world: World, merged: Merged) -> Check:
         leases = [lease for lease in map(world.leases.get, group.granted) if lease and lease.told_held < math.inf]
         lag = _Lag(group, leases)
         for lease in leases:
-            if lease.request is None or lease.request.ttl_ms is None:
+            # The time to live of a deferred lease stands still until it is charged again.
+            if lease.request is None or lease.request.ttl_ms is None or lease.id in group.deferred:
                 continue
             grant = group.granted[lease.id]
             deadline = grant.time_us * _US + lease.request.ttl_ms * MS

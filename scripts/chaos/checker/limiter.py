@@ -48,6 +48,7 @@ class _Lease:
     state: str = "waiting"
     token: int = 0
     index: int = 0
+    granted_us: int = 0
     deadline_us: int = 0
     # How far its bucket was charged after its grant.
     mark: int = 0
@@ -216,7 +217,7 @@ class Limiter:
                 lease.mark = resource.tails[limit] = resource.tails.get(limit, 0) + cost * resource.scale(limit)
             else:
                 resource.charges.setdefault(limit, deque()).append([now_us, lease.id, cost])
-        lease.deadline_us = now_us + lease.ttl_us
+        lease.granted_us, lease.deadline_us = now_us, now_us + lease.ttl_us
         self._decide(resource, index, "granted", lease=lease.id, request=lease.key, load=lease.load,
                      fencing_token=lease.token, waited_us=now_us - lease.asked_us)
         self._when(lease.deadline_us, lambda: self._expire(lease))
@@ -293,8 +294,11 @@ class Limiter:
             left_us = lease.deadline_us - self.log_us()
             if left_us > 0:
                 left_ms = max(0, left_us // 1_000 - self.chance.randint(0, 2))
+                # This limiter never charges again, so it reports the age only of a grant that is delivered promptly.
+                age_ms = (self.log_us() - lease.granted_us) // 1_000
                 return {"outcome": "ok", "status": 200, "lease": lease.id, "state": "held", "token": lease.token,
-                        "index": lease.index, "expires_in_ms": left_ms, "charged": lease.charged}
+                        "index": lease.index, "expires_in_ms": left_ms, "charged": lease.charged,
+                        **({"granted_ago_ms": age_ms} if age_ms < 100 else {})}
         if lease.state == "waiting":
             return {"outcome": "ok", "status": 202, "lease": lease.id, "state": "waiting", "index": index,
                     "position": 1}

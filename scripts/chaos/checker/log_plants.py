@@ -48,6 +48,11 @@ def _told(run: Run, want: Callable[[Record], bool]) -> Record:
     return next(record for record in first[len(first) // 4:] if record.get("lease") in told and want(record))
 
 
+@plant("log-pause", "a grant during a pause")
+def _(run: Run) -> None:
+    _append(run, {"decision": "paused", "remaining_ms": 1_000, "cause": "throttled"}, _granted("a", 1))
+
+
 @plant("agree", "a node with another token")
 def _(run: Run) -> None:
     nth = next(at for at, record in enumerate(run.logs[2, 0]) if record["decision"] == "granted" and at > 100)

@@ -41,6 +41,8 @@ class Decision(NamedTuple):
     amount: Any
     # The fencing token of a grant; the version of limits.
     number: int
+    # Charged on top, by limit.
+    debited: dict[str, int] | None = None
 
     def __str__(self) -> str:
         return (f"entry {self.index}, {self.time_us} us: {self.kind} {self.resource} {self.lease} {self.said or ''} "
@@ -60,6 +62,7 @@ class Group:
         self.queued: dict[str, Decision] = {}
         self.granted: dict[str, Decision] = {}
         self.ended: dict[str, Decision] = {}
+        self.deferred: dict[str, Decision] = {}
 
     def covers(self, first: int, last: int) -> bool:
         """Whether all entries of a span are known."""
@@ -72,7 +75,7 @@ class Group:
                 self.covered[-1] = self.covered[-1][0], max(last, self.covered[-1][1])
             else:
                 self.covered.append((first, last))
-        tables = {"queued": self.queued, "granted": self.granted, "ended": self.ended}
+        tables = {"queued": self.queued, "granted": self.granted, "ended": self.ended, "deferred": self.deferred}
         indexes = sorted(self.entries)
         for first, last in self.covered:
             inside = indexes[bisect_left(indexes, first):bisect_right(indexes, last)]
@@ -226,8 +229,15 @@ def _decision(line: str) -> Decision | None:
     if kind == "queued":
         return Decision(index, time_us, kind, resource, lease, record.get("request"), None, 0)
     if kind == "ended":
-        return Decision(index, time_us, kind, resource, lease, record["state"], record.get("refunded") or None, 0)
-    if kind == "refused":
+        return Decision(index, time_us, kind, resource, lease, record["state"], record.get("refunded") or None, 0,
+                        record.get("debited"))
+    if kind in ("debited", "observed"):
+        return Decision(index, time_us, kind, resource, lease, None, None, 0, record["units"])
+    if kind in ("deferred", "recharged"):
+        return Decision(index, time_us, kind, resource, lease, None, record.get("units"), 0)
+    if kind == "paused":
+        return Decision(index, time_us, kind, resource, "", record["cause"], record["remaining_ms"], 0)
+    if kind in ("refused", "reported"):
         return None
     return Decision(index, time_us, kind, resource, "", None, None, record.get("version", 0))
 

@@ -183,6 +183,21 @@ def _(run: Run) -> None:
         hand.held(10 + nth * 90, 12 + nth * 90, str(nth), nth + 1)
 
 
+@plant("delivery", "the grants of four windows, delivered together after a stall")
+def _(run: Run) -> None:
+    hand = Hand(run, _RPM)
+    for nth in range(20):
+        shown = hand.shown(str(nth), nth + 1, 56_000) | {"charged": {"rpm": 1}, "granted_ago_ms": 0}
+        hand.acquire(10 + nth, 4_000 + nth, str(nth), shown)
+
+
+@plant("refund", "a dimension that the report omits is refunded")
+def _(run: Run) -> None:
+    hand = Hand(run, _RPM)
+    hand.acquire(10, 20, "a", hand.shown("a", 1, 60_000) | {"charged": {"rpm": 5}}, load={"input": 3, "output": 2})
+    hand.release(30, 40, "a", {"rpm": 4}, used={"output": 1})
+
+
 @plant("refund", "more is given back than was left unused")
 def _(run: Run) -> None:
     hand = Hand(run, _RPM)

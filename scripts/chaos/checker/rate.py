@@ -12,17 +12,20 @@ from __future__ import annotations
 import heapq
 import math
 from bisect import bisect_right, insort
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from .limits import Bound, Rule
 from .oracle import oracle
 from .report import Check
-from .world import CLOCK_PARTS, MS, S, Lease, World
+from .world import CLOCK_PARTS, HELD, MS, S, Call, Lease, World
 
 _SHOWN = 8
 # Longer spans of a bucket are not looked at, nor more of them at once.
 _SPAN_MAX_NS = 120 * S
 _BEGINS_MAX = 4_096
+# A grant is charged again when its first delivery is later than the larger of these: docs/guarantees.md.
+_LATE_MS = 250
+_LATE_PARTS_OF_WINDOW = 20
 
 
 @dataclass
@@ -54,6 +57,30 @@ def _rate(world: World, result: Check) -> None:
         result.saw_in_use(resource, most)
 
 
+@oracle("delivery", "first deliveries", why_skipped="grants whose first response reported no age")
+def _delivery(world: World, result: Check) -> None:
+    """The rate limits also hold by the time at which clients first hear of their grants."""
+    first: dict[str, list[tuple[Lease, Call]]] = {}
+    for lease in world.leases.values():
+        call = next((call for call in lease.calls if call.rank == HELD and call.is_ok), None)
+        if call is None:
+            continue
+        # A read that does not wait reports the lease as it is.
+        if call.age_ms is None or not (call.do == "acquire" or call.do == "look" and call.span_ms):
+            result.skipped += 1
+            continue
+        first.setdefault(lease.resource or "", []).append((lease, call))
+
+    for resource, limit, rule, bound in world.limits.of_kind("rate"):
+        late = max(_LATE_MS, rule.window_ms // _LATE_PARTS_OF_WINDOW) * MS
+        grants = [replace(_grant(lease, limit, rule), until=int(call.until),
+                          since=int(max(lease.asked, world.margin.made_since(call) - late)))
+                  for lease, call in first.get(resource, ())]
+        result.looked += len(grants)
+        grants = sorted((grant for grant in grants if grant.units > 0), key=lambda grant: grant.until)
+        (_window if rule.algorithm == "sliding_window" else _bucket)(result, f"{resource} {limit}", rule, bound, grants)
+
+
 @oracle("refund", "refunds told", why_skipped="refunds of leases whose charges nobody was told")
 def _refund(world: World, result: Check) -> None:
     """No more is given back than was left unused. The counts of grants, here and in the logs, take off what the server says."""
@@ -65,7 +92,7 @@ def _refund(world: World, result: Check) -> None:
                     continue
                 result.looked += 1
                 # It is answered as the release that was decided first: any that had begun by then.
-                unused = max(_given_back(each.used, "load", lease.charged.get(limit, 0)) for each in lease.releases if each.at <= call.until)
+                unused = max(_given_back(lease, each.used, "load", lease.charged.get(limit, 0)) for each in lease.releases if each.at <= call.until)
                 if back > unused:
                     result.violate(f"{lease.id} is given back {back} of {limit}, and left {unused} unused", call)
 
@@ -78,16 +105,21 @@ def _grant(lease: Lease, limit: str, rule: Rule) -> _Grant:
     if told is not None:
         back = told.get(limit, 0)
     else:
-        back = max((_given_back(call.used, rule.cost, units) for call in releases), default=0)
-    if lease.is_lapsed:
+        back = max((_given_back(lease, call.used, rule.cost, units) for call in releases), default=0)
+    # A grant that no client heard of may have been deferred, which refunds it.
+    if lease.is_lapsed or lease.told_held == math.inf:
         back, back_at = units, lease.asked
     return _Grant(lease, int(lease.asked), int(lease.granted), units, min(back, units), back_at)
 
 
-def _given_back(used: object, cost: str, units: int) -> int:
+def _given_back(lease: Lease, used: object, cost: str, units: int) -> int:
     """At most so much is given back by a release."""
     if used is None:
         return 0
+    if isinstance(used, dict) and cost == "load":
+        # A dimension that the map omits keeps its charge, and an empty map corrects nothing.
+        load = lease.request.load if lease.request else None
+        used = sum(((load if isinstance(load, dict) else {}) | used).values()) if used else units
     return max(0, units - used) if isinstance(used, int) and cost == "load" else units
 
 

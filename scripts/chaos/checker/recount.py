@@ -28,29 +28,32 @@ class _Window:
     """The charges of the last window. One that was made a whole window ago counts no longer."""
 
     def __init__(self) -> None:
-        self._charges: deque[tuple[int, str]] = deque()
-        self._units: dict[str, int] = {}
+        # Time, lease and units of each charge; and the latest charge of each lease.
+        self._charges: deque[list[Any]] = deque()
+        self._latest: dict[str, list[Any]] = {}
         self._sum = 0
 
     def grant(self, rule: Rule, lease: str, units: int, at_us: int) -> float:
         self._pass(rule, at_us)
-        self._charges.append((at_us, lease))
-        self._units[lease] = units
+        self._latest[lease] = [at_us, lease, units]
+        self._charges.append(self._latest[lease])
         self._sum += units
         return self._sum
 
     def give_back(self, rule: Rule, lease: str, units: int, at_us: int) -> None:
         self._pass(rule, at_us)
-        if lease in self._units:
-            taken = min(units, self._units[lease])
-            self._units[lease] -= taken
+        if lease in self._latest:
+            taken = min(units, self._latest[lease][2])
+            self._latest[lease][2] -= taken
             self._sum -= taken
 
     def _pass(self, rule: Rule, now_us: int) -> None:
         width_us = rule.window_ms * 1_000
         while self._charges and self._charges[0][0] + width_us <= now_us:
-            _, lease = self._charges.popleft()
-            self._sum -= self._units.pop(lease, 0)
+            charge = self._charges.popleft()
+            self._sum -= charge[2]
+            if self._latest.get(charge[1]) is charge:
+                del self._latest[charge[1]]
 
 
 class _Bucket:
@@ -68,6 +71,9 @@ class _Bucket:
     def give_back(self, rule: Rule, lease: str, units: int, at_us: int) -> None:
         self.refill(rule, at_us)
         self._excess = max(0, self._excess - units * rule.window_ms * 1_000)
+
+    def forgive_debt(self, rule: Rule) -> None:
+        self._excess = min(self._excess, int(rule.capacity) * rule.window_ms * 1_000)
 
     def refill(self, rule: Rule, now_us: int) -> None:
         passed_us = max(0, now_us - self._at_us)
@@ -105,7 +111,7 @@ def checks(world: World, merged: Merged) -> list[Check]:
         for is_from_start, decisions in group.spans:
             _Recount(name, world, both, is_from_start).run(decisions)
     both.held.why_skipped = both.rate.why_skipped = "grants under limits that are not known"
-    return [both.held, both.rate, _tokens(merged), _once(merged), _early(world, merged)]
+    return [both.held, both.rate, _tokens(merged), _once(merged), _early(world, merged), _paused(merged)]
 
 
 class _Recount:
@@ -115,6 +121,7 @@ class _Recount:
         self._group, self._world, self._both = group, world, both
         self._is_from_start = is_from_start
         self._resources: dict[str, _Resource] = {}
+        self._loads: dict[str, Any] = {}
 
     def run(self, decisions: list[Decision]) -> None:
         for decision in decisions:
@@ -123,8 +130,11 @@ class _Recount:
                 rules = None if self._is_from_start else _most_generous(self._world.limits, decision.resource)
                 resource = self._resources[decision.resource] = _Resource(decision.resource, rules)
             if decision.kind == "granted":
+                self._loads[decision.lease] = decision.amount
                 self._grant(resource, decision)
-            elif decision.kind == "ended":
+            elif decision.kind == "recharged":
+                self._grant(resource, decision._replace(amount=self._loads.get(decision.lease)))
+            elif decision.kind in ("ended", "deferred", "debited", "observed"):
                 self._end(resource, decision)
             elif decision.kind == "limits_changed":
                 _settle(resource, decision.time_us)
@@ -141,7 +151,7 @@ class _Recount:
             return
         is_held = is_rate = False
         for limit, rule in resource.rules.items():
-            if (resource.name, limit) in self._world.limits.unsteady:
+            if (resource.name, limit) in self._world.limits.unsteady or (decision.kind == "recharged" and rule.kind != "rate"):
                 continue
             is_told = lease is not None and lease.charged is not None
             units = lease.costs(limit, rule.cost) if lease and is_told else cost_of(decision.amount, rule.cost)
@@ -167,9 +177,13 @@ class _Recount:
         for limit, count in resource.counts.items():
             rule = (resource.rules or {}).get(limit)
             if isinstance(count, _Held):
-                count.end(decision.lease)
+                if decision.kind == "ended":
+                    count.end(decision.lease)
             elif rule is not None and limit in refunded:
                 count.give_back(rule, decision.lease, refunded[limit], decision.time_us)
+            elif rule is not None and limit in (decision.debited or {}):
+                # A debt is not judged itself, but the next grant is judged against it.
+                count.grant(rule, "", (decision.debited or {})[limit], decision.time_us)
 
 
 def _settle(resource: _Resource, at_us: int) -> None:
@@ -178,6 +192,8 @@ def _settle(resource: _Resource, at_us: int) -> None:
         rule = (resource.rules or {}).get(limit)
         if isinstance(count, _Bucket) and rule is not None:
             count.refill(rule, at_us)
+            # A change of limits may cap a debt.
+            count.forgive_debt(rule)
 
 
 def _count_of(rule: Rule) -> Any:
@@ -259,7 +275,7 @@ def _once(merged: Merged) -> Check:
                 if decision.kind == "deleted":
                     # What was held of it is forgotten without an end.
                     by_key = {key: one for key, one in by_key.items() if one.resource != decision.resource}
-                if not decision.lease:
+                if decision.kind not in ("queued", "granted", "ended"):
                     continue
                 result.looked += 1
                 table = {"queued": queued, "granted": granted, "ended": ended}[decision.kind]
@@ -274,6 +290,26 @@ def _once(merged: Merged) -> Check:
                                    decision)
                 if decision.kind != "ended" and decision.said is not None:
                     _one_lease(result, name, by_key, ended, decision)
+    return result
+
+
+def _paused(merged: Merged) -> Check:
+    """Nothing is granted during a pause."""
+    result = Check("log-pause", "grants")
+    for name, group in sorted(merged.groups.items()):
+        for _, decisions in group.spans:
+            pauses: dict[str, Decision] = {}
+            for decision in decisions:
+                if decision.kind == "paused":
+                    pauses[decision.resource] = decision
+                elif decision.kind in ("resumed", "deleted"):
+                    pauses.pop(decision.resource, None)
+                elif decision.kind in ("granted", "recharged"):
+                    result.looked += 1
+                    pause = pauses.get(decision.resource)
+                    # The time left is rounded up.
+                    if pause and (pause.amount is None or decision.time_us < pause.time_us + (pause.amount - 1) * 1_000):
+                        result.violate(f"{name}: {decision.lease} was granted during a pause", pause, decision)
     return result
 
 

@@ -39,7 +39,7 @@ class Call:
     """One call and its outcome."""
 
     __slots__ = ("file", "n", "at", "until", "node", "do", "outcome", "subject", "state", "rank", "code", "token", "index",
-                 "left", "span_ms", "used", "refunded", "debited", "status")
+                 "left", "span_ms", "used", "refunded", "debited", "status", "age_ms")
 
     def __init__(self, file: str, record: dict[str, Any]) -> None:
         get = record.get
@@ -64,6 +64,7 @@ class Call:
         self.refunded: dict[str, int] | None = None
         self.debited: dict[str, int] | None = None
         self.status: int | None = None
+        self.age_ms: int | None = None
 
     def end(self, record: dict[str, Any]) -> None:
         get = record.get
@@ -73,6 +74,10 @@ class Call:
         if self.state is None and self.outcome == "refused":
             self.state = _STATE_OF_CODE.get(self.code or "")
         self.rank = _RANK.get(self.state) if self.state and self.outcome != "unknown" else None
+        if get("deferred"):
+            # It was granted and waits only to be charged again, so "waiting" says nothing about its stage.
+            self.rank = None
+        self.age_ms = get("granted_ago_ms")
         self.token, self.index, self.left = get("token"), get("index"), get("expires_in_ms")
         self.refunded, self.debited, self.status = get("refunded"), get("debited"), get("status")
 
@@ -325,6 +330,8 @@ class World:
             self.changes.append((call, change))
             self.limits.add(change)
             return change
+        if call.do == "pause":
+            return None
         if call.do == "delete":
             self.limits.deleted.add(record["resource"])
             return None
