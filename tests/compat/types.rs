@@ -36,8 +36,8 @@ macro_rules! structs {
 }
 
 macro_rules! enums {
-    ($($name:ident { $($variant:ident $(($($item:tt),*))? $({ $($field:ident: _),* })?),* })*) => {$(
-        const _: fn($name) = |value| match value {
+    ($($name:ident $(<$generic:ty>)? { $($variant:ident $(($($item:tt),*))? $({ $($field:ident: _),* })?),* })*) => {$(
+        const _: fn($name $(<$generic>)?) = |value| match value {
             $($name::$variant $(($($item),*))? $({ $($field: _),* })? => {})*
         };
     )*};
@@ -143,7 +143,7 @@ structs! {
 }
 
 enums! {
-    Outcome { Failed(_), Done { status: _, answer: _ } }
+    Outcome<Lease> { Failed(_), Done { status: _, answer: _ } }
     Port { Http, Peer }
     ChangeKind { Found, Add, Replace, Remove }
     Role { Leader, Follower, Candidate, Learner, Stopped }

@@ -233,11 +233,11 @@ def _decision(line: str) -> Decision | None:
                         record.get("debited"))
     if kind in ("debited", "observed"):
         return Decision(index, time_us, kind, resource, lease, None, None, 0, record["units"])
-    if kind in ("deferred", "recharged"):
+    if kind in ("deferred", "recharged", "refunded"):
         return Decision(index, time_us, kind, resource, lease, None, record.get("units"), 0)
     if kind == "paused":
         return Decision(index, time_us, kind, resource, "", record["cause"], record["remaining_ms"], 0)
-    if kind in ("refused", "reported"):
+    if kind in ("refused", "reported", "usage_warning"):
         return None
     return Decision(index, time_us, kind, resource, "", None, None, record.get("version", 0))
 

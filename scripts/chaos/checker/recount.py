@@ -134,7 +134,7 @@ class _Recount:
                 self._grant(resource, decision)
             elif decision.kind == "recharged":
                 self._grant(resource, decision._replace(amount=self._loads.get(decision.lease)))
-            elif decision.kind in ("ended", "deferred", "debited", "observed"):
+            elif decision.kind in ("ended", "deferred", "refunded", "debited", "observed"):
                 self._end(resource, decision)
             elif decision.kind == "limits_changed":
                 _settle(resource, decision.time_us)
