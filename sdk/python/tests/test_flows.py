@@ -393,3 +393,16 @@ def test_an_expiry_timer_that_fires_early_is_scheduled_again() -> None:
     played.now += seconds
     on_expiry()
     assert state.lost.is_set()
+
+
+def test_a_deferred_grant_does_not_make_a_caller_wait_without_a_timeout() -> None:
+    deferred = {**WAITING, "deferred": True, "retry_after_ms": 900}
+    played = Played(lambda send: answer(send, deferred))
+    with pytest.raises(ratequeue.Rejected) as rejected:
+        played.open(timeout=0)
+    assert rejected.value.retry_after == 0.9
+    played.run(*played.background)
+    assert [path.rpartition("/")[2] for _, path in played.sent] == ["acquire", "release"]
+
+    played = Played(lambda send: answer(send, deferred if len(played.sent) < 3 else HELD))
+    assert played.open(timeout=10).view.state == "held"

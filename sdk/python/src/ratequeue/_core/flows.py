@@ -187,6 +187,9 @@ class Core:
                     continue
                 if lease.state == "held":
                     break
+                if lease.deferred and request.wait <= 0:
+                    message = f"{request.resource}: the grant arrived late, its load no longer fits, and timeout is 0."
+                    raise Rejected(message, retry_after=lease.retry_after)
                 if self.clock() > deadline - LAST_POLL:
                     raise WaitTimeout(
                         f"{request.resource}: still queued after {request.wait:g} s. Use a longer timeout."

@@ -55,6 +55,8 @@ class LeaseView:
     waited: float
     position: int
     retry_after: float
+    deferred: bool = False
+    """The grant was delivered late, and waits to be charged against the rate limits again."""
 
 
 def lease(response: Response) -> LeaseView:
@@ -76,6 +78,7 @@ def lease(response: Response) -> LeaseView:
             waited=body.get("waited_ms", 0) / 1000,
             position=body.get("position", 0),
             retry_after=body.get("retry_after_ms", 0) / 1000,
+            deferred=body.get("deferred") is True,
         )
     except (KeyError, TypeError, AttributeError) as error:
         raise not_a_node(response) from error
