@@ -48,8 +48,6 @@ class Settings:
     window_s: float = 60
     other: float = 0
     """Fraction of every quota that a second consumer uses, evenly."""
-    drained: bool = False
-    """Start token buckets empty, as after a long saturation."""
     keeps: bool = False
     """Keep max_tokens charged instead of correcting it to the usage."""
     output: int | None = None
@@ -106,7 +104,7 @@ class Bucket:
     def __init__(self, quota: int, settings: Settings) -> None:
         self.quota = quota
         self._rate = quota * (1 - settings.other) / settings.window_s
-        self._level = 0.0 if settings.drained else float(quota)
+        self._level = float(quota)
         self._at = 0.0
 
     def remaining(self, now: float) -> float:

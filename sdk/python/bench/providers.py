@@ -68,6 +68,7 @@ SCENARIOS = [
     Scenario("Streams with usage", "openai", 0.85, of_requests=0.01, max_tokens=None, stream=True, include_usage=True),
     Scenario("Streams without usage", "openai", 0.85, of_requests=0.01, max_tokens=None, stream=True),
     Scenario("Streams with usage", "anthropic", 0.85, of_requests=0.01, max_tokens=4096, stream=True),
+    Scenario("Streams with max_tokens 4096", "openai", 0.75, of_requests=0.01, max_tokens=4096, stream=True),
 ]
 
 
@@ -99,7 +100,7 @@ class Case:
             "max_tokens": scenario.max_tokens,
         }
 
-    def measure(self, client: ratequeue.Client, seconds: int) -> None:
+    def measure(self, node_url: str, seconds: int) -> None:
         counts = self.account.counts()
         self.requests, self.rejected = counts["requests"], counts["rejected"]
         charges = [charge for charge in counts["charges"] if WARM_UP <= charge["at"] < seconds]
@@ -108,8 +109,7 @@ class Case:
         available = (1 - self.scenario.mock.get("other", 0)) * (seconds - WARM_UP) / 60
         self.share = max(used[name] / quota for name, quota in QUOTAS[self.scenario.api].items()) / available
         if self.resource:
-            with client.acquire(self.resource, {}) as lease:
-                self.grants = (lease.fencing_token or 0) - 1  # Tokens number the grants of a resource.
+            self.grants = provider.grants(node_url, self.resource)
 
     def meets_target(self, baseline: Case) -> bool:
         allowed = self.scenario.of_baseline * baseline.rejected + self.scenario.of_requests * self.requests
@@ -180,9 +180,10 @@ def run(scenarios: list[Scenario], arguments: argparse.Namespace) -> list[tuple[
             if child.returncode:
                 raise RuntimeError(f"a worker exited with {child.returncode}")
             results.update(json.loads(output))
+        time.sleep(2)  # The node updates its metrics in the background.
         for case in (case for pair in pairs for case in pair):
             case.failed = results[case.name]["failed"]
-            case.measure(client, seconds)
+            case.measure(node.url, seconds)
         return pairs
 
 

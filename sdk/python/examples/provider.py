@@ -33,6 +33,14 @@ class Account:
             return json.load(response)
 
 
+def grants(node_url: str, resource: str) -> int:
+    """Returns the number of leases that a RateQueue node has granted for a resource, to compare with the mock's count."""
+    with _direct.open(f"{node_url}/metrics", timeout=30) as response:
+        lines = response.read().decode().splitlines()
+    wanted = ("ratequeue_acquires_total{", f'resource="{resource}"', 'outcome="granted"')
+    return sum(int(line.split()[-1]) for line in lines if all(part in line for part in wanted))
+
+
 @contextmanager
 def serving() -> Iterator[str]:
     """Starts the mock on a free loopback port and yields its URL."""

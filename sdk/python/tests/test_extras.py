@@ -207,7 +207,7 @@ def test_langchain_derives_one_client_from_the_other(
     assert asyncio.run(RateQueueRateLimiter(name, client=client).aacquire())
     own = AsyncClient(ratequeue_node.url)
     assert RateQueueRateLimiter(name, async_client=own).acquire()
-    own._as_sync().close()
+    asyncio.run(own.aclose())
     assert client.stats(name)["limits"]["calls"]["used"] == 2
 
 

@@ -460,3 +460,92 @@ def test_a_cancelled_request_releases_its_lease(setup: NewSetup) -> None:
         assert s.charged() == {**ONE_CALL, "output": 100}
 
     SDKS["openai-async"].run(s, test)
+
+
+def rejection(code: str, message: str = "Rate limit reached") -> dict[str, Any]:
+    return {"status": 429, "headers": {"retry-after": "30"}, "body": {"error": {"code": code, "message": message}}}
+
+
+@each_library
+@pytest.mark.parametrize(
+    ("reply", "pauses"),
+    [
+        (rejection("rate_limit_exceeded"), True),
+        (rejection("insufficient_quota"), False),
+        (rejection("rate_limit_exceeded", "Request too large for m"), False),
+    ],
+    ids=["rate limit", "out of credit", "oversized"],
+)
+def test_only_a_retryable_rejection_pauses(kind: Any, reply: Any, pauses: bool, setup: NewSetup) -> None:
+    s = setup(script=[reply], gzip=True)
+    with s.wrap(kind()) as http:
+        # The response is closed unread, as the SDKs do before they retry a stream.
+        if kind is requests.Session:
+            http.post(s.url + PATH, json=CHAT, stream=True).close()
+        else:
+            http.send(http.build_request("POST", s.url + PATH, json=CHAT), stream=True).close()
+    paused = s.stats().get("paused")
+    assert bool(paused) == pauses
+    if pauses:
+        assert paused["cause"] == "throttled"
+        assert 1000 < paused["remaining_ms"] <= 30_000
+
+
+@each_sdk
+def test_the_providers_own_429_pauses_the_resource(sdk: Sdk, setup: NewSetup) -> None:
+    s = setup(limits={"requests": 1})
+
+    async def test(wrapped: Any, original: Any) -> None:
+        await done(sdk.call(original, False))
+        if hasattr(wrapped, "with_options"):
+            wrapped = wrapped.with_options(max_retries=0)
+        with pytest.raises(Exception, match=r"Rate limit reached|paused"):
+            await drain(await done(sdk.call(wrapped, True)))
+        assert s.stats()["paused"]["remaining_ms"] > 1000
+        assert s.account.counts()["rejected"] == 1
+
+    sdk.run(s, test, timeout=0)
+
+
+def test_a_429_that_urllib3_retries_pauses_the_resource(setup: NewSetup) -> None:
+    s = setup(script=[{**rejection("rate_limit_exceeded"), "headers": {"retry-after-ms": "30000"}}])
+    with s.wrap(requests.Session(), timeout=0) as session:
+        session.mount("http://", HTTPAdapter(max_retries=Retry(total=1, status_forcelist=[429], allowed_methods=None)))
+        with pytest.raises(ratequeue.Rejected) as raised:
+            session.post(s.url + PATH, json=CHAT)
+    assert (raised.value.code, s.account.counts()["requests"]) == ("paused", 1)
+
+
+def test_headers_are_reported_while_the_stream_is_open(setup: NewSetup) -> None:
+    s = setup(limits={"input": 5000, "output": 2100}, latency_s=20)
+    limits: Any = {
+        name: {"kind": "rate", "quota": 9000, "window_ms": 60_000, "cost": f"{name}_tokens"}
+        for name in ("input", "output")
+    }
+    s.client.resources.put(s.name, {"limits": limits})
+    with s.wrap(SDKS["anthropic"].make(s.url)) as client, message(client, True):
+        eventually(
+            "the limits follow the headers",
+            lambda: [s.stats()["limits"][name]["remaining"] for name in limits] == [5000, 2000],
+        )
+        assert s.stats()["held"] == 1
+
+
+def test_geminis_daily_quota_empties_the_daily_limit(setup: NewSetup) -> None:
+    details = [{"violations": [{"quotaId": "GenerateRequestsPerDayPerProjectPerModel"}]}, {"retryDelay": "51s"}]
+    s = setup(script=[{"status": 429, "body": {"error": {"code": 429, "details": details}}}])
+    s.client.resources.put(s.name, ratequeue.presets.gemini(rpm=600, rpd=100))
+    with gemini(s.url) as original, pytest.raises(ratequeue.Rejected) as raised:
+        generate(s.wrap(original, timeout=0), False)
+    assert raised.value.violated == ("rpd",)
+    assert not s.stats().get("paused")
+
+
+@pytest.mark.parametrize("name", ratequeue.presets.__all__)
+def test_a_preset_grants_a_load_of_its_whole_quota(name: str, client: ratequeue.Client) -> None:
+    preset = getattr(ratequeue.presets, name)
+    client.resources.put(f"preset-{name}", preset(rpm=500, **{"itpm" if name == "anthropic" else "tpm": 90_000}))
+    with client.acquire(f"preset-{name}", {"input": 90_000}, timeout=0):
+        pass
+    with pytest.raises(ratequeue.LoadTooLarge):
+        client.acquire(f"preset-{name}", {"input": 90_001}, timeout=0).open()
