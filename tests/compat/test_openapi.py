@@ -28,7 +28,7 @@ def test_a_generated_client_acquires_and_releases(node, tmp_path, monkeypatch):
     node.ok("PUT", "/v1/resources/api", {"limits": {"tpm": {"kind": "rate", "quota": 100, "window_ms": 3_600_000}}})
     models = importlib.import_module("generated.models")
     with importlib.import_module("generated").Client(base_url=node.url) as client:
-        lease = operation("acquire").sync("api", client=client, body=models.AcquireRequest(load=50))
+        lease = operation("acquire_lease").sync("api", client=client, body=models.AcquireRequest(load=50))
         assert lease.state == "held"
         released = operation("release_lease").sync(lease.id, client=client, body=models.ReleaseRequest(used=20))
         assert released.refunded["tpm"] == 30

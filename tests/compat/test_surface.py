@@ -30,7 +30,9 @@ def test_no_request_needs_more_than_before(release, document):
 
 
 def test_the_cli_is_still_offered(release):
-    assert missing(release.facts["cli"], surface.cli(BINARY)) == []
+    # That default is the highest level that the binary knows.
+    released = [fact for fact in release.facts["cli"] if "--feature-level-max default" not in fact]
+    assert missing(released, surface.cli(BINARY)) == []
 
 
 def test_the_metrics_are_still_exported(release, tmp_path):
