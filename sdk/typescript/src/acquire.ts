@@ -124,6 +124,10 @@ export class Acquisition {
         }
         const view = this.#read(reply);
         if (view.state === "held") return await this.#confirm(view, validUntil(reply));
+        if (view.deferred && this.timeoutMs === 0) {
+          const message = `${this.resource}: the grant arrived late, and its load no longer fits.`;
+          throw new Rejected(message, { retryAfterMs: view.retry_after_ms });
+        }
         if (now() > deadline - LAST_POLL_MS) {
           throw new WaitTimeout(
             `${this.resource}: still queued after ${this.timeoutMs} ms. Raise timeoutMs.`,

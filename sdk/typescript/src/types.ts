@@ -132,6 +132,8 @@ export interface LeaseView {
   waited_ms?: number;
   held_ms?: number;
   position?: number;
+  /** The grant was delivered late, and waits to be charged against the rate limits again. */
+  deferred?: boolean;
   retry_after_ms?: number;
   load?: Load;
   priority?: number;

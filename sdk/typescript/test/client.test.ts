@@ -164,6 +164,20 @@ describe("client", { concurrency: 4 }, () => {
     assert.ok(Number(times[1]) - Number(times[0]) >= 400);
   });
 
+  test("tryAcquire gives up a deferred grant instead of waiting for it", async (t) => {
+    const paths: unknown[] = [];
+    const server = createServer((request, response) => {
+      paths.push(request.url);
+      response.writeHead(202).end('{"id":"g.1","resource":"r","state":"waiting","deferred":true}');
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    t.after(() => server.close().closeAllConnections());
+    const { rq } = connect(t, `127.0.0.1:${(server.address() as AddressInfo).port}`);
+    assert.equal(await rq.tryAcquire("r"), null);
+    await rq.close();
+    assert.deepEqual(paths, ["/v1/resources/r/acquire", "/v1/leases/g.1/release"]);
+  });
+
   test("the local fallback enforces a share of the last known limits", async (t) => {
     const node = await startNode();
     const { rq, warnings } = connect(t, node.url, { onUnavailable: { local: 0.5 } });

@@ -13,8 +13,17 @@ import * as ai7 from "ai-current";
 import { createOpenAI as createOpenAI7 } from "ai-current-openai";
 import OpenAI6 from "openai";
 import OpenAI from "openai-current";
-import { type Fetch, type Resource, Unavailable } from "../src/index.js";
-import { connect, NOWHERE, ONE_SLOT, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
+import { type Fetch, presets, type Resource, Unavailable } from "../src/index.js";
+import {
+  connect,
+  NOWHERE,
+  ONE_SLOT,
+  startNode,
+  startProvider,
+  TOKENS,
+  until,
+  usedWhenIdle,
+} from "./harness.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
 const apiKey = "test";
@@ -187,5 +196,67 @@ describe("fetch", { concurrency: 4 }, () => {
     }
     assert.deepEqual(await usedWhenIdle(rq, "shape"), { rpm: 2, input: 20, output: 1000 });
     assert.equal(warnings.length, 1);
+  });
+});
+
+describe("feedback", { concurrency: 4 }, () => {
+  const post = { method: "POST", body: JSON.stringify(chat) };
+
+  test("only a retryable 429 pauses the resource, before the SDK sees it", async (t) => {
+    const rejection = (code: string, message = "") => ({
+      status: 429,
+      headers: { "retry-after": "30" },
+      body: { error: { code, message } },
+    });
+    const script = [
+      rejection("insufficient_quota"),
+      rejection("rate_limit_exceeded", "Request too large"),
+      rejection("rate_limit_exceeded"),
+    ];
+    const { rq, provider } = await setUp(
+      t,
+      "throttled",
+      { script },
+      presets.openai({ rpm: 6000, tpm: 900_000 }),
+    );
+    const causes: unknown[] = [];
+    for (const _ of script) {
+      assert.equal((await rq.fetch("throttled")(`${provider.url}/v1/chat/completions`, post)).status, 429);
+      await usedWhenIdle(rq, "throttled");
+      causes.push((await rq.resources.get("throttled")).paused?.cause);
+    }
+    assert.deepEqual(causes, [undefined, undefined, "throttled"]);
+  });
+
+  test("rate-limit headers are reported while the stream is open", async (t) => {
+    const { rq, provider } = await setUp(t, "observed", { limits: { requests: 8 }, latency_s: 60 });
+    const init = { method: "POST", body: JSON.stringify({ ...chat, stream: true }) };
+    const response = await rq.fetch("observed")(`${provider.url}/v1/chat/completions`, init);
+    await until(async () => (await rq.resources.stats("observed")).limits.rpm?.remaining === 7);
+    await response.body?.cancel();
+  });
+
+  test("pause, resume and explicit feedback", async (t) => {
+    const { rq } = await setUp(t, "paused");
+    const load = { input: 1 };
+    assert.equal((await rq.resources.pause("paused", { reason: "upgrade" })).paused?.reason, "upgrade");
+    assert.equal(await rq.tryAcquire("paused", { load }), null);
+    assert.equal((await rq.resources.resume("paused")).paused, undefined);
+
+    const lease = await rq.acquire("paused", { load });
+    await lease.feedback({ observed: { rpm: { remaining: 3 } } });
+    await lease.release({ outcome: "throttled", retryAfterMs: 30_000 });
+    const { limits, paused } = await rq.resources.stats("paused");
+    assert.deepEqual([limits.rpm?.remaining, paused?.cause], [3, "throttled"]);
+  });
+
+  test("rejected feedback still releases with the usage, and server warnings appear once", async (t) => {
+    const { rq, warnings } = await setUp(t, "rejected");
+    const lease = await rq.acquire("rejected", { load: { input: 100 } });
+    lease.report({ input: 40 });
+    await lease.release({ observed: { missing: { remaining: 1 } } });
+    assert.equal((await usedWhenIdle(rq, "rejected")).input, 40);
+    for (const _ of [1, 2]) await rq.acquire("rejected", { load: { typo: 1 } }, () => {});
+    assert.equal(warnings.length, 2, warnings.join("\n"));
   });
 });
