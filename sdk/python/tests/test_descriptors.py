@@ -68,6 +68,7 @@ def test_all_waiters_finish(ratequeue_node: Node, make: Callable[..., str], kind
 
 
 @pytest.mark.slow
+@pytest.mark.xdist_group("timing")
 @pytest.mark.parametrize("kind", PROGRAMS)
 def test_parked_waiters_keep_their_positions(ratequeue_node: Node, make: Callable[..., str], kind: str) -> None:
     # Longer than the 15 to 20 s after which the server drops a silent waiter.

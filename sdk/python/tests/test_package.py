@@ -46,8 +46,6 @@ async def main():
 
 asyncio.run(main())
 print(names["response"])
-import pytest
-
 import ratequeue
 assert ratequeue.__file__.startswith(os.environ["INSTALLED"]), ratequeue.__file__
 """

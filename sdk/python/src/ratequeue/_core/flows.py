@@ -41,8 +41,8 @@ HOLD_AFTER_INTERRUPT = 0.75
 PARK_MIN = 1.0
 PARK_MAX = 4.0
 """Range of the seconds between the polls of a parked waiter. The maximum is below a long poll's duration."""
-FAR_POSITION = 1000
-"""Queue position beyond which a parked waiter always uses the longer interval, which bounds the cost of polling."""
+PARKED_MANY = 32
+"""Number of parked waiters beyond which all use the longer interval, so that polling costs about as much as long polls."""
 
 _NOT_RELEASED = "lease %s could not be released and will expire: %s"
 
@@ -214,8 +214,8 @@ class Core:
 
     def _park_for(self, lease: LeaseView, hold_ms_max: int, wait_ends: float) -> float:
         """Returns the seconds until the next poll of a parked waiter."""
-        far = lease.retry_after > 2 * PARK_MAX or lease.position > FAR_POSITION
-        interval = PARK_MAX if far and hold_ms_max >= PARK_MAX * 1000 else PARK_MIN
+        rarely = lease.retry_after > 2 * PARK_MAX or polls.SLOTS.parked > PARKED_MANY
+        interval = PARK_MAX if rarely and hold_ms_max >= PARK_MAX * 1000 else PARK_MIN
         left = wait_ends - self.clock()
         # Aligned to the clock, so that the polls of all parked waiters fall into the same batch.
         return min(interval - self.clock() % interval, left if left > 0 else PARK_MIN / 4)

@@ -42,6 +42,10 @@ class PollSlots:
         self._heap: list[_Entry] = []
         self._order = itertools.count()
 
+    @property
+    def parked(self) -> int:
+        return len(self._parked)
+
     def claim(self, waiter: Waiter, position: int) -> bool:
         """Returns True if the waiter may long-poll now, and otherwise parks it.
 
