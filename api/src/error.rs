@@ -47,7 +47,7 @@ macro_rules! error_codes {
             /// A short summary that is the same for every occurrence.
             #[must_use]
             pub fn title(self) -> &'static str {
-                match self { $(Self::$variant => $title,)* Self::Unknown => "An error of a later version" }
+                match self { $(Self::$variant => $title,)* Self::Unknown => "Unknown error" }
             }
 
             /// Parses a code.
@@ -64,7 +64,7 @@ error_codes! {
     /// A header, parameter, field or body is malformed.
     BadRequest => "bad-request", 400, false, true, "Malformed request";
     /// The API key is missing or invalid.
-    Unauthenticated => "unauthenticated", 401, false, true, "Unknown API key";
+    Unauthenticated => "unauthenticated", 401, false, true, "Missing or invalid API key";
     /// The API key lacks the required scope.
     Forbidden => "forbidden", 403, false, true, "Not allowed for this API key";
     /// No resource has this name.
@@ -76,7 +76,7 @@ error_codes! {
     /// The path exists, but not with this method.
     MethodNotAllowed => "method-not-allowed", 405, false, true, "Method not allowed";
     /// The resource has a different placement, which cannot be changed.
-    PlacementConflict => "placement-conflict", 409, false, true, "Resource in another place";
+    PlacementConflict => "placement-conflict", 409, false, true, "Placement conflict";
     /// The lease is waiting or has ended.
     LeaseNotHeld => "lease-not-held", 409, false, true, "Lease not held";
     /// The lease has expired.
@@ -92,7 +92,7 @@ error_codes! {
     /// The body is not JSON.
     UnsupportedMediaType => "unsupported-media-type", 415, false, true, "Unsupported media type";
     /// The request headers exceed 16 KiB or 64 fields.
-    HeadTooLarge => "head-too-large", 431, false, true, "Head too large";
+    HeadTooLarge => "head-too-large", 431, false, true, "Request headers too large";
     /// The load is more than a limit can ever admit.
     LoadExceedsCapacity => "load-exceeds-capacity", 422, false, true, "Load exceeds capacity";
     /// The idempotency key was used with another body.

@@ -126,13 +126,13 @@ impl<'de> Visitor<'de> for LoadVisitor {
             };
             sum = sum.saturating_add(n);
             if map.insert(name.clone(), n).is_some() {
-                return Err(A::Error::custom(format!("the dimension {name} is there twice")));
+                return Err(A::Error::custom(format!("the dimension {name} is given twice")));
             }
             if map.len() > DIMENSIONS_PER_LOAD_MAX || sum > LOAD_MAX {
                 let allowed = format!(
                     "at most {DIMENSIONS_PER_LOAD_MAX} dimensions, and a sum of at most {LOAD_MAX}"
                 );
-                return Err(A::Error::custom(format!("too large a load, expected {allowed}")));
+                return Err(A::Error::custom(format!("the load is too large, expected {allowed}")));
             }
         }
 

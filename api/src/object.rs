@@ -63,7 +63,7 @@ pub fn unique<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
             let mut values = BTreeMap::new();
             while let Some(name) = access.next_key::<String>()? {
                 if values.contains_key(&name) {
-                    return Err(A::Error::custom(format!("{name} is there twice")));
+                    return Err(A::Error::custom(format!("{name} is given twice")));
                 }
                 values.insert(name, access.next_value()?);
             }

@@ -167,9 +167,9 @@ async fn a_lagging_follower_says_of_no_lease_that_it_is_held_when_it_is_not() {
     cluster.hub.set_delay(Duration::from_millis(20));
     cluster.hub.feed(f.node());
     soon("woken", woken).await;
-    let looked = f.look(b.id).await.unwrap();
+    let looked = f.read_lease(b.id).await.unwrap();
     assert_eq!(looked.view.unwrap().state(), LeaseState::Expired);
-    assert!(is_held(&f.look(c.id).await.unwrap().view.unwrap()));
+    assert!(is_held(&f.read_lease(c.id).await.unwrap().view.unwrap()));
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn without_a_leader_no_lease_is_said_to_be_held() {
     tokio::time::sleep(Duration::from_millis(700)).await;
     for node in cluster.nodes() {
         assert_eq!(
-            cluster.group(node).look(a.id).await.map(|looked| looked.view),
+            cluster.group(node).read_lease(a.id).await.map(|looked| looked.view),
             Err(SubmitError::NoQuorum)
         );
     }
@@ -205,14 +205,14 @@ async fn a_lease_whose_caller_is_away_is_claimed_before_it_is_said_to_be_held() 
     let gone = Command::Detach(Detach { calls: vec![(b.id, 7)], for_good: false });
     f.submit(gone.clone()).await.unwrap().outcome.unwrap();
     l.submit_local(release(a.id)).await.unwrap().outcome.unwrap();
-    let looked = f.look(b.id).await.unwrap();
+    let looked = f.read_lease(b.id).await.unwrap();
     assert_eq!((looked.call, looked.claimed, is_held(&looked.view.unwrap())), (7, false, true));
 
     let attend = Command::Reattach(Reattach { lease: b.id, call: 8 });
     assert!(is_held(&view(f.submit(attend).await.unwrap().outcome)));
-    let looked = f.look(b.id).await.unwrap();
+    let looked = f.read_lease(b.id).await.unwrap();
     assert_eq!((looked.call, looked.claimed), (8, true));
     // What is told late does no harm.
     f.submit(gone).await.unwrap().outcome.unwrap();
-    assert!(f.look(b.id).await.unwrap().claimed);
+    assert!(f.read_lease(b.id).await.unwrap().claimed);
 }

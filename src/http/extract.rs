@@ -42,7 +42,7 @@ impl RequestKey {
             (None, _) => Self::random_text(),
             (Some(value), None) => unquote(value.to_str().unwrap_or_default()).to_owned(),
             (Some(_), Some(_)) => {
-                return Err(Failure::bad_request("Idempotency-Key must be there once."));
+                return Err(Failure::bad_request("Idempotency-Key must be sent only once."));
             }
         };
 
@@ -301,24 +301,24 @@ async fn read(service: &Service, parts: &Parts, body: Body) -> Result<Bytes, Fai
 /// Collects a body. Returns `None` if it exceeds [`BODY_BYTES_MAX`].
 async fn collect(mut body: Body) -> Result<Option<Bytes>, axum::Error> {
     let mut text = Bytes::new();
-    let mut pieces = Vec::new();
+    let mut copied = Vec::new();
     while let Some(frame) = body.frame().await {
         // Skip trailers.
         let Ok(data) = frame?.into_data() else { continue };
-        if text.len() + pieces.len() + data.len() > BODY_BYTES_MAX {
+        if text.len() + copied.len() + data.len() > BODY_BYTES_MAX {
             return Ok(None);
         }
-        if text.is_empty() && pieces.is_empty() {
+        if text.is_empty() && copied.is_empty() {
             text = data;
             continue;
         }
         // Copy the chunks, because each one keeps its whole read buffer alive.
-        if pieces.is_empty() {
-            pieces.extend_from_slice(&std::mem::take(&mut text));
+        if copied.is_empty() {
+            copied.extend_from_slice(&std::mem::take(&mut text));
         }
-        pieces.extend_from_slice(&data);
+        copied.extend_from_slice(&data);
     }
-    Ok(Some(if pieces.is_empty() { text } else { pieces.into() }))
+    Ok(Some(if copied.is_empty() { text } else { copied.into() }))
 }
 
 /// Query parameters. An unknown parameter is an error.
@@ -376,7 +376,7 @@ impl<S: Sync> FromRequestParts<S> for Precondition {
             let mut given = parts.headers.get_all(&name).iter();
             match (given.next(), given.next()) {
                 (Some(_), Some(_)) => {
-                    Err(Failure::bad_request(format!("{name}: only one may be there.")))
+                    Err(Failure::bad_request(format!("{name}: only one such header is allowed.")))
                 }
                 (given, _) => Ok(given.map(|value| value.to_str().unwrap_or_default().trim())),
             }

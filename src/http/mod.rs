@@ -8,7 +8,6 @@ mod audit;
 mod auth;
 pub mod conn;
 mod convert;
-mod denied;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzz;

@@ -8,6 +8,7 @@ use ratequeue_raft::{ChangeError, Group, SubmitError};
 
 use super::convert;
 use super::response::{DecidedBy, log_index};
+use crate::auth::NotAdmitted;
 use crate::cluster::Refused;
 use crate::node::EVENT_STREAMS_MAX;
 use crate::node::peer_calls::Verdict;
@@ -66,23 +67,25 @@ impl Failure {
     }
 
     pub fn lease_not_found() -> Self {
-        let detail = "No lease has this id, or it ended more than a minute ago and is forgotten.";
+        let detail = "No lease has this id, or it ended more than a minute ago and was evicted.";
         Self::new(ErrorCode::LeaseNotFound, detail)
     }
 
     pub fn shutting_down() -> Self {
-        let detail = "This node is stopping. A place in the queue stays for 15 s: repeat the call with the same Idempotency-Key.";
+        let detail = "This node is stopping. A waiter keeps its position for 15 s: retry with the same \
+    Idempotency-Key.";
         Self::new(ErrorCode::ShuttingDown, detail)
     }
 
     pub fn too_many_connections() -> Self {
-        let detail = "This node has as many connections as it may have, and all are busy. Nothing happened: try again in a \
-                      moment, or at another node.";
+        let detail = "This node has reached its connection limit, and every connection is busy. The \
+    request had no effect: retry shortly or at another node.";
         Self::busy(detail)
     }
 
     pub fn too_many_calls() -> Self {
-        let detail = "This node has as many calls as it may have. Nothing happened: try again in a moment, or at another node.";
+        let detail = "This node has reached its limit of concurrent requests. The request had no \
+    effect: retry shortly or at another node.";
         Self::busy(detail)
     }
 
@@ -98,7 +101,8 @@ impl Failure {
 
     fn too_many_streams() -> Self {
         let detail = format!(
-            "{EVENT_STREAMS_MAX} streams of events are open at this node. Read them at another node, or close some."
+            "This node has reached its limit of {EVENT_STREAMS_MAX} event streams. Close \
+    some, or use another node."
         );
         Self::busy(detail)
     }
@@ -106,7 +110,7 @@ impl Failure {
     fn blocked(code: ErrorCode, what: &str, blocked: &Blocked) -> Self {
         let violated: Vec<String> = blocked.violated.iter().map(convert::violated).collect();
         let detail = format!(
-            "{what} In the way: {}. Try again in about {} ms.",
+            "{what} Blocked by: {}. Retry in about {} ms.",
             violated.join(", "),
             blocked.retry_after_ms
         );
@@ -135,19 +139,20 @@ impl Failure {
     }
 }
 
-const TOO_MANY_RESOURCES: &str = "This group has as many resources as it may have. Delete some.";
-const TOO_MANY_SECRETS: &str = "The key has as many earlier secrets as may count at a time. Wait until one has ended, or rotate it \
-    with overlap_ms 0, which ends them all.";
-const LAST_ADMINISTRATOR: &str = "No other API key may change the cluster. Create one first (`ratequeue key create NAME --admin`), then \
-    revoke this one.";
-const TOO_MANY_LEASES: &str = "This group has as many leases as it may have. Release some.";
+const TOO_MANY_RESOURCES: &str =
+    "This group has reached its maximum number of resources. Delete some.";
+const TOO_MANY_SECRETS: &str = "The key has the maximum number of previous secrets. Wait until one expires, or \
+    rotate it with overlap_ms 0, which invalidates them all.";
+const LAST_ADMINISTRATOR: &str = "This is the last valid API key with the cluster scope. Create another one first \
+    (`ratequeue key create NAME --admin`), then revoke this one.";
+const TOO_MANY_LEASES: &str = "This group has reached its maximum number of leases. Release some.";
 const COST_HINT: &str = "If this limit should count requests, set its \"cost\" to \"one\".";
-const NOT_NOW: &str = "It cannot be granted now, and the call does not wait.";
-const QUEUE_FULL: &str = "It cannot be granted now, and the queue is full.";
-const WAITED: &str = "The wait ran out before the lease could be granted.";
-const LEASE_OF_BEFORE: &str = "No lease has this id any more. It has ended, or it was acquired after the backup from which the cluster was \
-    restored. Its work may no longer rely on it: acquire again.";
-const MOVED: &str = "The resource was deleted while it was changed. Nothing happened: try again.";
+const NOT_NOW: &str = "The lease cannot be granted now, and wait_ms is 0.";
+const QUEUE_FULL: &str = "The lease cannot be granted now, and the queue is full.";
+const WAITED: &str = "The wait timed out before the lease could be granted.";
+const LEASE_OF_BEFORE: &str = "This lease no longer exists. It ended, or it was acquired after the backup from \
+    which the cluster was restored. Stop its work and acquire again.";
+const MOVED: &str = "The resource was deleted during the change. The request had no effect: retry.";
 const DELETED: &str = "The resource was deleted while the lease waited.";
 
 impl From<Problem> for Failure {
@@ -172,7 +177,7 @@ impl From<Refusal> for Failure {
             Refusal::InvalidResource(_) => Self::new(ErrorCode::InvalidResource, text),
             Refusal::VersionConflict { version: Some(version) } => Self::new(
                 ErrorCode::VersionConflict,
-                format!("The resource exists, in version {version}."),
+                format!("The resource exists with version {version}."),
             ),
             Refusal::VersionConflict { version: None } => {
                 Self::new(ErrorCode::VersionConflict, "The resource does not exist.")
@@ -193,18 +198,18 @@ impl From<Refusal> for Failure {
                 tracing::error!("{refusal}");
                 Self::new(
                     ErrorCode::UnknownOutcome,
-                    format!("The server contradicted itself: {text} Please report this."),
+                    format!("Internal error: {text} Please report this bug."),
                 )
             }
             Refusal::IdempotencyConflict => Self::new(
                 ErrorCode::IdempotencyConflict,
-                "This Idempotency-Key was used for another request. Make a new key for each new request.",
+                "This Idempotency-Key was used for another request. Use a new key for each new request.",
             ),
             Refusal::LeaseNotFound => Self::lease_not_found(),
             Refusal::LeaseExpired => Self::with_state(
                 ErrorCode::LeaseExpired,
                 LeaseState::Expired,
-                "The lease was not released or extended before its ttl ran out. Its work may no longer rely on it.",
+                "The lease expired before it was released or extended. Stop the work that relies on it.",
             ),
             Refusal::LeaseNotHeld(state) => {
                 Self::with_state(ErrorCode::LeaseNotHeld, *state, "The lease is not held.")
@@ -224,7 +229,7 @@ impl From<Refusal> for Failure {
             Refusal::KeyNotFound => Self::new(ErrorCode::NotFound, "No API key has this id."),
             Refusal::TooManyKeys => Self::new(
                 ErrorCode::TooManyRequests,
-                "There are as many API keys as there may be. Revoke some.",
+                "The cluster has the maximum number of API keys. Revoke some.",
             ),
             Refusal::TooManySecrets => Self::new(ErrorCode::TooManyRequests, TOO_MANY_SECRETS),
             Refusal::LastAdministrator => Self::new(ErrorCode::Forbidden, LAST_ADMINISTRATOR),
@@ -260,10 +265,10 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
         Cause::NotRead(not_read) => not_read.into(),
         Cause::LeaseBeforeRestore => Failure::new(ErrorCode::LeaseNotFound, LEASE_OF_BEFORE),
         Cause::NotCopied(skipped) => {
-            let what = "This node can make no copy of its state now";
+            let what = "This node cannot copy its state now";
             Failure::new(
                 ErrorCode::NoQuorum,
-                format!("{what} ({skipped}): try again, or ask another node."),
+                format!("{what} ({skipped}): retry, or use another node."),
             )
         }
         Cause::TooManyStreams => Failure::too_many_streams(),
@@ -275,19 +280,20 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
         Cause::RegionUnreachable(region) => Failure::new(
             ErrorCode::NoQuorum,
             format!(
-                "Region {region}, which decides this, cannot be reached from this node. Nothing happened: try again, or call a node of that region."
+                "Region {region}, which owns this resource, cannot be reached from this node. The \
+    request had no effect: retry, or use a node in that region."
             ),
         ),
         Cause::RegionLost(region) => Failure::new(
             ErrorCode::UnknownOutcome,
             format!(
-                "A node of {region} was lost before it answered. Repeat the call with the same Idempotency-Key to learn what \
-                 happened."
+                "A node in {region} failed before it responded. Retry with the same \
+    Idempotency-Key to learn the outcome."
             ),
         ),
         Cause::WrongRegion | Cause::Moving => Failure::new(
             ErrorCode::NoQuorum,
-            "The resource is just being moved. Nothing happened: try again in a moment.",
+            "The resource is being moved. The request had no effect: retry shortly.",
         ),
         Cause::LivesElsewhere { here, wanted } => Failure::new(
             ErrorCode::PlacementConflict,
@@ -298,7 +304,8 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
         Cause::BeingCreated { here, wanted } => Failure::new(
             ErrorCode::PlacementConflict,
             format!(
-                "{name} is just being created in {here}. If that is never finished, it can be created in {wanted} in 10 s."
+                "{name} is being created in {here}. If that does not complete, it can be created \
+    in {wanted} in 10 s."
             ),
         ),
         Cause::NoPlacement { wanted, places } => Failure::new(
@@ -309,7 +316,7 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
         Cause::BadPlacement(bad) => Failure::bad_request(format!("{bad}.")),
         Cause::UnexpectedReply => Failure::new(
             ErrorCode::UnknownOutcome,
-            "The server contradicted itself. Please report this.",
+            "Internal error: unexpected reply. Please report this bug.",
         ),
         Cause::Change(Refused::Change(error)) => unchanged(error),
         Cause::Change(Refused::Submit(error)) => unchanged(ChangeError::Submit(error)),
@@ -325,16 +332,18 @@ fn unchanged(error: ChangeError) -> Failure {
     match error {
         ChangeError::Submit(SubmitError::NotLeader { leader }) => {
             let leader =
-                leader.map_or_else(|| "nobody".to_owned(), |leader| format!("node {leader}"));
+                leader.map_or_else(|| "unknown".to_owned(), |leader| format!("node {leader}"));
             Failure::new(
                 ErrorCode::NoQuorum,
-                format!("This call must be sent to the leader of the group, now {leader}."),
+                format!(
+                    "This request must be sent to the leader of the group, currently {leader}."
+                ),
             )
         }
         ChangeError::Submit(error) => error.into(),
         ChangeError::NotTaken { .. } => Failure::new(
             ErrorCode::UnknownOutcome,
-            format!("{error}: look who leads now, and try again."),
+            format!("{error}: check the current leader and retry."),
         ),
         ChangeError::InProgress
         | ChangeError::Refused(_)
@@ -348,16 +357,18 @@ impl From<SubmitError> for Failure {
         match error {
             SubmitError::NoQuorum | SubmitError::NotLeader { .. } => Self::new(
                 ErrorCode::NoQuorum,
-                "The group has no leader that a quorum follows. Nothing happened: try again, here or at another node.",
+                "The group has no leader with a quorum. The request had no effect: retry here or \
+    at another node.",
             ),
             SubmitError::UnknownOutcome => Self::new(
                 ErrorCode::UnknownOutcome,
-                "The leader was lost before it answered. Repeat the call with the same Idempotency-Key to learn what happened.",
+                "The leader failed before it responded. Retry with the same Idempotency-Key to \
+    learn the outcome.",
             ),
             SubmitError::ShuttingDown => Self::shutting_down(),
             SubmitError::Overloaded => Self::new(
                 ErrorCode::TooManyRequests,
-                "More calls wait to be decided than this node takes on. Nothing happened: try again in a moment.",
+                "This node has too many pending requests. The request had no effect: retry shortly.",
             ),
             SubmitError::FeatureNotEnabled { behind } => {
                 let who = behind.map_or_else(
@@ -365,14 +376,54 @@ impl From<SubmitError> for Failure {
                     |node| format!("Node {node}"),
                 );
                 let detail = format!(
-                    "{who} runs a version that does not know this yet, or has not been met. Nothing happened: it is enabled \
-                     by itself once all run the new version."
+                    "{who} runs an older version or has not connected yet. The request had no effect. \
+    The feature is enabled automatically once every node is upgraded."
                 );
                 Self::new(ErrorCode::FeatureNotEnabled, detail)
             }
             SubmitError::StorageFull => Self::new(
                 ErrorCode::StorageFull,
-                "The disk of this node is nearly full, so nothing new is granted. Free some space: it goes on by itself.",
+                "The disk of this node is nearly full, so nothing new is granted. The node \
+    recovers automatically once space is freed.",
+            ),
+        }
+    }
+}
+
+impl From<Denied> for Failure {
+    fn from(denied: Denied) -> Self {
+        match denied {
+            // One message for every cause, so that it reveals nothing about the key.
+            Denied::Unauthenticated => Self::new(
+                ErrorCode::Unauthenticated,
+                "Missing or invalid API key. Send `Authorization: Bearer <API key>`; create a key \
+                 with `ratequeue key create`.",
+            ),
+            Denied::Forbidden(action) => {
+                let scope = convert::key_action(action).as_str();
+                let detail = format!("The API key needs the scope `{scope}` for this request.");
+                Self::new(ErrorCode::Forbidden, detail)
+            }
+            Denied::NotAdmitted(NotAdmitted::Requests) => Self::busy(
+                "The API key has too many requests in flight on this node. The request had no \
+                 effect; retry shortly or use another node.",
+            ),
+            Denied::NotAdmitted(NotAdmitted::Streams(max)) => Self::busy(format!(
+                "The API key has {max} event streams open on this node, the limit for one key. \
+                 Close some or use another node."
+            )),
+            Denied::NotAdmitted(NotAdmitted::Rate(wait)) => {
+                let wait_ms = u64::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
+                let detail = "The API key exceeded its requests_per_s. The request had no effect; \
+                              retry after retry_after_ms.";
+                Self::busy(detail).retry_after(wait_ms.max(1))
+            }
+            Denied::SecretAlreadyReturned(id) => Self::new(
+                ErrorCode::IdempotencyConflict,
+                format!(
+                    "This request already succeeded, and only its first response contained the \
+                     secret of key {id}. Rotate or replace the key, using a new Idempotency-Key."
+                ),
             ),
         }
     }
@@ -383,13 +434,13 @@ impl From<NotRead> for Failure {
         match not_read {
             NotRead::Busy => {
                 let detail = format!(
-                    "{READS_MAX} reads of this kind wait at this node already. Try again in a moment, or at another node."
+                    "This node already has {READS_MAX} such reads queued. Retry shortly or at another node."
                 );
                 Self::busy(detail)
             }
             // The panic has been logged.
             NotRead::Died => {
-                Self::new(ErrorCode::UnknownOutcome, "The read failed. Please report this.")
+                Self::new(ErrorCode::UnknownOutcome, "The read failed. Please report this bug.")
             }
         }
     }

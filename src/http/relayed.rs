@@ -35,7 +35,7 @@ const HEADERS: [HeaderName; 6] = [
 /// Bytes of a relayed reply reserved for its headers.
 const HEADERS_BYTES: usize = 32 * 1024;
 /// Maximum body size of a relayed reply.
-const ANSWER_BYTES_MAX: usize = NODE_ANSWER_BYTES_MAX - HEADERS_BYTES;
+const BODY_BYTES_MAX: usize = NODE_ANSWER_BYTES_MAX - HEADERS_BYTES;
 
 /// Marks a request that another node has relayed.
 #[derive(Debug, Clone, Copy)]
@@ -110,7 +110,7 @@ impl ApiHandler for Routes {
         let routes = self.0.clone();
         async move {
             let Some(request) = request(call) else {
-                return refused(ErrorCode::BadRequest, "The relayed call is no request.");
+                return rejected(ErrorCode::BadRequest, "The relayed request is malformed.");
             };
             // A router cannot fail.
             match routes.call(request).await {
@@ -125,10 +125,9 @@ impl ApiHandler for Routes {
 async fn reply(response: Response) -> (Verdict, ApiReply) {
     let (parts, body) = response.into_parts();
     let verdict = parts.extensions.get::<Verdict>().copied().unwrap_or(Verdict::Done);
-    let Ok(body) = Limited::new(body, ANSWER_BYTES_MAX).collect().await else {
-        let detail =
-            "The page is too large to be passed on from another region: ask with a lower limit.";
-        return refused(ErrorCode::BadRequest, detail);
+    let Ok(body) = Limited::new(body, BODY_BYTES_MAX).collect().await else {
+        let detail = "The page is too large to relay from another region. Use a lower limit.";
+        return rejected(ErrorCode::BadRequest, detail);
     };
 
     let own = |name: &HeaderName| *name != header::CONTENT_LENGTH && *name != header::DATE;
@@ -144,7 +143,7 @@ async fn reply(response: Response) -> (Verdict, ApiReply) {
 }
 
 /// Builds the reply for a request that failed outside a handler.
-fn refused(code: ErrorCode, detail: &str) -> (Verdict, ApiReply) {
+fn rejected(code: ErrorCode, detail: &str) -> (Verdict, ApiReply) {
     let problem = Problem::new(code, detail);
     let headers =
         vec![(header::CONTENT_TYPE.as_str().to_owned(), b"application/problem+json".to_vec())];

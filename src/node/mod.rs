@@ -3,7 +3,7 @@
 //! ```text
 //!   options.rs      what it needs to open
 //!   member.rs       its part in a cluster: the group of its region, and the global one
-//!   peer_calls.rs   what nodes ask of each other, beside their groups; event_calls.rs: of events
+//!   peer_calls.rs   what nodes ask of each other, beside their groups
 //!   regions.rs      who is in which region, and whether it can be reached
 //!   catalog.rs      where a resource lives; claiming its name
 //!   counters/       what it remembers of what it did
@@ -22,7 +22,6 @@ pub mod catalog;
 pub mod changes;
 pub mod descriptors;
 mod error;
-pub mod event_calls;
 mod levels;
 pub mod member;
 mod options;

@@ -28,7 +28,7 @@ pub struct SlowReadQueue {
 /// The reason why a read did not complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotRead {
-    #[error("too many reads wait")]
+    #[error("too many reads are queued")]
     Busy,
     /// The read panicked.
     #[error("the read failed")]

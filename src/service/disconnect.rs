@@ -121,7 +121,7 @@ impl DisconnectGuard {
     /// # Errors
     /// The group is unavailable, or the lease was evicted.
     pub async fn confirm(&mut self, lease: LeaseId) -> Result<LeaseView, ServiceError> {
-        let read = self.group.look(lease).await?;
+        let read = self.group.read_lease(lease).await?;
         let must_claim = self.must_claim(&read);
         let view = read.view.ok_or_else(ServiceError::lease_not_found)?;
         Ok(if must_claim { self.reattach(view).await?.0 } else { view })

@@ -31,7 +31,7 @@ pub enum Cause {
     /// The group could not decide. [`SubmitError`] tells whether the command may have taken effect.
     #[error("{0}")]
     Unavailable(SubmitError),
-    #[error("this node is part of no cluster")]
+    #[error("this node has not joined a cluster")]
     NotJoined,
     #[error("this node is stopping")]
     ShuttingDown,
@@ -39,17 +39,17 @@ pub enum Cause {
     #[error("region {0} cannot be reached")]
     RegionUnreachable(String),
     /// The outcome is unknown.
-    #[error("a node of region {0} was lost before it answered")]
+    #[error("a node in region {0} failed before it responded")]
     RegionLost(String),
     /// The request was relayed to a region that does not own the resource. It had no effect.
-    #[error("the resource does not live here")]
+    #[error("this region does not own the resource")]
     WrongRegion,
     /// The resource changed placement during the request, which had no effect.
     #[error("the resource is being moved")]
     Moving,
-    #[error("it lives in {here}, not in {wanted}")]
+    #[error("the resource is placed in {here}, not in {wanted}")]
     LivesElsewhere { here: String, wanted: String },
-    #[error("it is being created in {here}, not in {wanted}")]
+    #[error("the resource is being created in {here}, not in {wanted}")]
     BeingCreated { here: String, wanted: String },
     #[error("there is no placement {wanted:?}: it must be one of {places:?}")]
     NoPlacement { wanted: String, places: Vec<String> },
@@ -61,14 +61,14 @@ pub enum Cause {
     #[error("{0}")]
     NotRead(NotRead),
     /// The lease does not exist, and its id predates a restore from a backup.
-    #[error("the lease is of before the cluster was restored")]
+    #[error("the lease predates a restore from a backup")]
     LeaseBeforeRestore,
-    #[error("no copy can be made now: {0}")]
+    #[error("cannot copy the state now: {0}")]
     NotCopied(CheckpointSkipped),
-    #[error("too many streams of events are open")]
+    #[error("too many event streams are open")]
     TooManyStreams,
     /// The reply does not match the command, which is a bug. The outcome is unknown.
-    #[error("the answer does not belong to the command")]
+    #[error("the reply does not match the command")]
     UnexpectedReply,
     /// A membership change or leadership transfer failed.
     #[error(transparent)]
@@ -115,7 +115,7 @@ impl ServiceError {
 
     /// Logs and reports a reply that does not match its command.
     pub fn unexpected_reply() -> Self {
-        tracing::error!("an answer that does not belong to its command");
+        tracing::error!("a reply does not match its command");
         Cause::UnexpectedReply.into()
     }
 

@@ -143,7 +143,8 @@ impl Service {
         until: Instant,
     ) -> Result<LeaseView, ServiceError> {
         loop {
-            let view = group.look(lease).await?.view.ok_or_else(ServiceError::lease_not_found)?;
+            let view =
+                group.read_lease(lease).await?.view.ok_or_else(ServiceError::lease_not_found)?;
             if !self.is_valid(caller) {
                 return Err(Denied::Unauthenticated.into());
             }
@@ -314,7 +315,7 @@ async fn poll_own(
     guard: &mut DisconnectGuard,
     lease: LeaseId,
 ) -> Result<LeaseView, ServiceError> {
-    let read = guard.group.look(lease).await?;
+    let read = guard.group.read_lease(lease).await?;
     let must_claim = guard.must_claim(&read);
     let view = read.view.ok_or_else(ServiceError::lease_not_found)?;
     poll.may_deliver |= !read.claimed;
@@ -338,11 +339,11 @@ fn page(group: &Group, query: &LeaseQuery) -> Option<LeasePage> {
     let mut at = *from;
     // An extra lease shows that another page follows.
     while leases.len() <= *max {
-        let room = PIECE.min(max + 1 - leases.len());
-        let piece: Vec<ListedLease> = group.read_now(|state, now| {
+        let len = PIECE.min(max + 1 - leases.len());
+        let chunk: Vec<ListedLease> = group.read_now(|state, now| {
             let views = match at {
-                LeaseCursor::Held(after) => state.held(resource, after, room, now),
-                LeaseCursor::Waiting(after) => state.waiting(resource, after, room, now),
+                LeaseCursor::Held(after) => state.held(resource, after, len, now),
+                LeaseCursor::Waiting(after) => state.waiting(resource, after, len, now),
             };
             let listed = views?.into_iter().map(|view| ListedLease {
                 stage_ms: state.stage_ms(view.id, now).unwrap_or_default(),
@@ -351,12 +352,12 @@ fn page(group: &Group, query: &LeaseQuery) -> Option<LeasePage> {
             });
             Some(listed.collect())
         })?;
-        at = match (piece.last(), at) {
+        at = match (chunk.last(), at) {
             (Some(last), _) => LeaseCursor::after(&last.view),
             (None, LeaseCursor::Held(_)) if only.is_none() => LeaseCursor::Waiting(None),
             (None, LeaseCursor::Held(_) | LeaseCursor::Waiting(_)) => break,
         };
-        leases.extend(piece);
+        leases.extend(chunk);
     }
 
     let more = leases.len() > *max;

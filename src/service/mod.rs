@@ -38,7 +38,7 @@ pub use leases::{
 pub use peers::{ApiHandler, peer_handler};
 pub use resources::{ResourcePage, ResourceQuery};
 pub use router::Attempt;
-pub use stats::{ResourceStanding, SeriesQuery, SeriesStanding};
+pub use stats::{ResourceStatus, SeriesQuery, SeriesReport};
 
 use crate::node::Node;
 use crate::node::peer_calls::ApiCall;

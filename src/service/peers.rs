@@ -20,15 +20,15 @@ pub trait ApiHandler: Send + Sync + 'static {
 
 /// Builds the peer RPC handler. Relayed API requests go to `api`, and all others to the service.
 pub fn peer_handler(service: Service, api: impl ApiHandler) -> Arc<dyn PeerHandler> {
-    Arc::new(Answers { service, api: Arc::new(api) })
+    Arc::new(Dispatcher { service, api: Arc::new(api) })
 }
 
-struct Answers<A> {
+struct Dispatcher<A> {
     service: Service,
     api: Arc<A>,
 }
 
-impl<A: ApiHandler> PeerHandler for Answers<A> {
+impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
     fn handle(&self, call: PeerCall) -> BoxFuture<'static, PeerAnswer> {
         let (service, api) = (self.service.clone(), Arc::clone(&self.api));
         async move {

@@ -19,7 +19,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::{Group, SubmitError};
 
 use super::error::{Cause, ServiceError};
-use super::relay::{ANSWER_WITHIN, RelayError};
+use super::relay::{REPLY_TIMEOUT, RelayError};
 use super::resources::exists_in;
 use super::router::{RequestKind, Router, not_relayed};
 use super::{Decided, RequestContext, Routed, Service};
@@ -41,7 +41,7 @@ pub struct Put {
 /// The state of one put.
 struct PutResourceFlow<'a> {
     member: &'a Member,
-    call: &'a RequestContext,
+    context: &'a RequestContext,
     router: Router<'a>,
     put: PutResource,
     /// The requested placement, if any.
@@ -73,18 +73,18 @@ impl Service {
         &self,
         put: PutResource,
         wanted: Option<&str>,
-        call: &RequestContext,
+        context: &RequestContext,
     ) -> Result<Routed<Put>, ServiceError> {
         let resource = put.resource.clone();
         let about = |error: ServiceError| error.about(&resource);
         let member = self.node.joined_member()?;
         let wanted = wanted.map(|text| placement(member, text)).transpose().map_err(about)?;
 
-        let (node, call) = (Arc::clone(&self.node), call.clone());
+        let (node, context) = (Arc::clone(&self.node), context.clone());
         let putting = tokio::spawn(async move {
-            let (member, call) = (node.joined_member()?, &call);
-            let router = Router::new(&node, call, RequestKind::Put)?;
-            PutResourceFlow { member, call, router, put, wanted }.run().await
+            let (member, context) = (node.joined_member()?, &context);
+            let router = Router::new(&node, context, RequestKind::Put)?;
+            PutResourceFlow { member, context, router, put, wanted }.run().await
         });
         putting.await.unwrap_or_else(|_| Err(SubmitError::UnknownOutcome.into())).map_err(about)
     }
@@ -105,15 +105,15 @@ impl PutResourceFlow<'_> {
     /// Locates the resource and puts it there. A failed put frees the name that it reserved.
     async fn run(self) -> Result<Routed<Put>, ServiceError> {
         let mut home = self.member.locate(self.name()).filter(|home| self.may_go_to(home));
-        if let Some(answer) = self.recall_from_elsewhere(home.as_ref()).await? {
-            return Ok(answer);
+        if let Some(result) = self.retained_elsewhere(home.as_ref()).await? {
+            return Ok(result);
         }
         for round in 0..ROUNDS_MAX {
-            if home.is_none() && (round > 0 || self.must_exist() || self.call.is_relayed) {
+            if home.is_none() && (round > 0 || self.must_exist() || self.context.is_relayed) {
                 home = self.member.locate_linearizable(self.name()).await?;
             }
             match self.round(home).await? {
-                Round::Done(answer) => return Ok(answer),
+                Round::Done(result) => return Ok(result),
                 Round::Again(found) => home = found,
             }
         }
@@ -131,13 +131,13 @@ impl PutResourceFlow<'_> {
     /// A relayed put applies only to this region: its sender may just be looking for a retained
     /// result, and have other placements to ask.
     fn may_go_to(&self, home: &Home) -> bool {
-        !self.call.is_relayed || home.placement == self.member.region.name()
+        !self.context.is_relayed || home.placement == self.member.region.name()
     }
 
     async fn round(&self, known: Option<Home>) -> Result<Round, ServiceError> {
         let (home, fresh) = match known.filter(|home| self.may_go_to(home)) {
             Some(home) => (home, false),
-            None if self.call.is_relayed => return self.recall_or_wrong_region().await,
+            None if self.context.is_relayed => return self.retained_or_wrong_region().await,
             None if self.must_exist() => {
                 return Err(Refusal::VersionConflict { version: None }.into());
             }
@@ -164,7 +164,7 @@ impl PutResourceFlow<'_> {
                     Ok(Round::Done(Routed::Relayed(reply)))
                 }
                 Err(RelayError::WrongRegion) => Ok(Round::Again(None)),
-                Err(lost) => Err(not_relayed(&home.placement, lost)),
+                Err(error) => Err(not_relayed(&home.placement, error)),
             },
         }
     }
@@ -195,9 +195,9 @@ impl PutResourceFlow<'_> {
             Err(refusal) => return Err(refusal.into()),
         };
         // A put without its own idempotency key cannot be a retry.
-        let places = if self.call.can_retry { past.placements } else { Vec::new() };
-        if let Some(answer) = self.recall(&places).await? {
-            return Ok(Claimed::Never(Round::Done(answer)));
+        let places = if self.context.can_retry { past.placements } else { Vec::new() };
+        if let Some(result) = self.retained_result(&places).await? {
+            return Ok(Claimed::Never(Round::Done(result)));
         }
         match self.claim(&placement, past.number).await? {
             Ok((home, fresh)) => Ok(Claimed::Now(home, fresh)),
@@ -220,18 +220,21 @@ impl PutResourceFlow<'_> {
     }
 
     /// Returns the retained result of this put from one of these placements, if any.
-    async fn recall(&self, places: &[Placement]) -> Result<Option<Routed<Put>>, ServiceError> {
+    async fn retained_result(
+        &self,
+        places: &[Placement],
+    ) -> Result<Option<Routed<Put>>, ServiceError> {
         for place in places.iter().filter(|place| self.member.is_there(place)) {
-            let remembered = match self.member.group_of(place.as_str()) {
-                Some(group) => self.recall_here(group).await?,
+            let retained = match self.member.group_of(place.as_str()) {
+                Some(group) => self.retained_here(group).await?,
                 None => match self.router.relay(place.as_str()).await {
                     Ok(reply) => Some(Routed::Relayed(reply)),
                     Err(RelayError::WrongRegion) => None,
-                    Err(lost) => return Err(not_relayed(place.as_str(), lost)),
+                    Err(error) => return Err(not_relayed(place.as_str(), error)),
                 },
             };
-            if remembered.is_some() {
-                return Ok(remembered);
+            if retained.is_some() {
+                return Ok(retained);
             }
         }
         Ok(None)
@@ -239,28 +242,28 @@ impl PutResourceFlow<'_> {
 
     /// Looks for a retained result at the earlier placements of the name, where the original
     /// request may have changed a different resource.
-    async fn recall_from_elsewhere(
+    async fn retained_elsewhere(
         &self,
         home: Option<&Home>,
     ) -> Result<Option<Routed<Put>>, ServiceError> {
         // A put that reserves the name gets its earlier placements from the catalog.
         let claims = home.is_none() && !self.must_exist();
-        if claims || !self.call.can_retry || self.call.is_relayed {
+        if claims || !self.context.can_retry || self.context.is_relayed {
             return Ok(None);
         }
         let mut places = self.member.past_places(self.name());
         places.retain(|place| home.is_none_or(|home| place.as_str() != home.placement));
-        self.recall(&places).await
+        self.retained_result(&places).await
     }
 
     /// Handles a relayed put for a resource that is not in this region.
-    async fn recall_or_wrong_region(&self) -> Result<Round, ServiceError> {
-        let remembered = self.recall_here(&self.member.region).await?;
-        remembered.map(Round::Done).ok_or_else(|| Cause::WrongRegion.into())
+    async fn retained_or_wrong_region(&self) -> Result<Round, ServiceError> {
+        let retained = self.retained_here(&self.member.region).await?;
+        retained.map(Round::Done).ok_or_else(|| Cause::WrongRegion.into())
     }
 
     /// Puts without a reservation, which creates nothing and returns only a retained result.
-    async fn recall_here(&self, group: &Group) -> Result<Option<Routed<Put>>, ServiceError> {
+    async fn retained_here(&self, group: &Group) -> Result<Option<Routed<Put>>, ServiceError> {
         let command = PutClaimed { put: self.put.clone(), claim: 0, fencing_token: 0 };
         let applied = group.submit(Command::PutClaimed(command)).await?;
         match applied.outcome {
@@ -361,7 +364,7 @@ impl PutResourceFlow<'_> {
             return Ok(exists_in(group, self.name()).await?);
         }
         let exists = PeerCall::Exists(self.name().clone());
-        match self.member.regions.call_region(placement, &exists, ANSWER_WITHIN).await {
+        match self.member.regions.call_region(placement, &exists, REPLY_TIMEOUT).await {
             Ok(PeerAnswer::Exists(exists)) => Ok(exists),
             Ok(_) | Err(_) => Err(not_relayed(placement, RelayError::Unreachable)),
         }
@@ -370,7 +373,7 @@ impl PutResourceFlow<'_> {
     /// Asks another region to free the name.
     async fn give_back_at(&self, region: &str) -> Result<(), ServiceError> {
         let give_back = PeerCall::GiveBack(self.name().clone());
-        match self.member.regions.call_region(region, &give_back, ANSWER_WITHIN).await {
+        match self.member.regions.call_region(region, &give_back, REPLY_TIMEOUT).await {
             Ok(PeerAnswer::GivenBack) => Ok(()),
             Ok(_) | Err(_) => Err(not_relayed(region, RelayError::Unreachable)),
         }

@@ -26,7 +26,7 @@ use crate::node::peer_calls::{
 use crate::node::regions::Regions;
 
 /// Timeout for a relayed request: the longest poll plus a margin.
-pub const ANSWER_WITHIN: Duration = Duration::from_millis(HOLD_MS_MAX + 15_000);
+pub const REPLY_TIMEOUT: Duration = Duration::from_millis(HOLD_MS_MAX + 15_000);
 
 /// A grant that took this much longer than a round trip to get here is confirmed again. It equals
 /// the smallest margin after which the limiter treats a grant as late.
@@ -161,8 +161,8 @@ pub async fn relay(
     let mut lost = RelayError::Unreachable;
     let mut refused = None;
     for node in regions.nodes_of(region).into_iter().take(NODES_TRIED_MAX) {
-        let asked = Instant::now();
-        let answer = match regions.exchange(&node, frame.clone(), ANSWER_WITHIN).await {
+        let sent = Instant::now();
+        let answer = match regions.exchange(&node, frame.clone(), REPLY_TIMEOUT).await {
             Ok(PeerAnswer::Relayed(answer)) => answer,
             Err(Lost::Unreachable) => continue,
             Ok(_) | Err(Lost::Unknown) => {
@@ -171,8 +171,8 @@ pub async fn relay(
             }
         };
 
-        let way = asked.elapsed().saturating_sub(Duration::from_micros(answer.handled_us));
-        let reply = RelayReply::new(answer.verdict, answer.reply, way);
+        let transit = sent.elapsed().saturating_sub(Duration::from_micros(answer.handled_us));
+        let reply = RelayReply::new(answer.verdict, answer.reply, transit);
         match answer.verdict {
             Verdict::WrongRegion if lost == RelayError::Unreachable => {
                 return Err(RelayError::WrongRegion);
@@ -227,7 +227,7 @@ impl Calls for RelayService {
             let answer = handler.handle(call).await;
 
             answer.encode().or_else(|error| {
-                tracing::warn!(%error, "the answer to a node has no frame");
+                tracing::warn!(%error, "failed to encode a reply to a peer");
                 failed()
             })
         });
@@ -238,7 +238,7 @@ impl Calls for RelayService {
                 Ok(answer) => answer,
                 // A link-level rejection would claim that nothing happened.
                 Err(error) => {
-                    tracing::error!(%error, "a call of another node has failed");
+                    tracing::error!(%error, "a peer request panicked");
                     failed()
                 }
             }
@@ -261,7 +261,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Handles every call with this function.
     struct With<F>(F);
@@ -315,7 +315,7 @@ mod tests {
             let (met, meets) = mpsc::channel();
             let barrier = Arc::clone(&barrier);
             std::thread::spawn(move || (barrier.wait(), met.send(())));
-            let has_met = meets.recv_timeout(PATIENCE).is_ok();
+            let has_met = meets.recv_timeout(TIMEOUT).is_ok();
             async move { PeerAnswer::Exists(has_met) }
         });
         let (one, two) = join(service.handle(1, frame()), service.handle(1, frame())).await;
@@ -363,6 +363,6 @@ mod tests {
             () = leaving => {}
         }
 
-        assert!(tokio::time::timeout(PATIENCE, is_dropped).await.unwrap().is_err());
+        assert!(tokio::time::timeout(TIMEOUT, is_dropped).await.unwrap().is_err());
     }
 }

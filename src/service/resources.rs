@@ -10,7 +10,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::{Applied, Group, SubmitError};
 
 use super::error::{Cause, ServiceError};
-use super::relay::ANSWER_WITHIN;
+use super::relay::REPLY_TIMEOUT;
 use super::router::{RequestKind, Router, decided};
 use super::{RequestContext, Routed, Service};
 use crate::node::peer_calls::{PeerAnswer, PeerCall, RegionPage};
@@ -18,7 +18,7 @@ use crate::node::slow_reads::PIECE;
 use crate::node::{Member, Node};
 
 /// Longest time that a delete waits for its name to be freed in the catalog.
-const GIVE_BACK_WAIT: Duration = Duration::from_secs(1);
+const FREE_NAME_WAIT: Duration = Duration::from_secs(1);
 
 /// A query for one page of the resources of all regions.
 #[derive(Debug, Clone)]
@@ -49,9 +49,9 @@ impl Service {
     pub async fn get(
         &self,
         name: &ResourceName,
-        call: &RequestContext,
+        context: &RequestContext,
     ) -> Result<Routed<ResourceView>, ServiceError> {
-        let router = Router::new(&self.node, call, RequestKind::Read)?;
+        let router = Router::new(&self.node, context, RequestKind::Read)?;
         let read = async |group: Group| {
             group.read_barrier().await?;
             let view = group.read_now(|state, now| state.resource_at(name, now));
@@ -69,12 +69,12 @@ impl Service {
         resource: &ResourceName,
         command: Command,
         placement: Option<&str>,
-        call: &RequestContext,
+        context: &RequestContext,
     ) -> Result<Routed<Arc<ResourceView>>, ServiceError> {
-        let router = Router::new(&self.node, call, RequestKind::Patch)?;
+        let router = Router::new(&self.node, context, RequestKind::Patch)?;
         let change = async |group: Group| {
             if let Some(wanted) = placement.filter(|wanted| *wanted != group.name()) {
-                return Err(refuse_placement(&group, resource, wanted).await);
+                return Err(placement_conflict(&group, resource, wanted).await);
             }
             let applied = group.submit(command.clone()).await?;
             let (reply, index) = decided(applied).map_err(|refused| refused.about(resource))?;
@@ -92,10 +92,10 @@ impl Service {
     pub async fn delete(
         &self,
         delete: DeleteResource,
-        call: &RequestContext,
+        context: &RequestContext,
     ) -> Result<Routed<()>, ServiceError> {
         let resource = &delete.resource;
-        let router = Router::new(&self.node, call, RequestKind::Delete)?;
+        let router = Router::new(&self.node, context, RequestKind::Delete)?;
         let handle = async |group: Group| {
             let deleting = tokio::spawn(delete_at(Arc::clone(&self.node), group, delete.clone()));
             let applied = deleting.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
@@ -114,7 +114,7 @@ impl Service {
     pub async fn list_resources<T: Send + 'static>(
         &self,
         query: ResourceQuery,
-        show: impl FnOnce(ResourcePage) -> T + Send + 'static,
+        render: impl FnOnce(ResourcePage) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
         let member = self.node.joined_member()?;
         let asked = member.regions.others().into_iter();
@@ -122,7 +122,7 @@ impl Service {
         let others = futures::future::join_all(asked).await;
 
         let groups = member.groups().map(Group::clone);
-        Ok(self.node.lists.run(move || show(page(&groups, others, &query))).await?)
+        Ok(self.node.lists.run(move || render(page(&groups, others, &query))).await?)
     }
 
     /// Lists the resources of this node's region.
@@ -151,7 +151,7 @@ pub async fn exists_in(group: &Group, resource: &ResourceName) -> Result<bool, S
 }
 
 /// Builds the error for a patch that names a different placement.
-async fn refuse_placement(group: &Group, resource: &ResourceName, wanted: &str) -> ServiceError {
+async fn placement_conflict(group: &Group, resource: &ResourceName, wanted: &str) -> ServiceError {
     match exists_in(group, resource).await {
         Ok(true) => {
             let (here, wanted) = (group.name().to_owned(), wanted.to_owned());
@@ -170,14 +170,14 @@ async fn delete_at(
     let resource = delete.resource.clone();
     let applied = group.submit(Command::DeleteResource(delete)).await?;
     if matches!(applied.outcome, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)) {
-        let giving_back = tokio::spawn(async move {
+        let freeing = tokio::spawn(async move {
             if let Some(member) = node.member() {
                 member.try_give_back(&resource).await;
             }
         });
         // The resource is already deleted. Its name is freed at once unless the global group is
         // unavailable.
-        let _ = tokio::time::timeout(GIVE_BACK_WAIT, giving_back).await;
+        let _ = tokio::time::timeout(FREE_NAME_WAIT, freeing).await;
     }
     Ok(applied)
 }
@@ -226,11 +226,11 @@ fn resources_of(group: &Group, query: &ResourceQuery) -> Vec<ResourceView> {
             let Some(next) = first_covered(from, patterns) else { break };
             from = next;
         }
-        let room = PIECE.min(max + 1 - items.len());
-        let piece = group.read_now(|state, now| state.resources_at(from.as_ref(), room, now));
-        let Some(last) = piece.last() else { break };
+        let len = PIECE.min(max + 1 - items.len());
+        let chunk = group.read_now(|state, now| state.resources_at(from.as_ref(), len, now));
+        let Some(last) = chunk.last() else { break };
         from = Bound::Excluded(last.name.clone());
-        items.extend(piece.into_iter().filter(is_readable));
+        items.extend(chunk.into_iter().filter(is_readable));
     }
     items
 }
@@ -258,7 +258,7 @@ async fn page_at(member: &Member, region: &str, query: &ResourceQuery) -> Option
     let max = u32::try_from(query.max).unwrap_or(u32::MAX);
     let (after, readable) = (query.after.clone(), query.readable.clone());
     let call = PeerCall::Resources { after, max, readable };
-    match member.regions.call_region(region, &call, ANSWER_WITHIN).await {
+    match member.regions.call_region(region, &call, REPLY_TIMEOUT).await {
         Ok(PeerAnswer::Resources(page)) => Some(page),
         Ok(_) | Err(_) => None,
     }

@@ -57,7 +57,7 @@ pub fn decided(applied: Applied) -> Handled<Reply> {
 pub struct Router<'a> {
     node: &'a Node,
     member: &'a Member,
-    call: &'a RequestContext,
+    context: &'a RequestContext,
     kind: RequestKind,
 }
 
@@ -66,10 +66,10 @@ impl<'a> Router<'a> {
     /// This node has not joined a cluster.
     pub fn new(
         node: &'a Node,
-        call: &'a RequestContext,
+        context: &'a RequestContext,
         kind: RequestKind,
     ) -> Result<Self, ServiceError> {
-        Ok(Self { node, member: node.joined_member()?, call, kind })
+        Ok(Self { node, member: node.joined_member()?, context, kind })
     }
 
     /// Runs `handle` in the local group that owns a resource, or relays the request to its region.
@@ -88,7 +88,7 @@ impl<'a> Router<'a> {
         let about = |error: ServiceError| error.about(name);
         if let Some(home) = self.member.locate(name) {
             let attempt = self.at(&home.placement, &handle).await.map_err(about)?;
-            if !is_lost(&attempt) {
+            if !is_absent(&attempt) {
                 return attempt;
             }
         }
@@ -96,10 +96,10 @@ impl<'a> Router<'a> {
         let Some(home) =
             self.member.locate_linearizable(name).await.map_err(|error| about(error.into()))?
         else {
-            return self.nowhere(name, &handle).await.map_err(about)?;
+            return self.unlocated(name, &handle).await.map_err(about)?;
         };
         let attempt = self.at(&home.placement, &handle).await.map_err(about)?;
-        if attempt.as_ref().is_err_and(ServiceError::is_wrong_region) && !self.call.is_relayed {
+        if attempt.as_ref().is_err_and(ServiceError::is_wrong_region) && !self.context.is_relayed {
             return Err(about(Cause::Moving.into()));
         }
         attempt
@@ -120,19 +120,19 @@ impl<'a> Router<'a> {
         F: Future<Output = Handled<T>>,
     {
         // The relaying node asks the placements in order, including the global group.
-        if self.call.is_relayed {
+        if self.context.is_relayed {
             return self.at(self.own(), &handle).await?;
         }
 
         let home = self.member.locate(name).map(|home| home.placement);
         // A deleted resource stays deleted even if a placement is unreachable: see `unlocated`.
         let is_gone = self.kind == RequestKind::Delete && home.is_none();
-        if self.call.can_retry && !is_gone {
+        if self.context.can_retry && !is_gone {
             let mut places = self.member.past_places(name);
             places.retain(|place| home.as_deref() != Some(place.as_str()));
             for place in places {
                 let attempt = self.at(place.as_str(), &handle).await?;
-                if !is_lost(&attempt) {
+                if !is_absent(&attempt) {
                     return attempt;
                 }
             }
@@ -156,7 +156,7 @@ impl<'a> Router<'a> {
     {
         let explained = |group: Group| {
             let handled = handle(group.clone());
-            async move { handled.await.map_err(|error| of_before(&group, lease, error)) }
+            async move { handled.await.map_err(|error| explain_restore(&group, lease, error)) }
         };
         self.by_group(group, explained).await
     }
@@ -174,7 +174,7 @@ impl<'a> Router<'a> {
             // Boxed, as in `at`.
             return local(group, Box::pin(handle(group.clone())).await);
         }
-        if self.call.is_relayed {
+        if self.context.is_relayed {
             return Err(ServiceError::lease_not_found());
         }
 
@@ -187,7 +187,7 @@ impl<'a> Router<'a> {
             }
         }
         let relayed = self.relay_unless_stopping(group).await?;
-        relayed.map(Routed::Relayed).map_err(|lost| not_relayed(group, lost))
+        relayed.map(Routed::Relayed).map_err(|error| not_relayed(group, error))
     }
 
     /// Relays the request to another region.
@@ -195,11 +195,11 @@ impl<'a> Router<'a> {
     /// # Errors
     /// [`RelayError`] tells whether it may have taken effect.
     pub async fn relay(&self, region: &str) -> Result<RelayReply, RelayError> {
-        let relayed = relay::relay(&self.member.regions, region, (self.call.to_bytes)()).await;
+        let relayed = relay::relay(&self.member.regions, region, (self.context.to_bytes)()).await;
         // A lost read has no effect.
-        relayed.map_err(|lost| match lost {
+        relayed.map_err(|error| match error {
             RelayError::Unknown if self.kind.is_read() => RelayError::Unreachable,
-            RelayError::Unknown | RelayError::Unreachable | RelayError::WrongRegion => lost,
+            RelayError::Unknown | RelayError::Unreachable | RelayError::WrongRegion => error,
         })
     }
 
@@ -224,13 +224,13 @@ impl<'a> Router<'a> {
             // Boxed to keep the enclosing futures small.
             return Ok(local(group, Box::pin(handle(group.clone())).await));
         }
-        if self.call.is_relayed {
+        if self.context.is_relayed {
             return Ok(Err(Cause::WrongRegion.into()));
         }
         match self.relay_unless_stopping(placement).await? {
             Ok(reply) => Ok(Ok(Routed::Relayed(reply))),
             Err(RelayError::WrongRegion) => Ok(Err(Cause::WrongRegion.into())),
-            Err(lost) => Err(not_relayed(placement, lost)),
+            Err(error) => Err(not_relayed(placement, error)),
         }
     }
 
@@ -242,7 +242,7 @@ impl<'a> Router<'a> {
     /// this region's group, which may have retained its result from when the resource existed. A
     /// delete may be retained at any placement. A request without its own key cannot be a retry, so
     /// it needs no log entry.
-    async fn nowhere<T, H, F>(
+    async fn unlocated<T, H, F>(
         &self,
         name: &ResourceName,
         handle: &H,
@@ -251,7 +251,7 @@ impl<'a> Router<'a> {
         H: Fn(Group) -> F,
         F: Future<Output = Handled<T>>,
     {
-        if self.kind.is_read() || !self.call.can_retry {
+        if self.kind.is_read() || !self.context.can_retry {
             return Err(ServiceError::resource_not_found(name));
         }
         let attempt = self.at(self.own(), handle).await?;
@@ -280,7 +280,7 @@ pub fn local<T>(group: &Group, handled: Handled<T>) -> Attempt<T> {
 }
 
 /// Returns true if the resource is not at this placement.
-fn is_lost<T>(attempt: &Attempt<T>) -> bool {
+fn is_absent<T>(attempt: &Attempt<T>) -> bool {
     attempt.as_ref().is_err_and(ServiceError::is_wrong_region) || is_not_found(attempt)
 }
 
@@ -297,12 +297,12 @@ fn is_decided<T>(attempt: &Attempt<T>) -> bool {
     match attempt {
         Ok(Routed::Local(_)) => true,
         Ok(Routed::Relayed(reply)) => matches!(reply.verdict, Verdict::Done | Verdict::Refused),
-        Err(error) => !is_lost(attempt) && error.is_refusal(),
+        Err(error) => !is_absent(attempt) && error.is_refusal(),
     }
 }
 
-pub fn not_relayed(region: &str, lost: RelayError) -> ServiceError {
-    let cause = match lost {
+pub fn not_relayed(region: &str, error: RelayError) -> ServiceError {
+    let cause = match error {
         RelayError::Unreachable => Cause::RegionUnreachable(region.to_owned()),
         RelayError::Unknown => Cause::RegionLost(region.to_owned()),
         RelayError::WrongRegion => Cause::Moving,
@@ -311,7 +311,7 @@ pub fn not_relayed(region: &str, lost: RelayError) -> ServiceError {
 }
 
 /// Explains a missing lease that predates a restore from a backup.
-fn of_before(group: &Group, lease: LeaseId, error: ServiceError) -> ServiceError {
+fn explain_restore(group: &Group, lease: LeaseId, error: ServiceError) -> ServiceError {
     let is_missing = matches!(&*error.cause, Cause::Refused(Refusal::LeaseNotFound));
     if is_missing && group.read(|state| state.is_of_earlier_epoch(lease)) {
         return Cause::LeaseBeforeRestore.into();

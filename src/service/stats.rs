@@ -17,7 +17,7 @@ use crate::telemetry::stats::{RangeQuery, Recent};
 
 /// A resource's current usage and its activity in the last 10 s, as this node sees them.
 #[derive(Debug)]
-pub struct ResourceStanding {
+pub struct ResourceStatus {
     pub usage: ResourceUsage,
     pub head: Option<QueueHead>,
     pub recent: Recent,
@@ -35,7 +35,7 @@ pub struct SeriesQuery {
 
 /// Time series, and the first waiters of the resources that were requested by name.
 #[derive(Debug)]
-pub struct SeriesStanding {
+pub struct SeriesReport {
     pub series: SeriesDetail,
     /// The resource, its group and its first waiter.
     pub heads: Vec<(ResourceName, String, QueueHead)>,
@@ -49,15 +49,15 @@ impl Service {
     pub async fn series(
         &self,
         query: SeriesQuery,
-        call: &RequestContext,
-    ) -> Result<Routed<SeriesStanding>, ServiceError> {
+        context: &RequestContext,
+    ) -> Result<Routed<SeriesReport>, ServiceError> {
         let member = self.node.joined_member()?;
         let both = member.groups().map(Group::clone).to_vec();
         let read = async |groups: Vec<Group>| {
             let (node, query) = (Arc::clone(&self.node), query.clone());
             let read = move || {
                 let heads = heads_of(&groups, &query.range);
-                SeriesStanding { series: series_of(&node, &groups, query), heads }
+                SeriesReport { series: series_of(&node, &groups, query), heads }
             };
             Ok::<_, ServiceError>(self.node.lists.run(read).await?)
         };
@@ -67,7 +67,7 @@ impl Service {
             return Ok(Routed::Local(Decided { value, group, index: None }));
         };
         member.check_region(region)?;
-        let router = Router::new(&self.node, call, RequestKind::Read)?;
+        let router = Router::new(&self.node, context, RequestKind::Read)?;
         router.by_group(region, async |group: Group| Ok((read(vec![group]).await?, None))).await
     }
 
@@ -80,18 +80,18 @@ impl Service {
     ///
     /// # Errors
     /// The resource does not exist.
-    pub async fn standing(
+    pub async fn resource_status(
         &self,
         name: &ResourceName,
-        call: &RequestContext,
-    ) -> Result<Routed<ResourceStanding>, ServiceError> {
-        let router = Router::new(&self.node, call, RequestKind::Read)?;
+        context: &RequestContext,
+    ) -> Result<Routed<ResourceStatus>, ServiceError> {
+        let router = Router::new(&self.node, context, RequestKind::Read)?;
         let read = async |group: Group| {
             let (usage, head) =
                 group.read_now(|state, now| (state.usage(name, now), state.queue_head(name, now)));
             let usage = usage.ok_or_else(|| ServiceError::resource_not_found(name))?;
             let recent = self.node.stats.recent(group.name(), name);
-            Ok((ResourceStanding { usage, head, recent }, None))
+            Ok((ResourceStatus { usage, head, recent }, None))
         };
         router.by_resource(name, read).await
     }

@@ -105,3 +105,24 @@ async fn whoever_reads_no_events_costs_callers_nothing_and_is_given_up() {
         assert!(told.starts_with(b"HTTP/1.1 200"));
     }
 }
+
+/// A stream that paused after every 512 events of the journal would need 16 s for this backlog.
+#[tokio::test]
+async fn slow_a_filtered_stream_does_not_pause_behind_other_events() {
+    let node = Node::start().await;
+    let client = &node.client;
+    client.create("quiet", concurrency(1)).await;
+    client.create("busy", concurrency(1)).await;
+    let start = client.applied_index().await + 1;
+    let rejected = json!({"items": vec![json!({"resource": "busy"}); 256]});
+    for _ in 0..160 {
+        client.post("/v1/acquire:batch", rejected.clone()).await.is(200);
+    }
+    client.granted("quiet", json!({})).await;
+
+    let stream = reqwest::Client::new()
+        .get(format!("{}/v1/events?resource=quiet", node.url()))
+        .header("last-event-id", format!("local:{start}:0"));
+    let caught_up = read(stream.send().await.unwrap(), 1);
+    tokio::time::timeout(Duration::from_secs(10), caught_up).await.expect("the grant arrives");
+}

@@ -113,7 +113,7 @@ async fn somebody_can_always_administer() {
     let admin = &node.client;
     let own = admin.get("/v1/keys/self").await.str("id").to_owned();
     let refused = admin.delete(&format!("/v1/keys/{own}")).await;
-    refused.problem(403, "forbidden").says(&["Create one first"]);
+    refused.problem(403, "forbidden").says(&["Create another one first"]);
     Client::new(node.url()).post("/v1/keys", json!({})).await.problem(401, "unauthenticated");
 
     let (_, key) = key(admin, "cluster").await;

@@ -42,8 +42,8 @@ async fn ranges_are_bounded_and_what_is_new_can_be_asked_for() {
         ("range=7h", "1m to 6h"),
         ("range=1m&sort=size", "queue_depth"),
         ("range=1m&limit=0", "limit"),
-        ("range=6h&limit=1000", "limit may be"),
-        ("range=6h&limit=1000&after_ms=0", "limit may be"),
+        ("range=6h&limit=1000", "limit must be at most"),
+        ("range=6h&limit=1000&after_ms=0", "limit must be at most"),
         ("range=1m&region=mars", "local"),
         ("range=1m&step=5", "step"),
     ] {

@@ -173,7 +173,7 @@ async fn names_that_are_there_twice() {
     let resource = format!(r#"{{"limits":{{"a":{limit},"b":{limit},"a":{limit}}}}}"#);
 
     for (method, path, body, words) in [
-        (Method::PUT, "/v1/resources/new", resource.as_str(), &["limits", "a is there twice"][..]),
+        (Method::PUT, "/v1/resources/new", resource.as_str(), &["limits", "a is given twice"][..]),
         (
             Method::PATCH,
             "/v1/resources/r",
@@ -190,9 +190,9 @@ async fn names_that_are_there_twice() {
             Method::POST,
             ACQUIRE,
             r#"{"metadata":{"k":"a","k":"b"}}"#,
-            &["metadata", "k is there twice"],
+            &["metadata", "k is given twice"],
         ),
-        (Method::POST, ACQUIRE, r#"{"load":{"d":1,"d":2}}"#, &["load", "d is there twice"]),
+        (Method::POST, ACQUIRE, r#"{"load":{"d":1,"d":2}}"#, &["load", "d is given twice"]),
         (Method::POST, ACQUIRE, r#"{"wait_ms":1,"wait_ms":2}"#, &["duplicate", "wait_ms"]),
     ] {
         raw(client, method, path, body).await.problem(400, "bad-request").says(words);

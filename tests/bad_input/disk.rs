@@ -164,3 +164,27 @@ async fn a_disk_that_is_full_to_the_last_byte_loses_nothing() {
         assert_eq!(client.lease(id).await.is(200).str("state"), "held");
     }
 }
+
+#[tokio::test]
+async fn the_queue_continues_below_the_reserve_and_reads_end_on_a_full_disk() {
+    let disk = SmallDisk::mount();
+    let node = Start::dev().data(&disk.path.join("data")).run().await;
+    let client = &node.client;
+    client.create("r", concurrency(1)).await;
+    let holder = client.granted("r", json!({})).await.id();
+    let body = json!({"wait_ms": 60_000, "hold_ms": 0, "ttl_ms": 4_000});
+    let poll = || client.keyed("/v1/resources/r/acquire", "waiter", body.clone());
+    let waiter = poll().await.is(202).id();
+
+    let filler = fill(&disk.path, FREE_MIN / 2);
+    let is_full = async || (client.acquire("r", json!({})).await.status == 507).then_some(());
+    eventually("the disk is below the reserve", is_full).await;
+    poll().await.is(202);
+    client.release(&holder).await.is(200);
+    poll().await.is(200);
+
+    fs::rename(filler, disk.path.join("first")).unwrap();
+    fill(&disk.path, MIB / 2);
+    let fails = async || Some(client.lease(&waiter).await).filter(|read| read.status != 200);
+    eventually("the lease is past its deadline", fails).await.problem(507, "storage-full");
+}

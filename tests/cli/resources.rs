@@ -208,7 +208,7 @@ async fn resource_apply_refuses_what_it_would_have_to_cut() {
     let file = tree.file("twice.json", &twice);
     let output = against(client, &["resource", "apply", "-f", file.to_str().unwrap()]).await;
     ended(&output, 2);
-    assert!(text(&output.stderr).contains("a is there twice"), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("a is given twice"), "{}", text(&output.stderr));
     assert_eq!(client.get("/v1/resources").await.body["items"], json!([]));
 }
 

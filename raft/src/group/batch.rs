@@ -7,7 +7,7 @@ use futures::future::join_all;
 use ratequeue_limiter::Command;
 
 use crate::error::SubmitError;
-use crate::group::forward::{Answer, Question, arrived};
+use crate::group::forward::{ForwardReply, ForwardRequest, on_arrival};
 use crate::group::handle::Group;
 use crate::node::NodeId;
 use crate::propose::proposal::Applied;
@@ -20,7 +20,7 @@ impl Group {
             return Vec::new();
         }
 
-        let patience = self.patience();
+        let budget = self.retry_budget();
         let first = match self.leader() {
             Some(leader) if leader != self.node() => self.submit_all_to(leader, &commands).await,
             Some(_) | None => self.submit_all_local(commands.clone()).await,
@@ -29,7 +29,7 @@ impl Group {
         if first.iter().all(Result::is_ok) {
             return first;
         }
-        let again = |(command, result)| self.submit_again(command, patience.clone(), result);
+        let again = |(command, result)| self.resubmit(command, budget.clone(), result);
         join_all(commands.into_iter().zip(first).map(again)).await
     }
 
@@ -38,18 +38,18 @@ impl Group {
         leader: NodeId,
         commands: &[Command],
     ) -> Vec<Result<Applied, SubmitError>> {
-        let question = Question::SubmitAll(commands.to_vec());
-        if self.level() < question.level() {
+        let request = ForwardRequest::SubmitAll(commands.to_vec());
+        if self.level() < request.level() {
             return join_all(commands.iter().map(|command| self.submit_once(command))).await;
         }
 
-        let asked = Instant::now();
-        let mut results = match self.ask(leader, &question).await {
-            Ok(Answer::SubmittedAll(results)) if results.len() == commands.len() => results,
+        let sent = Instant::now();
+        let mut results = match self.ask(leader, &request).await {
+            Ok(ForwardReply::SubmittedAll(results)) if results.len() == commands.len() => results,
             Ok(_) => vec![Err(SubmitError::UnknownOutcome); commands.len()],
             Err(error) => vec![Err(error); commands.len()],
         };
-        results.iter_mut().for_each(|result| arrived(result, asked.elapsed()));
+        results.iter_mut().for_each(|result| on_arrival(result, sent.elapsed()));
         results
     }
 }

@@ -11,41 +11,43 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ratequeue_codec::{self as codec, schema};
-use ratequeue_limiter::{Command, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LeaseId};
+use ratequeue_limiter::{
+    Command, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FIRST, LeaseId, LeaseView, NO_CALL, Phase,
+};
 use ratequeue_link::CallRefused;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::error::SubmitError;
 use crate::group::handle::Group;
-use crate::group::read::LeaseRead;
 use crate::node::NodeId;
 use crate::propose::proposal::Applied;
+use crate::propose::space::DiskPressure;
 use crate::time_left;
 use crate::transport::{Lane, Target, TransportError};
 
 /// A request to the leader.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum ForwardRequest {
     /// Decide a command.
     Submit(Box<Command>),
     /// Return a log index that covers every acknowledged write.
     ReadIndex,
     /// Read a lease.
-    Look(LeaseId),
+    ReadLease(LeaseId),
     /// Report whether the disk has enough free space.
     DiskPressure,
     /// Decide several commands.
     SubmitAll(Vec<Command>),
 }
 
-impl Question {
+impl ForwardRequest {
     /// Returns the feature level that a node needs to decode this request.
     pub(super) fn level(&self) -> u32 {
         match self {
             Self::Submit(command) => command.level(),
             Self::ReadIndex => LEVEL_FIRST,
-            Self::Look(_) | Self::DiskPressure => LEVEL_CALLERS,
+            Self::ReadLease(_) | Self::DiskPressure => LEVEL_CALLERS,
             Self::SubmitAll(commands) => {
                 commands.iter().map(Command::level).fold(LEVEL_BATCH, u32::max)
             }
@@ -55,7 +57,7 @@ impl Question {
 
 /// The leader's reply.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum ForwardReply {
     Submitted(Box<Result<Applied, SubmitError>>),
     ReadIndex(Result<u64, SubmitError>),
     LeaseRead(Box<Result<LeaseRead, SubmitError>>),
@@ -65,25 +67,25 @@ pub(super) enum Answer {
 
 /// Decides how long a request is retried after each kind of error.
 #[derive(Clone)]
-pub(super) struct Patience {
+pub(super) struct RetryBudget {
     since: Instant,
     /// An attempt was lost and may have taken effect.
     unknown: bool,
     without_leader: Duration,
     without_quorum: Duration,
-    without_answer: Duration,
+    without_reply: Duration,
 }
 
-impl Patience {
+impl RetryBudget {
     /// Returns `Ok` if the request should be retried, or else the error to report.
     pub(super) fn after(&mut self, error: SubmitError) -> Result<(), SubmitError> {
         let limit = match error {
             SubmitError::UnknownOutcome => {
                 self.unknown = true;
-                self.without_answer
+                self.without_reply
             }
             SubmitError::NotLeader { .. } | SubmitError::NoQuorum if self.unknown => {
-                self.without_answer
+                self.without_reply
             }
             // The leader has already waited for its quorum.
             SubmitError::NoQuorum => self.without_leader.min(self.without_quorum),
@@ -114,27 +116,27 @@ impl Group {
     /// # Errors
     /// As [`Group::submit_local`], except that a missing leader is [`SubmitError::NoQuorum`].
     pub async fn submit(&self, command: Command) -> Result<Applied, SubmitError> {
-        let patience = self.patience();
+        let budget = self.retry_budget();
         let first = self.submit_once(&command).await;
         if first.is_ok() {
             return first;
         }
         // Boxed to keep the common future small.
-        Box::pin(self.submit_again(command, patience, first)).await
+        Box::pin(self.resubmit(command, budget, first)).await
     }
 
     /// Retries a command, given the result of its first attempt, until it is decided or the budget
     /// runs out.
-    pub(super) async fn submit_again(
+    pub(super) async fn resubmit(
         &self,
         command: Command,
-        mut patience: Patience,
+        mut budget: RetryBudget,
         mut result: Result<Applied, SubmitError>,
     ) -> Result<Applied, SubmitError> {
         loop {
             match result {
                 Ok(applied) => return Ok(applied),
-                Err(error) => patience.after(error)?,
+                Err(error) => budget.after(error)?,
             }
             self.pause().await;
             result = self.submit_once(&command).await;
@@ -158,7 +160,7 @@ impl Group {
     /// # Errors
     /// As [`Group::read_barrier_local`], except that a missing leader is [`SubmitError::NoQuorum`].
     pub async fn read_barrier(&self) -> Result<(), SubmitError> {
-        let mut patience = self.patience();
+        let mut budget = self.retry_budget();
         loop {
             let result = match self.leader() {
                 Some(leader) if leader != self.node() => match self.read_index_of(leader).await {
@@ -171,9 +173,9 @@ impl Group {
                 Ok(()) => return Ok(()),
                 // A lost read has no effect.
                 Err(SubmitError::UnknownOutcome) => {
-                    patience.after(SubmitError::NotLeader { leader: None })?
+                    budget.after(SubmitError::NotLeader { leader: None })?
                 }
-                Err(error) => patience.after(error)?,
+                Err(error) => budget.after(error)?,
             }
             self.pause().await;
         }
@@ -181,15 +183,15 @@ impl Group {
 
     /// Finds another responsive voter with enough disk space.
     pub(crate) async fn voter_with_room(&self) -> Option<NodeId> {
-        if self.level() < Question::DiskPressure.level() {
+        if self.level() < ForwardRequest::DiskPressure.level() {
             return None;
         }
         let answering = self.answered_within(self.timing().election_max);
         for voter in self.status().voters.into_keys().filter(|voter| answering.contains(voter)) {
             if voter != self.node()
                 && matches!(
-                    self.call(voter, &Question::DiskPressure).await,
-                    Ok(Answer::DiskPressure(true))
+                    self.call(voter, &ForwardRequest::DiskPressure).await,
+                    Ok(ForwardReply::DiskPressure(true))
                 )
             {
                 return Some(voter);
@@ -198,17 +200,17 @@ impl Group {
         None
     }
 
-    pub(super) fn patience(&self) -> Patience {
+    pub(super) fn retry_budget(&self) -> RetryBudget {
         let election = self.timing().election_max;
         // Wait for an election in progress, but fail fast if the group has long been leaderless.
         let leaderless =
             (election * caps::LEADERLESS_ELECTIONS).saturating_sub(self.leaderless_for());
-        Patience {
+        RetryBudget {
             since: Instant::now(),
             unknown: false,
             without_leader: leaderless.min(election * 2),
             without_quorum: election / 2,
-            without_answer: caps::UNKNOWN_PATIENCE.max(election * caps::UNKNOWN_PATIENCE_ELECTIONS),
+            without_reply: caps::UNKNOWN_PATIENCE.max(election * caps::UNKNOWN_PATIENCE_ELECTIONS),
         }
     }
 
@@ -223,62 +225,62 @@ impl Group {
 
     /// Longer than the leader may take to answer, and the way there and back: what it says for
     /// certain is not to be taken for lost.
-    fn forward_timeout(&self, question: &Question) -> Duration {
+    fn forward_timeout(&self, request: &ForwardRequest) -> Duration {
         let timing = self.timing();
-        let answer = timing.election_max * 2
+        let reply = timing.election_max * 2
             + caps::SUBMIT_GRACE
             + timing.round_trip * 2
             + caps::SUBMIT_GRACE;
-        let writes = matches!(question, Question::Submit(_) | Question::SubmitAll(_));
-        answer.max(if writes { caps::FORWARD_COMMAND_TIMEOUT } else { caps::FORWARD_TIMEOUT })
+        let writes = matches!(request, ForwardRequest::Submit(_) | ForwardRequest::SubmitAll(_));
+        reply.max(if writes { caps::FORWARD_COMMAND_TIMEOUT } else { caps::FORWARD_TIMEOUT })
     }
 
     async fn submit_to(&self, leader: NodeId, command: &Command) -> Result<Applied, SubmitError> {
-        let asked = Instant::now();
-        match self.ask(leader, &Question::Submit(Box::new(command.clone()))).await? {
-            Answer::Submitted(mut result) => {
-                arrived(&mut result, asked.elapsed());
+        let sent = Instant::now();
+        match self.ask(leader, &ForwardRequest::Submit(Box::new(command.clone()))).await? {
+            ForwardReply::Submitted(mut result) => {
+                on_arrival(&mut result, sent.elapsed());
                 *result
             }
-            Answer::ReadIndex(_)
-            | Answer::LeaseRead(_)
-            | Answer::DiskPressure(_)
-            | Answer::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
+            ForwardReply::ReadIndex(_)
+            | ForwardReply::LeaseRead(_)
+            | ForwardReply::DiskPressure(_)
+            | ForwardReply::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
         }
     }
 
     pub(super) async fn read_index_of(&self, leader: NodeId) -> Result<u64, SubmitError> {
-        match self.ask(leader, &Question::ReadIndex).await? {
-            Answer::ReadIndex(Err(SubmitError::ShuttingDown)) => {
+        match self.ask(leader, &ForwardRequest::ReadIndex).await? {
+            ForwardReply::ReadIndex(Err(SubmitError::ShuttingDown)) => {
                 Err(SubmitError::NotLeader { leader: None })
             }
-            Answer::ReadIndex(result) => result,
-            Answer::Submitted(_)
-            | Answer::LeaseRead(_)
-            | Answer::DiskPressure(_)
-            | Answer::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
+            ForwardReply::ReadIndex(result) => result,
+            ForwardReply::Submitted(_)
+            | ForwardReply::LeaseRead(_)
+            | ForwardReply::DiskPressure(_)
+            | ForwardReply::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
         }
     }
 
     pub(super) async fn ask(
         &self,
         leader: NodeId,
-        question: &Question,
-    ) -> Result<Answer, SubmitError> {
-        let answer = self.call_leader(leader, question).await?;
-        match &answer {
-            Answer::Submitted(result) => self.note_answer(result.as_ref().as_ref().err()),
-            Answer::ReadIndex(result) => self.note_answer(result.as_ref().err()),
-            Answer::LeaseRead(result) => self.note_answer(result.as_ref().as_ref().err()),
-            Answer::SubmittedAll(results) => {
-                results.iter().for_each(|result| self.note_answer(result.as_ref().err()));
+        request: &ForwardRequest,
+    ) -> Result<ForwardReply, SubmitError> {
+        let reply = self.call_leader(leader, request).await?;
+        match &reply {
+            ForwardReply::Submitted(result) => self.note_reply(result.as_ref().as_ref().err()),
+            ForwardReply::ReadIndex(result) => self.note_reply(result.as_ref().err()),
+            ForwardReply::LeaseRead(result) => self.note_reply(result.as_ref().as_ref().err()),
+            ForwardReply::SubmittedAll(results) => {
+                results.iter().for_each(|result| self.note_reply(result.as_ref().err()));
             }
-            Answer::DiskPressure(_) => {}
+            ForwardReply::DiskPressure(_) => {}
         }
-        Ok(answer)
+        Ok(reply)
     }
 
-    fn note_answer(&self, error: Option<&SubmitError>) {
+    fn note_reply(&self, error: Option<&SubmitError>) {
         match error {
             None => self.record_quorum(true),
             Some(SubmitError::NoQuorum) => self.record_quorum(false),
@@ -289,31 +291,35 @@ impl Group {
     async fn call_leader(
         &self,
         leader: NodeId,
-        question: &Question,
-    ) -> Result<Answer, SubmitError> {
+        request: &ForwardRequest,
+    ) -> Result<ForwardReply, SubmitError> {
         let mut roles = self.roles();
         let deposed = roles.wait_for(|role| role.leader.is_some_and(|other| other != leader));
         tokio::select! {
             biased; // Prefer a reply that has already arrived.
-            answer = self.call(leader, question) => answer,
+            reply = self.call(leader, request) => reply,
             // Do not wait for a stalled or partitioned leader: its successor knows what it decided.
             _ = deposed => Err(SubmitError::UnknownOutcome),
         }
     }
 
     /// Sends a request to any member of the group.
-    async fn call(&self, node: NodeId, question: &Question) -> Result<Answer, SubmitError> {
+    async fn call(
+        &self,
+        node: NodeId,
+        request: &ForwardRequest,
+    ) -> Result<ForwardReply, SubmitError> {
         let Some(address) = self.address_of(node) else {
             return Err(SubmitError::NotLeader { leader: Some(node) });
         };
 
-        let frame = codec::encode(schema::FORWARD_QUESTION, question)
+        let frame = codec::encode(schema::FORWARD_QUESTION, request)
             .map_err(|_too_large| SubmitError::Overloaded)?;
         let to = Target { group: self.name().to_owned(), node, address };
         let call = self.transport().call(&to, Lane::Forward, frame.into());
 
-        let answer = match tokio::time::timeout(self.forward_timeout(question), call).await {
-            Ok(Ok(answer)) => answer,
+        let reply = match tokio::time::timeout(self.forward_timeout(request), call).await {
+            Ok(Ok(reply)) => reply,
             Ok(Err(TransportError::Unreachable(_))) => {
                 return Err(SubmitError::NotLeader { leader: Some(node) });
             }
@@ -321,8 +327,8 @@ impl Group {
             Ok(Err(TransportError::Broken(_))) | Err(_) => return Err(SubmitError::UnknownOutcome),
         };
 
-        codec::decode(schema::FORWARD_ANSWER, &answer).map_err(|error| {
-            tracing::warn!(group = self.name(), node, %error, "the answer of a node cannot be read");
+        codec::decode(schema::FORWARD_ANSWER, &reply).map_err(|error| {
+            tracing::warn!(group = self.name(), node, %error, "failed to decode a reply from a peer");
             SubmitError::UnknownOutcome
         })
     }
@@ -332,37 +338,129 @@ impl Group {
     /// # Errors
     /// The frame cannot be decoded, so it had no effect.
     pub async fn receive_forwarded(&self, frame: Bytes) -> Result<Bytes, CallRefused> {
-        let question = codec::decode(schema::FORWARD_QUESTION, &frame)
+        let request = codec::decode(schema::FORWARD_QUESTION, &frame)
             .map_err(|error| CallRefused(error.to_string()))?;
-        let answer = match question {
-            Question::Submit(command) => {
-                Answer::Submitted(Box::new(self.submit_local(*command).await))
+        let reply = match request {
+            ForwardRequest::Submit(command) => {
+                ForwardReply::Submitted(Box::new(self.submit_local(*command).await))
             }
-            Question::ReadIndex => Answer::ReadIndex(
+            ForwardRequest::ReadIndex => ForwardReply::ReadIndex(
                 self.read_barrier_local().await.map(|()| self.applied_index().unwrap_or_default()),
             ),
-            Question::Look(lease) => Answer::LeaseRead(Box::new(self.look_here(lease).await)),
-            Question::DiskPressure => Answer::DiskPressure(self.has_room()),
-            Question::SubmitAll(commands) => {
-                Answer::SubmittedAll(self.submit_all_local(commands).await)
+            ForwardRequest::ReadLease(lease) => {
+                ForwardReply::LeaseRead(Box::new(self.read_lease_local(lease).await))
+            }
+            ForwardRequest::DiskPressure => ForwardReply::DiskPressure(self.has_room()),
+            ForwardRequest::SubmitAll(commands) => {
+                ForwardReply::SubmittedAll(self.submit_all_local(commands).await)
             }
         };
 
         // The command may have been decided, so an oversized reply must not look like a rejection.
-        let encoded = codec::encode(schema::FORWARD_ANSWER, &answer).or_else(|_too_large| {
+        let encoded = codec::encode(schema::FORWARD_ANSWER, &reply).or_else(|_too_large| {
             codec::encode(
                 schema::FORWARD_ANSWER,
-                &Answer::Submitted(Box::new(Err(SubmitError::UnknownOutcome))),
+                &ForwardReply::Submitted(Box::new(Err(SubmitError::UnknownOutcome))),
             )
         });
         encoded.map(Bytes::from).map_err(|error| CallRefused(error.to_string()))
     }
 }
 
+/// A lease as its leader sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRead {
+    /// `None` if the lease does not exist or was evicted. Its times count from now.
+    pub view: Option<LeaseView>,
+    /// The number of the last request that attached to the lease, if known.
+    pub call: u64,
+    /// False while the lease is held but unclaimed.
+    pub claimed: bool,
+}
+
+impl Group {
+    /// Reads a lease from the leader, regardless of what this node has applied.
+    ///
+    /// # Errors
+    /// As [`Group::read_barrier`].
+    pub async fn read_lease(&self, lease: LeaseId) -> Result<LeaseRead, SubmitError> {
+        let mut budget = self.retry_budget();
+        loop {
+            let result = match self.leader() {
+                Some(leader) if leader != self.node() => self.read_lease_at(leader, lease).await,
+                Some(_) | None => self.read_lease_local(lease).await,
+            };
+            match result {
+                Ok(lease_read) => return Ok(lease_read),
+                // A lost read has no effect.
+                Err(SubmitError::UnknownOutcome) => {
+                    budget.after(SubmitError::NotLeader { leader: None })?
+                }
+                Err(error) => budget.after(error)?,
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Reads a lease on the leader.
+    pub(super) async fn read_lease_local(&self, lease: LeaseId) -> Result<LeaseRead, SubmitError> {
+        self.lease_read_barrier().await?;
+        let read = self.lease_read(lease);
+        // The client would wait forever for an expiry that cannot be written.
+        let phase = read.view.as_ref().map(|view| &view.phase);
+        if matches!(phase, Some(Phase::Held(grant)) if grant.expires_in_ms == 0)
+            && self.disk().is_some_and(|disk| disk.room == DiskPressure::Gone)
+        {
+            return Err(SubmitError::StorageFull);
+        }
+        Ok(read)
+    }
+
+    async fn read_lease_at(
+        &self,
+        leader: NodeId,
+        lease: LeaseId,
+    ) -> Result<LeaseRead, SubmitError> {
+        let request = ForwardRequest::ReadLease(lease);
+        if self.level() < request.level() {
+            // An older leader does not know this request.
+            let index = self.read_index_of(leader).await?;
+            self.wait_applied(index).await?;
+            return Ok(self.lease_read(lease));
+        }
+
+        let sent = Instant::now();
+        match self.ask(leader, &request).await? {
+            ForwardReply::LeaseRead(result) => match *result {
+                Err(SubmitError::ShuttingDown) => Err(SubmitError::NotLeader { leader: None }),
+                Err(error) => Err(error),
+                Ok(mut lease_read) => {
+                    lease_read
+                        .view
+                        .iter_mut()
+                        .for_each(|view| time_left::take_off_view(view, sent.elapsed()));
+                    Ok(lease_read)
+                }
+            },
+            ForwardReply::Submitted(_)
+            | ForwardReply::ReadIndex(_)
+            | ForwardReply::DiskPressure(_)
+            | ForwardReply::SubmittedAll(_) => Err(SubmitError::UnknownOutcome),
+        }
+    }
+
+    fn lease_read(&self, lease: LeaseId) -> LeaseRead {
+        self.read_now(|state, now| {
+            let (call, claimed) = state.caller(lease).unwrap_or((NO_CALL, true));
+            LeaseRead { view: state.lease(lease, now), call, claimed }
+        })
+    }
+}
+
 /// Adjusts the leader's result for its time in transit.
-pub(super) fn arrived(result: &mut Result<Applied, SubmitError>, way: Duration) {
+pub(super) fn on_arrival(result: &mut Result<Applied, SubmitError>, transit: Duration) {
     match result {
-        Ok(applied) => time_left::take_off(&mut applied.outcome, way),
+        Ok(applied) => time_left::take_off(&mut applied.outcome, transit),
         // A stopping leader transfers leadership, so retry with the next one.
         Err(error @ SubmitError::ShuttingDown) => *error = SubmitError::NotLeader { leader: None },
         Err(_) => {}
@@ -374,29 +472,29 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn patience() -> Patience {
-        Patience {
+    fn retry_budget() -> RetryBudget {
+        RetryBudget {
             since: Instant::now(),
             unknown: false,
             without_leader: Duration::ZERO,
             without_quorum: Duration::ZERO,
-            without_answer: Duration::from_secs(4),
+            without_reply: Duration::from_secs(4),
         }
     }
 
     #[test]
     fn what_was_lost_once_stays_unknown() {
-        let mut patience = patience();
-        assert_eq!(patience.after(SubmitError::UnknownOutcome), Ok(()));
-        assert_eq!(patience.after(SubmitError::NoQuorum), Ok(()));
-        assert_eq!(patience.after(SubmitError::Overloaded), Err(SubmitError::UnknownOutcome));
+        let mut budget = retry_budget();
+        assert_eq!(budget.after(SubmitError::UnknownOutcome), Ok(()));
+        assert_eq!(budget.after(SubmitError::NoQuorum), Ok(()));
+        assert_eq!(budget.after(SubmitError::Overloaded), Err(SubmitError::UnknownOutcome));
     }
 
     #[test]
     fn no_leader_means_no_quorum() {
-        let error = patience().after(SubmitError::NotLeader { leader: None });
+        let error = retry_budget().after(SubmitError::NotLeader { leader: None });
         assert_eq!(error, Err(SubmitError::NoQuorum));
-        assert_eq!(patience().after(SubmitError::StorageFull), Err(SubmitError::StorageFull));
+        assert_eq!(retry_budget().after(SubmitError::StorageFull), Err(SubmitError::StorageFull));
     }
 
     /// Change these bytes only together with a new schema ordinal.
@@ -404,13 +502,17 @@ mod tests {
     fn has_its_golden_bytes() {
         let hex =
             |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let question =
-            codec::encode(schema::FORWARD_QUESTION, &Question::Submit(Box::new(Command::Tick)))
-                .unwrap();
-        let answer =
-            codec::encode(schema::FORWARD_ANSWER, &Answer::ReadIndex(Err(SubmitError::NoQuorum)))
-                .unwrap();
-        assert_eq!(hex(question), "5251010a02000000887381480007");
-        assert_eq!(hex(answer), "5251010b030000003623abb7010100");
+        let request = codec::encode(
+            schema::FORWARD_QUESTION,
+            &ForwardRequest::Submit(Box::new(Command::Tick)),
+        )
+        .unwrap();
+        let reply = codec::encode(
+            schema::FORWARD_ANSWER,
+            &ForwardReply::ReadIndex(Err(SubmitError::NoQuorum)),
+        )
+        .unwrap();
+        assert_eq!(hex(request), "5251010a02000000887381480007");
+        assert_eq!(hex(reply), "5251010b030000003623abb7010100");
     }
 }

@@ -12,15 +12,14 @@ mod members;
 mod open;
 pub(crate) mod options;
 mod raise;
-mod read;
 pub(crate) mod status;
 mod tick;
 
 pub use attachment::{Attachment, Woken};
 pub use copy::NotCopied;
+pub use forward::LeaseRead;
 pub use handle::Group;
 pub use lifecycle::ShutdownError;
 pub use members::{ChangeError, VoterChange, tolerated_losses};
 pub use options::{GroupOptions, LevelCeiling};
-pub use read::LeaseRead;
 pub use status::{CheckpointStatus, GroupMeasures, GroupStatus, NodeRole, Progress};

@@ -41,12 +41,12 @@ pub(crate) struct Space {
     log_dir: PathBuf,
     replica: Arc<Replica>,
     slots: Arc<Slots>,
-    last: Mutex<Last>,
+    last: Mutex<LastCheck>,
 }
 
 /// The cached result of the last check.
 #[derive(Debug, Clone, Copy)]
-struct Last {
+struct LastCheck {
     room: DiskPressure,
     at: Option<Instant>,
 }
@@ -57,7 +57,7 @@ impl Space {
             log_dir,
             replica,
             slots,
-            last: Mutex::new(Last { room: DiskPressure::Enough, at: None }),
+            last: Mutex::new(LastCheck { room: DiskPressure::Enough, at: None }),
         }
     }
 
@@ -68,12 +68,12 @@ impl Space {
 
     /// Returns `None` if the free space cannot be read.
     pub fn status(&self) -> Option<DiskStatus> {
-        let (free_bytes, limit) = self.look()?;
+        let (free_bytes, limit) = self.measure()?;
         Some(DiskStatus { room: self.room(), free_bytes, reserve_bytes: limit.free_bytes_min })
     }
 
     /// Reads the free and the required bytes.
-    fn look(&self) -> Option<(u64, SpaceLimit)> {
+    fn measure(&self) -> Option<(u64, SpaceLimit)> {
         let free_bytes = self.slots.store().free_bytes_at(&self.log_dir).ok()?;
         let limit = SpaceLimit::for_checkpoints(self.lacking_bytes(), self.slots.unused_bytes());
         Some((free_bytes, limit))
@@ -90,7 +90,7 @@ impl Space {
         }
 
         last.at = Some(now);
-        if let Some((free, limit)) = self.look() {
+        if let Some((free, limit)) = self.measure() {
             let room = match free {
                 free if free < caps::FREE_BYTES_LAST => DiskPressure::Gone,
                 free if free < caps::FREE_BYTES_SCARCE => DiskPressure::Scarce,

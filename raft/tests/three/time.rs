@@ -116,7 +116,7 @@ async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
         })
         .await;
         let before = Instant::now();
-        let view = cluster.group(node).look(held).await.unwrap().view.unwrap();
+        let view = cluster.group(node).read_lease(held).await.unwrap().view.unwrap();
         let Phase::Held(grant) = view.phase else { panic!("{view:?}") };
         let left = Duration::from_millis(grant.expires_in_ms);
         (before + left, Instant::now() + left + Duration::from_millis(1))

@@ -23,14 +23,14 @@ use crate::service::Service;
     get, path = "/v1/cluster", tag = "monitoring",
     responses((status = 200, description = "Regions, nodes and groups", body = ClusterView))
 )]
-pub async fn look(State(service): State<Service>) -> Response {
+pub async fn view(State(service): State<Service>) -> Response {
     json_response(&service.cluster().await)
 }
 
 /// List the nodes with their status
 #[utoipa::path(
     get, path = "/v1/cluster/nodes", tag = "monitoring",
-    responses((status = 200, description = "Each as it has answered the asked node within 2 s", body = NodesView))
+    responses((status = 200, description = "The status of each node that responded within 2 s", body = NodesView))
 )]
 pub async fn nodes(State(service): State<Service>) -> Response {
     json_response(&service.nodes().await)
@@ -43,9 +43,9 @@ pub async fn nodes(State(service): State<Service>) -> Response {
     get, path = "/v1/cluster/groups/{group}/copy", tag = "cluster",
     params(("group" = String, Path, description = "A region, or `global`")),
     responses(
-        (status = 200, description = "Frames, each behind its length in 4 bytes, little endian", body = [u8], content_type = "application/octet-stream"),
-        (status = 400, description = "The asked node is not in the group"),
-        (status = 503, description = "The group cannot be asked, or no copy can be made now"),
+        (status = 200, description = "Frames, each prefixed with its length as 4 little-endian bytes", body = [u8], content_type = "application/octet-stream"),
+        (status = 400, description = "This node is not in the group"),
+        (status = 503, description = "The group is unavailable, or cannot be copied now"),
     )
 )]
 pub async fn copy(
@@ -64,7 +64,7 @@ pub async fn copy(
 /// until `formed` is true.
 #[utoipa::path(
     post, path = "/v1/cluster/form", tag = "cluster",
-    responses((status = 200, description = "How far it is", body = FormAnswer))
+    responses((status = 200, description = "The progress", body = FormAnswer))
 )]
 pub async fn form(State(service): State<Service>) -> Response {
     json_response(&service.form())
@@ -76,8 +76,8 @@ pub async fn form(State(service): State<Service>) -> Response {
 #[utoipa::path(
     post, path = "/v1/cluster/adopt", tag = "cluster", request_body = AdoptRequest,
     responses(
-        (status = 200, description = "The cluster it is part of now", body = AdoptAnswer),
-        (status = 400, description = "Meant for another node"),
+        (status = 200, description = "The cluster that the node belongs to", body = AdoptAnswer),
+        (status = 400, description = "The request is intended for another node"),
     )
 )]
 pub async fn adopt(
@@ -94,8 +94,8 @@ pub async fn adopt(
 #[utoipa::path(
     post, path = "/v1/cluster/changes", tag = "cluster", request_body = ChangeRequest,
     responses(
-        (status = 200, description = "How far it is", body = ChangeAnswer),
-        (status = 400, description = "Refused; nothing was changed"),
+        (status = 200, description = "The progress", body = ChangeAnswer),
+        (status = 400, description = "The change was rejected and had no effect"),
         (status = 503, description = "This node does not lead the global group"),
     )
 )]
@@ -111,8 +111,8 @@ pub async fn change(
 /// Send this to the current leader of the group.
 #[utoipa::path(
     post, path = "/v1/cluster/transfer-leader", tag = "cluster", request_body = TransferLeaderRequest,
-    responses((status = 200, description = "Who leads now", body = TransferLeaderAnswer),
-              (status = 400, description = "Refused"))
+    responses((status = 200, description = "The new leader", body = TransferLeaderAnswer),
+              (status = 400, description = "The transfer was rejected"))
 )]
 pub async fn transfer_leader(
     State(service): State<Service>,

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use crate::http::extract::QueryParams;
 use crate::http::problem::Failure;
-use crate::node::event_calls::PublishedEvent;
+use crate::node::peer_calls::PublishedEvent;
 use crate::service::{
     Caller, EventCursor, EventQuery, EventStream, Service, StreamItem, original_kinds,
 };
@@ -62,10 +62,10 @@ pub struct EventParams {
 /// update the id.
 #[utoipa::path(
     get, path = "/v1/events", tag = "monitoring",
-    params(EventParams, ("Last-Event-ID" = Option<String>, Header, description = "The id of the last message, to go on after it")),
+    params(EventParams, ("Last-Event-ID" = Option<String>, Header, description = "The id of the last message received, to resume after it")),
     responses(
         (status = 200, description = "A stream of events", body = EventDetail, content_type = "text/event-stream"),
-        (status = 404, description = "No such resource"),
+        (status = 404, description = "A requested resource does not exist"),
         (status = 429, description = "Too many streams are open"),
     )
 )]
@@ -88,9 +88,9 @@ pub async fn events(
         caller: caller.map(|Extension(caller)| caller).unwrap_or_default(),
     };
     let resume = query.resume.clone();
-    let told = service.events(query).await?;
+    let items = service.events(query).await?;
 
-    let messages = kept_alive(messages(told, resume)).map(Ok::<_, Infallible>);
+    let messages = kept_alive(messages(items, resume)).map(Ok::<_, Infallible>);
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-cache"),
@@ -114,7 +114,7 @@ pub fn resource_names(text: Option<&str>) -> Result<BTreeSet<ResourceName>, Fail
         .collect::<Result<_, _>>()
         .map_err(|error| Failure::bad_request(format!("resource: {error}.")))?;
     if names.len() > EVENT_RESOURCES_MAX {
-        let text = format!("resource may name {EVENT_RESOURCES_MAX} resources.");
+        let text = format!("resource accepts at most {EVENT_RESOURCES_MAX} names.");
         return Err(Failure::bad_request(text));
     }
     Ok(names)
@@ -123,7 +123,7 @@ pub fn resource_names(text: Option<&str>) -> Result<BTreeSet<ResourceName>, Fail
 /// Parses `Last-Event-ID`.
 pub fn resume(headers: &HeaderMap) -> Result<Vec<EventCursor>, Failure> {
     let Some(value) = headers.get(&LAST_EVENT_ID) else { return Ok(Vec::new()) };
-    let bad = || Failure::bad_request("Last-Event-ID must be the id of an event, as it was told.");
+    let bad = || Failure::bad_request("Last-Event-ID must be the id of an earlier message.");
     let text = value.to_str().map_err(|_| bad())?;
     if text.is_empty() {
         return Ok(Vec::new());
@@ -131,37 +131,37 @@ pub fn resume(headers: &HeaderMap) -> Result<Vec<EventCursor>, Failure> {
     if text.len() > EVENT_PLACE_LEN_MAX {
         return Err(bad());
     }
-    text.split(',').map(parse_place).collect::<Option<_>>().ok_or_else(bad)
+    text.split(',').map(parse_cursor).collect::<Option<_>>().ok_or_else(bad)
 }
 
-fn parse_place(text: &str) -> Option<EventCursor> {
+fn parse_cursor(text: &str) -> Option<EventCursor> {
     let [group, index, ordinal] = *text.split(':').collect::<Vec<_>>() else { return None };
     let group = (!group.is_empty()).then(|| group.to_owned())?;
     Some(EventCursor { group, index: index.parse().ok()?, ordinal: ordinal.parse().ok()? })
 }
 
 /// Formats stream items as SSE messages.
-fn messages(told: EventStream, resume: Vec<EventCursor>) -> impl Stream<Item = String> + Send {
-    let (mut places, mut told_at) = (Places::default(), Instant::now());
-    let messages = told.map(move |told| {
-        let mut messages = match told {
+fn messages(items: EventStream, resume: Vec<EventCursor>) -> impl Stream<Item = String> + Send {
+    let (mut cursors, mut sent_at) = (Cursors::default(), Instant::now());
+    let messages = items.map(move |items| {
+        let mut messages = match items {
             StreamItem::Ready(ready) => {
-                places.begin(&ready.at, &resume);
-                message("ready", &ready, &places.id(""))
+                cursors.begin(&ready.at, &resume);
+                message("ready", &ready, &cursors.id(""))
             }
-            StreamItem::Events(events, place) => places.tell(&events, place),
+            StreamItem::Events(events, cursor) => cursors.format(&events, cursor),
             StreamItem::Gap(gap) => {
-                places.0.insert(gap.group.clone(), (gap.first_index, 0));
-                message("gap", &gap, &places.id(&gap.group))
+                cursors.0.insert(gap.group.clone(), (gap.first_index, 0));
+                message("gap", &gap, &cursors.id(&gap.group))
             }
             StreamItem::Lagged(lagged) => message("lagged", &lagged, ""),
         };
 
-        if messages.is_empty() && told_at.elapsed() >= ID_AGE_MAX {
-            messages = format!("id: {}\n\n", places.id(""));
+        if messages.is_empty() && sent_at.elapsed() >= ID_AGE_MAX {
+            messages = format!("id: {}\n\n", cursors.id(""));
         }
         if !messages.is_empty() {
-            told_at = Instant::now();
+            sent_at = Instant::now();
         }
         messages
     });
@@ -179,19 +179,19 @@ fn kept_alive(messages: impl Stream<Item = String> + Send) -> impl Stream<Item =
 
 /// The log index and ordinal up to which each group has been sent.
 #[derive(Debug, Default)]
-struct Places(BTreeMap<String, (u64, u32)>);
+struct Cursors(BTreeMap<String, (u64, u32)>);
 
-impl Places {
+impl Cursors {
     fn begin(&mut self, at: &BTreeMap<String, u64>, resume: &[EventCursor]) {
         for (group, after) in at {
-            let resumed = resume.iter().find(|place| place.group == *group);
-            let place = resumed.map_or((after + 1, 0), |place| (place.index, place.ordinal));
-            self.0.insert(group.clone(), place);
+            let resumed = resume.iter().find(|cursor| cursor.group == *group);
+            let cursor = resumed.map_or((after + 1, 0), |cursor| (cursor.index, cursor.ordinal));
+            self.0.insert(group.clone(), cursor);
         }
     }
 
     /// Formats the events of one group and advances its position to `up_to`.
-    fn tell(&mut self, events: &[PublishedEvent], up_to: EventCursor) -> String {
+    fn format(&mut self, events: &[PublishedEvent], up_to: EventCursor) -> String {
         let EventCursor { group, index, ordinal } = up_to;
         // The positions of the other groups do not change.
         let id = self.id(&group);
@@ -211,11 +211,11 @@ impl Places {
 
     /// Builds a message id from all positions, starting with that of `group`.
     fn id(&self, group: &str) -> String {
-        let mut places: Vec<_> = self.0.iter().collect();
-        places.sort_by_key(|(name, _)| *name != group);
-        let places =
-            places.iter().map(|(name, (index, ordinal))| format!("{name}:{index}:{ordinal}"));
-        places.collect::<Vec<_>>().join(",")
+        let mut cursors: Vec<_> = self.0.iter().collect();
+        cursors.sort_by_key(|(name, _)| *name != group);
+        let cursors =
+            cursors.iter().map(|(name, (index, ordinal))| format!("{name}:{index}:{ordinal}"));
+        cursors.collect::<Vec<_>>().join(",")
     }
 }
 
@@ -236,27 +236,27 @@ mod tests {
 
     #[test]
     fn an_id_brings_back_to_the_place_of_every_group() {
-        let mut places = Places::default();
+        let mut cursors = Cursors::default();
         let at = BTreeMap::from([("eu".to_owned(), 7), ("global".to_owned(), 3)]);
-        places.begin(&at, &[]);
-        assert_eq!(places.id("global"), "global:4:0,eu:8:0");
-        places.0.insert("eu".to_owned(), (9, 2));
-        assert_eq!(places.id("eu"), "eu:9:2,global:4:0");
+        cursors.begin(&at, &[]);
+        assert_eq!(cursors.id("global"), "global:4:0,eu:8:0");
+        cursors.0.insert("eu".to_owned(), (9, 2));
+        assert_eq!(cursors.id("eu"), "eu:9:2,global:4:0");
 
         let resumed: Vec<_> =
-            "eu:9:2,global:4:0".split(',').map(|p| parse_place(p).unwrap()).collect();
+            "eu:9:2,global:4:0".split(',').map(|p| parse_cursor(p).unwrap()).collect();
         assert_eq!((resumed[0].group.as_str(), resumed[0].index, resumed[0].ordinal), ("eu", 9, 2));
-        places.begin(&BTreeMap::from([("eu".to_owned(), 8)]), &resumed);
-        assert_eq!(places.0["eu"], (9, 2));
+        cursors.begin(&BTreeMap::from([("eu".to_owned(), 8)]), &resumed);
+        assert_eq!(cursors.0["eu"], (9, 2));
         for bad in ["", "eu", "eu:1", "eu:1:2:3", ":1:2", "eu:x:1", "eu:1:-1"] {
-            assert!(parse_place(bad).is_none(), "{bad}");
+            assert!(parse_cursor(bad).is_none(), "{bad}");
         }
     }
 
     #[test]
     fn events_are_told_with_the_place_of_each_and_of_the_other_groups() {
-        let mut places =
-            Places(BTreeMap::from([("eu".to_owned(), (7, 0)), ("global".to_owned(), (3, 0))]));
+        let mut cursors =
+            Cursors(BTreeMap::from([("eu".to_owned(), (7, 0)), ("global".to_owned(), (3, 0))]));
         let event = |index, ordinal| PublishedEvent {
             kind: EventType::Granted,
             resource: None,
@@ -265,11 +265,11 @@ mod tests {
             json: "{}".into(),
         };
         let up_to = EventCursor { group: "eu".to_owned(), index: 9, ordinal: 0 };
-        let told = "event: granted\ndata: {}\nid: eu:7:2,global:3:0\n\n\
+        let items = "event: granted\ndata: {}\nid: eu:7:2,global:3:0\n\n\
                     event: granted\ndata: {}\nid: eu:8:1,global:3:0\n\n";
-        assert_eq!(places.tell(&[event(7, 2), event(8, 1)], up_to.clone()), told);
-        assert_eq!(places.id("global"), "global:3:0,eu:9:0");
-        assert_eq!(places.tell(&[], up_to), "");
+        assert_eq!(cursors.format(&[event(7, 2), event(8, 1)], up_to.clone()), items);
+        assert_eq!(cursors.id("global"), "global:3:0,eu:9:0");
+        assert_eq!(cursors.format(&[], up_to), "");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::http::convert;
 use crate::http::extract::{BufferedRequest, QueryParams, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::{json_response, respond};
-use crate::service::{ResourceStanding, SeriesQuery, SeriesStanding, Service, wire_pause};
+use crate::service::{ResourceStatus, SeriesQuery, SeriesReport, Service, wire_pause};
 use crate::telemetry::stats::series::{COARSE_S, COARSE_STEP_S, FINE_S};
 use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
 
@@ -29,21 +29,21 @@ const BUCKETS_MAX: usize = 250_000;
     get, path = "/v1/resources/{name}/stats", tag = "monitoring",
     params(("name" = String, Path, description = "The resource")),
     responses(
-        (status = 200, description = "As the asked node sees it", body = StatsDetail),
-        (status = 404, description = "No such resource"),
+        (status = 200, description = "The statistics, as this node sees them", body = StatsDetail),
+        (status = 404, description = "The resource does not exist"),
     )
 )]
 pub async fn stats(
     State(service): State<Service>,
     ResourcePath(name): ResourcePath,
-    call: BufferedRequest,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let answered = service.standing(&name, &call.into_context()).await?;
-    Ok(respond(answered, show))
+    let routed = service.resource_status(&name, &request.into_context()).await?;
+    Ok(respond(routed, stats_response))
 }
 
-fn show(standing: ResourceStanding, group: &str) -> Response {
-    let ResourceStanding { usage, head, recent } = standing;
+fn stats_response(status: ResourceStatus, group: &str) -> Response {
+    let ResourceStatus { usage, head, recent } = status;
     let limits = usage.limits.iter().map(|limit| {
         let stats = LimitStats {
             quota: limit.quota,
@@ -61,7 +61,7 @@ fn show(standing: ResourceStanding, group: &str) -> Response {
         oldest_wait_ms: usage.oldest_wait_ms,
         held: usage.held,
         limits: limits.collect(),
-        head: head.map(|head| show_head(&head, group)),
+        head: head.map(|head| wire_head(&head, group)),
         throughput: recent.throughput,
         wait_ms: recent.wait_ms,
     });
@@ -71,7 +71,7 @@ fn show(standing: ResourceStanding, group: &str) -> Response {
     json_response(&stats)
 }
 
-fn show_head(head: &core::QueueHead, group: &str) -> QueueHead {
+fn wire_head(head: &core::QueueHead, group: &str) -> QueueHead {
     QueueHead {
         id: format!("{group}.{}", head.lease),
         load: convert::wire_load(&head.load),
@@ -108,22 +108,22 @@ pub struct SeriesParams {
 #[utoipa::path(
     get, path = "/v1/stats", tag = "monitoring", params(SeriesParams),
     responses(
-        (status = 200, description = "As the asked node has seen them", body = SeriesDetail),
-        (status = 429, description = "Too many lists wait"),
+        (status = 200, description = "The series that this node has recorded", body = SeriesDetail),
+        (status = 429, description = "Too many lists are queued"),
     )
 )]
 pub async fn series(
     State(service): State<Service>,
     QueryParams(params): QueryParams<SeriesParams>,
-    call: BufferedRequest,
+    request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let call = call.into_context();
+    let request = request.into_context();
     let range_s = range_s(params.range.as_deref().unwrap_or("15m"))?;
     let coarse = range_s > FINE_S;
     let step_s = if coarse { COARSE_STEP_S } else { 1 };
     let range = RangeQuery {
         names: resource_names(params.resource.as_deref())?,
-        readable: call.caller.readable(),
+        readable: request.caller.readable(),
         sort: sort_by(params.sort.as_deref().unwrap_or("queue_depth"))?,
         max: page_items(params.limit)?,
         coarse,
@@ -135,24 +135,24 @@ pub async fn series(
     if resources.saturating_mul(buckets) > BUCKETS_MAX {
         let most = BUCKETS_MAX / buckets.max(1);
         return Err(Failure::bad_request(format!(
-            "limit may be {most} for this range: ask for fewer resources, or for less time."
+            "limit must be at most {most} for this range. Request fewer resources or a shorter range."
         )));
     }
 
     let query = SeriesQuery { range, region: params.region, after_ms: params.after_ms };
-    let answered = service.series(query, &call).await?;
-    Ok(respond(answered, |standing, _| json_response(&show_series(standing))))
+    let routed = service.series(query, &request).await?;
+    Ok(respond(routed, |status, _| json_response(&wire_series(status))))
 }
 
-fn show_series(SeriesStanding { mut series, heads }: SeriesStanding) -> SeriesDetail {
-    let heads = heads.iter().map(|(name, group, head)| (name.to_string(), show_head(head, group)));
+fn wire_series(SeriesReport { mut series, heads }: SeriesReport) -> SeriesDetail {
+    let heads = heads.iter().map(|(name, group, head)| (name.to_string(), wire_head(head, group)));
     series.heads = heads.collect();
     series
 }
 
 /// Parses a range into seconds.
 fn range_s(text: &str) -> Result<u64, Failure> {
-    let bad = || Failure::bad_request("range must be 1m to 6h, as 90s, 15m or 6h.");
+    let bad = || Failure::bad_request("range must be 1m to 6h, such as 90s, 15m or 6h.");
     let (number, factor) = match text.split_at_checked(text.len().saturating_sub(1)) {
         Some((number, "s")) => (number, 1),
         Some((number, "m")) => (number, 60),
@@ -192,7 +192,7 @@ pub async fn healthz() -> &'static str {
     get, path = "/startupz", tag = "monitoring",
     responses(
         (status = 200, description = "Started"),
-        (status = 503, description = "It is opening its data folder"),
+        (status = 503, description = "The node is opening its data directory"),
     )
 )]
 pub async fn startupz() -> &'static str {
@@ -206,7 +206,7 @@ pub async fn startupz() -> &'static str {
     get, path = "/readyz", tag = "monitoring",
     responses(
         (status = 200, description = "Ready"),
-        (status = 503, description = "Not ready, and why"),
+        (status = 503, description = "The node is not ready; the detail gives the reason"),
     )
 )]
 pub async fn readyz(State(service): State<Service>) -> Result<&'static str, Failure> {
@@ -221,7 +221,7 @@ pub async fn readyz(State(service): State<Service>) -> Result<&'static str, Fail
     get, path = "/metrics", tag = "monitoring",
     responses(
         (status = 200, description = "Prometheus text"),
-        (status = 429, description = "Too many wait for it"),
+        (status = 429, description = "Too many scrapes are queued"),
     )
 )]
 pub async fn metrics(State(service): State<Service>) -> Result<Response, Failure> {

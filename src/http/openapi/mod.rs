@@ -18,16 +18,16 @@ use crate::service::Service;
     info(
         title = "RateQueue",
         version = "1",
-        description = "A replicated rate limiter that is also a queue. Durations are whole milliseconds (`_ms`), log indexes rise.",
+        description = "A replicated rate limiter with a queue. Durations are integer milliseconds in fields that end in `_ms`.",
         license(name = "Apache-2.0", identifier = "Apache-2.0"),
         contact()
     ),
     tags(
-        (name = "resources", description = "Named things with limits"),
-        (name = "leases", description = "Acquire, wait, release"),
-        (name = "monitoring", description = "What goes on"),
-        (name = "cluster", description = "Forming a cluster, and its members"),
-        (name = "keys", description = "API keys: who may do what")
+        (name = "resources", description = "Resources and their limits"),
+        (name = "leases", description = "Acquiring, extending and releasing leases"),
+        (name = "monitoring", description = "Statistics, events, health checks and metrics"),
+        (name = "cluster", description = "Bootstrap and membership"),
+        (name = "keys", description = "API keys and their scopes")
     ),
     components(schemas(ratequeue_api::ErrorCode, leases::ListState))
 )]
@@ -50,7 +50,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(leases::extend))
         .routes(routes!(batch::acquire))
         .routes(routes!(batch::release))
-        .routes(routes!(cluster::look))
+        .routes(routes!(cluster::view))
         .routes(routes!(cluster::nodes))
         .routes(routes!(cluster::copy))
         .routes(routes!(cluster::form))
@@ -78,7 +78,7 @@ pub fn document() -> String {
 }
 
 /// Get this OpenAPI document
-#[utoipa::path(get, path = "/openapi.json", tag = "monitoring", responses((status = 200, description = "OpenAPI, as JSON")))]
+#[utoipa::path(get, path = "/openapi.json", tag = "monitoring", responses((status = 200, description = "The OpenAPI 3.1 document")))]
 pub async fn serve() -> impl IntoResponse {
     static DOCUMENT: OnceLock<String> = OnceLock::new();
     let json = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];

@@ -8,19 +8,20 @@ use tokio::time::sleep;
 
 use super::EventCursor;
 use super::publish;
-use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
-use crate::node::peer_calls::{PeerAnswer, PeerCall};
+use crate::node::peer_calls::{
+    EventFilter, EventsCall, EventsPage, PeerAnswer, PeerCall, PublishedEvent,
+};
 use crate::node::{Member, Node};
 use crate::service::error::{Cause, ServiceError};
 
 /// Number of journal events read at once.
 pub const EVENTS_AT_ONCE: usize = 512;
 /// Pause at the end of the journal, which lets events accumulate.
-const REST: Duration = Duration::from_millis(200);
+const IDLE_PAUSE: Duration = Duration::from_millis(200);
 /// Duration of a long poll for events in another region.
 const HOLD: Duration = Duration::from_secs(10);
 /// Extra time allowed for the reply.
-const WAY: Duration = Duration::from_secs(5);
+const REPLY_MARGIN: Duration = Duration::from_secs(5);
 
 /// Opens a reader after a log index. If that is impossible, also returns the index where it starts.
 pub async fn open(
@@ -53,12 +54,12 @@ pub struct Feed {
     gap: Option<u64>,
     /// After the first read, a gap means that the client is too slow.
     has_begun: bool,
-    rest: bool,
+    is_at_end: bool,
 }
 
 enum Source {
-    Here { group: Group, reader: EventReader },
-    Elsewhere { node: Arc<Node>, after: u64 },
+    Local { group: Group, reader: EventReader },
+    Remote { node: Arc<Node>, after: u64 },
 }
 
 /// The result of reading a feed.
@@ -75,39 +76,39 @@ impl Feed {
         node: &Arc<Node>,
         member: &Member,
         group: String,
-        place: Option<&EventCursor>,
+        cursor: Option<&EventCursor>,
         filter: &Arc<EventFilter>,
     ) -> Result<Self, ServiceError> {
         // Read the entry again, because the client lacks its later events.
-        let after = place.map(|place| place.index.saturating_sub(1));
+        let after = cursor.map(|cursor| cursor.index.saturating_sub(1));
         let (source, gap) = match member.group_of(&group) {
             Some(here) => {
                 let (reader, gap) = open(here, after).await?;
-                (Source::Here { group: here.clone(), reader }, gap)
+                (Source::Local { group: here.clone(), reader }, gap)
             }
             None => {
-                let page = ask(node, &group, after, filter, Duration::ZERO).await;
+                let page = fetch_page(node, &group, after, filter, Duration::ZERO).await;
                 let page = page.ok_or_else(|| Cause::RegionUnreachable(group.clone()))?;
                 let after = after.filter(|_| page.gap.is_none()).unwrap_or(page.after);
-                (Source::Elsewhere { node: Arc::clone(node), after }, page.gap)
+                (Source::Remote { node: Arc::clone(node), after }, page.gap)
             }
         };
         // After a gap, ignore the position: it may be from another log, far ahead of this one.
-        let place = place.filter(|_| gap.is_none());
-        let known = place.map_or((0, 0), |place| (place.index, place.ordinal));
+        let cursor = cursor.filter(|_| gap.is_none());
+        let known = cursor.map_or((0, 0), |cursor| (cursor.index, cursor.ordinal));
         let filter = Arc::clone(filter);
-        Ok(Self { group, source, filter, known, gap, has_begun: false, rest: false })
+        Ok(Self { group, source, filter, known, gap, has_begun: false, is_at_end: false })
     }
 
     pub fn position(&self) -> u64 {
         match &self.source {
-            Source::Here { reader, .. } => reader.position(),
-            Source::Elsewhere { after, .. } => *after,
+            Source::Local { reader, .. } => reader.position(),
+            Source::Remote { after, .. } => *after,
         }
     }
 
     /// Returns the cursor for a client that has everything read so far.
-    pub fn place(&self) -> EventCursor {
+    pub fn cursor(&self) -> EventCursor {
         EventCursor { group: self.group.clone(), index: self.position() + 1, ordinal: 0 }
     }
 
@@ -115,8 +116,8 @@ impl Feed {
         if let Some(first_index) = self.gap.take() {
             return Next::Gap(first_index);
         }
-        if std::mem::take(&mut self.rest) {
-            sleep(REST).await;
+        if std::mem::take(&mut self.is_at_end) {
+            sleep(IDLE_PAUSE).await;
         }
         let events = match self.read().await {
             Next::Events(events) => events,
@@ -124,9 +125,9 @@ impl Feed {
             other @ (Next::Gap(_) | Next::Lagged | Next::Ended) => return other,
         };
         self.has_begun = true;
-        self.rest = match &self.source {
-            Source::Here { reader, .. } => reader.is_at_end(),
-            Source::Elsewhere { .. } => events.len() < EVENTS_AT_ONCE,
+        self.is_at_end = match &self.source {
+            Source::Local { reader, .. } => reader.is_at_end(),
+            Source::Remote { .. } => events.len() < EVENTS_AT_ONCE,
         };
 
         let events: Vec<_> =
@@ -136,13 +137,14 @@ impl Feed {
 
     async fn read(&mut self) -> Next {
         match &mut self.source {
-            Source::Here { group, reader } => match reader.next(EVENTS_AT_ONCE).await {
+            Source::Local { group, reader } => match reader.next(EVENTS_AT_ONCE).await {
                 Ok(batches) => Next::Events(publish::all(group, &batches, &self.filter)),
                 Err(EventsError::Gap(gap)) => Next::Gap(gap.first_index),
                 Err(EventsError::Ended) => Next::Ended,
             },
-            Source::Elsewhere { node, after } => {
-                let Some(page) = ask(node, &self.group, Some(*after), &self.filter, HOLD).await
+            Source::Remote { node, after } => {
+                let Some(page) =
+                    fetch_page(node, &self.group, Some(*after), &self.filter, HOLD).await
                 else {
                     return Next::Ended;
                 };
@@ -154,7 +156,7 @@ impl Feed {
 }
 
 /// Requests the events after a log index from another region, or just its current position.
-async fn ask(
+async fn fetch_page(
     node: &Node,
     region: &str,
     after: Option<u64>,
@@ -165,7 +167,7 @@ async fn ask(
     let hold_ms = u64::try_from(hold.as_millis()).unwrap_or(u64::MAX);
     let call = PeerCall::Events(EventsCall { group, after, filter, hold_ms });
     let regions = &node.member()?.regions;
-    match regions.call_region(region, &call, hold + WAY).await {
+    match regions.call_region(region, &call, hold + REPLY_MARGIN).await {
         Ok(PeerAnswer::Events(page)) => Some(page),
         Ok(_) | Err(_) => None,
     }

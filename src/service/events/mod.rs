@@ -22,7 +22,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 use super::Service;
 use super::error::{Cause, ServiceError};
 use crate::auth::{Caller, Permit};
-use crate::node::event_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
+use crate::node::peer_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
 use crate::node::{Member, Node};
 use feed::{EVENTS_AT_ONCE, Feed, Next};
 pub use publish::wire_pause;
@@ -62,7 +62,7 @@ pub enum StreamItem {
 }
 
 /// The stream's share of the node's and the API key's stream limits.
-type Seat = (OwnedSemaphorePermit, Option<Permit>);
+type Permits = (OwnedSemaphorePermit, Option<Permit>);
 
 /// A stream of events. It ends when the node stops, the client lags, or a region is unreachable.
 pub type EventStream = Pin<Box<dyn Stream<Item = StreamItem> + Send>>;
@@ -76,19 +76,19 @@ impl Service {
         // Authorize first, so that the error does not reveal whether a resource exists.
         query.resources.iter().try_for_each(|name| query.caller.check(Action::Read, name))?;
         let member = self.node.joined_member()?;
-        let seat = Arc::clone(&self.node.event_streams).try_acquire_owned();
-        let seat = seat.map_err(|_none| Cause::TooManyStreams)?;
-        let seat = (seat, self.admit_stream(&query.caller)?);
+        let permits = Arc::clone(&self.node.event_streams).try_acquire_owned();
+        let permits = permits.map_err(|_none| Cause::TooManyStreams)?;
+        let permits = (permits, self.admit_stream(&query.caller)?);
 
         let filter = Arc::new(EventFilter { resources: query.resources, kinds: query.kinds });
         let mut feeds = Vec::new();
         for placement in placements(member, &filter.resources, query.region).await? {
-            let place = query.resume.iter().find(|place| place.group == placement);
-            feeds.push(Feed::open(&self.node, member, placement, place, &filter).await?);
+            let cursor = query.resume.iter().find(|cursor| cursor.group == placement);
+            feeds.push(Feed::open(&self.node, member, placement, cursor, &filter).await?);
         }
-        let told = stream_of(Arc::clone(&self.node), seat, feeds);
+        let items = stream_of(Arc::clone(&self.node), permits, feeds);
         let is_anybody = query.caller.is_unrestricted();
-        Ok(if is_anybody { told } else { told_to(self.clone(), query.caller, told) })
+        Ok(if is_anybody { items } else { restrict_to(self.clone(), query.caller, items) })
     }
 
     /// Reads a page of a local group's events for a node of another region.
@@ -160,47 +160,49 @@ async fn placements(
 }
 
 /// Filters a stream by the client's scopes, and ends it when the API key becomes invalid.
-fn told_to(service: Service, caller: Caller, told: EventStream) -> EventStream {
+fn restrict_to(service: Service, caller: Caller, items: EventStream) -> EventStream {
     let (watched, key) = (service.clone(), caller.clone());
-    let told = told.take_until(Box::pin(async move { watched.invalidated(&key).await }));
+    let items = items.take_until(Box::pin(async move { watched.invalidated(&key).await }));
     let key = caller.clone();
-    let told = told.take_while(move |_| std::future::ready(service.is_valid(&key)));
+    let items = items.take_while(move |_| std::future::ready(service.is_valid(&key)));
 
     let may_see = move |event: &PublishedEvent| {
         event.resource.as_ref().is_none_or(|name| caller.may_read(name))
     };
-    told.map(move |told| match told {
-        StreamItem::Events(events, place) => {
-            StreamItem::Events(events.into_iter().filter(&may_see).collect(), place)
-        }
-        other @ (StreamItem::Ready(_) | StreamItem::Gap(_) | StreamItem::Lagged(_)) => other,
-    })
-    .boxed()
+    items
+        .map(move |items| match items {
+            StreamItem::Events(events, cursor) => {
+                StreamItem::Events(events.into_iter().filter(&may_see).collect(), cursor)
+            }
+            other @ (StreamItem::Ready(_) | StreamItem::Gap(_) | StreamItem::Lagged(_)) => other,
+        })
+        .boxed()
 }
 
 /// Merges feeds into one stream.
-fn stream_of(node: Arc<Node>, seat: Seat, feeds: Vec<Feed>) -> EventStream {
+fn stream_of(node: Arc<Node>, permits: Permits, feeds: Vec<Feed>) -> EventStream {
     let at: BTreeMap<_, _> =
         feeds.iter().map(|feed| (feed.group.clone(), feed.position())).collect();
-    let told: SelectAll<BoxStream<'static, Option<StreamItem>>> =
-        stream::select_all(feeds.into_iter().map(|feed| told_by(feed).boxed()));
+    let items: SelectAll<BoxStream<'static, Option<StreamItem>>> =
+        stream::select_all(feeds.into_iter().map(|feed| feed_items(feed).boxed()));
 
     let ready = stream::once(async { Some(StreamItem::Ready(EventsReady { at })) });
     // When one feed ends, the stream ends and the client must reconnect.
-    let told = ready.chain(told).take_while(|told| std::future::ready(told.is_some()));
-    let told = told.filter_map(std::future::ready);
+    let items = ready.chain(items).take_while(|items| std::future::ready(items.is_some()));
+    let items = items.filter_map(std::future::ready);
     let stopping = async move { node.stopping().await };
-    told.take_until(Box::pin(stopping))
-        .map(move |told| {
+    items
+        .take_until(Box::pin(stopping))
+        .map(move |items| {
             // The permits are released when the stream is dropped.
-            let _seat = &seat;
-            told
+            let _permits = &permits;
+            items
         })
         .boxed()
 }
 
 /// Converts a feed into messages, followed by `None` when it ends.
-fn told_by(feed: Feed) -> impl Stream<Item = Option<StreamItem>> + Send {
+fn feed_items(feed: Feed) -> impl Stream<Item = Option<StreamItem>> + Send {
     stream::unfold(Some((feed, false)), async |state| {
         let (mut feed, is_over) = state?;
         if is_over {
@@ -209,7 +211,7 @@ fn told_by(feed: Feed) -> impl Stream<Item = Option<StreamItem>> + Send {
         let group = feed.group.clone();
         Some(match feed.next().await {
             Next::Events(events) => {
-                (Some(StreamItem::Events(events, feed.place())), Some((feed, false)))
+                (Some(StreamItem::Events(events, feed.cursor())), Some((feed, false)))
             }
             Next::Gap(first_index) => {
                 (Some(StreamItem::Gap(EventsGap { group, first_index })), Some((feed, false)))

@@ -11,7 +11,7 @@ use ratequeue_limiter::{
 };
 use ratequeue_raft::{EventBatch, Group, JournalEntry};
 
-use crate::node::event_calls::{EventFilter, PublishedEvent};
+use crate::node::peer_calls::{EventFilter, PublishedEvent};
 
 /// Returns the events of these batches that pass the filter.
 pub fn all(

@@ -89,7 +89,7 @@ impl Exposition {
 
         let families: Vec<MetricFamily> = families.collect();
         TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
-            tracing::error!(%error, "the metrics cannot be written");
+            tracing::error!(%error, "failed to encode the metrics");
             String::new()
         })
     }

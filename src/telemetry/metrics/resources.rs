@@ -89,11 +89,11 @@ fn expose_listed(
     is_leader: bool,
 ) {
     let names: Vec<&ResourceName> = names.iter().collect();
-    for piece in names.chunks(CHUNK) {
+    for chunk in names.chunks(CHUNK) {
         let usages: Vec<_> =
-            group.read_now(|state, now| piece.iter().map(|name| state.usage(name, now)).collect());
+            group.read_now(|state, now| chunk.iter().map(|name| state.usage(name, now)).collect());
 
-        for (name, usage) in piece.iter().zip(usages) {
+        for (name, usage) in chunk.iter().zip(usages) {
             // The resource may have been deleted in the meantime.
             let Some(usage) = usage else { continue };
             if is_leader {
@@ -111,11 +111,11 @@ fn fill_up(group: &Group, names: &mut BTreeSet<ResourceName>) -> Live {
     let mut others = Live::default();
     let mut after = None;
     loop {
-        let piece = group.read(|state| state.live_leases(after.as_ref(), CHUNK));
-        let Some(last) = piece.last() else { return others };
+        let chunk = group.read(|state| state.live_leases(after.as_ref(), CHUNK));
+        let Some(last) = chunk.last() else { return others };
         after = Some(last.resource.clone());
 
-        for live in piece {
+        for live in chunk {
             if names.contains(&live.resource) {
                 continue;
             }

@@ -38,7 +38,7 @@ pub(super) struct Activities {
     /// Some resource may have recent activity.
     pub(super) has_recent: bool,
     /// The second of the last cleanup.
-    forgot_s: u64,
+    pruned_s: u64,
 }
 
 /// The sort key of a resource: busiest first, then by name.
@@ -78,7 +78,7 @@ impl Activities {
         activity.count(second, &count);
         self.total.count(second, &count);
         if is_counted {
-            let tally = if activity.listed { &mut activity.shown } else { &mut self.unlisted };
+            let tally = if activity.listed { &mut activity.exported } else { &mut self.unlisted };
             count(&mut tally.counts);
         }
     }
@@ -86,7 +86,7 @@ impl Activities {
     /// Counts the refunds and debits of a tracked resource.
     pub(super) fn correct(&mut self, name: &ResourceName, corrections: &Corrections) {
         match self.by_resource.get_mut(name) {
-            Some(activity) if activity.listed => activity.shown.corrected.add(corrections),
+            Some(activity) if activity.listed => activity.exported.corrected.add(corrections),
             Some(_) => self.unlisted.corrected.add_to_others(corrections),
             None => {}
         }
@@ -172,7 +172,7 @@ impl Activities {
         for (name, activity) in &mut self.by_resource {
             activity.listed = cut.as_ref().is_none_or(|cut| is_before(name, activity, second, cut));
             if activity.listed {
-                chosen.insert(name.clone(), activity.shown.clone());
+                chosen.insert(name.clone(), activity.exported.clone());
             }
         }
         chosen
@@ -194,15 +194,15 @@ impl Activities {
     }
 
     /// Frees activity that is no longer recent, at most once per window.
-    pub(super) fn forget_old(&mut self, second: u64) {
-        if self.forgot_s + RECENT_S > second {
+    pub(super) fn prune(&mut self, second: u64) {
+        if self.pruned_s + RECENT_S > second {
             return;
         }
-        self.forgot_s = second;
+        self.pruned_s = second;
         self.has_recent = self
             .by_resource
             .values_mut()
-            .fold(false, |recent, activity| activity.forget_old(second) | recent);
+            .fold(false, |recent, activity| activity.prune(second) | recent);
     }
 }
 

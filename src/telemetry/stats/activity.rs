@@ -68,14 +68,14 @@ impl Counts {
     }
 
     /// Returns the acquires that the API reports as rejected: all failures except cancellations.
-    pub(super) fn turned_away(&self) -> u64 {
+    pub(super) fn failed(&self) -> u64 {
         self.rejected + self.refused + self.timed_out
     }
 }
 
 /// An exponentially decaying count of events.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct Busy {
+pub(super) struct Score {
     weight: u64,
     /// The half-life period in which `weight` was last updated.
     period: u64,
@@ -84,8 +84,8 @@ pub(super) struct Busy {
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     /// Counted while the resource was listed.
-    pub(super) shown: Tally,
-    pub(super) busy: Busy,
+    pub(super) exported: Tally,
+    pub(super) busy: Score,
     /// The resource has its own metric series.
     pub(super) listed: bool,
     /// The resource is always listed.
@@ -116,7 +116,7 @@ pub struct Recent {
     pub counts: RecentCounts,
 }
 
-impl Busy {
+impl Score {
     /// Counts an event.
     pub(super) fn add(&mut self, second: u64) {
         self.weight = self.at(second).saturating_add(BUSY_UNIT);
@@ -148,7 +148,7 @@ impl Activity {
     }
 
     fn add(&mut self, second: u64, add: impl FnOnce(&mut Second)) {
-        self.forget_before(second);
+        self.prune_before(second);
         match self.seconds.back_mut() {
             Some((last, now)) if *last == second => add(now),
             _ => {
@@ -165,15 +165,15 @@ impl Activity {
     }
 
     /// Drops the seconds that are no longer recent.
-    fn forget_before(&mut self, second: u64) {
+    fn prune_before(&mut self, second: u64) {
         while self.seconds.front().is_some_and(|(at, _)| at + RECENT_S <= second) {
             self.seconds.pop_front();
         }
     }
 
     /// Frees the seconds that are no longer recent. Returns true if any are left.
-    pub(super) fn forget_old(&mut self, second: u64) -> bool {
-        self.forget_before(second);
+    pub(super) fn prune(&mut self, second: u64) -> bool {
+        self.prune_before(second);
         self.seconds.shrink_to_fit();
         !self.seconds.is_empty()
     }
@@ -197,7 +197,7 @@ impl Activity {
             throughput: Throughput {
                 granted_per_s: per_s(counts.granted),
                 released_per_s: per_s(counts.released),
-                rejected_per_s: per_s(counts.turned_away()),
+                rejected_per_s: per_s(counts.failed()),
             },
             wait_ms: waits
                 .percentile(50)
@@ -242,14 +242,14 @@ mod tests {
     fn what_is_old_is_given_back_once_nothing_happens_any_more() {
         let mut activity = Activity::default();
         (0..10_000).for_each(|ms| activity.waited(5, ms));
-        assert!(activity.forget_old(5 + RECENT_S - 1), "the waits are recent still");
-        assert!(!activity.forget_old(5 + RECENT_S));
+        assert!(activity.prune(5 + RECENT_S - 1), "the waits are recent still");
+        assert!(!activity.prune(5 + RECENT_S));
         assert_eq!(activity.seconds.capacity(), 0);
     }
 
     #[test]
     fn business_halves_and_is_forgotten() {
-        let mut busy = Busy::default();
+        let mut busy = Score::default();
         (0..600).for_each(|second| busy.add(second));
         let before = busy.at(599);
         assert_eq!(busy.at(599 + BUSY_HALVED_S), before / 2);

@@ -102,7 +102,7 @@ impl Stats {
                 read = events.next(EVENTS_AT_ONCE) => read,
                 // Fires once per idle period, so that an idle node sleeps.
                 () = tokio::time::sleep(QUIET), if self.of(name, |activities| activities.has_recent) => {
-                    self.of(name, |activities| activities.forget_old(self.second()));
+                    self.of(name, |activities| activities.prune(self.second()));
                     continue;
                 }
             };
@@ -141,11 +141,11 @@ impl Stats {
             activities.series.keys().cloned().collect()
         });
 
-        for piece in names.chunks(CHUNK) {
+        for chunk in names.chunks(CHUNK) {
             let usages: Vec<_> = group
-                .read_now(|state, now| piece.iter().map(|name| state.usage(name, now)).collect());
+                .read_now(|state, now| chunk.iter().map(|name| state.usage(name, now)).collect());
             self.of(group.name(), |activities| {
-                for (name, usage) in piece.iter().zip(usages) {
+                for (name, usage) in chunk.iter().zip(usages) {
                     match usage {
                         Some(usage) => activities.sample(name, second, &usage),
                         None => activities.remove(name),
@@ -196,7 +196,7 @@ impl Stats {
                 self.count(activities, event, second, is_counted);
             }
             activities.has_recent = true;
-            activities.forget_old(second);
+            activities.prune(second);
         });
     }
 

@@ -100,19 +100,19 @@ impl Stats {
             chosen.truncate(query.max);
 
             let shown = chosen.into_iter().map(|(rank, name, series)| {
-                let mut series = show(query, series, end);
+                let mut series = render(query, series, end);
                 series.group = Some(group.to_owned());
                 RankedSeries { rank, name: name.clone(), series }
             });
             let unknown = Series::default();
             let total = if query.readable.is_none() { &activities.total_series } else { &unknown };
-            (shown.collect(), show(query, total, end))
+            (shown.collect(), render(query, total, end))
         })
     }
 }
 
 /// Renders a series up to the second `end`. One group may be sampled a bucket ahead of the other.
-fn show(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeriesDetail {
+fn render(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeriesDetail {
     let (track, step_s): (&Track, u64) =
         if query.coarse { (&series.coarse, COARSE_STEP_S) } else { (&series.fine, 1) };
     let newer = usize::try_from(track.end.saturating_sub(end) / step_s).unwrap_or(usize::MAX);
@@ -195,7 +195,7 @@ mod tests {
             buckets: 2,
         };
 
-        let held = |coarse, end| show(&query(coarse), &series, end).base.held;
+        let held = |coarse, end| render(&query(coarse), &series, end).base.held;
         assert_eq!(held(false, 20), [Some(18), Some(19)]);
         assert_eq!(held(false, 19), [Some(17), Some(18)]);
         assert_eq!(held(true, 20), [Some(9), Some(19)]);

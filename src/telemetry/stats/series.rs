@@ -33,7 +33,7 @@ pub struct Bucket {
     wait_p99_ms: u32,
 }
 
-fn short(n: u64) -> u32 {
+fn saturate(n: u64) -> u32 {
     u32::try_from(n).unwrap_or(NONE - 1).min(NONE - 1)
 }
 
@@ -47,19 +47,19 @@ impl Bucket {
     }
 
     fn new(usage: &ResourceUsage, Second { counts, waits }: &Second) -> Self {
-        let percentile = |percent| waits.percentile(percent).map_or(NONE, short);
+        let percentile = |percent| waits.percentile(percent).map_or(NONE, saturate);
         Self {
-            queue_depth: short(usage.queue_depth),
-            held: short(usage.held),
-            granted: short(counts.granted),
-            released: short(counts.released),
-            rejected: short(counts.turned_away()),
-            expired: short(counts.expired),
-            timed_out: short(counts.timed_out),
-            throttled: short(counts.throttled),
-            usage_warnings: short(counts.usage_warnings),
-            load_reserved: short(counts.load_reserved),
-            load_used: short(counts.load_used),
+            queue_depth: saturate(usage.queue_depth),
+            held: saturate(usage.held),
+            granted: saturate(counts.granted),
+            released: saturate(counts.released),
+            rejected: saturate(counts.failed()),
+            expired: saturate(counts.expired),
+            timed_out: saturate(counts.timed_out),
+            throttled: saturate(counts.throttled),
+            usage_warnings: saturate(counts.usage_warnings),
+            load_reserved: saturate(counts.load_reserved),
+            load_used: saturate(counts.load_used),
             wait_p50_ms: percentile(50),
             wait_p99_ms: percentile(99),
         }

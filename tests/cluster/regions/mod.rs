@@ -9,6 +9,7 @@
 
 mod creation;
 mod cut;
+mod delivery;
 mod grow;
 mod keys;
 mod loss;

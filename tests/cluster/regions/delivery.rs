@@ -1,0 +1,119 @@
+//! Feedback and grants on their way between nodes: relayed, batched, and during an upgrade.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use rustix::process::Signal;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{AP, EU, US, near};
+use crate::cluster::{Cluster, done};
+use crate::harness::{concurrency, eventually, rate};
+use crate::turn::Turn;
+
+#[tokio::test]
+async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
+    let _turn = Turn::shared();
+    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    cluster.at(1).create("far", rate(1000, 3_600_000)).await;
+    let client = cluster.at(2);
+    let held = client.granted("far", json!({"load": 10})).await;
+    assert!(held.body["granted_ago_ms"].is_u64());
+
+    let observed = json!({"tpm": {"remaining": 7}});
+    let item = json!({"id": held.id(), "outcome": "throttled", "retry_after_ms": 50_000, "observed": observed});
+    let released = client.post("/v1/release:batch", json!({"items": [item, item]})).await;
+    assert_eq!(released.body["items"][1]["status"], 200, "{}", released.text);
+    client.acquire("far", json!({})).await.problem(429, "paused");
+    assert_eq!(client.get("/v1/resources").await.body["items"][0]["paused"]["cause"], "throttled");
+
+    client.post("/v1/resources/far/resume", json!({})).await.is(200);
+    assert_eq!(client.stats("far").await["limits"]["tpm"]["remaining"], 7);
+    client.granted("far", json!({})).await;
+}
+
+#[tokio::test]
+async fn a_batch_does_not_return_a_lease_that_expired_while_another_region_stalled() {
+    let _turn = Turn::shared();
+    let cluster = near(&[(EU, 1), (US, 1), (AP, 1)]).await;
+    for (node, name) in [(1, "near"), (2, "stalled"), (3, "far")] {
+        cluster.at(node).create(name, concurrency(9)).await;
+        cluster.at(1).granted(name, json!({})).await;
+    }
+
+    let items = ["near", "far", "stalled"].map(|name| json!({"resource": name, "ttl_ms": 500}));
+    cluster.node(2).suspend();
+    let resume = async {
+        sleep(Duration::from_millis(900)).await;
+        cluster.node(2).signal(Signal::CONT);
+    };
+    let batch = cluster.at(1).post("/v1/acquire:batch", json!({"items": items}));
+    let (batch, ()) = tokio::join!(batch, resume);
+    for n in 0..2 {
+        let item = &batch.body["items"][n];
+        assert_eq!(
+            (&item["code"], &item["state"]),
+            (&json!("lease-ended"), &json!("expired")),
+            "{item}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
+    let _turn = Turn::shared();
+    let cluster = Cluster::formed(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    cluster.at(leader).create("r", rate(10, 1000)).await;
+    cluster.at(leader).post("/v1/resources/r/pause", json!({})).await.is(200);
+
+    let waiters = join_all((0..30).map(async |_| {
+        cluster.at(follower).acquire("r", json!({"wait_ms": 60_000})).await.is(200);
+        Instant::now()
+    }));
+    let stall = async {
+        let queued =
+            async || (cluster.at(leader).stats("r").await["queue_depth"] == 30).then_some(());
+        eventually("all wait", queued).await;
+        cluster.node(follower).suspend();
+        cluster.at(leader).post("/v1/resources/r/resume", json!({})).await.is(200);
+        sleep(Duration::from_millis(3500)).await;
+        cluster.node(follower).signal(Signal::CONT);
+    };
+    let (mut delivered, ()) = tokio::join!(waiters, stall);
+    delivered.sort();
+    // The client's own scheduling may compress the deliveries a little.
+    for sixteen in delivered.windows(16) {
+        assert!(sixteen[15] - sixteen[0] > Duration::from_millis(400), "{delivered:?}");
+    }
+}
+
+#[tokio::test]
+async fn below_level_4_a_lease_is_still_renewed_and_released() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    cluster.node_mut(3).level_max = Some(3);
+    cluster.start().await;
+    cluster.init().await;
+    done(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
+    let client = cluster.at(1);
+    client.create("r", rate(1000, 3_600_000)).await;
+    let mut ids = Vec::new();
+    for _ in 0..3 {
+        ids.push(client.granted("r", json!({"load": 10})).await.id());
+    }
+
+    client.post("/v1/resources/r/pause", json!({})).await.problem(503, "feature-not-enabled");
+    client.extend(&ids[0], json!({"used": 20})).await.problem(503, "feature-not-enabled");
+    let renewed = client.extend(&ids[0], json!({"used": 20, "ttl_ms": 9000})).await;
+    assert!(renewed.is(200).text.contains("feature level 4"), "{}", renewed.text);
+
+    let path = format!("/v1/leases/{}/release", ids[0]);
+    let released = client.post(&path, json!({"used": 4, "outcome": "throttled"})).await;
+    assert_eq!(released.is(200).body["refunded"], json!({"tpm": 6}));
+    let items = json!([{"id": ids[1], "outcome": "throttled"}, {"id": ids[2], "outcome": "ok"}]);
+    let items = &client.post("/v1/release:batch", json!({"items": items})).await.body["items"];
+    assert_eq!((&items[0]["state"], &items[1]["state"]), (&json!("released"), &json!("released")));
+    assert!(items[0]["warnings"].is_array() && items[1]["warnings"].is_null(), "{items}");
+}
