@@ -1,5 +1,5 @@
 # Alerts for RateQueue: what each means and what to do is in docs/operations.md, "What to alert on".
-# The thresholds are to begin with. Rules compare within a job, so give each cluster a job of its own.
+# The thresholds are starting points. Rules compare within a job, so give each cluster its own job.
 groups:
   - name: ratequeue-service
     rules:
@@ -8,8 +8,8 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "Its metrics could not be read for a minute. The others go on while a majority of them is up."
+          summary: "{{ $labels.instance }} is down"
+          description: "Its metrics could not be scraped for a minute. The cluster stays available while a majority is up."
 
       - alert: RateQueueNoLeader
         expr: max by (job, group) (ratequeue_leader) == 0
@@ -17,7 +17,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Group {{ $labels.group }} has no leader"
-          description: "Nothing is decided in it: acquires are answered with no-quorum."
+          description: "The group cannot decide anything, and acquires fail with no-quorum."
 
       - alert: RateQueueRestarts
         expr: changes(process_start_time_seconds{job=~"ratequeue.*"}[30m]) > 2
@@ -33,15 +33,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Decisions of group {{ $labels.group }} take {{ $value | humanizeDuration }}"
-          description: "99 of 100 take less. Look at the disks, at the ways between the nodes, and at the processors."
+          description: "This is the 99th percentile. Check the disks, the network and the CPU load."
 
       - alert: RateQueueRegionUnreachable
         expr: ratequeue_region_reachable == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not reach the region {{ $labels.region }}"
-          description: "The region is lost, or the way to it is."
+          summary: "{{ $labels.instance }} cannot reach the region {{ $labels.region }}"
+          description: "The region is down or partitioned."
 
   - name: ratequeue-resources
     rules:
@@ -50,8 +50,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Callers of {{ $labels.resource }} wait in vain"
-          description: "There is more work than its limits admit: {{ $value | humanize }} acquires a second run out of time."
+          summary: "Clients of {{ $labels.resource }} time out in the queue"
+          description: "Demand exceeds its limits: {{ $value | humanize }} acquires per second time out."
 
       - alert: RateQueueExpiries
         expr: |
@@ -61,7 +61,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Leases of {{ $labels.resource }} expire"
-          description: "Holders die, or their ttl_ms is too short: their work may still run while others get their slots."
+          description: "Holders crash, or their ttl_ms is too short. Their work may still run while others get their slots."
 
       - alert: RateQueueLapses
         expr: |
@@ -70,8 +70,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Callers of {{ $labels.resource }} hang up in the queue"
-          description: "Each time slots stand still for up to claim_ms."
+          summary: "Clients of {{ $labels.resource }} disconnect while waiting"
+          description: "Each disconnect leaves a slot unused for up to claim_ms."
 
       - alert: RateQueueOverdrawn
         expr: ratequeue_utilization_ratio > 1
@@ -79,7 +79,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.limit }} of {{ $labels.resource }} is used to {{ $value | humanizePercentage }}"
-          description: "Callers use more than they charge, or the quota was lowered."
+          description: "Clients use more than they acquire, or the quota was lowered."
 
   - name: ratequeue-replication
     rules:
@@ -89,22 +89,22 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A node of group {{ $labels.group }} is {{ $value }} entries behind"
-          description: "It is down or cut off, or its disk does not keep up."
+          description: "It is down or partitioned, or its disk is too slow."
 
       - alert: RateQueueApplyBehind
         expr: ratequeue_log_lag_entries > 1000
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not keep up with group {{ $labels.group }}"
-          description: "{{ $value }} entries are decided by the majority and not applied there."
+          summary: "{{ $labels.instance }} lags behind group {{ $labels.group }}"
+          description: "{{ $value }} committed entries have not been applied on this node."
 
       - alert: RateQueueLeaderChanges
         expr: max by (job, group) (increase(ratequeue_leader_changes_total[15m])) > 3
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} changes its leader again and again"
-          description: "Nodes are starved of processor time, or the ways between them fail."
+          summary: "Group {{ $labels.group }} changes its leader repeatedly"
+          description: "Nodes are starved of CPU, or the network between them is unreliable."
 
   - name: ratequeue-state
     rules:
@@ -120,8 +120,8 @@ groups:
         expr: ratequeue_disk_free_bytes < ratequeue_disk_reserve_bytes
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} takes on nothing new for group {{ $labels.group }}"
-          description: "The reserve is reached: acquires are answered with storage-full, unless another node can lead."
+          summary: "{{ $labels.instance }} rejects new leases for group {{ $labels.group }}"
+          description: "The disk reserve is reached. Acquires fail with storage-full, unless another node can lead."
 
       - alert: RateQueueSlowDisk
         expr: |
@@ -146,12 +146,12 @@ groups:
         expr: increase(ratequeue_forgotten_early_total[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} forgets ended leases too early"
-          description: "Calls that are repeated may count twice."
+          summary: "Group {{ $labels.group }} evicts ended leases too early"
+          description: "Retried requests may be counted twice."
 
       - alert: RateQueueDefect
         expr: ratequeue_defects_total > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has met a contradiction in group {{ $labels.group }}"
-          description: "Please report it, with the log of the node. The command was refused with unknown-outcome."
+          summary: "{{ $labels.instance }} detected an invariant violation in group {{ $labels.group }}"
+          description: "Please report this bug with the node's log. The command failed with unknown-outcome."

@@ -24,7 +24,7 @@ tests:
           - exp_labels: { severity: critical, job: ratequeue, group: eu }
             exp_annotations:
               summary: "Group eu has no leader"
-              description: "Nothing is decided in it: acquires are answered with no-quorum."
+              description: "The group cannot decide anything, and acquires fail with no-quorum."
 
   - name: the reserve is reached by one group, and both have little
     interval: 1m
@@ -49,8 +49,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: ratequeue, instance: a, group: eu }
             exp_annotations:
-              summary: "a takes on nothing new for group eu"
-              description: "The reserve is reached: acquires are answered with storage-full, unless another node can lead."
+              summary: "a rejects new leases for group eu"
+              description: "The disk reserve is reached. Acquires fail with storage-full, unless another node can lead."
 
   - name: one lease in ten expires, of a resource that moves between leaders
     interval: 1m
@@ -70,7 +70,7 @@ tests:
           - exp_labels: { severity: warning, job: ratequeue, resource: r }
             exp_annotations:
               summary: "Leases of r expire"
-              description: "Holders die, or their ttl_ms is too short: their work may still run while others get their slots."
+              description: "Holders crash, or their ttl_ms is too short. Their work may still run while others get their slots."
 
   - name: an idle group makes no checkpoints, and that is well
     interval: 1m
