@@ -22,7 +22,9 @@ async fn a_look_shows_the_lease_in_each_state() {
     let held = client.lease(&granted.id()).await;
     held.is(200).has_fields(&[&GRANTED[..], &VIEW].concat());
     same(&held);
-    for field in GRANTED.iter().filter(|field| **field != "expires_in_ms") {
+    for field in
+        GRANTED.iter().filter(|field| !["expires_in_ms", "granted_ago_ms"].contains(*field))
+    {
         assert_eq!(held.body[field], granted.body[field], "{field}");
     }
     assert!(held.u64("expires_in_ms") <= 5000);
