@@ -1,14 +1,12 @@
-//! How a value becomes bytes: bincode inside an envelope that names its schema and carries a
-//! checksum.
+//! The envelope around every bincode value, with its schema and checksum.
 //!
 //! ```text
 //! 0      2       3        4       8        12
 //! | magic | codec | schema | len   | crc32c | payload (len bytes)
 //! ```
 //!
-//! All numbers are little endian. The checksum covers the eight bytes before it and the payload.
-//! Bytes are only ever decoded from a slice, under a size limit, and nothing may follow the
-//! payload.
+//! Numbers are little endian. The checksum covers the eight bytes before it and the payload.
+//! Decoding is always from a slice and under a size limit, and rejects trailing bytes.
 
 use bincode::Options;
 use serde::Serialize;
@@ -16,19 +14,19 @@ use serde::de::DeserializeOwned;
 
 use crate::schema::{Schema, schema_of};
 
-/// Length of the envelope in front of every payload, in bytes.
+/// Size of the envelope in bytes.
 pub const ENVELOPE_BYTES: usize = 12;
 
-/// "RQ", so that a foreign or shifted value is seen at once.
+/// Identifies foreign or misaligned data immediately.
 const MAGIC: [u8; 2] = *b"RQ";
 
-/// Codec 1: bincode 1.3, variable-length integers, little endian. The only one so far.
+/// The only codec so far: bincode 1.3 with variable-length little-endian integers.
 const CODEC_BINCODE: u8 = 1;
 
-/// Why bytes are not the value they should be.
+/// An error encoding or decoding a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The value does not start with the magic number: it is not ours, or it is damaged.
+    /// The magic number is wrong: the data is foreign or corrupt.
     #[error("not a RateQueue value (starts with {found:02x?})")]
     BadMagic {
         /// The two bytes found.
@@ -40,52 +38,52 @@ pub enum CodecError {
     /// The schema is unknown: a newer version wrote it.
     #[error("unknown schema {0}: written by a newer version of RateQueue")]
     UnknownSchema(u8),
-    /// The schema is known, but another one was asked for.
+    /// The value has a different schema than requested.
     #[error("the value is a {found}, not a {expected}")]
     OtherSchema {
-        /// Name of the schema asked for.
+        /// The requested schema.
         expected: &'static str,
-        /// Name of the schema found.
+        /// The value's schema.
         found: &'static str,
     },
-    /// The value ends too early.
-    #[error("the value is cut: {have} of {need} bytes")]
+    /// The value is truncated.
+    #[error("the value is truncated: {have} of {need} bytes")]
     Cut {
         /// Bytes needed.
         need: usize,
-        /// Bytes there are.
+        /// Bytes available.
         have: usize,
     },
-    /// Something follows the value.
+    /// The value is followed by extra bytes.
     #[error("{0} bytes follow the value")]
     Trailing(usize),
-    /// The checksum does not fit: the value is damaged.
-    #[error("the checksum does not fit: stored {stored:08x}, computed {computed:08x}")]
+    /// The checksum does not match.
+    #[error("checksum mismatch: stored {stored:08x}, computed {computed:08x}")]
     Checksum {
         /// The checksum in the envelope.
         stored: u32,
-        /// The checksum of what is there.
+        /// The checksum of the data.
         computed: u32,
     },
     /// The payload is larger than its schema allows.
-    #[error("a {schema} may have {max} bytes, this one has more")]
+    #[error("the {schema} exceeds {max} bytes")]
     TooLarge {
         /// Name of the schema.
         schema: &'static str,
         /// Its limit in bytes.
         max: usize,
     },
-    /// The payload is whole, but it is not a value of this schema.
+    /// The payload is intact, but is not a value of this schema.
     #[error("the payload of a {schema} cannot be read or written: {detail}")]
     Payload {
         /// Name of the schema.
         schema: &'static str,
-        /// What bincode says.
+        /// The error from bincode.
         detail: String,
     },
 }
 
-/// The bytes of `value`, with their envelope.
+/// Encodes `value` with its envelope.
 ///
 /// # Errors
 /// [`CodecError::TooLarge`] or [`CodecError::Payload`].
@@ -107,23 +105,23 @@ pub fn encode<T: Serialize + ?Sized>(schema: Schema, value: &T) -> Result<Vec<u8
         *to = from;
     }
 
-    debug_assert_eq!(verify(&bytes), Ok(schema), "what is written can be read");
+    debug_assert_eq!(verify(&bytes), Ok(schema), "an encoded value must verify");
     Ok(bytes)
 }
 
-/// The value in `bytes`, which must be exactly one envelope of this schema.
+/// Decodes `bytes`, which must be exactly one envelope of this schema.
 ///
 /// # Errors
-/// Any [`CodecError`]; each says what is wrong with the bytes.
+/// Any [`CodecError`].
 pub fn decode<T: DeserializeOwned>(schema: Schema, bytes: &[u8]) -> Result<T, CodecError> {
     let payload = payload_of(schema, bytes)?;
     options(schema).deserialize(payload).map_err(|error| payload_error(schema, &error))
 }
 
-/// Decodes the first fields of a value, and leaves the others unread.
+/// Decodes only the leading fields of a value.
 ///
 /// # Errors
-/// As [`decode`], but for what is wrong in the fields that are not read.
+/// As [`decode`], except for invalid data in the remaining fields.
 pub fn decode_head<T: DeserializeOwned>(schema: Schema, bytes: &[u8]) -> Result<T, CodecError> {
     let payload = payload_of(schema, bytes)?;
     let options = options(schema).allow_trailing_bytes();
@@ -138,11 +136,10 @@ fn payload_of(schema: Schema, bytes: &[u8]) -> Result<&[u8], CodecError> {
     Err(CodecError::OtherSchema { expected: schema.name, found: found.name })
 }
 
-/// Checks the envelope and the checksum, and says which schema the value has, without reading the
-/// payload.
+/// Verifies the envelope and returns the value's schema, without decoding the payload.
 ///
 /// # Errors
-/// Any [`CodecError`] but [`CodecError::Payload`] and [`CodecError::OtherSchema`].
+/// Any [`CodecError`] except [`CodecError::Payload`] and [`CodecError::OtherSchema`].
 pub fn verify(bytes: &[u8]) -> Result<Schema, CodecError> {
     open(bytes).map(|(schema, _)| schema)
 }
@@ -169,12 +166,11 @@ fn open(bytes: &[u8]) -> Result<(Schema, &[u8]), CodecError> {
         return Err(CodecError::Trailing(rest.len() - len));
     }
 
-    // Before codec and schema are judged: an unknown one is news only if the bytes are what was
-    // written.
+    // Verify the checksum first, so that corruption is not mistaken for a newer codec or schema.
     let head = [m0, m1, codec, ordinal, l0, l1, l2, l3];
     let computed = crc32c::crc32c_append(crc32c::crc32c(&head), payload);
     let stored = u32::from_le_bytes([c0, c1, c2, c3]);
-    // A fuzzer guesses no checksum.
+    // A fuzzer cannot guess checksums.
     if computed != stored && !cfg!(fuzzing) {
         return Err(CodecError::Checksum { stored, computed });
     }

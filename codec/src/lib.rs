@@ -1,23 +1,18 @@
-//! How a value becomes bytes, on disk and between nodes, and how it is known again.
+//! Serialization of the values that are stored on disk or sent between nodes.
 //!
 //! ```text
-//!  value --encode(schema)--> | envelope: magic, codec, schema, length, crc32c | bincode | --decode(schema)--> value
+//!  | magic, codec, schema, length, crc32c | bincode payload |
 //! ```
 //!
-//! # Model
-//! Each version of each record has a [`Schema`] of its own, with an ordinal that stands in the
-//! envelope. The content of a record belongs to the crate that has its type; this crate knows its
-//! number, its name and its largest size.
+//! Each version of each record type has its own [`Schema`], whose ordinal is in the envelope. This
+//! crate knows only a record's ordinal, name and size limit. It is the only crate that uses
+//! bincode.
 //!
 //! # Invariants
 //! 1. An ordinal is never reused and never changes its meaning ([`schema`]).
-//! 2. Damage is noticed before a payload is read, and a payload is read under its size limit
+//! 2. Corruption is detected before a payload is decoded, and decoding has a size limit
 //!    (`tests/schemas.rs`).
-//! 3. The bytes of every schema are golden: a format changes only visibly
-//!    (`tests/golden/schemas.hex`).
-//!
-//! # What it leaves out
-//! Files, keys, sockets, and what a record means. bincode is named here and nowhere else.
+//! 3. Every schema has golden bytes (`tests/golden/schemas.hex`).
 
 pub mod caps;
 pub mod schema;

@@ -1,19 +1,17 @@
-//! The number of every record that is stored or sent: one file, so that none is ever used twice.
+//! The registry of all schemas that are stored or sent.
 //!
-//! Each version of each record has an ordinal of its own, which stands in the envelope of every
-//! value. **An ordinal is never reused and never changes its meaning.** A new version of a record
-//! is a new [`Schema`] with the next free ordinal; the old one stays here for as long as it can be
-//! read.
+//! **An ordinal is never reused and never changes its meaning.** A new version of a record is a new
+//! [`Schema`] with the next free ordinal. The old one stays for as long as it can be read.
 
 use crate::caps;
 use crate::envelope::ENVELOPE_BYTES;
 
-/// One version of one persisted record: its ordinal in the envelope and its size limit.
+/// One version of one record type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schema {
-    /// The number in the envelope; unique over all records and versions, for ever.
+    /// The number in the envelope. Unique across all records and versions.
     pub ordinal: u8,
-    /// Name for messages.
+    /// The name used in error messages.
     pub name: &'static str,
     /// Version of the record, counted from 1.
     pub version: u8,
@@ -23,43 +21,43 @@ pub struct Schema {
 
 const RECORD_MAX: usize = caps::RECORD_BYTES_MAX - ENVELOPE_BYTES;
 
-/// The checkpoint record of a slot: what its records add up to.
+/// The header of a checkpoint.
 pub const CHECKPOINT: Schema = schema(1, "checkpoint", 1, RECORD_MAX);
-/// The record of the group's time and counters.
+/// A group's time and counters.
 pub const META: Schema = schema(2, "meta", 1, RECORD_MAX);
-/// The record of a resource.
+/// A resource.
 pub const RESOURCE: Schema = schema(3, "resource", 1, RECORD_MAX);
-/// The record of a lease.
+/// A lease.
 pub const LEASE: Schema = schema(4, "lease", 1, RECORD_MAX);
-/// The record of a remembered change.
+/// An idempotency record.
 pub const REMEMBERED: Schema = schema(5, "remembered request", 1, RECORD_MAX);
 /// The payload of a log entry.
 pub const LOG_ENTRY: Schema =
     schema(6, "log entry", 1, caps::LOG_PAYLOAD_BYTES_MAX - ENVELOPE_BYTES);
-/// The membership of a group, as the checkpoint record and a snapshot carry it.
+/// A group's membership.
 pub const MEMBERSHIP: Schema =
     schema(7, "membership", 1, caps::MEMBERSHIP_BYTES_MAX - ENVELOPE_BYTES);
 /// The header of a snapshot that is streamed to another node.
 pub const SNAPSHOT: Schema = schema(8, "snapshot", 1, RECORD_MAX);
-/// The mark of a log: what it must at least hold.
+/// A log's mark: the minimum that it must contain.
 pub const LOG_MARK: Schema = schema(9, "log mark", 1, caps::LOG_MARK_BYTES_MAX);
-/// What a node asks of the leader of a group. On the wire only.
+/// A request forwarded to a group's leader. Never stored.
 pub const FORWARD_QUESTION: Schema = schema(10, "forwarded question", 1, caps::FORWARD_BYTES_MAX);
-/// What the leader answers. On the wire only.
+/// The leader's response. Never stored.
 pub const FORWARD_ANSWER: Schema = schema(11, "forwarded answer", 1, caps::FORWARD_BYTES_MAX);
 
-/// The record of the catalog's counters.
+/// The catalog's counters.
 pub const CATALOG: Schema = schema(12, "catalog", 1, RECORD_MAX);
-/// The record of a claimed name.
+/// A name reservation.
 pub const CLAIM: Schema = schema(13, "claim", 1, RECORD_MAX);
-/// A call of the API that one node passes on to another. On the wire only.
+/// A node-level peer request. Never stored.
 pub const NODE_CALL: Schema = schema(14, "call to a node", 1, caps::NODE_CALL_BYTES_MAX);
-/// The answer to it. On the wire only.
+/// The response to a node-level request. Never stored.
 pub const NODE_ANSWER: Schema = schema(15, "answer of a node", 1, caps::NODE_ANSWER_BYTES_MAX);
 
-/// The record of the group's feature level.
+/// A group's feature level.
 pub const FEATURES: Schema = schema(16, "features", 1, RECORD_MAX);
-/// The record of an API key.
+/// An API key.
 pub const API_KEY: Schema = schema(17, "api key", 1, RECORD_MAX);
 
 /// Every schema that this version can read, by ordinal.
@@ -87,7 +85,7 @@ const fn schema(ordinal: u8, name: &'static str, version: u8, bytes_max: usize) 
     Schema { ordinal, name, version, bytes_max }
 }
 
-/// The schema with this ordinal, or `None` when a newer version of RateQueue wrote it.
+/// Returns the schema with this ordinal, or `None` if it belongs to a newer version.
 pub fn schema_of(ordinal: u8) -> Option<Schema> {
     SCHEMAS.into_iter().find(|schema| schema.ordinal == ordinal)
 }

@@ -1,4 +1,4 @@
-//! The listening side: accepts connections, has each shake hands within bounds, serves it.
+//! Accepts connections, runs their handshakes within bounds, and serves them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,14 +11,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::caps;
-use super::handshake::{Greeted, HandshakeError, server_handshake};
+use super::handshake::{Connection, HandshakeError, server_handshake};
 use super::listen::Listeners;
 use super::shared::Shared;
 use super::{serve, stream};
 
-/// Accepts until the link is shut down.
+/// Accepts connections until the link shuts down.
 pub(crate) async fn run(shared: Arc<Shared>, listeners: Listeners) {
-    let ungreeted = Arc::new(Ungreeted::default());
+    let pending = Arc::new(PendingHandshakes::default());
     loop {
         let accepted = tokio::select! {
             biased;
@@ -27,8 +27,8 @@ pub(crate) async fn run(shared: Arc<Shared>, listeners: Listeners) {
         };
         match accepted {
             Ok((tcp, from)) => {
-                let place = ungreeted.enter();
-                shared.spawn(connection(Arc::clone(&shared), tcp, from, place));
+                let permit = pending.enter();
+                shared.spawn(connection(Arc::clone(&shared), tcp, from, permit));
             }
             Err(error) => {
                 shared.warn(&format_args!("cannot accept a connection: {error}"));
@@ -38,42 +38,48 @@ pub(crate) async fn run(shared: Arc<Shared>, listeners: Listeners) {
     }
 }
 
-async fn connection(shared: Arc<Shared>, tcp: TcpStream, from: SocketAddr, place: Place) {
-    let greeted = tokio::select! {
+async fn connection(
+    shared: Arc<Shared>,
+    tcp: TcpStream,
+    from: SocketAddr,
+    permit: HandshakePermit,
+) {
+    let established = tokio::select! {
         biased;
         () = shared.stop.cancelled() => return,
-        () = place.evicted.cancelled() => Err(HandshakeError::TimedOut),
-        greeted = handshake(&shared, tcp) => greeted,
+        () = permit.evicted.cancelled() => Err(HandshakeError::TimedOut),
+        established = handshake(&shared, tcp) => established,
     };
-    drop(place);
-    match greeted {
-        Ok(greeted) => admit(&shared, greeted, from).await,
-        // Somebody looked whether the port is open.
-        Err(error) if error.is_closed() => debug!(%from, "closed without a greeting"),
-        Err(error) => shared.warn(&format_args!("no connection from {from}: {error}")),
+    drop(permit);
+    match established {
+        Ok(established) => admit(&shared, established, from).await,
+        // Probably a port check.
+        Err(error) if error.is_closed() => debug!(%from, "connection closed before the handshake"),
+        Err(error) => shared.warn(&format_args!("rejected a connection from {from}: {error}")),
     }
 }
 
-async fn handshake(shared: &Shared, tcp: TcpStream) -> Result<Greeted, HandshakeError> {
-    let greeted = async {
+async fn handshake(shared: &Shared, tcp: TcpStream) -> Result<Connection, HandshakeError> {
+    let established = async {
         server_handshake(stream::accept(tcp, shared.tls.as_ref()).await?, &shared.me, &shared.known)
             .await
     };
-    timeout(caps::HANDSHAKE_TIME_MAX, greeted).await.map_err(|_| HandshakeError::TimedOut)?
+    timeout(caps::HANDSHAKE_TIME_MAX, established).await.map_err(|_| HandshakeError::TimedOut)?
 }
 
-async fn admit(shared: &Shared, greeted: Greeted, from: SocketAddr) {
-    let (node, lane) = (greeted.peer.from, greeted.lane);
-    let admission = match shared.known.admit(node, greeted.peer.incarnation, lane, greeted.serial) {
-        Ok(admission) => admission,
-        Err(refusal) => {
-            return shared
-                .warn(&format_args!("no {lane} lane from node {node} at {from}: {refusal}"));
-        }
-    };
+async fn admit(shared: &Shared, established: Connection, from: SocketAddr) {
+    let (node, lane) = (established.peer.from, established.lane);
+    let admission =
+        match shared.known.admit(node, established.peer.incarnation, lane, established.serial) {
+            Ok(admission) => admission,
+            Err(refusal) => {
+                return shared
+                    .warn(&format_args!("no {lane} lane from node {node} at {from}: {refusal}"));
+            }
+        };
 
     admission.turn().await;
-    match serve::run(greeted, &admission, Arc::clone(&shared.service)).await {
+    match serve::run(established, &admission, Arc::clone(&shared.service)).await {
         Some(error) if error.is_violation() => {
             shared
                 .warn(&format_args!("closed the {lane} lane from node {node} at {from}: {error}"));
@@ -83,43 +89,43 @@ async fn admit(shared: &Shared, greeted: Greeted, from: SocketAddr) {
     }
 }
 
-/// The connections that have not greeted yet. Whoever is slow makes room for whoever comes: an
-/// honest greeting takes milliseconds.
+/// The connections whose handshake is pending. At the limit the oldest is evicted, since a real
+/// handshake takes milliseconds.
 #[derive(Debug, Default)]
-struct Ungreeted {
-    places: Mutex<Places>,
+struct PendingHandshakes {
+    permits: Mutex<Permits>,
 }
 
 #[derive(Debug, Default)]
-struct Places {
+struct Permits {
     serial: u64,
     taken: BTreeMap<u64, CancellationToken>,
 }
 
 #[derive(Debug)]
-struct Place {
-    ungreeted: Arc<Ungreeted>,
+struct HandshakePermit {
+    pending: Arc<PendingHandshakes>,
     serial: u64,
     evicted: CancellationToken,
 }
 
-impl Ungreeted {
-    fn enter(self: &Arc<Self>) -> Place {
+impl PendingHandshakes {
+    fn enter(self: &Arc<Self>) -> HandshakePermit {
         let evicted = CancellationToken::new();
-        let mut places = self.places.lock();
-        while places.taken.len() >= caps::UNGREETED_MAX {
-            let Some((_, oldest)) = places.taken.pop_first() else { break };
+        let mut permits = self.permits.lock();
+        while permits.taken.len() >= caps::PENDING_HANDSHAKES_MAX {
+            let Some((_, oldest)) = permits.taken.pop_first() else { break };
             oldest.cancel();
         }
-        places.serial += 1;
-        let serial = places.serial;
-        places.taken.insert(serial, evicted.clone());
-        Place { ungreeted: Arc::clone(self), serial, evicted }
+        permits.serial += 1;
+        let serial = permits.serial;
+        permits.taken.insert(serial, evicted.clone());
+        HandshakePermit { pending: Arc::clone(self), serial, evicted }
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakePermit {
     fn drop(&mut self) {
-        self.ungreeted.places.lock().taken.remove(&self.serial);
+        self.pending.permits.lock().taken.remove(&self.serial);
     }
 }

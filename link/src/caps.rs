@@ -1,6 +1,4 @@
-//! Every maximum of the peer link, in one place.
-//!
-//! Sizes are bytes unless the name says otherwise.
+//! The limits and timeouts of the peer link. Sizes are in bytes unless the name says otherwise.
 
 use std::time::Duration;
 
@@ -12,131 +10,123 @@ pub const CLUSTER_ID_BYTES_MAX: usize = 64;
 /// The name of a group in a request.
 pub const GROUP_NAME_BYTES_MAX: usize = 64;
 
-/// The text of a refusal; a longer one is cut.
+/// The reason in a rejection. Longer ones are truncated.
 pub const REASON_BYTES_MAX: usize = 1_024;
 
-/// One message of the handshake.
+/// One handshake message.
 pub const HANDSHAKE_BYTES_MAX: usize = 2_048;
 
-/// How long a handshake may take, on either side.
+/// Timeout of a handshake, on either side.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long opening a TCP connection to one address may take.
+/// Timeout of a TCP connection attempt to one address.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The name of a host, as text (RFC 1035, section 2.3.4, without the dot and the length bytes of
-/// the wire).
+/// A host name as text (RFC 1035, section 2.3.4).
 pub const HOST_NAME_BYTES_MAX: usize = 253;
 
-/// One part of the name of a host.
+/// One label of a host name.
 pub const HOST_LABEL_BYTES_MAX: usize = 63;
 
-/// Addresses of one name that are used; further ones are left out.
+/// Addresses used per host name. Further ones are ignored.
 pub const HOST_ADDRESSES_MAX: usize = 8;
 
-/// Places where a peer is looked for: that of the address book, and that of this node's file.
-pub const PLACES_MAX: usize = 2;
+/// Candidate addresses per peer: one from the address book and one from the cluster file.
+pub const PEER_ADDRESSES_MAX: usize = 2;
 
-/// Names that are looked up at a time, each on a thread of its own. One more fails, and is tried
-/// again like any other.
+/// Concurrent DNS lookups, each on its own thread. Further ones fail and are retried.
 pub const LOOKUPS_MAX: usize = 64;
 
-/// How long a look-up is waited for. It may go on for longer.
+/// How long a DNS lookup is awaited. The lookup itself may run longer.
 pub const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// For how long the answer to a look-up that nobody waits for any more is kept for the next who
-/// asks.
-pub const LATE_ANSWER_TIME: Duration = Duration::from_secs(5);
+/// How long a late DNS result is kept for the next attempt.
+pub const LATE_LOOKUP_TTL: Duration = Duration::from_secs(5);
 
-/// Pause between two attempts to listen on a name that does not resolve to this machine yet.
+/// Delay between attempts to listen on a name that does not resolve to this machine yet.
 pub const LISTEN_PAUSE: Duration = Duration::from_millis(500);
 
-/// Connections that the system keeps until they are accepted.
+/// The TCP listen backlog.
 pub const LISTEN_BACKLOG: i32 = 1_024;
 
-/// A call's time limit is cut to this.
+/// The upper bound of a call's timeout.
 pub const CALL_TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// Accepted connections whose handshake is not done. One more closes the oldest of them.
-pub const UNGREETED_MAX: usize = 64;
+/// Accepted connections with a pending handshake. One more evicts the oldest.
+pub const PENDING_HANDSHAKES_MAX: usize = 64;
 
-/// Accepted connections whose handshake is done. One more is refused. A node holds at most one a
-/// lane.
+/// Established inbound connections. Further ones are rejected. Each node has at most one per lane.
 pub const CONNECTIONS_MAX: usize = 320;
 
-/// Nodes whose incarnation is remembered. A connection of one more is refused.
+/// Nodes whose incarnation is tracked. Further nodes are rejected.
 pub const NODES_MAX: usize = 256;
 
-/// Pause after the first failed attempt to connect; it doubles with each further one.
+/// Initial reconnect backoff. It doubles after each failure.
 pub const BACKOFF_MIN: Duration = Duration::from_millis(10);
 
-/// The longest pause between two attempts to connect.
+/// Maximum reconnect backoff.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// A connection that lived this long counts as a success: the next attempt follows at once.
+/// A connection that lasts this long resets the backoff.
 pub const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// A lane that nobody called for this long is not connected again until the next call.
+/// A lane without calls for this long is not reconnected until the next call.
 pub const DEMAND_WINDOW: Duration = Duration::from_secs(10);
 
-/// Silence after which TCP asks whether the other side is there.
+/// Idle time before the first TCP keepalive probe.
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 
-/// Pause between two such questions.
+/// Interval between keepalive probes.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long sent bytes may stay unacknowledged by the other side's kernel before the connection is
-/// given up. Short, so that after a cut has healed a new connection is made rather than a
-/// retransmission waited for.
+/// The TCP user timeout. It is short so that a healed partition leads to a new connection instead
+/// of a wait for a retransmission.
 pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(2);
 
-/// Pause after the system refused to accept a connection.
+/// Delay after a failed `accept`.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Bytes of one write; a single frame may be larger.
+/// Target size of one write. A single frame may exceed it.
 pub const WRITE_BATCH_BYTES: usize = 256 * 1024;
 
-/// Payloads up to this size are copied next to their header; larger ones are written from where
-/// they are.
+/// Payloads up to this size are copied next to their header. Larger ones use vectored writes.
 pub const COPY_BYTES_MAX: usize = 4 * 1024;
 
-/// First size of a connection's read buffer. It grows to the largest frame that was received.
+/// Initial size of a connection's read buffer. It grows to the largest frame received.
 pub const READ_BUFFER_BYTES: usize = 16 * 1024;
 
-/// Frames read in one go before waiting answers or requests are written.
-pub const FRAMES_A_TURN: u32 = 64;
+/// Frames read before yielding to pending writes.
+pub const FRAMES_PER_TURN: u32 = 64;
 
-/// Answers of one connection that wait to be written. Above it no further request is begun.
+/// Unwritten responses per connection. No new request is started above this size.
 pub const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Warnings in one [`WARN_WINDOW`]; the others are counted.
+/// Warnings per [`WARN_WINDOW`]. Further ones are only counted.
 pub const WARNINGS_MAX: u32 = 10;
 
 /// See [`WARNINGS_MAX`].
 pub const WARN_WINDOW: Duration = Duration::from_secs(10);
 
-/// What one lane of one peer may use.
+/// The limits of one lane to one peer.
 ///
-/// `calls_max` and `open_bytes_max` bound both ends: a caller never has more open than the callee
-/// reads ahead of its service, so a cancellation is never stuck behind requests that nobody waits
-/// for any more.
+/// `calls_max` and `open_bytes_max` bound both ends. A caller never has more outstanding than the
+/// callee reads ahead, so a cancellation cannot be stuck behind abandoned requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LaneCaps {
-    /// The largest frame, header included. A request or an answer that needs more is refused
-    /// before it is sent.
+    /// The largest frame, including its header. Larger messages are rejected before they are sent.
     pub frame_bytes_max: usize,
-    /// Calls without an answer.
+    /// Outstanding calls.
     pub calls_max: usize,
-    /// Bytes of their requests. Not below `frame_bytes_max`.
+    /// Total size of their requests. At least `frame_bytes_max`.
     pub open_bytes_max: usize,
-    /// Requests of one connection that the service works on at a time.
+    /// Requests per connection that are handled concurrently.
     pub concurrency: usize,
 }
 
 const KIB: usize = 1_024;
 const MIB: usize = 1_024 * KIB;
 
-/// What `lane` may use.
+/// Returns the limits of `lane`.
 pub const fn lane(lane: Lane) -> LaneCaps {
     match lane {
         Lane::Control => LaneCaps {
@@ -151,7 +141,7 @@ pub const fn lane(lane: Lane) -> LaneCaps {
             open_bytes_max: 32 * MIB,
             concurrency: 64,
         },
-        // A piece of a snapshot of 1 MiB, and what describes it.
+        // A 1 MiB snapshot chunk plus overhead.
         Lane::Bulk => LaneCaps {
             frame_bytes_max: MIB + 4 * KIB,
             calls_max: 16,
@@ -164,7 +154,7 @@ pub const fn lane(lane: Lane) -> LaneCaps {
             open_bytes_max: 16 * MIB,
             concurrency: 4_096,
         },
-        // The largest page of a list, and what surrounds it.
+        // The largest page of a list plus overhead.
         Lane::Call => LaneCaps {
             frame_bytes_max: 5 * MIB,
             calls_max: 16_384,

@@ -1,4 +1,4 @@
-//! The calling side of a lane: connects, writes requests, reads answers, connects again.
+//! The client side of a lane: connects, writes requests, reads responses and reconnects.
 
 use std::io;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use tracing::debug;
 
 use super::error::{CallError, ProbeError};
 use super::frame::{Batch, Frame, FrameError, FrameReader, Kind};
-use super::greeting::cut;
-use super::handshake::{Greeted, HandshakeError, client_handshake, probe as probe_handshake};
+use super::handshake::{Connection, HandshakeError, client_handshake, probe as probe_handshake};
+use super::hello::cut;
 use super::lane::Lane;
 use super::queue::{CallQueue, Outgoing};
 use super::shared::{Peer, Shared};
@@ -21,7 +21,7 @@ use super::status::PeerInfo;
 use super::stream::{Dialing, Sink, Source, Stream};
 use super::{NodeId, caps};
 
-/// Serves a lane until nobody wants it any more, or the peer is removed.
+/// Runs a lane until it is idle or the peer is removed.
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
     tokio::select! {
         biased;
@@ -39,10 +39,10 @@ async fn keep(shared: &Shared, peer: &Peer, lane: Lane) {
 
     loop {
         let reason = match connect(shared, peer, lane).await {
-            Ok((greeted, current)) => {
-                queue.connected(greeted.rtt);
+            Ok((established, current)) => {
+                queue.connected(established.rtt);
                 let began = Instant::now();
-                let error = drive(greeted, &current, queue).await;
+                let error = drive(established, &current, queue).await;
                 failures = if began.elapsed() >= caps::STABLE_AFTER {
                     0
                 } else {
@@ -87,53 +87,53 @@ async fn keep(shared: &Shared, peer: &Peer, lane: Lane) {
     }
 }
 
-/// Doubles with each failure in a row, and is cut by up to half at random, so that nodes do not
-/// call in step.
+/// Returns an exponential backoff with jitter.
 fn backoff(failures: u32) -> Duration {
     let doubled =
         caps::BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
     doubled.min(caps::BACKOFF_MAX).mul_f64(rand::rng().random_range(0.5..=1.0))
 }
 
-/// Tries the addresses of the peer, until one of them greets as the peer.
+/// Connects to the first address at which the expected peer responds.
 async fn connect(
     shared: &Shared,
     peer: &Peer,
     lane: Lane,
-) -> Result<(Greeted, CancellationToken), HandshakeError> {
-    let greet_at = |stream| client_handshake(stream, &shared.me, peer.node, lane, &shared.known);
-    let (greeted, current) = first_that_greets(shared, &peer.address, greet_at).await?;
-    let Greeted { peer: said, .. } = &greeted;
+) -> Result<(Connection, CancellationToken), HandshakeError> {
+    let handshake_at =
+        |stream| client_handshake(stream, &shared.me, peer.node, lane, &shared.known);
+    let (established, current) = first_handshake(shared, &peer.address, handshake_at).await?;
+    let Connection { peer: said, .. } = &established;
     *peer.met.lock() =
         Some(PeerInfo { incarnation: said.incarnation, feature_level: said.feature_level });
-    Ok((greeted, current))
+    Ok((established, current))
 }
 
-/// Looks whether a node is there at `address`, on a connection of its own.
+/// Checks that a node responds at `address`, on a separate connection.
 pub(crate) async fn probe(shared: &Shared, node: NodeId, address: &str) -> Result<(), ProbeError> {
-    first_that_greets(shared, address, |stream| probe_handshake(stream, &shared.me, node))
+    first_handshake(shared, address, |stream| probe_handshake(stream, &shared.me, node))
         .await
         .map_err(ProbeError)
 }
 
-/// What the greeting comes to at the first address where it succeeds. Otherwise why it failed: what
-/// another node says who has that address now tells more than a connection that did not come about.
-async fn first_that_greets<T, G: Future<Output = Result<T, HandshakeError>>>(
+/// Returns the first successful handshake. If all fail, prefers a handshake error to a connection
+/// error, because it identifies the node that now has the address.
+async fn first_handshake<T, G: Future<Output = Result<T, HandshakeError>>>(
     shared: &Shared,
     places: &str,
-    greet_at: impl Fn(Stream) -> G,
+    handshake_at: impl Fn(Stream) -> G,
 ) -> Result<T, HandshakeError> {
     let mut dialing = Dialing::to(places, shared.tls.as_ref()).await?;
     let mut failed: Option<HandshakeError> = None;
     while let Some(opened) = dialing.next().await {
-        let greeted = match opened {
-            Ok(stream) => timeout(caps::HANDSHAKE_TIME_MAX, greet_at(stream))
+        let established = match opened {
+            Ok(stream) => timeout(caps::HANDSHAKE_TIME_MAX, handshake_at(stream))
                 .await
                 .unwrap_or(Err(HandshakeError::TimedOut)),
             Err(error) => Err(error),
         };
-        match greeted {
-            Ok(greeted) => return Ok(greeted),
+        match established {
+            Ok(established) => return Ok(established),
             Err(error) if failed.is_none() || !matches!(error, HandshakeError::Io(_)) => {
                 failed = Some(error)
             }
@@ -144,14 +144,17 @@ async fn first_that_greets<T, G: Future<Output = Result<T, HandshakeError>>>(
     Err(failed.unwrap_or(HandshakeError::TimedOut))
 }
 
-/// Uses a connection until it ends, and says why.
-async fn drive(greeted: Greeted, current: &CancellationToken, queue: &CallQueue) -> FrameError {
-    let Greeted { mut reader, mut sink, session, .. } = greeted;
-    // Both loops in one task: an answer and the next request never wait for another task to be
-    // woken.
+/// Uses a connection until it ends, and returns the cause.
+async fn drive(
+    established: Connection,
+    current: &CancellationToken,
+    queue: &CallQueue,
+) -> FrameError {
+    let Connection { mut reader, mut sink, session, .. } = established;
+    // Both loops share a task, to avoid a wakeup between a response and the next request.
     tokio::select! {
         biased;
-        () = current.cancelled() => FrameError::Io(io::Error::other("a newer incarnation of the peer appeared")),
+        () = current.cancelled() => FrameError::Io(io::Error::other("the peer has a newer incarnation")),
         error = read_answers(&mut reader, queue) => error,
         error = write_requests(&mut sink, session, queue) => error,
     }
@@ -161,7 +164,7 @@ async fn read_answers(reader: &mut FrameReader<Source>, queue: &CallQueue) -> Fr
     let mut frames = 0;
     loop {
         match reader.next().await {
-            Ok(None) => return FrameError::Io(io::Error::other("the peer closed it")),
+            Ok(None) => return FrameError::Io(io::Error::other("closed by the peer")),
             Err(error) => return error,
             Ok(Some(frame)) => {
                 if let Err(error) = answer(frame, queue) {
@@ -170,7 +173,7 @@ async fn read_answers(reader: &mut FrameReader<Source>, queue: &CallQueue) -> Fr
             }
         }
         frames += 1;
-        if frames % caps::FRAMES_A_TURN == 0 {
+        if frames % caps::FRAMES_PER_TURN == 0 {
             tokio::task::yield_now().await;
         }
     }
@@ -185,7 +188,7 @@ fn answer(frame: Frame, queue: &CallQueue) -> Result<(), FrameError> {
             Err(CallError::Refused { reason })
         }
         Kind::Request | Kind::Cancel => {
-            return Err(FrameError::Protocol("the callee sent what only a caller sends"));
+            return Err(FrameError::Protocol("the callee sent a request or cancel frame"));
         }
     };
 
@@ -193,7 +196,7 @@ fn answer(frame: Frame, queue: &CallQueue) -> Result<(), FrameError> {
         return Ok(());
     }
 
-    Err(FrameError::Protocol("an answer came to a call that was never made"))
+    Err(FrameError::Protocol("received a response to an unknown call"))
 }
 
 async fn write_requests(sink: &mut Sink, session: u64, queue: &CallQueue) -> FrameError {

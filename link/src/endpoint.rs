@@ -1,4 +1,4 @@
-//! The handle of a link.
+//! [`Link`], the public handle.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -25,27 +25,26 @@ use super::status::PeerStatus;
 use super::warn::Warnings;
 use super::{NodeId, Service, accept, caps, dial};
 
-/// Who a node is, and where it listens for the others.
+/// A node's identity and listen address.
 #[derive(Debug, Clone)]
 pub struct LinkOptions {
-    /// The cluster's unique id, 1 to [`caps::CLUSTER_ID_BYTES_MAX`] bytes. Nodes of another
-    /// cluster are refused.
+    /// The cluster's unique id, 1 to [`caps::CLUSTER_ID_BYTES_MAX`] bytes. Nodes of other clusters
+    /// are rejected.
     pub cluster_id: String,
-    /// This node's number.
+    /// This node's id.
     pub node: NodeId,
-    /// Tells apart two data folders that were ever made for this node: a later one is higher.
+    /// Distinguishes data directories created for this node id. A later one is higher.
     pub incarnation: u64,
-    /// The feature level that this node supports; told to the others.
+    /// The highest feature level that this node supports, announced in the handshake.
     pub feature_level: u32,
-    /// Where to listen. Port 0 lets the system choose: see [`Link::address`].
+    /// The listen address. For port 0, see [`Link::address`].
     pub listen: ListenAddress,
-    /// How the connections are secured. Without it they are in plain text, and the network between
-    /// the nodes must be trusted.
+    /// TLS settings. Without them connections are plaintext, and the network must be trusted.
     pub tls: Option<PortTls>,
 }
 
-/// This node's end of the connections to all other nodes. Cheap to clone; the tasks behind it end
-/// with [`Link::shutdown`], or when the last handle is dropped.
+/// This node's connections to all other nodes. Clones share them. The link stops with
+/// [`Link::shutdown`] or when the last handle is dropped.
 #[derive(Clone)]
 pub struct Link {
     shared: Arc<Shared>,
@@ -54,11 +53,11 @@ pub struct Link {
 }
 
 impl Link {
-    /// Listens, and serves what other nodes ask from then on.
+    /// Starts listening and serving requests.
     ///
     /// # Errors
-    /// [`LinkError`] when the options are not valid or the address cannot be listened on; for a
-    /// name see [`ListenAddress::bind`].
+    /// If the options are invalid or the address cannot be bound. See [`ListenAddress::bind`] for
+    /// names.
     pub async fn start(options: LinkOptions, service: Arc<dyn Service>) -> Result<Self, LinkError> {
         let LinkOptions { cluster_id: cluster, node, incarnation, feature_level, listen, tls } =
             options;
@@ -92,15 +91,14 @@ impl Link {
         Ok(Self { shared, address, _stop: Arc::new(stop.drop_guard()) })
     }
 
-    /// Where this node listens.
+    /// Returns the bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Makes `node` callable at `address`: `host:port`, or several of them with commas. Names are
-    /// looked up at every connect, and all that they resolve to is tried. When it was known at
-    /// another address, calls that are open there fail with [`Lost::Removed`] or
-    /// [`NotSent::NoPeer`].
+    /// Sets a node's address: `host:port`, or several separated by commas. Names are resolved on
+    /// every connect, and all their addresses are tried. If the address changes, outstanding calls
+    /// fail with [`Lost::Removed`] or [`NotSent::NoPeer`].
     pub fn set_peer(&self, node: NodeId, address: impl Into<String>) {
         let address = address.into();
         let mut peers = self.shared.peers.write();
@@ -120,8 +118,8 @@ impl Link {
         }
     }
 
-    /// Calls `node` no longer; open calls fail as in [`Link::set_peer`]. Its own calls are still
-    /// served: who is a member of a group is not decided here.
+    /// Removes a peer and fails its outstanding calls, as in [`Link::set_peer`]. Its inbound
+    /// requests are still served, because the link does not decide membership.
     pub fn remove_peer(&self, node: NodeId) {
         let old = self.shared.peers.write().remove(&node);
         if let Some(old) = old {
@@ -129,13 +127,12 @@ impl Link {
         }
     }
 
-    /// Calls `to`, within `timeout` (at most [`caps::CALL_TIME_MAX`]). The request is queued when
-    /// this returns, not only when the future is polled: calls of one lane reach the peer's
-    /// service in the order in which they were made, as long as the connection lasts. Dropping
-    /// the future cancels the call, here and at the peer.
+    /// Sends a request with a timeout of at most [`caps::CALL_TIME_MAX`]. The request is queued
+    /// before this returns, so calls on one lane and connection arrive in order. Dropping the
+    /// future cancels the call on both nodes.
     ///
     /// # Errors
-    /// [`CallError`] says whether nothing happened, nobody knows, or the peer refused.
+    /// See [`CallError`] for whether the peer may have handled it.
     pub fn call(
         &self,
         to: NodeId,
@@ -159,7 +156,7 @@ impl Link {
         }
     }
 
-    /// Puts a call into its lane, which is dialled if need be.
+    /// Queues a call, and starts the lane's task if necessary.
     fn enter(
         &self,
         to: NodeId,
@@ -187,24 +184,23 @@ impl Link {
 
         let entered = peer.queues.get(lane).enter(group, request)?;
         if entered.start {
-            // Under the lock, so that a shutdown waits for it.
+            // Spawn under the lock, so that shutdown waits for the task.
             self.shared.spawn(dial::run(Arc::clone(&self.shared), Arc::clone(peer), lane));
         }
 
         Ok(entered)
     }
 
-    /// Looks whether `node` answers at `address` (`host:port`) as the node of this cluster that it
-    /// should be. It makes a connection of its own for that, and leaves alone where the node is
-    /// called and the connections that there are.
+    /// Checks that `node` of this cluster responds at `address`. Uses a separate connection and
+    /// does not affect existing ones.
     ///
     /// # Errors
-    /// [`ProbeError`] says who answered instead, or that nobody did.
+    /// If another node responds there, or none.
     pub async fn probe(&self, node: NodeId, address: &str) -> Result<(), ProbeError> {
         dial::probe(&self.shared, node, address).await
     }
 
-    /// Every peer and how it is connected.
+    /// Returns the status of every peer.
     pub fn peers(&self) -> Vec<PeerStatus> {
         let status = |peer: &Arc<Peer>| PeerStatus {
             node: peer.node,
@@ -215,25 +211,24 @@ impl Link {
         self.shared.peers.read().values().map(status).collect()
     }
 
-    /// The feature level that a peer supports, as it said when it was met last.
+    /// Returns the feature level that a peer announced in its last handshake.
     pub fn feature_level(&self, node: NodeId) -> Option<u32> {
         let met = *self.shared.peers.read().get(&node)?.met.lock();
         met.map(|met| met.feature_level)
     }
 
-    /// Connections that other nodes hold to this one.
+    /// Returns the number of inbound connections.
     pub fn connections(&self) -> usize {
         self.shared.known.connections()
     }
 
-    /// Tasks of this link that are alive. 0 after [`Link::shutdown`].
+    /// Returns the number of running tasks, which is 0 after [`Link::shutdown`].
     pub fn tasks(&self) -> usize {
         self.shared.tasks.len()
     }
 
-    /// Closes every connection and waits until all tasks have ended. Open calls fail with
-    /// [`Lost::Shutdown`] or [`NotSent::Shutdown`]; requests that are being handled are
-    /// dropped.
+    /// Closes all connections and waits for all tasks. Outstanding calls fail with
+    /// [`Lost::Shutdown`] or [`NotSent::Shutdown`], and running handlers are dropped.
     pub async fn shutdown(&self) {
         let peers = {
             let mut peers = self.shared.peers.write();
@@ -257,8 +252,7 @@ impl fmt::Debug for Link {
     }
 }
 
-/// Every call is settled before its sender is dropped; should one not be, nobody knows what became
-/// of it.
+/// The error for a call whose sender was dropped unused, which should not happen.
 fn unanswered() -> CallError {
-    CallError::Lost(Lost::Broken("the call was given up".to_owned()))
+    CallError::Lost(Lost::Broken("the call was abandoned".to_owned()))
 }

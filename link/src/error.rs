@@ -1,33 +1,33 @@
-//! Why a call, or the link itself, failed.
+//! The errors of the peer link.
 
 use std::io;
 
 use super::handshake::HandshakeError;
 use super::listen::ListenError;
 
-/// Why a call has no answer. The three cases differ in what the other node may have done.
+/// A failed call. The variants differ in what the peer may have done.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Nothing happened: the request certainly never left this node.
+    /// The request never left this node.
     #[error("not sent: {0}")]
     NotSent(NotSent),
-    /// The request may have been sent, but no answer came: the outcome is unknown.
-    #[error("sent, but not answered: {0}")]
+    /// The request may have been sent, and its outcome is unknown.
+    #[error("no response: {0}")]
     Lost(Lost),
-    /// The other node answered that it will not do it, or that it failed.
+    /// The peer rejected the request.
     #[error("refused by the peer: {reason}")]
     Refused {
-        /// What it says.
+        /// The peer's reason.
         reason: String,
     },
 }
 
-/// Why a service did not take a call, as it is told to the caller. Nothing happened.
+/// A service's reason for rejecting a request. The request had no effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct CallRefused(pub String);
 
-/// Why a request never left this node.
+/// The reason why a request was not sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotSent {
     /// The node is not a peer, or has just been removed.
@@ -36,33 +36,33 @@ pub enum NotSent {
     /// There is no connection, and none could be made.
     #[error("the peer is down: {0}")]
     Down(String),
-    /// Too much waits for this peer already.
-    #[error("too many calls wait for this peer")]
+    /// The lane's queue is full.
+    #[error("the peer's send queue is full")]
     QueueFull,
     /// The request does not fit into a frame of its lane.
     #[error("the request has {bytes} bytes, {max} are allowed")]
     TooLarge {
         /// Bytes of the request.
         bytes: usize,
-        /// Bytes that its lane allows, for this group's name.
+        /// Bytes allowed on this lane with this group name.
         max: usize,
     },
     /// The name of the group is empty or too long.
-    #[error("not the name of a group")]
+    #[error("invalid group name")]
     GroupName,
-    /// The time ran out while the request waited to be written.
-    #[error("the time ran out before it could be sent")]
+    /// The request timed out in the queue.
+    #[error("timed out in the send queue")]
     TimedOut,
     /// This node is shutting down.
     #[error("this node is shutting down")]
     Shutdown,
 }
 
-/// Why no answer came to a request that was sent, or may have been.
+/// The reason why a request that may have been sent has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Lost {
-    /// The time ran out.
-    #[error("the time ran out")]
+    /// The request timed out.
+    #[error("timed out")]
     TimedOut,
     /// The connection broke.
     #[error("the connection broke: {0}")]
@@ -76,19 +76,19 @@ pub enum Lost {
 }
 
 impl CallError {
-    /// Whether nothing can have happened on the other node because of this call.
+    /// Returns true if the call certainly had no effect on the peer.
     pub fn is_certain(&self) -> bool {
         matches!(self, Self::NotSent(_))
     }
 }
 
-/// Why a node does not answer at an address.
+/// A failed probe.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ProbeError(#[source] pub(crate) HandshakeError);
 
 impl ProbeError {
-    /// There is no link yet.
+    /// Returns the error for a link that has not started.
     #[must_use]
     pub fn not_started() -> Self {
         Self(HandshakeError::Io(io::Error::new(
@@ -98,7 +98,7 @@ impl ProbeError {
     }
 }
 
-/// Why a link cannot start.
+/// An error starting a link.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The cluster id is empty or too long.
@@ -110,7 +110,7 @@ pub enum LinkError {
         /// Bytes of the id.
         bytes: usize,
     },
-    /// The system does not let us listen.
+    /// The listen address cannot be bound.
     #[error("cannot listen for other nodes on {}: {}", .0.address, .0.source)]
     Listen(#[from] ListenError),
 }

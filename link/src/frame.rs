@@ -1,22 +1,21 @@
-//! What travels on a connection after its handshake.
+//! The frames on an established connection.
 //!
 //! ```text
 //! 0     4        8      9         17         25     33
 //! | len | crc32c | kind | session | sequence | call | body (len - 29 bytes)
 //! ```
 //!
-//! All numbers are little endian. `len` counts what follows it, `crc32c` covers what follows it.
-//! `session` is the random number that the receiver of the frame chose in the handshake, so that
-//! frames of another connection are not taken for this one's. `sequence` starts at 1 and rises by
-//! one with every frame of a direction. `call` is the number that joins an answer to its request;
-//! it rises with every request.
+//! Numbers are little endian. `len` and `crc32c` each cover what follows them. `session` is a
+//! random number that the receiver chose in the handshake, which excludes frames of other
+//! connections. `sequence` counts the frames of each direction from 1. `call` matches a response to
+//! its request, and increases with every request.
 //!
 //! | kind | from | body |
 //! |---|---|---|
-//! | 1 request | caller | length of the group's name (1 byte), the name, payload |
-//! | 2 cancel | caller | nothing |
-//! | 3 answer | callee | payload |
-//! | 4 refusal | callee | reason, UTF-8 |
+//! | 1 request | caller | length of the group name (1 byte), group name, payload |
+//! | 2 cancel | caller | empty |
+//! | 3 response | callee | payload |
+//! | 4 rejection | callee | reason, UTF-8 |
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -28,12 +27,12 @@ use tokio_util::codec::{FramedRead, LengthDelimitedCodec, LengthDelimitedCodecEr
 
 use super::caps;
 
-/// Bytes of a frame before its body, without the length itself.
+/// Size of a frame's header, excluding the length field.
 pub(crate) const HEADER_BYTES: usize = 29;
 const CHECKSUM_BYTES: usize = 4;
 const SUMMED_HEADER_BYTES: usize = HEADER_BYTES - CHECKSUM_BYTES;
 
-/// What a frame is for; the number is its code on the wire and never reused.
+/// A frame's kind. The discriminant is its wire code, and is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Request = 1,
@@ -57,29 +56,29 @@ pub(crate) struct Frame {
     pub(crate) body: Bytes,
 }
 
-/// Why a connection cannot be read any further.
+/// An error that ends a connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("{0}")]
     Io(io::Error),
-    #[error("a frame claims more than {0} bytes")]
+    #[error("a frame exceeds {0} bytes")]
     TooLarge(usize),
     #[error("a frame of {0} bytes is too short")]
     TooShort(usize),
-    #[error("the checksum of a frame does not fit")]
+    #[error("frame checksum mismatch")]
     Checksum,
     #[error("a frame belongs to another connection")]
     Session,
-    #[error("frame {found} came where {expected} was due")]
+    #[error("received frame {found}, expected {expected}")]
     Sequence { expected: u64, found: u64 },
-    #[error("unknown kind of frame {0}")]
+    #[error("unknown frame kind {0}")]
     Kind(u8),
     #[error("{0}")]
     Protocol(&'static str),
 }
 
 impl FrameError {
-    /// Whether the other side sent what it must not send, rather than just going away.
+    /// Returns true if the peer violated the protocol, as opposed to disconnecting.
     pub(crate) fn is_violation(&self) -> bool {
         !matches!(self, Self::Io(_))
     }
@@ -87,20 +86,19 @@ impl FrameError {
 
 pub(crate) type Frames<R> = FramedRead<R, LengthDelimitedCodec>;
 
-/// Splits what `source` delivers by its length prefixes. No memory is set aside for a length above
-/// `bytes_max`.
+/// Splits `source` into length-prefixed frames. Lengths above `bytes_max` fail before allocating.
 pub(crate) fn frames<R: AsyncRead>(source: R, bytes_max: usize) -> Frames<R> {
     let codec =
         LengthDelimitedCodec::builder().little_endian().max_frame_length(bytes_max).new_codec();
     FramedRead::with_capacity(source, codec, caps::READ_BUFFER_BYTES)
 }
 
-/// Whether a length is too large, rather than the connection broken.
+/// Returns true if the error is an oversized frame rather than an I/O error.
 pub(crate) fn is_of_codec(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<LengthDelimitedCodecError>())
 }
 
-/// Reads frames and checks all of their header.
+/// Reads frames and validates their headers.
 #[derive(Debug)]
 pub(crate) struct FrameReader<R> {
     frames: Frames<R>,
@@ -109,14 +107,13 @@ pub(crate) struct FrameReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// Goes on with what the handshake was read from; `session` is the number this side chose.
+    /// Continues on the handshake's stream. `session` is the number that this side chose.
     pub(crate) fn new(mut frames: Frames<R>, bytes_max: usize, session: u64) -> Self {
         frames.decoder_mut().set_max_frame_length(bytes_max);
         Self { frames, session, sequence: 0 }
     }
 
-    /// The next frame; `None` when the other side closed the connection between two frames.
-    /// Dropping the future loses nothing.
+    /// Returns the next frame, or `None` if the peer closed the connection cleanly. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         match self.frames.next().await {
             None => Ok(None),
@@ -157,8 +154,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-/// Frames on their way into one write. Small payloads stand next to their headers, large ones stay
-/// where they are.
+/// The frames of one vectored write. Small payloads are copied next to their headers.
 #[derive(Debug)]
 pub(crate) struct Batch {
     session: u64,
@@ -169,12 +165,12 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// `session` is the number that the other side chose.
+    /// Creates a batch. `session` is the number that the peer chose.
     pub(crate) fn new(session: u64) -> Self {
         Self { session, sequence: 0, chunks: VecDeque::new(), tail: BytesMut::new(), bytes: 0 }
     }
 
-    /// Appends a frame. The caller has checked its size: see [`body_bytes_max`].
+    /// Appends a frame, whose size the caller has checked against [`body_bytes_max`].
     pub(crate) fn push(&mut self, kind: Kind, call: u64, prefix: &[u8], payload: Bytes) {
         self.sequence = self.sequence.saturating_add(1);
         let mut head = [0; SUMMED_HEADER_BYTES];
@@ -204,7 +200,7 @@ impl Batch {
         }
     }
 
-    /// Ends the batch: from here on it is only read.
+    /// Finishes the batch for writing.
     pub(crate) fn seal(&mut self) {
         if !self.tail.is_empty() {
             self.chunks.push_back(self.tail.split().freeze());
@@ -243,14 +239,14 @@ impl Buf for Batch {
     }
 }
 
-/// The largest payload that fits into a frame of `frame_bytes_max` bytes behind `prefix_bytes`.
+/// Returns the largest payload that fits into a frame after `prefix_bytes`.
 pub(crate) fn body_bytes_max(frame_bytes_max: usize, prefix_bytes: usize) -> usize {
     frame_bytes_max.saturating_sub(HEADER_BYTES + prefix_bytes)
 }
 
-/// The name of the group and the payload of a request.
+/// Splits a request into group name and payload.
 pub(crate) fn split_request(mut body: Bytes) -> Result<(Bytes, Bytes), FrameError> {
-    let malformed = FrameError::Protocol("a request names no group");
+    let malformed = FrameError::Protocol("a request has no valid group name");
     let Some(&len) = body.first() else { return Err(malformed) };
     body.advance(1);
     let len = usize::from(len);

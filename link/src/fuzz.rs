@@ -1,14 +1,14 @@
-//! What other nodes send, decoded from any bytes.
+//! The fuzz target for the link's decoders.
 
 use bytes::Bytes;
 use tokio::runtime::Builder;
 
 use super::frame::{FrameReader, frames};
-use super::{caps, greeting};
+use super::{caps, hello};
 
-/// Reads a greeting, and a connection's frames until one is wrong.
+/// Decodes a handshake message, and then frames until one is invalid.
 pub fn frames_of(bytes: &[u8]) {
-    let _ = greeting::decode(Bytes::copy_from_slice(bytes));
+    let _ = hello::decode(Bytes::copy_from_slice(bytes));
     let Ok(runtime) = Builder::new_current_thread().build() else { return };
     runtime.block_on(async {
         let source = frames(bytes, caps::HANDSHAKE_BYTES_MAX);

@@ -1,11 +1,11 @@
-//! Who talks to whom: checked on both sides before the first call.
+//! The handshake, in which both sides verify each other before the first request.
 //!
 //! ```text
-//! caller                                   callee
-//!   hello: who I am, whom I want   ──────>   checks, or refuses
-//!   checks, or refuses             <──────   welcome: who I am, your session number back
-//!   confirm: your session number   ──────>   only now is the caller believed
-//!   requests                       ──────>
+//! caller                                        callee
+//!   hello: identity, intended peer   ──────>    verifies or rejects
+//!   verifies or rejects              <──────    welcome: identity, echoed session number
+//!   confirm: echoed session number   ──────>    admits the connection
+//!   requests                         ──────>
 //! ```
 
 use std::io;
@@ -19,14 +19,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::caps;
 use super::frame::{self, FrameReader, Frames, is_of_codec};
-use super::greeting::{
-    Greeting, Message, Refusal, RefusalCode, WIRE_MAX, WIRE_MIN, decode, encode,
-};
+use super::hello::{Hello, Message, Refusal, RefusalCode, WIRE_MAX, WIRE_MIN, decode, encode};
 use super::lane::Lane;
 use super::registry::PeerRegistry;
 use super::stream::{Sink, Source, Stream};
 
-/// Who this node is.
+/// This node's identity.
 #[derive(Debug, Clone)]
 pub(crate) struct LocalNode {
     pub(crate) cluster: String,
@@ -35,46 +33,46 @@ pub(crate) struct LocalNode {
     pub(crate) feature_level: u32,
 }
 
-/// A connection whose two ends know each other.
+/// A connection after a successful handshake.
 #[derive(Debug)]
-pub(crate) struct Greeted {
+pub(crate) struct Connection {
     pub(crate) reader: FrameReader<Source>,
     pub(crate) sink: Sink,
-    /// The number that frames to the other side carry.
+    /// The session number for outgoing frames.
     pub(crate) session: u64,
     pub(crate) lane: Lane,
-    pub(crate) peer: Greeting,
-    /// From the hello to the welcome; nothing on the callee's side.
+    pub(crate) peer: Hello,
+    /// The time from hello to welcome. Zero on the callee.
     pub(crate) rtt: Duration,
-    /// Its place among the accepted connections; nothing on the caller's side.
+    /// The connection's position in accept order. Zero on the caller.
     pub(crate) serial: u64,
 }
 
-/// Why two ends did not come to know each other.
+/// A failed handshake.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     #[error("{0}")]
     Io(io::Error),
-    /// The connection could not be secured.
+    /// The TLS handshake failed.
     #[error("TLS: {0}")]
     Tls(String),
     #[error("the connection was closed during the handshake")]
     Closed,
     #[error("the first bytes are not a handshake")]
     NotOurs,
-    #[error("the handshake took too long")]
+    #[error("the handshake timed out")]
     TimedOut,
-    /// This side refuses.
+    /// This node rejected the peer.
     #[error("refused the peer: {0}")]
     Refusing(Refusal),
-    /// The other side refuses.
+    /// The peer rejected this node.
     #[error("refused by the peer: {0}")]
     Refused(Refusal),
 }
 
 impl HandshakeError {
-    /// Whether the other side went away without a word. Over TLS that is an error of its own, when
-    /// it has not said that it closes.
+    /// Returns true if the peer just disconnected. Over TLS, a missing `close_notify` appears as an
+    /// unexpected EOF.
     pub(crate) fn is_closed(&self) -> bool {
         match self {
             Self::Closed => true,
@@ -89,7 +87,7 @@ impl HandshakeError {
 }
 
 impl From<io::Error> for HandshakeError {
-    /// What TLS has against the other side may come with any read or write.
+    /// A TLS error can surface on any read or write.
     fn from(error: io::Error) -> Self {
         match ratequeue_tls::reason(&error) {
             Some(why) => Self::Tls(why),
@@ -98,15 +96,15 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
-/// Greets the node that was dialled. The token is cancelled when a newer incarnation of that node
-/// appears.
+/// Runs the caller's side of the handshake. The token is cancelled when a newer incarnation of the
+/// peer appears.
 pub(crate) async fn client_handshake(
     stream: Stream,
     me: &LocalNode,
     to: u64,
     lane: Lane,
     known: &PeerRegistry,
-) -> Result<(Greeted, CancellationToken), HandshakeError> {
+) -> Result<(Connection, CancellationToken), HandshakeError> {
     let Stream { source, mut sink, identity } = stream;
     if let Err(refusal) = identity.check(to) {
         return Err(refuse(&mut sink, refusal).await);
@@ -123,11 +121,11 @@ pub(crate) async fn client_handshake(
     };
     send(&mut sink, &Message::Confirm { echo: peer.session }).await?;
     let reader = FrameReader::new(frames, lane.caps().frame_bytes_max, session);
-    Ok((Greeted { reader, sink, session: peer.session, lane, peer, rtt, serial: 0 }, current))
+    Ok((Connection { reader, sink, session: peer.session, lane, peer, rtt, serial: 0 }, current))
 }
 
-/// Looks whether the node that was dialled is the one that is meant, and goes away. It never
-/// confirms, so the other side admits no connection, and those that the two have are not touched.
+/// Verifies the peer's identity and disconnects. Without a confirmation the peer admits no
+/// connection, so existing ones are unaffected.
 pub(crate) async fn probe(stream: Stream, me: &LocalNode, to: u64) -> Result<(), HandshakeError> {
     let Stream { source, mut sink, identity } = stream;
     if let Err(refusal) = identity.check(to) {
@@ -137,7 +135,7 @@ pub(crate) async fn probe(stream: Stream, me: &LocalNode, to: u64) -> Result<(),
     hello(&mut frames, &mut sink, me, to, Lane::Control, rand::random()).await.map(drop)
 }
 
-/// Says hello, and checks who welcomes this node. Whoever is not the one that is meant is told so.
+/// Sends a hello and verifies the welcome. An unexpected peer gets a rejection.
 async fn hello(
     frames: &mut Frames<Source>,
     sink: &mut Sink,
@@ -145,7 +143,7 @@ async fn hello(
     to: u64,
     lane: Lane,
     session: u64,
-) -> Result<Greeting, HandshakeError> {
+) -> Result<Hello, HandshakeError> {
     let hello = greeting(me, to, lane.code(), session, 0, (WIRE_MIN, WIRE_MAX));
     send(sink, &Message::Hello(hello)).await?;
 
@@ -160,12 +158,12 @@ async fn hello(
     Err(refuse(sink, refusal).await)
 }
 
-/// Receives the greeting of a node that dialled us. The caller is only believed once this returns.
+/// Runs the callee's side of the handshake. The caller is not trusted until this returns.
 pub(crate) async fn server_handshake(
     stream: Stream,
     me: &LocalNode,
     known: &PeerRegistry,
-) -> Result<Greeted, HandshakeError> {
+) -> Result<Connection, HandshakeError> {
     let Stream { source, mut sink, identity } = stream;
     let mut frames = frame::frames(source, caps::HANDSHAKE_BYTES_MAX);
     let verdict = match receive(&mut frames, &mut sink).await? {
@@ -197,19 +195,12 @@ pub(crate) async fn server_handshake(
     }
 
     let reader = FrameReader::new(frames, lane.caps().frame_bytes_max, session);
-    Ok(Greeted { reader, sink, session: peer.session, lane, peer, rtt: Duration::ZERO, serial })
+    Ok(Connection { reader, sink, session: peer.session, lane, peer, rtt: Duration::ZERO, serial })
 }
 
-fn greeting(
-    me: &LocalNode,
-    to: u64,
-    lane: u8,
-    session: u64,
-    echo: u64,
-    wire: (u16, u16),
-) -> Greeting {
+fn greeting(me: &LocalNode, to: u64, lane: u8, session: u64, echo: u64, wire: (u16, u16)) -> Hello {
     let (wire_min, wire_max) = wire;
-    Greeting {
+    Hello {
         wire_min,
         wire_max,
         from: me.node,
@@ -240,7 +231,7 @@ async fn send(sink: &mut Sink, message: &Message) -> io::Result<()> {
     sink.flush().await
 }
 
-/// Tells the other side why, as far as it listens.
+/// Sends a rejection, on a best-effort basis.
 async fn refuse(sink: &mut Sink, refusal: Refusal) -> HandshakeError {
     let bytes: Bytes = encode(&Message::Refusal(refusal.clone()));
     let sent = async { sink.write_all(&bytes).await.and(sink.shutdown().await) };
@@ -250,7 +241,7 @@ async fn refuse(sink: &mut Sink, refusal: Refusal) -> HandshakeError {
     }
 }
 
-fn check_hello(me: &LocalNode, peer: &Greeting) -> Result<Lane, Refusal> {
+fn check_hello(me: &LocalNode, peer: &Hello) -> Result<Lane, Refusal> {
     check_cluster(me, peer)?;
     if peer.to != me.node {
         let reason =
@@ -258,7 +249,7 @@ fn check_hello(me: &LocalNode, peer: &Greeting) -> Result<Lane, Refusal> {
         return Err(Refusal::new(RefusalCode::Node, reason));
     }
     if peer.from == me.node {
-        let reason = format!("node {} calls itself, or a second node has its number", me.node);
+        let reason = format!("node {} connected to itself, or two nodes share this id", me.node);
         return Err(Refusal::new(RefusalCode::Node, reason));
     }
     let unknown = || Refusal::new(RefusalCode::Malformed, format!("unknown lane {}", peer.lane));
@@ -270,12 +261,14 @@ fn check_welcome(
     to: u64,
     lane: Lane,
     session: u64,
-    peer: &Greeting,
+    peer: &Hello,
 ) -> Result<(), Refusal> {
     check_cluster(me, peer)?;
     if peer.from != to || peer.to != me.node {
-        let reason =
-            format!("node {} welcomes node {}, but {} called {to}", peer.from, peer.to, me.node);
+        let reason = format!(
+            "node {} responded to node {}, but node {} dialed node {to}",
+            peer.from, peer.to, me.node
+        );
         return Err(Refusal::new(RefusalCode::Node, reason));
     }
     if peer.echo != session || peer.lane != lane.code() {
@@ -284,7 +277,7 @@ fn check_welcome(
     Ok(())
 }
 
-fn check_cluster(me: &LocalNode, peer: &Greeting) -> Result<(), Refusal> {
+fn check_cluster(me: &LocalNode, peer: &Hello) -> Result<(), Refusal> {
     if peer.cluster == me.cluster {
         return Ok(());
     }
@@ -296,5 +289,5 @@ fn check_cluster(me: &LocalNode, peer: &Greeting) -> Result<(), Refusal> {
 }
 
 fn out_of_turn() -> Refusal {
-    Refusal::new(RefusalCode::Malformed, "a message of the handshake came out of turn")
+    Refusal::new(RefusalCode::Malformed, "unexpected handshake message")
 }

@@ -1,12 +1,11 @@
-//! Hosts and ports, as people write them.
+//! Parsing of hosts and ports.
 //!
 //! ```text
-//!   HostPort    10.0.0.7:7600   [fd00::7]:7600   node-1.example:7600     where others reach a node
-//!   Host        10.0.0.7        fd00::7          node-1.example          the same without the port
+//!   HostPort    10.0.0.7:7600   [fd00::7]:7600   node-1.example:7600
+//!   Host        10.0.0.7        fd00::7          node-1.example
 //! ```
-//! What parses can be connected to, as far as its text tells: no address that stands for every
-//! interface, no port 0. Names are in lower case, so that two texts of the same place are equal.
-//! Nothing is looked up here: see `resolve.rs`.
+//! Only connectable values parse, so wildcard addresses and port 0 do not. Names are lowercased for
+//! comparison. See `resolve.rs` for DNS.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,20 +16,20 @@ use serde::{Deserialize, Serialize};
 
 use super::caps;
 
-/// A host: an IP address, or the name of one.
+/// An IP address or a DNS name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {
-    /// An address, which is not that of every interface.
+    /// An address other than the wildcard.
     Ip(IpAddr),
     /// A DNS name, in lower case.
     Name(HostName),
 }
 
-/// A DNS name by RFC 1123, in lower case.
+/// A lowercase DNS name, as defined by RFC 1123.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostName(String);
 
-/// Where others reach a node: a host and a port.
+/// A host and port at which a node can be reached.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HostPort {
@@ -40,50 +39,52 @@ pub struct HostPort {
     pub port: NonZero<u16>,
 }
 
-/// Why a text is no host or no address, and what to write instead.
+/// An invalid host or address. The messages show a valid form.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidHost {
-    /// There is no port at the end.
+    /// The port is missing.
     #[error(
         "{0:?} has no port: write host:port, like 10.0.0.7:7600, [fd00::7]:7600 or node-1.example:7600"
     )]
     NoPort(String),
-    /// The port is none that can be connected to.
+    /// The port is out of range.
     #[error(
         "{0:?} has no port from 1 to 65535 at its end: write host:port, like node-1.example:7600"
     )]
     Port(String),
-    /// It is a URL.
+    /// The text is a URL.
     #[error("{0:?} is a URL: write the host and the port alone, like node-1.example:7600")]
     Url(String),
     /// An IPv6 address with a port needs brackets.
     #[error("{0:?} is an IPv6 address without brackets: write [address]:port, like [fd00::7]:7600")]
     Brackets(String),
-    /// What is in the brackets is no IPv6 address.
+    /// The brackets do not contain an IPv6 address.
     #[error(
         "{0:?} has no IPv6 address in its brackets: write one like [fd00::7]:7600, without a zone"
     )]
     Ipv6(String),
-    /// The address stands for every interface of a machine.
+    /// The address is a wildcard.
     #[error(
-        "{0} is every interface of a machine, and nobody can connect to it: write the name or the address under which others reach the node"
+        "{0} is a wildcard for every interface and cannot be connected to: use the name or \
+         address at which other nodes reach this one"
     )]
     Unspecified(IpAddr),
-    /// It looks like an IPv4 address, and is none.
+    /// The text looks like an IPv4 address but is invalid.
     #[error(
-        "{0:?} is no IPv4 address, and a name does not end in a number: write one like 10.0.0.7, or a name like node-1.example"
+        "{0:?} is not an IPv4 address, and a host name cannot end in a number: use a form like \
+         10.0.0.7 or node-1.example"
     )]
     Ipv4(String),
-    /// It is no name.
+    /// The text is not a valid DNS name.
     #[error(
-        "{0:?} is no host name: write an IP address, or a name of a-z 0-9 - and dots, 253 characters at most, each part of 1 to 63, \
-         with no - and no dot at its ends"
+        "{0:?} is not a host name: use an IP address, or a name of a-z 0-9 - and dots, 253 \
+         characters at most, each part of 1 to 63, with no - and no dot at its ends"
     )]
     Name(String),
 }
 
 impl HostName {
-    /// Parses a name by RFC 1123, section 2.1: what ends in a number is an address, or none.
+    /// Parses a name according to RFC 1123, section 2.1. Its last label must not be numeric.
     fn new(text: &str) -> Result<Self, InvalidHost> {
         let is_plain = |c: u8| c.is_ascii_alphanumeric() || c == b'-';
         let is_label = |label: &str| {
@@ -101,14 +102,14 @@ impl HostName {
         Ok(Self(text.to_ascii_lowercase()))
     }
 
-    /// The name.
+    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 impl Host {
-    /// This machine, for those who are on it.
+    /// Returns `localhost`.
     #[must_use]
     pub fn localhost() -> Self {
         Self::Name(HostName("localhost".to_owned()))
@@ -120,10 +121,10 @@ impl Host {
 }
 
 impl HostPort {
-    /// The address of a socket, if others can connect to it.
+    /// Converts a socket address.
     ///
     /// # Errors
-    /// [`InvalidHost`] for port 0, and for an address that stands for every interface.
+    /// [`InvalidHost`] for port 0 or a wildcard address.
     pub fn of_socket(address: std::net::SocketAddr) -> Result<Self, InvalidHost> {
         let port =
             NonZero::new(address.port()).ok_or_else(|| InvalidHost::Port(address.to_string()))?;
@@ -131,7 +132,7 @@ impl HostPort {
     }
 }
 
-/// Splits `host:port`; the brackets of an IPv6 address stay.
+/// Splits `host:port`, keeping the brackets of an IPv6 address.
 pub(super) fn split(text: &str) -> Result<(&str, u16), InvalidHost> {
     if text.contains("://") {
         return Err(InvalidHost::Url(text.to_owned()));
@@ -147,7 +148,7 @@ pub(super) fn split(text: &str) -> Result<(&str, u16), InvalidHost> {
         Some(_) | None => return Err(InvalidHost::NoPort(text.to_owned())),
     };
 
-    // The parser of numbers would take a sign.
+    // `parse` alone would accept a sign.
     let is_number = !port.is_empty() && port.bytes().all(|c| c.is_ascii_digit());
     let port = port.parse().ok().filter(|_| is_number);
     if host.contains(':') && !host.starts_with('[') {
@@ -157,7 +158,7 @@ pub(super) fn split(text: &str) -> Result<(&str, u16), InvalidHost> {
     port.map(|port| (host, port)).ok_or_else(|| InvalidHost::Port(text.to_owned()))
 }
 
-/// Parses a host that stands before a port.
+/// Parses the host part of `host:port`.
 pub(super) fn before_port(text: &str) -> Result<Host, InvalidHost> {
     let Some(inner) = text.strip_prefix('[') else { return text.parse() };
     let ip = inner.strip_suffix(']').and_then(|inner| inner.parse::<Ipv6Addr>().ok());
@@ -167,7 +168,7 @@ pub(super) fn before_port(text: &str) -> Result<Host, InvalidHost> {
 impl FromStr for Host {
     type Err = InvalidHost;
 
-    /// Parses a host without a port; an IPv6 address with or without brackets.
+    /// Parses a host without a port. Brackets around an IPv6 address are optional.
     fn from_str(text: &str) -> Result<Self, InvalidHost> {
         if text.starts_with('[') {
             return before_port(text);
@@ -211,7 +212,7 @@ impl fmt::Display for HostName {
 }
 
 impl fmt::Display for Host {
-    /// As it stands before a port: an IPv6 address in brackets.
+    /// Formats the host for use before a port, with brackets around an IPv6 address.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ip(IpAddr::V6(ip)) => write!(f, "[{ip}]"),
@@ -256,7 +257,7 @@ mod tests {
         }
     }
 
-    /// Each error says what to write, and the list has one of each kind.
+    /// Covers every kind of error.
     #[test]
     fn what_cannot_be_is_refused_with_what_to_write() {
         let (long_label, long) =
@@ -278,9 +279,9 @@ mod tests {
             ("node-1:http", "1 to 65535"),
             ("0.0.0.0:7600", "every interface"),
             ("[::]:7600", "every interface"),
-            ("10.0.0.256:7600", "no IPv4 address"),
-            ("10.1:7600", "no IPv4 address"),
-            (":7600", "no host name"),
+            ("10.0.0.256:7600", "not an IPv4 address"),
+            ("10.1:7600", "not an IPv4 address"),
+            (":7600", "not a host name"),
             ("node_1:7600", "a-z 0-9 -"),
             ("-node:7600", "no - and no dot at its ends"),
             ("node-:7600", "no - and no dot at its ends"),

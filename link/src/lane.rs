@@ -1,22 +1,21 @@
-//! The connections between two nodes.
+//! The lanes between two nodes.
 
 use std::fmt;
 
 use super::caps::{self, LaneCaps};
 
-/// A connection of its own for each kind of traffic, so that none waits behind another.
+/// A class of traffic. Each has its own connection, to avoid head-of-line blocking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Votes, heartbeats, and what else must not wait.
+    /// Votes, heartbeats and other urgent messages.
     Control,
-    /// Log entries. Their order matters.
+    /// Log entries, in order.
     Log,
-    /// Snapshots, in pieces.
+    /// Snapshot chunks.
     Bulk,
-    /// Commands on their way to a leader, and their outcomes.
+    /// Commands forwarded to a leader.
     Forward,
-    /// Calls of clients, on their way to another region. They may wait for long, and their answers
-    /// may be large.
+    /// Client requests relayed to another region. They can be long polls with large responses.
     Call,
 }
 
@@ -24,7 +23,7 @@ impl Lane {
     /// Every lane.
     pub const ALL: [Self; 5] = [Self::Control, Self::Log, Self::Bulk, Self::Forward, Self::Call];
 
-    /// Its name in logs and views.
+    /// Returns the name used in logs and status output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Control => "control",
@@ -35,12 +34,12 @@ impl Lane {
         }
     }
 
-    /// What it may use.
+    /// Returns the lane's limits.
     pub const fn caps(self) -> LaneCaps {
         caps::lane(self)
     }
 
-    /// Its number on the wire; never reused.
+    /// Returns the wire code, which is never reused.
     pub(crate) const fn code(self) -> u8 {
         match self {
             Self::Control => 1,
@@ -62,7 +61,7 @@ impl fmt::Display for Lane {
     }
 }
 
-/// One value a lane.
+/// One value per lane.
 #[derive(Debug, Default)]
 pub(crate) struct EachLane<T> {
     control: T,

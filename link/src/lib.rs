@@ -1,34 +1,32 @@
-//! The peer link: how the nodes of a cluster talk to each other.
+//! The peer link: RPC between the nodes of a cluster.
 //!
 //! # Model
-//! A [`Link`] is one node's end of the connections to all others. [`Link::call`] sends a request to
-//! a node and gives its answer; the other node's [`Service`] makes the answer. Each [`Lane`] of
-//! each pair of nodes and direction is a TCP connection of its own, opened by the caller when it
-//! first calls, so that log entries, snapshots and waiting clients never delay a heartbeat.
+//! [`Link::call`] sends a request to another node, whose [`Service`] produces the response. Each
+//! [`Lane`] has its own TCP connection per peer and direction, opened on the first call, so that
+//! log entries, snapshots and long polls never delay a heartbeat.
 //!
 //! ```text
 //!  call ──> queue ──> write ═══ request, cancel ═══> read ──> backlog ──> Service::handle
-//!   ^      one a lane          one connection               in order            │
-//!   └────── settle <── read ═══ answer, refusal ═══ write <── outbox <──────────┘
+//!   ^      per lane             one connection               in order            │
+//!   └────── settle <── read ══ response, rejection ══ write <── outbox <─────────┘
 //!                                                         in any order
 //! ```
 //!
 //! # Invariants
-//! - Requests of one lane reach the service in the order in which the calls were made, and those of
-//!   an abandoned connection never after those of its successor.
-//! - [`CallError::NotSent`] means that nothing happened; where that is not certain the error is
+//! - Requests on one lane reach the service in call order, and those of an abandoned connection
+//!   never follow those of its successor.
+//! - [`CallError::NotSent`] means that the call had no effect. If that is uncertain, the error is
 //!   [`CallError::Lost`].
-//! - The service sees only whole frames with the right checksum, in sequence, from a node of this
-//!   cluster that has shown in a handshake that it is alive now, in its latest known incarnation.
-//! - Whatever the other side sends costs it its connection at most; all memory and time that it can
-//!   claim is bounded ([`caps`]).
-//! - While a peer is down, calls to it fail at once. A name that does not resolve counts as down.
-//! - Names are looked up at every connect, on threads of their own: never on one that runs the
-//!   link.
+//! - The service sees only intact frames in sequence, from the latest known incarnation of a node
+//!   of this cluster that has completed a handshake.
+//! - Bad input at most closes its connection. The memory and time that a peer can use are bounded
+//!   ([`caps`]).
+//! - Calls to a peer that is down, or whose name does not resolve, fail immediately.
+//! - Names are resolved on every connect, on separate threads.
 //!
-//! # What it leaves out
-//! Retries, what a request means, who is a member of a group. Without [`LinkOptions::tls`] nodes are not
-//! authenticated and nothing is encrypted: the network between them must be trusted then.
+//! # Out of scope
+//! Retries, the meaning of requests, and group membership. Without [`LinkOptions::tls`] there is no
+//! authentication or encryption, so the network must be trusted.
 
 pub mod caps;
 
@@ -39,8 +37,8 @@ mod error;
 mod frame;
 #[cfg(fuzzing)]
 pub mod fuzz;
-mod greeting;
 mod handshake;
+mod hello;
 mod host;
 mod lane;
 mod listen;
@@ -68,19 +66,20 @@ pub use lane::Lane;
 pub use listen::{ListenAddress, ListenError, Listeners};
 pub use status::{LaneState, LaneStatus, PeerInfo, PeerStatus};
 
-/// The number of a node: given by the cluster, never used twice in it.
+/// A node's id. Never reused within a cluster.
 pub type NodeId = u64;
 
-/// What other nodes may ask of this one.
+/// Handles requests from other nodes.
 pub trait Service: Send + Sync + 'static {
-    /// Begins to handle a request; the future gives the answer, or the reason of a refusal.
+    /// Starts handling a request. The future yields the response or a rejection.
     ///
-    /// For one lane of one node this is called in the order in which the calls were made; the
-    /// futures run side by side, at most [`caps::LaneCaps::concurrency`] of a connection. What
-    /// must happen in order is done before this returns, without blocking. The future is
-    /// dropped when the caller has gone or the connection broke. `group` is 1 to
-    /// [`caps::GROUP_NAME_BYTES_MAX`] bytes of text, not checked further. `request` shares memory
-    /// with what was read around it: copy what is kept for long.
+    /// This is called in call order for each node and lane, and the futures run concurrently, up to
+    /// [`caps::LaneCaps::concurrency`] per connection. Work that depends on the order must be done
+    /// before returning, without blocking. The future is dropped if the caller cancels or
+    /// disconnects.
+    ///
+    /// `group` is 1 to [`caps::GROUP_NAME_BYTES_MAX`] bytes of unvalidated text. `request` shares
+    /// the read buffer, so copy anything that is kept for long.
     fn handle(
         &self,
         from: NodeId,

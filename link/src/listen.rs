@@ -1,9 +1,9 @@
-//! Where a node listens: one address, all of a host, or every interface.
+//! Listen addresses and their sockets.
 //!
 //! ```text
 //!   :7600             every interface, IPv6 and IPv4
-//!   localhost:7600    each address that the name resolves to; at least one must be of this machine
-//!   10.0.0.7:7600     that address. Port 0 takes a free one
+//!   localhost:7600    every local address of the name; there must be at least one
+//!   10.0.0.7:7600     that address; port 0 picks a free port
 //! ```
 
 use std::fmt;
@@ -23,42 +23,42 @@ use super::caps;
 use super::host::{Host, HostName, HostPort, InvalidHost, before_port, split};
 use super::resolve;
 
-/// Where to listen.
+/// An address to listen on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListenAddress {
-    /// On every interface.
+    /// Every interface.
     Everywhere(u16),
-    /// At one address, also at that of every interface.
+    /// One socket address, which may be a wildcard.
     At(SocketAddr),
-    /// At each address of a name.
+    /// Every address of a name.
     Named(HostName, u16),
 }
 
-/// Why a node cannot listen.
+/// An error binding a listen address.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {address}: {source}")]
 pub struct ListenError {
-    /// Where it was to listen.
+    /// The address.
     pub address: ListenAddress,
-    /// What the system said.
+    /// The system's error.
     pub source: io::Error,
 }
 
-/// The sockets on which a node listens. Not empty, and all have the same port.
+/// One or more listening sockets with the same port.
 #[derive(Debug)]
 pub struct Listeners {
     sockets: Vec<TcpListener>,
     address: SocketAddr,
-    /// Which socket is looked at first: each in turn, so that a busy one does not silence another.
+    /// The socket to poll first. It rotates so that a busy socket cannot starve another.
     next: AtomicUsize,
 }
 
 impl ListenAddress {
-    /// Begins to listen. While a name does not resolve, or to no address of this machine, it waits:
-    /// a name may be given to a machine after its processes are started.
+    /// Binds the address. Waits while a name does not resolve to this machine, because DNS may be
+    /// updated after the process starts.
     ///
     /// # Errors
-    /// [`ListenError`] for whatever waiting does not mend, as a port that is in use.
+    /// [`ListenError`] for permanent errors, such as a port in use.
     pub async fn bind(&self) -> Result<Listeners, ListenError> {
         let mut said = String::new();
         loop {
@@ -77,7 +77,8 @@ impl ListenAddress {
         }
     }
 
-    /// Whether only this machine reaches it. Of the names only `localhost` is sure to be so.
+    /// Returns true if only this machine can connect. The only name that guarantees this is
+    /// `localhost`.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         match self {
@@ -112,7 +113,7 @@ fn socket(domain: Domain) -> io::Result<Socket> {
     Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))
 }
 
-/// Not `TcpListener::bind`, whose backlog is 128.
+/// Replaces `TcpListener::bind`, whose backlog is only 128.
 fn listen_at(socket: Socket, address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuse_address(true)?;
     socket.bind(&SockAddr::from(address))?;
@@ -120,7 +121,7 @@ fn listen_at(socket: Socket, address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Every interface, of both families; of IPv4 alone where there is no IPv6.
+/// Binds every interface, with IPv4 only if IPv6 is unavailable.
 fn bind_everywhere(port: u16) -> io::Result<TcpListener> {
     let both = socket(Domain::IPV6).and_then(|socket| {
         socket.set_only_v6(false)?;
@@ -134,8 +135,8 @@ fn bind_everywhere(port: u16) -> io::Result<TcpListener> {
     }
 }
 
-/// Each of these addresses that is of this machine. Where another process listens, nobody could
-/// tell who answers: that is an error, whatever else could be bound.
+/// Binds each local address. An address in use is an error even if others succeed, because clients
+/// could reach the other process.
 fn bind_each(addresses: Vec<SocketAddr>) -> io::Result<(TcpListener, Vec<TcpListener>)> {
     let (mut bound, mut failed) = (Vec::<TcpListener>::new(), None);
     let mut port = None;
@@ -161,15 +162,15 @@ fn bind_each(addresses: Vec<SocketAddr>) -> io::Result<(TcpListener, Vec<TcpList
 }
 
 impl Listeners {
-    /// The address of the first socket: its port is that of all.
+    /// Returns the first socket's address. All sockets share its port.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Waits for the next connection on any of the sockets.
+    /// Waits for a connection on any socket.
     ///
     /// # Errors
-    /// What the system says about one of them.
+    /// If `accept` fails on one of them.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let from = self.next.fetch_add(1, Ordering::Relaxed) % self.sockets.len().max(1);
         let in_turn = || self.sockets.iter().cycle().skip(from).take(self.sockets.len());
@@ -229,7 +230,7 @@ mod tests {
         text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
     }
 
-    /// A connection to `address` comes out of the listeners.
+    /// Checks that the listeners accept a connection to `address`.
     async fn answers(listeners: &Listeners, address: SocketAddr) {
         let (connected, accepted) = tokio::join!(TcpStream::connect(address), listeners.accept());
         assert_eq!(
@@ -239,8 +240,7 @@ mod tests {
         );
     }
 
-    /// As when all callers of a node that has died come to the next. Whoever finds no room tries
-    /// again a second later.
+    /// Clients of a failed node reconnect all at once, and a full backlog costs each a second.
     #[tokio::test]
     async fn hundreds_connect_before_the_first_is_accepted() {
         for text in [":0", "127.0.0.1:0", "localhost:0"] {
@@ -271,7 +271,7 @@ mod tests {
         for (text, words) in [
             ("7600", "has no port"),
             ("localhost", "has no port"),
-            ("*:7600", "no host name"),
+            ("*:7600", "not a host name"),
             ("::1:7600", "brackets"),
         ] {
             let error = text.parse::<ListenAddress>().unwrap_err().to_string();
@@ -317,7 +317,7 @@ mod tests {
         }
     }
 
-    /// The second is of no interface of this machine: TEST-NET-1, RFC 5737.
+    /// 192.0.2.1 is in TEST-NET-1 (RFC 5737), so it is not local.
     #[tokio::test]
     async fn one_address_that_is_not_here_is_no_failure_when_another_is() {
         let [here, there] = [Ipv4Addr::LOCALHOST, Ipv4Addr::new(192, 0, 2, 1)]

@@ -1,4 +1,4 @@
-//! Answers on their way to the caller.
+//! The queue of responses to write.
 
 use std::collections::VecDeque;
 
@@ -10,31 +10,30 @@ use super::caps;
 use super::frame::Kind;
 
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) call: u64,
     pub(crate) kind: Kind,
     pub(crate) body: Bytes,
 }
 
-/// Between the loop that has requests handled and the loop that writes. Both run in one task: the
-/// lock is never waited for.
+/// Connects the handling loop to the writing loop. They share a task, so the lock is uncontended.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
-    /// An answer waits.
+    /// Signals a new response.
     pub(crate) wake: Notify,
-    /// Answers were taken.
+    /// Signals that responses were taken.
     pub(crate) freed: Notify,
     waiting: Mutex<Waiting>,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
-    answers: VecDeque<Answer>,
+    answers: VecDeque<Response>,
     bytes: usize,
 }
 
 impl Outbox {
-    pub(crate) fn push(&self, answer: Answer) {
+    pub(crate) fn push(&self, answer: Response) {
         let mut waiting = self.waiting.lock();
         waiting.bytes += answer.body.len();
         waiting.answers.push_back(answer);
@@ -42,8 +41,8 @@ impl Outbox {
         self.wake.notify_one();
     }
 
-    /// Moves what fits into one write to `taken`.
-    pub(crate) fn take(&self, taken: &mut Vec<Answer>) {
+    /// Moves one write's worth of responses to `taken`.
+    pub(crate) fn take(&self, taken: &mut Vec<Response>) {
         let mut waiting = self.waiting.lock();
         let mut bytes = 0;
         while bytes < caps::WRITE_BATCH_BYTES {
@@ -51,17 +50,20 @@ impl Outbox {
             bytes += answer.body.len();
             taken.push(answer);
         }
-        debug_assert!(waiting.bytes >= bytes, "more answers are taken than were put in");
+        debug_assert!(waiting.bytes >= bytes, "the outbox's byte count is too low");
         waiting.bytes = waiting.bytes.saturating_sub(bytes);
-        debug_assert!(!waiting.answers.is_empty() || waiting.bytes == 0, "bytes of no answer");
+        debug_assert!(
+            !waiting.answers.is_empty() || waiting.bytes == 0,
+            "an empty outbox has bytes"
+        );
         drop(waiting);
         if !taken.is_empty() {
             self.freed.notify_one();
         }
     }
 
-    /// Whether another request may be begun while `running` are being handled.
-    pub(crate) fn room(&self, running: usize, concurrency: usize) -> bool {
+    /// Returns true if another request may start while `running` are being handled.
+    pub(crate) fn has_capacity(&self, running: usize, concurrency: usize) -> bool {
         let waiting = self.waiting.lock();
         running + waiting.answers.len() < concurrency && waiting.bytes < caps::ANSWER_BYTES_MAX
     }

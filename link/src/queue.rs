@@ -1,8 +1,7 @@
-//! The calls of one lane of one peer: what waits to be written, and what waits for an answer.
+//! The outstanding calls on one lane to one peer.
 //!
-//! A call enters synchronously, so the order in which calls are made is the order in which they are
-//! written. From the moment the writer takes it, its fate is unknown until an answer comes; before
-//! that it is certain that nothing happened.
+//! Calls are queued synchronously, so they are written in call order. A call certainly has no
+//! effect until the writer takes it. After that its outcome is unknown until a response arrives.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -23,7 +22,7 @@ type Outcome = Result<Bytes, CallError>;
 #[derive(Debug)]
 pub(crate) struct CallQueue {
     lane: Lane,
-    /// Something waits to be written.
+    /// Signals that there is something to write.
     pub(crate) wake: Notify,
     state: Mutex<State>,
 }
@@ -31,14 +30,14 @@ pub(crate) struct CallQueue {
 #[derive(Debug)]
 struct State {
     phase: Phase,
-    /// Number of the next call; never used twice.
+    /// The next call id. Never reused.
     next: u64,
-    /// Their numbers rise.
+    /// Unsent requests, in id order.
     queue: VecDeque<Request>,
-    /// The other side must hear of these.
+    /// Cancellations to send.
     cancels: VecDeque<u64>,
     calls: HashMap<u64, Open>,
-    /// Bytes of the requests of all `calls`.
+    /// Total request size of `calls`.
     open_bytes: usize,
     called_at: Instant,
     error: Option<String>,
@@ -47,12 +46,12 @@ struct State {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
-    /// No connection, because nobody called lately.
+    /// Disconnected, without recent calls.
     Idle,
-    /// The first attempt in a row is under way: calls wait for it.
+    /// The first connection attempt is running, and calls wait for it.
     Connecting,
     Connected,
-    /// The last attempt failed; the next one comes by itself. Calls fail at once.
+    /// The last attempt failed and another will follow. Calls fail immediately.
     Down,
     Closed(NotSent),
 }
@@ -72,7 +71,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// What stands in front of the payload, and how much of it counts.
+    /// Returns the group name prefix and its length.
     pub(crate) fn prefix(&self) -> ([u8; 1 + caps::GROUP_NAME_BYTES_MAX], usize) {
         let mut prefix = [0; 1 + caps::GROUP_NAME_BYTES_MAX];
         let len = u8::try_from(self.group.len()).unwrap_or(u8::MAX);
@@ -84,14 +83,14 @@ impl Request {
     }
 }
 
-/// What the writer takes.
+/// A message for the writer.
 #[derive(Debug)]
 pub(crate) enum Outgoing {
     Cancel(u64),
     Request(Request),
 }
 
-/// A call that entered. Dropping it cancels the call.
+/// A queued call. Dropping it cancels the call.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     queue: Arc<CallQueue>,
@@ -99,7 +98,7 @@ pub(crate) struct Ticket {
     open: bool,
 }
 
-/// What [`CallQueue::enter`] gives.
+/// The result of [`CallQueue::enter`].
 #[derive(Debug)]
 pub(crate) struct Entered {
     pub(crate) ticket: Ticket,
@@ -124,7 +123,7 @@ impl CallQueue {
         Self { lane, wake: Notify::new(), state: Mutex::new(state) }
     }
 
-    /// Adds a call at the end.
+    /// Queues a call.
     pub(crate) fn enter(self: &Arc<Self>, group: &str, payload: Bytes) -> Result<Entered, NotSent> {
         let caps = self.lane.caps();
         let mut state = self.state.lock();
@@ -158,11 +157,11 @@ impl CallQueue {
         Ok(Entered { ticket: Ticket { queue: Arc::clone(self), call, open: true }, answer, start })
     }
 
-    /// Moves what fits into one write to `taken`. From here on the requests count as sent.
+    /// Moves one write's worth of messages to `taken`. The requests then count as sent.
     pub(crate) fn take(&self, taken: &mut Vec<Outgoing>) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        // All of them, and first: the other side then never has more open calls than this one.
+        // Send all cancellations first, so that the peer never has more open calls than we do.
         taken.extend(state.cancels.drain(..).map(Outgoing::Cancel));
         let mut bytes = 0;
         while bytes < caps::WRITE_BATCH_BYTES {
@@ -175,26 +174,26 @@ impl CallQueue {
         }
     }
 
-    /// Hands over the answer to a call. `false` when that call was never sent: the other side is
-    /// confused.
+    /// Delivers a response. Returns false if the call was never sent, which is a protocol
+    /// violation.
     #[must_use]
     pub(crate) fn settle(&self, call: u64, outcome: Outcome) -> bool {
         let mut state = self.state.lock();
         let open = match state.calls.get(&call) {
             Some(open) if open.sent => state.remove(call),
             Some(_) => return false,
-            // Cancelled in the meantime.
+            // The call was cancelled.
             None => return call != 0 && call < state.next,
         };
         drop(state);
         if let Some(open) = open {
-            // A caller that is just leaving does not listen any more.
+            // The caller may be gone.
             let _ = open.answer.send(outcome);
         }
         true
     }
 
-    /// Notes that there is a connection.
+    /// Records an established connection.
     pub(crate) fn connected(&self, rtt: Duration) {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Closed(_)) {
@@ -204,8 +203,8 @@ impl CallQueue {
         state.error = None;
     }
 
-    /// Notes that there is no connection any more, or still none: what was sent is lost, and when
-    /// the peer is `down`, what waits is not sent. Returns whether to go on connecting.
+    /// Records a failed connection: fails the sent calls, and the unsent ones too if the peer is
+    /// `down`. Returns true if the lane should reconnect.
     pub(crate) fn failed(&self, reason: &str, down: bool) -> bool {
         let mut state = self.state.lock();
         state.error = Some(reason.to_owned());
@@ -216,12 +215,12 @@ impl CallQueue {
         state.go_on(if down { Phase::Down } else { Phase::Connecting })
     }
 
-    /// Whether to connect again, after the pause that followed a failed attempt.
+    /// Returns true if the lane should reconnect after its backoff.
     pub(crate) fn wanted(&self) -> bool {
         self.state.lock().go_on(Phase::Down)
     }
 
-    /// Ends the lane for good.
+    /// Closes the lane permanently.
     pub(crate) fn close(&self, waiting: &NotSent, sent: &Lost) {
         let mut state = self.state.lock();
         if matches!(state.phase, Phase::Closed(_)) {
@@ -249,7 +248,7 @@ impl CallQueue {
         }
     }
 
-    /// Takes a call back. `None` when its answer is there already, otherwise whether it was sent.
+    /// Cancels a call. Returns whether it was sent, or `None` if it has already completed.
     fn cancel(&self, call: u64) -> Option<bool> {
         let mut guard = self.state.lock();
         let state = &mut *guard;
@@ -272,7 +271,7 @@ impl State {
         Some(open)
     }
 
-    /// Ends all calls that were sent, or all that were not.
+    /// Fails either all sent calls or all unsent ones.
     fn fail(&mut self, sent: bool, error: &CallError) {
         if sent {
             self.cancels.clear();
@@ -281,7 +280,7 @@ impl State {
         }
         for (_, open) in self.calls.extract_if(|_, open| open.sent == sent) {
             self.open_bytes = self.open_bytes.saturating_sub(open.bytes);
-            // A caller that is just leaving does not listen any more.
+            // The caller may be gone.
             let _ = open.answer.send(Err(error.clone()));
         }
     }
@@ -297,12 +296,12 @@ impl State {
 }
 
 impl Ticket {
-    /// The call has its answer.
+    /// Marks the call as completed.
     pub(crate) fn answered(mut self) {
         self.open = false;
     }
 
-    /// The time ran out. `None` when the answer is there after all.
+    /// Cancels a call that has timed out. Returns `None` if it has just completed.
     pub(crate) fn expire(mut self) -> Option<CallError> {
         self.open = false;
         let sent = self.queue.cancel(self.call)?;

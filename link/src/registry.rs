@@ -1,10 +1,10 @@
-//! Which nodes were met, and in which incarnation; which of them are connected to us.
+//! Tracks the incarnations of known nodes and their inbound connections.
 //!
 //! # Invariants
-//! - Of one node, connections of one incarnation only are alive: the highest that was ever met.
-//! - Of one lane of one node, one accepted connection at a time is served; the next one is not
-//!   served before the one it replaces has ended, and one that is older is never served. So
-//!   requests of an abandoned connection never come after those of its successor.
+//! - Only the highest known incarnation of a node has connections.
+//! - Per node and lane, one inbound connection is served at a time. Its replacement waits for it to
+//!   end, and older ones are never served. Requests of an abandoned connection therefore never
+//!   follow those of its successor.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::caps;
-use super::greeting::{Refusal, RefusalCode};
+use super::hello::{Refusal, RefusalCode};
 use super::lane::{EachLane, Lane};
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct PeerRegistry {
 #[derive(Debug, Default)]
 struct Nodes {
     met: BTreeMap<u64, Met>,
-    /// Accepted connections, also replaced ones that have not ended.
+    /// Inbound connections, including replaced ones that have not ended.
     connections: usize,
     serial: u64,
 }
@@ -37,7 +37,7 @@ struct Met {
     /// Parent of the tokens of all connections with this incarnation, in both directions.
     current: CancellationToken,
     accepted: EachLane<Option<Accepted>>,
-    /// The highest place that was ever admitted, of each lane.
+    /// The highest serial admitted on each lane.
     newest: EachLane<u64>,
 }
 
@@ -48,7 +48,7 @@ struct Accepted {
     ended: CancellationToken,
 }
 
-/// The right to serve an accepted connection, for as long as it lives.
+/// The permission to serve an inbound connection.
 #[derive(Debug)]
 pub(crate) struct Admission {
     known: Arc<PeerRegistry>,
@@ -65,9 +65,9 @@ impl PeerRegistry {
         Self { stop, nodes: Mutex::default() }
     }
 
-    /// Whether a connection of this node would be admitted now; if so, its place in the order of
-    /// all connections. It is given before the welcome, so one that carried requests has a
-    /// lower place than any that its caller opened later.
+    /// Checks that a node's connection would be admitted, and assigns its serial. This happens
+    /// before the welcome, so a connection that carried requests has a lower serial than any later
+    /// one from its caller.
     pub(crate) fn check(&self, node: u64, incarnation: u64) -> Result<u64, Refusal> {
         let mut nodes = self.nodes.lock();
         if nodes.connections >= caps::CONNECTIONS_MAX {
@@ -85,15 +85,14 @@ impl PeerRegistry {
         }
     }
 
-    /// Notes that a node was met, and closes what belongs to earlier incarnations of it. The token
-    /// is cancelled when a later one is met.
+    /// Records a node's incarnation, and closes the connections of earlier ones. The token is
+    /// cancelled when a later one appears.
     pub(crate) fn seen(&self, node: u64, incarnation: u64) -> Result<CancellationToken, Refusal> {
         let mut nodes = self.nodes.lock();
         nodes.meet(node, incarnation, &self.stop).map(|met| met.current.clone())
     }
 
-    /// Admits an accepted connection whose handshake is done, and closes the one it replaces.
-    /// `serial` is its place.
+    /// Admits a connection after its handshake, and closes the one that it replaces.
     pub(crate) fn admit(
         self: &Arc<Self>,
         node: u64,
@@ -108,10 +107,7 @@ impl PeerRegistry {
 
         let met = nodes.meet(node, incarnation, &self.stop)?;
         if serial < *met.newest.get(lane) {
-            return Err(Refusal::new(
-                RefusalCode::Replaced,
-                "a later connection has taken its place",
-            ));
+            return Err(Refusal::new(RefusalCode::Replaced, "replaced by a newer connection"));
         }
         *met.newest.get_mut(lane) = serial;
 
@@ -136,7 +132,7 @@ impl PeerRegistry {
         })
     }
 
-    /// Accepted connections that are alive.
+    /// Returns the number of inbound connections.
     pub(crate) fn connections(&self) -> usize {
         self.nodes.lock().connections
     }
@@ -167,8 +163,8 @@ impl Nodes {
                 }
                 if incarnation > met.incarnation {
                     met.incarnation = incarnation;
-                    // The accepted connections stay listed until they have ended: a successor waits
-                    // for that.
+                    // Old connections stay registered until they end, so that a successor can wait
+                    // for them.
                     std::mem::replace(&mut met.current, stop.child_token()).cancel();
                 }
                 Ok(met)
@@ -209,6 +205,6 @@ fn busy() -> Refusal {
 }
 
 fn stale(node: u64, found: u64, newest: u64) -> Refusal {
-    let reason = format!("incarnation {found} of node {node} is over: {newest} was met");
+    let reason = format!("incarnation {found} of node {node} was superseded by {newest}");
     Refusal::new(RefusalCode::Incarnation, reason)
 }

@@ -1,10 +1,8 @@
-//! Looks up where a host is: again at every connect, for a name may come to mean another address.
+//! Bounded DNS resolution. Names are resolved on every connect, since their addresses can change.
 //!
-//! The system's look-up (`getaddrinfo`) blocks, and cannot be ended: without an answering name
-//! server it takes as long as the system's configuration says. So it has a thread of its own, at
-//! most one for a name and [`caps::LOOKUPS_MAX`] in all, and is waited for
-//! [`caps::LOOKUP_TIME_MAX`] at most. An answer that comes later than that is kept for a moment,
-//! for the next who asks: otherwise a slow name server would never be heard.
+//! `getaddrinfo` blocks and cannot be cancelled. Each lookup therefore gets a thread, with one per
+//! name and [`caps::LOOKUPS_MAX`] in total, and is awaited for [`caps::LOOKUP_TIME_MAX`]. A later
+//! result is kept briefly for the next attempt, so that a slow name server still works.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,33 +16,33 @@ use tokio::time::{Instant, timeout};
 use super::caps;
 use super::host::{Host, HostName};
 
-/// The look-ups of this process.
+/// The lookups of this process.
 #[derive(Debug, Default)]
 struct Resolver {
-    lookups: Mutex<BTreeMap<HostName, watch::Receiver<Option<Answer>>>>,
+    lookups: Mutex<BTreeMap<HostName, watch::Receiver<Option<DnsResult>>>>,
 }
 
-/// Why a name has no addresses.
+/// A failed lookup.
 #[derive(Debug, Clone, thiserror::Error)]
 enum LookupError {
-    /// What the system says.
+    /// The system's error.
     #[error("{0}")]
     System(#[source] Arc<io::Error>),
     #[error("it has no address")]
     NoAddress,
 }
 
-/// What a look-up came to.
+/// The result of a lookup.
 #[derive(Debug, Clone)]
-struct Answer {
+struct DnsResult {
     found: Result<Vec<IpAddr>, LookupError>,
     at: Instant,
 }
 
-/// The addresses of a host: see [`addresses_of`].
+/// Resolves a host.
 ///
 /// # Errors
-/// As there.
+/// As [`addresses_of`].
 pub(crate) async fn addresses(host: &Host, port: u16) -> io::Result<Vec<SocketAddr>> {
     match host {
         Host::Ip(ip) => Ok(vec![SocketAddr::new(*ip, port)]),
@@ -52,36 +50,35 @@ pub(crate) async fn addresses(host: &Host, port: u16) -> io::Result<Vec<SocketAd
     }
 }
 
-/// The addresses of a name, in the order in which the system would use them: 1 to
-/// [`caps::HOST_ADDRESSES_MAX`].
+/// Resolves a name to between 1 and [`caps::HOST_ADDRESSES_MAX`] addresses, in the system's order.
 ///
 /// # Errors
-/// That the name does not resolve, or not in time. Asking again may help.
+/// If the name does not resolve in time. A retry may succeed.
 pub(crate) async fn addresses_of(name: &HostName, port: u16) -> io::Result<Vec<SocketAddr>> {
     static RESOLVER: OnceLock<Arc<Resolver>> = OnceLock::new();
     let failed = |why: &str| io::Error::other(format!("the name {name} does not resolve: {why}"));
 
     let mut lookup = RESOLVER.get_or_init(Arc::default).look_up(name).map_err(failed)?;
     let answered = timeout(caps::LOOKUP_TIME_MAX, lookup.wait_for(Option::is_some)).await;
-    let answered = answered.map_err(|_late| failed("no name server has answered yet"))?;
+    let answered = answered.map_err(|_late| failed("the DNS lookup timed out"))?;
     let answer = answered
         .ok()
         .and_then(|answer| answer.clone())
-        .ok_or_else(|| failed("the look-up broke off"))?;
+        .ok_or_else(|| failed("the DNS lookup was aborted"))?;
     let found = answer.found.map_err(|why| failed(&why.to_string()))?;
     Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
 impl Resolver {
-    /// The look-up of a name that is under way or has just ended, or a new one.
+    /// Returns the running or just finished lookup of a name, or starts one.
     fn look_up(
         self: &Arc<Self>,
         name: &HostName,
-    ) -> Result<watch::Receiver<Option<Answer>>, &'static str> {
+    ) -> Result<watch::Receiver<Option<DnsResult>>, &'static str> {
         let mut lookups = self.lookups.lock();
-        // What nobody came back for in time is forgotten, and what broke off with its runtime.
+        // Evict stale results, and lookups that died with their runtime.
         lookups.retain(|_, lookup| {
-            lookup.borrow().as_ref().map_or(lookup.has_changed().is_ok(), Answer::is_fresh)
+            lookup.borrow().as_ref().map_or(lookup.has_changed().is_ok(), DnsResult::is_fresh)
         });
         if let Some(lookup) = lookups.get(name).cloned() {
             if lookup.borrow().is_some() {
@@ -90,7 +87,7 @@ impl Resolver {
             return Ok(lookup);
         }
         if lookups.len() >= caps::LOOKUPS_MAX {
-            return Err("too many names are being looked up");
+            return Err("too many concurrent DNS lookups");
         }
 
         let (sender, lookup) = watch::channel(None);
@@ -100,11 +97,11 @@ impl Resolver {
         Ok(lookup)
     }
 
-    /// Tells those who wait. When nobody does any more, the answer is left for the next who asks.
+    /// Publishes a result. If no task waits for it, keeps it for the next attempt.
     fn conclude(
         &self,
         name: &HostName,
-        sender: &watch::Sender<Option<Answer>>,
+        sender: &watch::Sender<Option<DnsResult>>,
         found: Result<Vec<IpAddr>, LookupError>,
     ) {
         let mut lookups = self.lookups.lock();
@@ -112,17 +109,17 @@ impl Resolver {
         if waiting > 0 {
             lookups.remove(name);
         }
-        sender.send_replace(Some(Answer { found, at: Instant::now() }));
+        sender.send_replace(Some(DnsResult { found, at: Instant::now() }));
     }
 }
 
-impl Answer {
+impl DnsResult {
     fn is_fresh(&self) -> bool {
-        self.at.elapsed() < caps::LATE_ANSWER_TIME
+        self.at.elapsed() < caps::LATE_LOOKUP_TTL
     }
 }
 
-/// Blocks until the system has an answer.
+/// Calls the system's resolver. Blocks.
 fn ask_system(name: &HostName) -> Result<Vec<IpAddr>, LookupError> {
     let found = (name.as_str(), 0).to_socket_addrs();
     let found = found.map_err(|error| LookupError::System(Arc::new(error)))?;
@@ -183,8 +180,8 @@ mod tests {
         else {
             unreachable!()
         };
-        let at = Instant::now().checked_sub(caps::LATE_ANSWER_TIME).unwrap();
-        let (_sender, lookup) = watch::channel(Some(Answer { found: Ok(Vec::new()), at }));
+        let at = Instant::now().checked_sub(caps::LATE_LOOKUP_TTL).unwrap();
+        let (_sender, lookup) = watch::channel(Some(DnsResult { found: Ok(Vec::new()), at }));
         resolver.lookups.lock().insert(name.clone(), lookup);
 
         let mut anew = resolver.look_up(&name).unwrap();

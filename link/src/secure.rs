@@ -1,26 +1,26 @@
-//! Whom the certificate of the other side names.
+//! The identity in a peer's certificate.
 //!
-//! TLS looks whether the authority has signed the certificate. Whose it is, is looked at here, in
-//! the handshake of the link, which can say what is wrong.
+//! TLS verifies the signature. The subject is checked here, in the link's handshake, which can
+//! report the reason for a rejection.
 
 use ratequeue_tls::{Role, Subject};
 
 use super::NodeId;
-use super::greeting::{Refusal, RefusalCode};
+use super::hello::{Refusal, RefusalCode};
 
-/// What is known of who is at the other end of a connection, before it says anything.
+/// The peer's identity according to the transport, before the handshake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Identity {
-    /// It is whoever it says it is: the network is trusted.
+    /// No TLS: the peer's claims are trusted.
     Trusted,
-    /// The node that its certificate names.
+    /// The node that the certificate names.
     Proven(NodeId),
-    /// Nobody who may talk to this node.
+    /// The peer may not connect.
     Refused(Refusal),
 }
 
 impl Identity {
-    /// Whom a certificate names that the authority has signed.
+    /// Derives the identity from a verified certificate's subject.
     pub(crate) fn of(subject: Option<Subject>, cluster: &str) -> Self {
         let refused = |reason: String| Self::Refused(refusal(reason));
         match subject {
@@ -29,29 +29,29 @@ impl Identity {
                 Subject::node(cluster, 1)
             )),
             Some(subject) if subject.cluster != cluster => refused(format!(
-                "the certificate is that of another cluster: {subject}, and this is {cluster}"
+                "the certificate belongs to another cluster: {subject}, but this is {cluster}"
             )),
             Some(Subject { role: Role::Node(id), .. }) => Self::Proven(id),
-            Some(subject) => {
-                refused(format!("the certificate is that of {subject}: only nodes talk here"))
-            }
+            Some(subject) => refused(format!(
+                "the certificate belongs to {subject}, but only nodes may use the peer port"
+            )),
         }
     }
 
-    /// Somebody without TLS where it is required.
+    /// Returns the identity of a plaintext peer where TLS is required.
     pub(crate) fn plain() -> Self {
         Self::Refused(refusal(
-            "nodes need certificates here: start the other one with --certs".to_owned(),
+            "the peer port requires TLS: start the other node with --certs".to_owned(),
         ))
     }
 
-    /// Whether it can be this node.
+    /// Checks that the peer may claim to be `node`.
     pub(crate) fn check(&self, node: NodeId) -> Result<(), Refusal> {
         match self {
             Self::Trusted => Ok(()),
             Self::Proven(id) if *id == node => Ok(()),
             Self::Proven(id) => {
-                Err(refusal(format!("the certificate is that of node {id}, not of node {node}")))
+                Err(refusal(format!("the certificate belongs to node {id}, not node {node}")))
             }
             Self::Refused(refusal) => Err(refusal.clone()),
         }

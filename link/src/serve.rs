@@ -1,5 +1,4 @@
-//! The called side of a lane: reads requests in order, has them handled, writes answers as they
-//! come.
+//! The server side of a lane: starts requests in order, and writes responses as they complete.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
@@ -14,26 +13,25 @@ use tokio::io::AsyncWriteExt;
 
 use super::caps;
 use super::frame::{Batch, Frame, FrameError, FrameReader, Kind, body_bytes_max, split_request};
-use super::greeting::cut;
-use super::handshake::Greeted;
+use super::handshake::Connection;
+use super::hello::cut;
 use super::lane::Lane;
-use super::outbox::{Answer, Outbox};
+use super::outbox::{Outbox, Response};
 use super::registry::Admission;
 use super::stream::{Sink, Source};
 use super::{CallRefused, NodeId, Service};
 
-/// Serves a connection until it ends; `None` when the other side closed it, or this side did so in
-/// good order. All requests that are being handled are dropped then.
+/// Serves a connection until it ends, and then drops its running handlers. Returns `None` after a
+/// clean close by either side.
 pub(crate) async fn run(
-    greeted: Greeted,
+    established: Connection,
     admission: &Admission,
     service: Arc<dyn Service>,
 ) -> Option<FrameError> {
-    let Greeted { mut reader, mut sink, session, lane, peer, .. } = greeted;
+    let Connection { mut reader, mut sink, session, lane, peer, .. } = established;
     let outbox = Outbox::default();
     let mut serving = Serving::new(peer.from, lane, service, &outbox);
-    // Both loops in one task: an answer that is ready at once is written without waking another
-    // one.
+    // Both loops share a task, so that an immediate response needs no wakeup.
     tokio::select! {
         biased;
         () = admission.closing() => None,
@@ -51,7 +49,7 @@ async fn write_answers(sink: &mut Sink, session: u64, outbox: &Outbox) -> std::i
             outbox.wake.notified().await;
             continue;
         }
-        for Answer { call, kind, body } in taken.drain(..) {
+        for Response { call, kind, body } in taken.drain(..) {
             batch.push(kind, call, &[], body);
         }
         batch.seal();
@@ -77,7 +75,7 @@ struct Serving<'a> {
     backlog_bytes: usize,
     running: FuturesUnordered<Running>,
     aborts: HashMap<u64, AbortHandle>,
-    /// Number of the last request.
+    /// The id of the last request.
     last: u64,
 }
 
@@ -102,8 +100,8 @@ impl<'a> Serving<'a> {
 
         loop {
             self.begin();
-            // An honest caller never fills it: see `LaneCaps`. At the limit a cancellation can
-            // still be read.
+            // A correct caller never exceeds the limits (see `LaneCaps`), so a cancellation can
+            // still be read at the limit.
             let room =
                 self.backlog.len() <= caps.calls_max && self.backlog_bytes <= caps.open_bytes_max;
             tokio::select! {
@@ -114,26 +112,25 @@ impl<'a> Serving<'a> {
                     self.receive(frame)?;
                     frames = frames.wrapping_add(1);
                 }
-                // Without room something is in the backlog, so one of the branches is always open.
+                // Reading stops only with a backlog, so one branch is always enabled.
                 () = self.outbox.freed.notified(), if !self.backlog.is_empty() => {}
             }
 
-            if frames >= caps::FRAMES_A_TURN {
+            if frames >= caps::FRAMES_PER_TURN {
                 frames = 0;
                 tokio::task::yield_now().await;
             }
         }
     }
 
-    /// Hands requests to the service, in order, as long as it may have more of them. An answer
-    /// counts until it is taken to be written, so that a caller that does not read its answers
-    /// cannot pile them up here.
+    /// Starts requests in order, up to the concurrency limit. Unwritten responses count toward it,
+    /// so that a caller that does not read cannot make them accumulate.
     fn begin(&mut self) {
         let concurrency = self.lane.caps().concurrency;
-        while self.outbox.room(self.running.len(), concurrency) {
+        while self.outbox.has_capacity(self.running.len(), concurrency) {
             let Some(Waiting { call, group, payload }) = self.backlog.pop_front() else { return };
             self.backlog_bytes = self.backlog_bytes.saturating_sub(payload.len());
-            // It was checked when it came.
+            // Validated on arrival.
             let group = std::str::from_utf8(&group).unwrap_or_default();
             let handling = self.service.handle(self.from, self.lane, group, payload);
             let (abort, registration) = AbortHandle::new_pair();
@@ -147,7 +144,7 @@ impl<'a> Serving<'a> {
         match kind {
             Kind::Request => {
                 if call <= self.last {
-                    return Err(FrameError::Protocol("the number of a call does not rise"));
+                    return Err(FrameError::Protocol("call ids must increase"));
                 }
                 self.last = call;
                 let (group, payload) = split_request(body)?;
@@ -164,7 +161,7 @@ impl<'a> Serving<'a> {
                 Ok(())
             }
             Kind::Answer | Kind::Refusal => {
-                Err(FrameError::Protocol("the caller sent what only a callee sends"))
+                Err(FrameError::Protocol("the caller sent a response frame"))
             }
         }
     }
@@ -182,12 +179,12 @@ impl<'a> Serving<'a> {
         self.aborts.remove(&call);
         let bytes_max = body_bytes_max(self.lane.caps().frame_bytes_max, 0);
         let answer = match result {
-            // Nobody waits for it.
+            // The call was cancelled.
             Err(Aborted) => return,
-            Ok(Ok(body)) if body.len() <= bytes_max => Answer { call, kind: Kind::Answer, body },
+            Ok(Ok(body)) if body.len() <= bytes_max => Response { call, kind: Kind::Answer, body },
             Ok(Ok(body)) => refusal(
                 call,
-                &format!("the answer has {} bytes, {bytes_max} are allowed", body.len()),
+                &format!("the response has {} bytes, {bytes_max} are allowed", body.len()),
             ),
             Ok(Err(CallRefused(reason))) => refusal(call, &reason),
         };
@@ -195,12 +192,12 @@ impl<'a> Serving<'a> {
     }
 }
 
-fn refusal(call: u64, reason: &str) -> Answer {
+fn refusal(call: u64, reason: &str) -> Response {
     let body = Bytes::copy_from_slice(cut(reason, caps::REASON_BYTES_MAX).as_bytes());
-    Answer { call, kind: Kind::Refusal, body }
+    Response { call, kind: Kind::Refusal, body }
 }
 
-/// A request in the hands of the service.
+/// A request being handled.
 struct Running {
     call: u64,
     handling: Abortable<BoxFuture<'static, Result<Bytes, CallRefused>>>,

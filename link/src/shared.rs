@@ -1,4 +1,4 @@
-//! What the tasks of a link share.
+//! The state shared by a link's tasks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,6 @@ use super::status::PeerInfo;
 use super::warn::Warnings;
 use super::{NodeId, Service};
 
-/// What the tasks of a link share.
 pub(crate) struct Shared {
     pub(crate) me: LocalNode,
     pub(crate) tls: Option<PortTls>,
@@ -35,7 +34,7 @@ pub(crate) struct Shared {
     pub(crate) warnings: Warnings,
 }
 
-/// A node that may be called, at one address. Another address makes another peer.
+/// A callable node at one address. A new address creates a new `Peer`.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
@@ -51,7 +50,7 @@ impl Shared {
         self.tasks.spawn_on(task, &self.runtime);
     }
 
-    /// Warns, but not too often.
+    /// Logs a rate-limited warning.
     pub(crate) fn warn(&self, event: &dyn fmt::Display) {
         match self.warnings.admit(Instant::now()) {
             Some(0) => warn!("peer link: {event}"),
@@ -60,7 +59,7 @@ impl Shared {
         }
     }
 
-    /// What open calls are told when their peer is closed.
+    /// Returns the errors for unsent and sent calls to a closed peer.
     pub(crate) fn closing_reasons(&self) -> (NotSent, Lost) {
         if self.stop.is_cancelled() {
             return (NotSent::Shutdown, Lost::Shutdown);
@@ -68,7 +67,7 @@ impl Shared {
         (NotSent::NoPeer, Lost::Removed)
     }
 
-    /// Ends the calls and connections of a peer that is none any more.
+    /// Fails the calls and closes the connections of a removed peer.
     pub(crate) fn close(&self, peer: &Peer) {
         let (waiting, sent) = self.closing_reasons();
         for lane in Lane::ALL {

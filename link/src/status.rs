@@ -1,27 +1,27 @@
-//! What a view shows of the link.
+//! The link's status, for display.
 
 use std::time::Duration;
 
 use super::NodeId;
 use super::lane::Lane;
 
-/// One peer, as this node calls it.
+/// The status of outbound connections to one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Its number.
+    /// The peer's id.
     pub node: NodeId,
-    /// Where it is called, `host:port`.
+    /// Its address, `host:port`.
     pub address: String,
-    /// What it said when it was last called; `None` before that.
+    /// Its last handshake, if any.
     pub met: Option<PeerInfo>,
     /// Its lanes.
     pub lanes: Vec<LaneStatus>,
 }
 
-/// What a peer says about itself.
+/// A peer's handshake information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerInfo {
-    /// Tells apart two data folders that were ever made for the same node.
+    /// Distinguishes data directories created for the same node id.
     pub incarnation: u64,
     /// The feature level that it supports.
     pub feature_level: u32,
@@ -30,27 +30,27 @@ pub struct PeerInfo {
 /// One lane of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaneStatus {
-    /// Which lane.
+    /// The lane.
     pub lane: Lane,
-    /// How it is.
+    /// Its connection state.
     pub state: LaneState,
-    /// Calls without an answer, sent or not.
+    /// Outstanding calls, sent or not.
     pub calls_open: usize,
-    /// How long the peer took to answer the last greeting; `None` before the first one.
+    /// The round-trip time of the last handshake, if any.
     pub rtt: Option<Duration>,
-    /// Why the last connection, or the last attempt, failed; `None` once a later one succeeded.
+    /// The last connection error, unless a later attempt succeeded.
     pub error: Option<String>,
 }
 
-/// How a lane is.
+/// A lane's connection state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LaneState {
-    /// Not connected, because nobody called lately.
+    /// Disconnected, without recent calls.
     Idle,
-    /// Being connected: calls wait.
+    /// Connecting. Calls wait.
     Connecting,
     /// Connected.
     Connected,
-    /// Not connected: calls fail at once, and further attempts follow.
+    /// Disconnected and retrying. Calls fail immediately.
     Down,
 }

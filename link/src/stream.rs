@@ -1,4 +1,4 @@
-//! Where streams between nodes are made: the only place that knows they are TCP, or TLS over it.
+//! Opens and accepts TCP and TLS streams. No other module depends on which of them is used.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,7 +23,7 @@ use super::{caps, resolve};
 pub(crate) type Source = Either<OwnedReadHalf, ReadHalf<TlsStream<TcpStream>>>;
 pub(crate) type Sink = Either<OwnedWriteHalf, WriteHalf<TlsStream<TcpStream>>>;
 
-/// A connection on which nobody has said anything yet.
+/// A connection before its handshake.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) source: Source,
@@ -31,21 +31,21 @@ pub(crate) struct Stream {
     pub(crate) identity: Identity,
 }
 
-/// Connections to a node, to all of its addresses at once: the first that comes about is given
-/// first. Each address has its time of its own, so that one that swallows everything delays no
-/// other.
+/// Concurrent connection attempts to all of a node's addresses, in order of completion. Each has
+/// its own timeout, so an unresponsive address delays no other.
 pub(crate) struct Dialing {
     attempts: FuturesUnordered<BoxFuture<'static, Result<Stream, HandshakeError>>>,
 }
 
 impl Dialing {
-    /// Begins to connect to `places`: `host:port`, or several of them with commas. Names are looked
-    /// up now, all at once.
+    /// Resolves `places`, which is one or more `host:port` separated by commas, and starts
+    /// connecting.
     ///
     /// # Errors
-    /// That no name resolves, or that a text is no address.
+    /// If none of them is valid and resolves.
     pub(crate) async fn to(places: &str, tls: Option<&PortTls>) -> io::Result<Self> {
-        let found = join_all(places.split(',').take(caps::PLACES_MAX).map(addresses_of)).await;
+        let found =
+            join_all(places.split(',').take(caps::PEER_ADDRESSES_MAX).map(addresses_of)).await;
         let (mut addresses, mut failed) = (BTreeSet::new(), None);
         for found in found {
             match found {
@@ -60,8 +60,7 @@ impl Dialing {
         Ok(Self { attempts: addresses.into_iter().map(attempt).collect() })
     }
 
-    /// The next connection that came about, or why one did not; nothing when all addresses were
-    /// tried.
+    /// Returns the next completed attempt, or `None` after the last.
     pub(crate) async fn next(&mut self) -> Option<Result<Stream, HandshakeError>> {
         self.attempts.next().await
     }
@@ -73,8 +72,8 @@ async fn addresses_of(place: &str) -> io::Result<Vec<SocketAddr>> {
     resolve::addresses(&host, port.get()).await
 }
 
-/// Opens a stream, secured if this node has certificates. While a cluster is being switched over,
-/// one that does not understand TLS is called again without.
+/// Opens a stream, with TLS if this node has certificates. During a migration to TLS, falls back to
+/// plaintext for peers without it.
 async fn open(address: SocketAddr, tls: Option<PortTls>) -> Result<Stream, HandshakeError> {
     let tcp = connect(address).await?;
     let Some(tls) = tls else { return Ok(plain(tcp, Identity::Trusted)) };
@@ -87,14 +86,14 @@ async fn open(address: SocketAddr, tls: Option<PortTls>) -> Result<Stream, Hands
             Ok(plain(connect(address).await?, Identity::Trusted))
         }
         Err(HandshakeError::Io(error)) => Err(HandshakeError::Tls(format!(
-            "it has closed the connection ({error}): was it started without certificates?"
+            "the peer closed the connection ({error}): was it started without certificates?"
         ))),
         Err(error) => Err(error),
     }
 }
 
 async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no connection in time");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
     let connected =
         timeout(caps::CONNECT_TIME_MAX, TcpStream::connect(address)).await.map_err(late).flatten();
     let tcp =
@@ -103,7 +102,7 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(tcp)
 }
 
-/// Makes a stream of a connection that another node has opened. The caller bounds its time.
+/// Sets up an inbound connection. The caller applies the timeout.
 pub(crate) async fn accept(
     tcp: TcpStream,
     tls: Option<&PortTls>,
@@ -112,7 +111,7 @@ pub(crate) async fn accept(
     match (ratequeue_tls::speaks_tls(&tcp).await?, tls) {
         (true, Some(tls)) => Ok(secured(ratequeue_tls::accept(&tls.certificates, tcp).await?, tls)),
         (true, None) => Err(HandshakeError::Tls(
-            "it asks for TLS, and this node has no certificates".to_owned(),
+            "the peer uses TLS, but this node has no certificates".to_owned(),
         )),
         (false, Some(tls)) if !tls.is_plain_allowed => Ok(plain(tcp, Identity::plain())),
         (false, _) => Ok(plain(tcp, Identity::Trusted)),
@@ -130,7 +129,7 @@ fn secured(stream: TlsStream<TcpStream>, tls: &PortTls) -> Stream {
     Stream { source: Either::Right(source), sink: Either::Right(sink), identity }
 }
 
-/// Has the system find out when the other side is gone.
+/// Disables Nagle's algorithm and enables dead peer detection.
 fn prepare(tcp: &TcpStream) -> io::Result<()> {
     tcp.set_nodelay(true)?;
     let socket = SockRef::from(tcp);

@@ -1,5 +1,4 @@
-//! Warnings about other nodes, at a bounded rate: whoever sends garbage must not fill the disk with
-//! our log.
+//! Rate limiting for warnings, so that a misbehaving peer cannot fill the disk with log lines.
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -19,7 +18,7 @@ struct Window {
 }
 
 impl Warnings {
-    /// Whether one more line may be written; if so, how many were left out before it.
+    /// Returns `None` to suppress a warning, or else the number suppressed before it.
     pub(crate) fn admit(&self, now: Instant) -> Option<u64> {
         let mut window = self.window.lock();
         match window.as_mut() {

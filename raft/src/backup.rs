@@ -1,10 +1,8 @@
-//! Copies of a group's state: taken from a running group, kept elsewhere, and what a new group
-//! begins with.
+//! Reads a group's state from a backup, and initializes a new group from it.
 //!
-//! A copy is a snapshot, in the same frames (`format/wire.rs`), that goes to a file instead of a
-//! follower. What begins with it on each of its voters is as if the group had just installed that
-//! snapshot: a checkpoint, and a log that goes on behind it. No node can be brought up to date from
-//! the log alone then, so one that comes later gets a snapshot.
+//! A backup of a group is a snapshot (`format/wire.rs`) written to a file. After a restore, each
+//! voter looks as if it had just installed that snapshot: it has a checkpoint and an empty log that
+//! continues after it. Nodes that join later therefore always get a snapshot.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,49 +21,49 @@ use crate::error::{Outdated, TooLarge};
 use crate::format::membership;
 use crate::format::record::{self, StateSink};
 use crate::format::types::{RaftMembership, StoredMembership, raft_id};
-use crate::format::wire::Piece;
+use crate::format::wire::SnapshotFrame;
 use crate::node::{Address, NodeId};
 
-/// Why a copy cannot be used.
+/// An error reading a group's backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BadCopy {
-    /// It could not be read.
+    /// Reading failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A frame is damaged, missing, or none of a copy.
+    /// A frame is corrupt, missing or of the wrong kind.
     #[error("{0}")]
     Damaged(String),
-    /// The group followed rules that this version does not know.
+    /// The group's feature level is too high for this version.
     #[error("{0}")]
     Outdated(String),
 }
 
-/// What one frame of a copy has, whose checksum fits.
+/// The kind of a backup frame with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyPiece {
-    /// What the copy promises.
+    /// The header.
     Begin,
-    /// So many records.
+    /// A chunk with this many records.
     Records(usize),
-    /// The end: without it the copy is cut.
+    /// The last frame. A backup without it is truncated.
     End,
 }
 
 impl CopyPiece {
-    /// What a frame has.
+    /// Classifies a frame.
     ///
     /// # Errors
-    /// [`BadCopy::Damaged`].
+    /// [`BadCopy::Damaged`] if it does not decode.
     pub fn of(frame: Bytes) -> Result<Self, BadCopy> {
-        Ok(match Piece::decode(frame).map_err(|error| damaged(&error))? {
-            Piece::Begin { .. } => Self::Begin,
-            Piece::Chunk { records, .. } => Self::Records(records.len()),
-            Piece::End { .. } => Self::End,
+        Ok(match SnapshotFrame::decode(frame).map_err(|error| damaged(&error))? {
+            SnapshotFrame::Begin { .. } => Self::Begin,
+            SnapshotFrame::Chunk { records, .. } => Self::Records(records.len()),
+            SnapshotFrame::End { .. } => Self::End,
         })
     }
 }
 
-/// The state of a group, from a copy of it.
+/// A group's state, read from a backup.
 #[derive(Debug)]
 pub struct Copied {
     group: GroupName,
@@ -73,25 +71,25 @@ pub struct Copied {
     index: u64,
 }
 
-/// Who is in a group that begins with a copy.
+/// The initial members of a restored group.
 #[derive(Debug, Clone, Default)]
-pub struct Founders {
-    /// Who votes.
+pub struct InitialMembers {
+    /// The voters.
     pub voters: BTreeMap<NodeId, Address>,
-    /// Who follows.
+    /// The learners.
     pub learners: BTreeMap<NodeId, Address>,
 }
 
-/// Why a group could not be made to begin with a copy.
+/// An error initializing a group from a backup.
 #[derive(Debug, thiserror::Error)]
-pub enum NotBegun {
-    /// Its members do not fit into an entry of the log.
+pub enum RestoreGroupError {
+    /// The membership does not fit into a log entry.
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
-    /// They cannot be those of a group.
+    /// The membership is invalid.
     #[error("{0}")]
     Members(String),
-    /// A record cannot be written.
+    /// A record cannot be encoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The checkpoint cannot be written.
@@ -103,24 +101,24 @@ pub enum NotBegun {
 }
 
 impl Copied {
-    /// Puts a copy of this group together from its frames. Blocks.
+    /// Reads and verifies the frames of one group. Blocks.
     ///
     /// # Errors
-    /// [`BadCopy`] when anything of it is missing or damaged.
+    /// [`BadCopy`] if a frame is missing or corrupt.
     pub fn read(
         group: GroupName,
         mut next: impl FnMut() -> io::Result<Bytes>,
     ) -> Result<Self, BadCopy> {
-        let mut next = || Piece::decode(next()?).map_err(|error| damaged(&error));
-        let Piece::Begin { header, .. } = next()? else {
-            return Err(BadCopy::Damaged("it does not begin".to_owned()));
+        let mut next = || SnapshotFrame::decode(next()?).map_err(|error| damaged(&error));
+        let SnapshotFrame::Begin { header, .. } = next()? else {
+            return Err(BadCopy::Damaged("the header frame is missing".to_owned()));
         };
         let promised = snapshot::decode_header(&group, &header).map_err(|error| damaged(&error))?;
 
         let (mut sink, mut records, mut expected) = (StateSink::default(), 0_u64, 0_u64);
         loop {
             match next()? {
-                Piece::Chunk { number, records: chunk } if number == expected => {
+                SnapshotFrame::Chunk { number, records: chunk } if number == expected => {
                     expected = expected.saturating_add(1);
                     for record in chunk {
                         records = records.saturating_add(1);
@@ -128,9 +126,11 @@ impl Copied {
                             .map_err(|error| damaged(&error))?;
                     }
                 }
-                Piece::End { chunks } if chunks == expected => break,
-                Piece::Begin { .. } | Piece::Chunk { .. } | Piece::End { .. } => {
-                    return Err(BadCopy::Damaged(format!("piece {expected} is missing")));
+                SnapshotFrame::End { chunks } if chunks == expected => break,
+                SnapshotFrame::Begin { .. }
+                | SnapshotFrame::Chunk { .. }
+                | SnapshotFrame::End { .. } => {
+                    return Err(BadCopy::Damaged(format!("chunk {expected} is missing")));
                 }
             }
         }
@@ -143,49 +143,49 @@ impl Copied {
         Ok(Self { group, state, index })
     }
 
-    /// A group without anything in it.
+    /// Returns an empty group.
     #[must_use]
     pub fn empty(group: GroupName) -> Self {
         Self { group, state: State::new(), index: 0 }
     }
 
-    /// The state.
+    /// Returns the state.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The state, to be changed before a group begins with it: in the same way for all its voters.
+    /// Returns the state for editing. Every voter must make the same edits.
     pub fn state_mut(&mut self) -> &mut State {
         &mut self.state
     }
 
-    /// The highest number that the group has given to anything: an entry, a lease, a fencing token.
+    /// Returns the highest log index, lease number or fencing token that the group has used.
     #[must_use]
     pub fn highest_number(&self) -> u64 {
         self.state.highest_number().max(self.index)
     }
 
-    /// Writes what the group begins with on one node: the state in `store`, and a log in `log_dir`
-    /// that goes on after `index`. All its nodes need the same. Blocks.
+    /// Initializes the group on one node: writes the state to `store`, and a log that continues
+    /// after `index` to `log_dir`. All nodes must pass the same members and index. Blocks.
     ///
     /// # Errors
-    /// [`NotBegun`]; what was written is of no use then.
-    pub fn begin_group(
+    /// [`RestoreGroupError`]. Anything already written must then be discarded.
+    pub fn restore_group(
         mut self,
         store: &StateStore,
         log_dir: &Path,
-        founders: Founders,
+        founders: InitialMembers,
         index: u64,
-    ) -> Result<(), NotBegun> {
-        let Founders { voters, learners } = founders;
+    ) -> Result<(), RestoreGroupError> {
+        let InitialMembers { voters, learners } = founders;
         let ids = voters.keys().copied().collect();
         let members: BTreeMap<NodeId, Address> = voters.into_iter().chain(learners).collect();
         membership::check_size(members.len(), members.values())?;
-        // Of no term: it was never elected for, and any vote is newer.
+        // Term 0 has no elected leader, so every vote is newer.
         let applied = LogId { term: 0, node: 0, index };
         let membership = RaftMembership::new(vec![ids], members)
-            .map_err(|error| NotBegun::Members(error.to_string()))?;
+            .map_err(|error| RestoreGroupError::Members(error.to_string()))?;
         let membership = StoredMembership::new(Some(raft_id(applied)), membership);
 
         let header = Header {

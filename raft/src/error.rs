@@ -1,4 +1,4 @@
-//! What can go wrong, by who has to do something about it.
+//! The errors of this crate.
 
 use std::collections::BTreeSet;
 
@@ -9,46 +9,45 @@ use serde::{Deserialize, Serialize};
 use crate::caps;
 use crate::node::NodeId;
 
-/// Why a group could not be opened.
+/// An error opening a group.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// What is on the disk is damaged, or in use by another process: starting again cannot help
-    /// (exit code 78).
+    /// The data is corrupt or locked by another process. A restart cannot help (exit code 78).
     #[error("group {group}: {detail}")]
     Damaged {
         /// The group.
         group: String,
-        /// What is wrong, and what to do.
+        /// The problem and its remedy.
         detail: String,
     },
-    /// The system refused something; starting again may help.
+    /// An I/O error. A restart may help.
     #[error("group {group}: {detail}")]
     Io {
         /// The group.
         group: String,
-        /// What it said.
+        /// The system's error.
         detail: String,
     },
-    /// The group follows rules that this node does not: a newer version does (exit code 78).
+    /// The group's feature level needs a newer version (exit code 78).
     #[error("group {group}: {detail}")]
     Outdated {
         /// The group.
         group: String,
-        /// Which level it is at, and which this node follows.
+        /// The group's level and the supported one.
         detail: String,
     },
-    /// The options make no sense.
+    /// The options are invalid.
     #[error("group {group}: {detail}")]
     Invalid {
         /// The group.
         group: String,
-        /// Which, and why.
+        /// The invalid option.
         detail: String,
     },
 }
 
 impl OpenError {
-    /// Whether starting again cannot help.
+    /// Returns true if a restart cannot help.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Outdated { .. })
@@ -72,10 +71,10 @@ impl OpenError {
     }
 }
 
-/// A state whose rules this node does not follow.
+/// A feature level that this node does not support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "it is at feature level {level}, and this node follows up to {level_max}: {}",
+    "it is at feature level {level}, but this node supports only up to {level_max}: {}",
     if *level_max < LEVEL_MAX { "start it without --feature-level-max" } else { "install the version that the others run" }
 )]
 pub(crate) struct Outdated {
@@ -84,13 +83,13 @@ pub(crate) struct Outdated {
 }
 
 impl Outdated {
-    /// Nothing of a higher level than this may be used.
+    /// Fails if `level` exceeds `level_max`.
     pub fn check(level: u32, level_max: u32) -> Result<(), Self> {
         if level > level_max { Err(Self { level, level_max }) } else { Ok(()) }
     }
 }
 
-/// What of a membership does not fit into an entry of the log.
+/// A membership that does not fit into a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TooLarge {
     /// There are too many members.
@@ -101,11 +100,11 @@ pub enum TooLarge {
     Address,
 }
 
-/// Why a group was not formed.
+/// An error bootstrapping a group.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
-    /// It was formed before, of other voters.
-    #[error("the group is formed already, of the voters {voters:?}")]
+    /// The group already exists with other voters.
+    #[error("the group is already formed with the voters {voters:?}")]
     AlreadyFormed {
         /// Its voters.
         voters: BTreeSet<NodeId>,
@@ -113,7 +112,7 @@ pub enum FormError {
     /// This node is not among the voters, or there are none.
     #[error("this node is not among the voters")]
     NotAVoter,
-    /// There are more voters than a group has members, or an address is too long.
+    /// There are too many voters, or an address is too long.
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
     /// The group has stopped.
@@ -121,34 +120,34 @@ pub enum FormError {
     Stopped,
 }
 
-/// Why a command has no outcome. Each says whether anything may have happened.
+/// The reason why a command has no outcome. Only `UnknownOutcome` may have had an effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SubmitError {
-    /// Nothing happened: this node leads, but a majority of the voters does not answer.
-    #[error("no majority of the group's voters answers")]
+    /// This node leads, but cannot reach a majority.
+    #[error("a majority of the group's voters is unreachable")]
     NoQuorum,
-    /// Nothing happened: another node leads, or none that this one knows.
+    /// This node is not the leader.
     #[error("this node does not lead the group")]
     NotLeader {
-        /// Who leads, if known. Never this node.
+        /// The leader, if known. Never this node.
         leader: Option<NodeId>,
     },
-    /// It may have happened or may yet happen. Only asking again with the same request id tells.
+    /// The command may have taken effect, or still may. Retry with the same request id to find out.
     #[error("the outcome is unknown")]
     UnknownOutcome,
-    /// Nothing happened: the group is being stopped, or has failed.
-    #[error("the group is being stopped")]
+    /// The group is shutting down or has failed.
+    #[error("the group is shutting down")]
     ShuttingDown,
-    /// Nothing happened: as many commands wait as may wait.
-    #[error("too many commands wait")]
+    /// The command queue is full.
+    #[error("too many commands are queued")]
     Overloaded,
-    /// Nothing happened: the disk is nearly full. Releases are still taken.
+    /// The disk is nearly full. Releases are still accepted.
     #[error("the disk is nearly full")]
     StorageFull,
-    /// Nothing happened: a member of the group runs a version that could not read it.
-    #[error("a member of the group runs a version that does not know this yet")]
+    /// The command needs a feature level that a member does not support.
+    #[error("a member of the group runs a version that does not support this feature")]
     FeatureNotEnabled {
-        /// The member, if it is known which.
+        /// That member, if known.
         behind: Option<NodeId>,
     },
 }

@@ -1,27 +1,30 @@
-//! What other nodes send and what the disk holds, decoded from any bytes.
+//! Fuzz targets for the decoders of peer messages and stored data.
 
 use bytes::{Buf, Bytes};
 use ratequeue_storage::{Entry, LogId, RecordSink};
 
 use crate::format::record::StateSink;
-use crate::format::wire::{Piece, Request, Response};
+use crate::format::wire::{Request, Response, SnapshotFrame};
 use crate::format::{batch, entry};
 
-/// A message of the group.
+/// Decodes a consensus message.
 pub fn messages(bytes: &[u8]) {
     let frame = Bytes::copy_from_slice(bytes);
-    let _ = (Request::decode(frame.clone()), Piece::decode(frame.clone()), Response::decode(frame));
+    let _ = (
+        Request::decode(frame.clone()),
+        SnapshotFrame::decode(frame.clone()),
+        Response::decode(frame),
+    );
 }
 
-/// The payload of a log entry, and the commands in it.
+/// Decodes a log entry and its commands.
 pub fn log_records(bytes: &[u8]) {
     let id = LogId { term: 1, node: 1, index: 1 };
     let payload = Bytes::copy_from_slice(bytes);
     let _ = (entry::to_raft(Entry { id, payload }), batch::stamp(bytes), batch::decode(bytes));
 }
 
-/// Records of a checkpoint, as a snapshot carries them: kind, id, length, value; and the state that
-/// they are.
+/// Decodes snapshot records (kind, id, length, value) and builds a state from them.
 pub fn snapshots(mut bytes: &[u8]) {
     let mut sink = StateSink::default();
     while let (Ok(kind), Ok(id), Ok(len)) =

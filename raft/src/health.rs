@@ -1,23 +1,22 @@
-//! Whether a group works, and how it ends.
+//! The health of a group.
 
 use tokio::sync::watch;
 
-/// Whether the group works.
+/// The health of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// It does.
+    /// The group is running.
     Running,
-    /// It was stopped.
+    /// The group was shut down.
     Stopped,
-    /// It has failed and will not work again in this process: the process has to end.
+    /// The group has failed permanently. The process must exit.
     Failed(String),
-    /// The group follows rules that this node does not. Starting again does not help, a newer
-    /// version does.
+    /// The group's feature level needs a newer version. A restart does not help.
     Outdated(String),
 }
 
 impl Health {
-    /// What has ended the group, if it did not stop.
+    /// Returns the cause if the group has failed.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         match self {
@@ -27,12 +26,12 @@ impl Health {
     }
 }
 
-/// Ends the group as failed; the first failure counts.
+/// Marks the group as failed, unless it has already ended.
 pub(crate) fn fail(health: &watch::Sender<Health>, detail: String) {
     end(health, Health::Failed(detail));
 }
 
-/// Ends the group, in this way; the first failure counts.
+/// Ends the group with this health, unless it has already ended.
 pub(crate) fn end(health: &watch::Sender<Health>, how: Health) {
     health.send_if_modified(|health| {
         let first = *health == Health::Running;

@@ -1,10 +1,10 @@
-//! A histogram that many count in at once: two atomic additions for a value, no lock and no
-//! allocation, so that it may stand in the way of every command.
+//! A concurrent histogram. Recording takes two atomic additions, so it is cheap enough for every
+//! command.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Bounds of the times that a group takes, in microseconds.
+/// Bucket bounds for latencies, in microseconds.
 pub(crate) const TIMES_US: &[u64] = &[
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000,
@@ -13,33 +13,33 @@ pub(crate) const TIMES_US: &[u64] = &[
 /// Counts values by bucket.
 #[derive(Debug)]
 pub struct AtomicHistogram {
-    /// The highest value of each bucket but the last, which has no bound.
+    /// The inclusive upper bound of each bucket except the last, which is unbounded.
     bounds: &'static [u64],
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
 }
 
-/// What a histogram has counted.
+/// A snapshot of a histogram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistogramCounts {
-    /// For each bound, how many values were at most so high.
+    /// Each bound with the number of values at or below it.
     pub up_to: Vec<(u64, u64)>,
-    /// How many values there were.
+    /// The number of values.
     pub count: u64,
     /// Their sum.
     pub sum: u64,
 }
 
 impl AtomicHistogram {
-    /// A histogram with a bucket for each of these bounds, which rise, and one for what is above.
+    /// Creates a histogram with these ascending bounds and an overflow bucket.
     #[must_use]
     pub fn new(bounds: &'static [u64]) -> Self {
-        debug_assert!(bounds.is_sorted(), "a bucket is found by a binary search");
+        debug_assert!(bounds.is_sorted(), "bounds must be sorted for binary search");
         let counts = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
         Self { bounds, counts, sum: AtomicU64::new(0) }
     }
 
-    /// Counts a value.
+    /// Records a value.
     pub fn record(&self, value: u64) {
         let bucket = self.bounds.partition_point(|bound| *bound < value);
         if let Some(count) = self.counts.get(bucket) {
@@ -48,13 +48,13 @@ impl AtomicHistogram {
         self.sum.fetch_add(value, Ordering::Relaxed);
     }
 
-    /// Counts the microseconds between two instants.
+    /// Records the microseconds between two instants.
     pub fn record_time(&self, since: Instant, until: Instant) {
         let took = until.saturating_duration_since(since);
         self.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// What was counted so far. A value that is counted meanwhile may be missing in the sum.
+    /// Returns a snapshot. A concurrently recorded value may be missing from the sum.
     #[must_use]
     pub fn counts(&self) -> HistogramCounts {
         let mut count = 0;

@@ -1,35 +1,31 @@
-//! One replicated group: openraft behind RateQueue's own facade.
+//! A replicated limiter state: a facade over openraft.
 //!
 //! # Model
-//! A [`Group`] is one Raft group as seen from one of its nodes: a log that a majority agrees on,
-//! and the limiter's `State` that the log adds up to. Commands go in by [`Group::submit_local`] and
-//! come out as outcomes once they are durable on a majority and applied here. Everything else
-//! (ticks, keepalives, checkpoints, purging, elections) it does by itself.
+//! A [`Group`] is one node's part in a Raft group: a replicated log, and the limiter `State` that
+//! results from applying it. [`Group::submit`] returns a command's outcome once it is committed and
+//! applied. Ticks, keepalives, checkpoints, purging and elections run in the background.
 //!
 //! ```text
-//!  submit ──> proposer ──> openraft core ──> log (durable) ──> apply ──> outcome to the caller
-//!             one entry     replicate,                           │
-//!             of all that   elect                                ├──> attachments wake, events (leader)
-//!             wait, stamped                                      ├──> due time ──> tick task ──> proposer
-//!             with log time                                      └──> growth ──> checkpoint thread ──> purge
+//!  submit ──> proposer ──> openraft ──> log (fsync) ──> apply ──> outcome
+//!             batches and   replicates,                   ├──> wake attachments, publish events
+//!             timestamps    elects                        ├──> next due time ──> tick ──> proposer
+//!                                                         └──> checkpoint thread ──> purge
 //! ```
 //!
 //! # Invariants
-//! - Nothing is answered before it is durable on a majority; "durable" is said by the log after its
-//!   fsync.
-//! - Every submitted command is answered exactly once, in bounded time, and the answer never claims
-//!   more than is known.
+//! - No outcome is returned before its entry is synced on a majority.
+//! - Every command gets exactly one result in bounded time, and the result claims no more than is
+//!   known.
 //! - Log time never runs faster than real time, and no wall clock is read ([`clock`]).
-//! - Applying never waits for the disk; the state's lock is never held across an await.
-//! - A checkpoint counts whole or not at all, and the log is kept from the older whole one on.
-//! - A group without due work, calls or traffic of its own writes nothing and wakes nobody but its
-//!   heartbeats.
-//! - A failed fsync, or an entry that cannot be applied, ends the group: [`Group::health`].
+//! - Apply waits for the disk only before a key or feature level changes. The state's lock is never
+//!   held across an await.
+//! - A checkpoint is used completely or not at all, and the log is kept from the older one on.
+//! - A group without requests, live leases or due work writes nothing.
+//! - A failed fsync or an entry that cannot be applied fails the group ([`Group::health`]).
 //!
-//! # What it leaves out
-//! Sockets (a [`Transport`] carries its messages), HTTP, which group a resource belongs to, and
-//! what a command means. openraft is named here and nowhere else, and none of its types is stored
-//! or sent.
+//! # FrameWriter of scope
+//! Sockets (see [`Transport`]), HTTP, routing, and the meaning of commands. Only this crate uses
+//! openraft, and none of openraft's types is stored or sent.
 
 pub mod caps;
 
@@ -55,7 +51,7 @@ mod time_left;
 mod timing;
 mod transport;
 
-pub use backup::{BadCopy, Copied, CopyPiece, Founders, NotBegun};
+pub use backup::{BadCopy, Copied, CopyPiece, InitialMembers, RestoreGroupError};
 pub use error::{FormError, OpenError, SubmitError, TooLarge};
 pub use group::{
     Attachment, ChangeError, CheckpointStatus, Group, GroupMeasures, GroupOptions, GroupStatus,
@@ -70,8 +66,8 @@ pub use propose::proposal::Applied;
 pub use propose::space::{DiskPressure, DiskStatus};
 pub use ratequeue_link::{CallRefused, LinkError, LinkOptions, ProbeError};
 pub use replay::{Replay, Replayed, verify_checkpoints};
+pub use replica::checkpoint_trigger::{CheckpointPolicy, CheckpointSkipped};
 pub use replica::clock;
-pub use replica::growth::{CheckpointPolicy, CheckpointSkipped};
 pub use replica::journal::{
     EntrySource, EventBatch, EventReader, EventsError, JournalEntry, JournalGap,
 };

@@ -1,4 +1,4 @@
-//! Which node, and how it is reached.
+//! Node ids and addresses.
 
 use std::fmt;
 
@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 pub use ratequeue_link::NodeId;
 
-/// Where the other nodes of the group reach a node: `host:port` of its peer link. Opaque to this
-/// crate; the transport reads it.
+/// A member's address. It is opaque to the group, and interpreted by the transport.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Address(pub String);
 

@@ -1,4 +1,4 @@
-//! A group's log read again, entry by entry, on a node that does not run.
+//! Offline replay of a stopped node's log.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -15,33 +15,30 @@ use crate::error::OpenError;
 use crate::format::record::StateSink;
 use crate::format::{batch, entry};
 
-/// A state and the entries after it, each of which is applied as it is read. It decides again what
-/// the node decided: the log has commands, and from the same state the same commands come to the
-/// same.
+/// A checkpoint and the entries after it. The limiter is deterministic, so applying them reproduces
+/// the node's decisions.
 #[derive(Debug)]
 pub struct Replay {
     log: LogStore,
     group: GroupName,
     state: State,
-    /// The entry that is read next.
+    /// Index of the next entry.
     next: u64,
     read: VecDeque<ratequeue_storage::Entry>,
 }
 
-/// An entry of commands, applied.
+/// A replayed command entry.
 #[derive(Debug)]
 pub struct Replayed {
-    /// The entry.
+    /// The entry's id.
     pub id: LogId,
-    /// True when the node knew that a majority has it. It may be committed otherwise, too: a node
-    /// learns that a moment later.
+    /// True if the node knew the entry to be committed. Later entries may be committed too.
     pub is_committed: bool,
-    /// What its commands came to.
+    /// The outcomes and events.
     pub applied: Applied,
 }
 
-/// Reads both checkpoints of a group whole, on a node that does not run, and checks what they add
-/// up to. Blocks.
+/// Reads and verifies both checkpoints of a group on a stopped node. Blocks.
 pub fn verify_checkpoints(store: &StateStore, group: &GroupName) -> [Result<Header, SlotError>; 2] {
     Slot::ALL.map(|slot| {
         let mut sink = StateSink::default();
@@ -53,12 +50,11 @@ pub fn verify_checkpoints(store: &StateStore, group: &GroupName) -> [Result<Head
 }
 
 impl Replay {
-    /// Opens the log of a group, and the newest checkpoint that it goes on from. What a start
-    /// repairs is repaired: a torn last record is cut off. Blocks.
+    /// Opens a group's log and its newest usable checkpoint. Truncates a torn last record, as a
+    /// normal start does. Blocks.
     ///
     /// # Errors
-    /// [`OpenError`] as when a node starts; [`OpenError::Damaged`] also when a start would ask
-    /// other nodes for the state.
+    /// As when a node starts, and [`OpenError::Damaged`] if the node would have to fetch its state.
     pub fn open(log_dir: &Path, store: &StateStore, group: GroupName) -> Result<Self, OpenError> {
         let (log, _) = LogStore::open(log_dir, LogOptions::default())
             .map_err(|error| OpenError::of_log(group.as_str(), &error))?;
@@ -72,27 +68,27 @@ impl Replay {
         Ok(Self { log, group, state: machine.state, next, read: VecDeque::new() })
     }
 
-    /// The state before the next entry.
+    /// Returns the state before the next entry.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The digest of the state: the same on every node at the same entry.
+    /// Returns the state's digest, which is equal on all nodes at the same entry.
     pub fn digest(&mut self) -> u64 {
         self.state.digest()
     }
 
-    /// The index of the next entry.
+    /// Returns the index of the next entry.
     #[must_use]
     pub fn next_index(&self) -> u64 {
         self.next
     }
 
-    /// Applies the next entry of commands; nothing after the last one. Blocks.
+    /// Applies the next command entry, or returns `None` at the end of the log. Blocks.
     ///
     /// # Errors
-    /// [`OpenError::Damaged`] when an entry cannot be read.
+    /// [`OpenError::Damaged`] if an entry cannot be read.
     pub fn step(&mut self) -> Result<Option<Replayed>, OpenError> {
         let committed = self.log.state().committed;
         while let Some(stored) = self.take()? {

@@ -1,25 +1,24 @@
-//! How fast a dead leader is noticed, by how far apart the nodes of a group are.
+//! Heartbeat and election timing, derived from the distance between a group's nodes.
 
 use std::time::Duration;
 
 use crate::caps;
 
-/// How fast a dead leader is noticed. The same on all nodes of a group.
+/// Heartbeat and election timing. Must be equal on all members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// The longest round trip between two of its nodes, about.
+    /// The longest expected round-trip time between two members.
     pub round_trip: Duration,
-    /// How often a leader says that it is there.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for a random time between this ...
+    /// The lower bound of the randomized election timeout.
     pub election_min: Duration,
-    /// ... and this asks for votes. Also how long a leader may decide without hearing from a
-    /// majority.
+    /// The upper bound of the election timeout, and the length of the leader's lease.
     pub election_max: Duration,
 }
 
 impl Default for Timing {
-    /// 50 ms, 150 to 300 ms: for one region.
+    /// For one region: a 50 ms heartbeat and an election timeout of 150 to 300 ms.
     fn default() -> Self {
         Self {
             round_trip: Duration::ZERO,
@@ -31,9 +30,8 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// For a group whose nodes are this round trip apart: a heartbeat and its answer fit well into
-    /// the time after which the next one is due, three may be lost before anybody asks for
-    /// votes, and two candidates are mostly farther apart than votes take.
+    /// Returns timing for this round-trip time. A heartbeat completes well before the next is due,
+    /// three can be lost before an election, and candidates rarely collide.
     #[must_use]
     pub fn for_round_trip(round_trip: Duration) -> Self {
         let near = Self::default();
@@ -44,8 +42,8 @@ impl Timing {
         Self { round_trip, heartbeat, election_min, election_max }
     }
 
-    /// Entries that are proposed and not yet applied. An entry takes a round trip: the farther the
-    /// nodes, the more of them must be under way for the next caller not to wait for the last.
+    /// Returns how many entries may be in flight. Each takes a round trip, so distant members need
+    /// more to keep commands from queueing.
     pub(crate) fn entries_in_flight(&self) -> usize {
         let more = self.round_trip.as_millis() / caps::ENTRY_INTERVAL.as_millis();
         let more = usize::try_from(more).unwrap_or(usize::MAX);

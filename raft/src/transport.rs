@@ -1,18 +1,16 @@
-//! How a group talks to its copies on other nodes.
+//! The interface between a group and the network.
 //!
-//! A [`Transport`] moves opaque frames; what is in them is this crate's business. The receiving
-//! node hands them to [`crate::Group::receive`] and [`crate::Group::receive_stream`] of the group
-//! that they name.
+//! A [`Transport`] carries opaque frames. The receiving node passes them to the group that they
+//! name.
 //!
 //! ```text
-//!  leader                                             follower
-//!  Control  votes, heartbeats, handing over   -->     receive           one frame, one answer
-//!  Log      appends, as many as wait          -->     receive_stream    answers in the order of the frames
-//!  Bulk     a snapshot                        -->     receive_stream    one answer, at the end
-//!  Forward  a command (from any node)         -->     receive_forwarded one frame, one answer
+//!  lane     carries                            handler             responses
+//!  Control  votes, heartbeats, transfers       receive             one per frame
+//!  Log      appends                            receive_stream      one per frame, in order
+//!  Bulk     a snapshot                         receive_stream      one at the end
+//!  Forward  commands and reads for the leader  receive_forwarded   one per frame
 //! ```
-//! The lanes should not wait for each other: a heartbeat behind a snapshot costs the leader its
-//! office.
+//! Lanes must not block each other: a heartbeat stuck behind a snapshot causes an election.
 
 use std::fmt::Debug;
 
@@ -24,43 +22,41 @@ use tokio::sync::mpsc;
 
 use crate::node::{Address, NodeId};
 
-/// Where a frame goes.
+/// The destination of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// The group on that node.
     pub group: String,
-    /// The node. The transport makes sure that it is this one that answers.
+    /// The node. The transport verifies the identity of the responder.
     pub node: NodeId,
-    /// Where it is said to be.
+    /// The node's address according to the group's membership.
     pub address: Address,
 }
 
-/// Why a frame was not answered.
+/// An error sending a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// The node cannot be reached: the frame has certainly not arrived. It is tried again after a
-    /// pause.
+    /// The frame was not delivered. It is retried with backoff.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The connection broke: the frame may have arrived. It is tried again soon.
-    #[error("broken: {0}")]
+    /// The connection broke, and the frame may have been delivered. It is retried soon.
+    #[error("connection broken: {0}")]
     Broken(String),
-    /// Too much waits for the node already: the frame has certainly not been sent.
-    #[error("too many calls wait for the node")]
+    /// The node's send queue is full, and the frame was not sent.
+    #[error("the node's send queue is full")]
     Overloaded,
 }
 
-/// Answers, in the order of the frames sent; it ends with the first error.
+/// Responses in the order of their frames. The stream ends at the first error.
 pub type Responses = BoxStream<'static, Result<Bytes, TransportError>>;
 
-/// Carries frames of at most [`crate::caps::FRAME_BYTES_MAX`] bytes between the nodes of a group.
-/// Nothing is asked of it but that a frame arrives whole and at most once, and a stream in order;
-/// frames may be late or lost.
+/// Carries frames of up to [`crate::caps::FRAME_BYTES_MAX`] bytes between members. Frames may be
+/// delayed or lost, but must arrive intact, at most once, and in order within a stream.
 pub trait Transport: Debug + Send + Sync + 'static {
-    /// The feature level that a node has said it can follow, when it was met last.
+    /// Returns the highest feature level that a node announced in its last handshake.
     fn feature_level(&self, node: NodeId) -> Option<u32>;
 
-    /// Sends a frame and returns its answer. The caller limits the time, by dropping the future.
+    /// Sends a frame and returns the response. Drop the future to time out.
     fn call(
         &self,
         to: &Target,
@@ -68,8 +64,8 @@ pub trait Transport: Debug + Send + Sync + 'static {
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 
-    /// Sends frames as they come, until their stream ends, and returns the answers. Frames must be
-    /// taken whether or not the answers are polled. Dropping the answers ends it all.
+    /// Sends a stream of frames and returns the responses. Frames must be consumed even while the
+    /// responses are not polled. Dropping the responses ends the stream.
     fn stream(
         &self,
         to: &Target,
@@ -78,7 +74,7 @@ pub trait Transport: Debug + Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Responses, TransportError>>;
 }
 
-/// For a group of one node: reaches nobody.
+/// A transport for single-node groups. Every node is unreachable.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct NoTransport;
 
@@ -112,7 +108,7 @@ impl Transport for NoTransport {
     }
 }
 
-/// A stream of what a channel brings.
+/// Turns a channel into a stream of frames.
 pub(crate) fn frames(receiver: mpsc::Receiver<Bytes>) -> BoxStream<'static, Bytes> {
     Box::pin(futures::stream::unfold(receiver, |mut receiver| async move {
         let frame = receiver.recv().await?;

@@ -26,7 +26,7 @@ async fn slow_only_leases_with_a_call_are_kept_alive() {
     let early = acquired(&group, acquire("api", "early")).await;
 
     // Until the new leader has kept all places for the last time.
-    let kept_all = caps::KEEP_ALL_AFTER[1];
+    let kept_all = caps::RENEW_WAITERS_AFTER[1];
     tokio::time::sleep(kept_all + Duration::from_millis(500)).await;
     let begun = Instant::now();
     let kept = acquired(&group, acquire("api", "kept")).await;

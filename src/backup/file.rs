@@ -1,6 +1,5 @@
-//! The file: a line of JSON for people, then frames, each behind its length: four bytes, little
-//! endian.
-//! A length of 0 ends them; after it comes the SHA-256 of all before.
+//! The backup file format: a JSON manifest on one line, then frames with a little-endian u32 length
+//! prefix, a length of 0, and the SHA-256 of everything before it.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read, Seek, Write};
@@ -10,46 +9,48 @@ use bytes::{BufMut, Bytes, BytesMut};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde::{Deserialize, Serialize};
 
-/// The layout of the file that this version writes.
+/// The file format that this version writes.
 const FORMAT: u32 = 1;
-/// The longest first line, in bytes.
+/// Maximum size of the manifest in bytes.
 const MANIFEST_BYTES_MAX: u64 = 64 * 1024;
-/// The longest frame, in bytes: a snapshot has shorter ones.
+/// Maximum size of a frame in bytes. Snapshot frames are far smaller.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What stands in the first line.
+/// The first line of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Its layout.
+    /// The file format.
     pub ratequeue_backup: u32,
-    /// The cluster that it is of.
+    /// The cluster's name.
     pub cluster: String,
-    /// Its id.
+    /// The cluster's id.
     pub cluster_id: String,
-    /// When it was begun, in milliseconds since 1970.
+    /// The start of the backup, in Unix milliseconds.
     pub began_ms: u64,
-    /// Whose copies follow, in this order.
+    /// The groups in the file, in order.
     pub groups: Vec<String>,
 }
 
 impl Manifest {
-    /// The first line of a backup of these groups.
+    /// Creates the manifest for a backup of these groups.
     pub fn new(cluster: &str, cluster_id: &str, began_ms: u64, groups: Vec<String>) -> Self {
         let (cluster, cluster_id) = (cluster.to_owned(), cluster_id.to_owned());
         Self { ratequeue_backup: FORMAT, cluster, cluster_id, began_ms, groups }
     }
 }
 
-/// Why a file cannot be read as a backup.
+/// An error reading a backup file.
 #[derive(Debug, thiserror::Error)]
 pub enum Damaged {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it is no backup: its first line is none")]
+    #[error("not a backup: the first line is not a manifest")]
     Foreign,
-    #[error("it has format {0}, and this version reads {FORMAT}: use a newer one")]
+    #[error(
+        "the backup has format {0}, but this version reads format {FORMAT}: use a newer version"
+    )]
     Newer(u32),
-    #[error("it was changed, or is cut: its checksum does not fit")]
+    #[error("checksum mismatch: the file was modified or truncated")]
     Checksum,
 }
 
@@ -61,7 +62,7 @@ pub struct BackupFile<F> {
     bytes: u64,
 }
 
-/// All that was written or read so far.
+/// The digest of all bytes so far.
 #[derive(Clone)]
 struct Digest(Context);
 
@@ -71,7 +72,7 @@ impl std::fmt::Debug for Digest {
     }
 }
 
-/// A place in a backup that is being written, to which it can go back.
+/// A position in a backup being written, to which it can be rewound.
 #[derive(Debug)]
 pub struct Mark {
     digest: Digest,
@@ -83,17 +84,17 @@ impl<F> BackupFile<F> {
         Self { file, digest: Digest(Context::new(&SHA256)), bytes: 0 }
     }
 
-    /// Bytes so far.
+    /// Returns the number of bytes written or read.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 }
 
 impl<F: Write + Seek> BackupFile<F> {
-    /// Begins a file.
+    /// Starts a file by writing its manifest.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// On write errors.
     pub fn create(file: F, manifest: &Manifest) -> io::Result<Self> {
         let mut backup = Self::new(file);
         let mut line = serde_json::to_vec(manifest)?;
@@ -102,33 +103,34 @@ impl<F: Write + Seek> BackupFile<F> {
         Ok(backup)
     }
 
-    /// Where it is now.
+    /// Returns the current position.
     pub fn mark(&self) -> Mark {
         Mark { digest: self.digest.clone(), bytes: self.bytes }
     }
 
-    /// Forgets what came after a mark.
+    /// Rewinds to a mark, discarding everything after it.
     ///
     /// # Errors
-    /// When the file cannot go back.
+    /// If the file cannot seek.
     pub fn go_back(&mut self, to: Mark) -> io::Result<()> {
         self.file.seek(io::SeekFrom::Start(to.bytes))?;
         (self.digest, self.bytes) = (to.digest, to.bytes);
         Ok(())
     }
 
-    /// Adds a frame.
+    /// Appends a frame.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// On write errors.
     pub fn push(&mut self, frame: &[u8]) -> io::Result<()> {
         self.write(&framed(frame))
     }
 
-    /// Ends it, and gives the file and its checksum. What is behind the end is not part of it.
+    /// Writes the trailer, and returns the file and its checksum. Readers ignore any bytes after
+    /// it.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// On write errors.
     pub fn finish(mut self) -> io::Result<(F, String)> {
         self.write(&0_u32.to_le_bytes())?;
         let digest = self.digest.0.finish();
@@ -144,10 +146,10 @@ impl<F: Write + Seek> BackupFile<F> {
 }
 
 impl<F: BufRead> BackupFile<F> {
-    /// Begins to read a file.
+    /// Reads a file's manifest.
     ///
     /// # Errors
-    /// When it is no backup.
+    /// If the file is not a backup in this format.
     pub fn open(file: F) -> Result<(Self, Manifest), Damaged> {
         let mut backup = Self::new(file);
         let mut line = Vec::new();
@@ -160,10 +162,10 @@ impl<F: BufRead> BackupFile<F> {
         Ok((backup, manifest))
     }
 
-    /// The next frame; empty at the end.
+    /// Returns the next frame, which is empty at the end.
     ///
     /// # Errors
-    /// When it is cut.
+    /// If the file is truncated.
     pub fn frame(&mut self) -> io::Result<Bytes> {
         let length = self.read(4)?;
         let length = <[u8; 4]>::try_from(&*length).map_or(0, u32::from_le_bytes);
@@ -174,7 +176,7 @@ impl<F: BufRead> BackupFile<F> {
         self.read(length)
     }
 
-    /// Reads to the end, and gives the checksum, which fits.
+    /// Reads to the end, and verifies and returns the checksum.
     ///
     /// # Errors
     /// [`Damaged::Checksum`].
@@ -191,7 +193,7 @@ impl<F: BufRead> BackupFile<F> {
         let limit = u64::try_from(length).unwrap_or(u64::MAX);
         (&mut self.file).take(limit).read_to_end(&mut bytes)?;
         if bytes.len() < length {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it is cut"));
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the file is truncated"));
         }
         self.count(&bytes);
         Ok(bytes.into())
@@ -205,19 +207,19 @@ impl<F> BackupFile<F> {
     }
 }
 
-/// A frame behind its length, as it is sent and kept.
+/// Adds the length prefix to a frame.
 pub fn framed(frame: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(frame.len() + 4);
-    // There is none that long.
+    // Frames are far below 4 GiB.
     bytes.put_u32_le(u32::try_from(frame.len()).unwrap_or(u32::MAX));
     bytes.put_slice(frame);
     bytes.freeze()
 }
 
-/// The checksum at the end of a file, whether it fits or not.
+/// Returns the checksum stored at the end of a file, without verifying it.
 ///
 /// # Errors
-/// When it cannot be read.
+/// On read errors.
 pub fn checksum_of(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
     let mut stored = [0; SHA256_OUTPUT_LEN];
@@ -227,22 +229,22 @@ pub fn checksum_of(path: &Path) -> io::Result<String> {
     Ok(checksum(&stored))
 }
 
-/// Enough to tell two backups apart.
+/// Formats a prefix of the digest that is long enough to distinguish backups.
 fn checksum(digest: &[u8]) -> String {
     digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Takes the frames out of a stream of bytes.
+/// Splits a byte stream into frames.
 #[derive(Debug, Default)]
 pub struct Splitter(BytesMut);
 
 impl Splitter {
-    /// Takes more bytes.
+    /// Appends bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
-    /// The next frame that is whole.
+    /// Returns the next complete frame.
     pub fn pop(&mut self) -> Option<Bytes> {
         let length = self.0.first_chunk::<4>().map(|length| u32::from_le_bytes(*length))?;
         let end = usize::try_from(length).ok()?.checked_add(4)?;
@@ -296,7 +298,7 @@ mod tests {
     #[test]
     fn whatever_is_changed_or_cut_is_noticed() {
         let (bytes, _) = written();
-        // What went back leaves bytes behind the end.
+        // Rewinding leaves bytes after the trailer.
         let end = bytes.len();
         let verify = |bytes: &[u8]| BackupFile::open(bytes).and_then(|(backup, _)| backup.verify());
         let whole = (1..=end).find(|end| verify(&bytes[..*end]).is_ok()).unwrap();

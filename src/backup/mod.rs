@@ -1,13 +1,9 @@
-//! Backups: the state of all groups of a cluster in one file, and nodes that begin with it.
+//! Backup and restore: the state of all groups of a cluster in one file.
 //!
-//! ```text
-//!   file.rs      the file: one line of JSON, the copy of each group, a checksum
-//!   restore.rs   writes what a node of a new cluster begins with
-//! ```
-//! Each group is copied as of a moment of its own, the global one last. So the copy of a region may
-//! have a resource that was deleted, and created elsewhere, a moment later: what the global group
-//! does not know as its own is deleted by the restore. A name that is claimed and has no resource
-//! is given back by the running cluster, as after any creation that broke off.
+//! The groups are copied one after another, the global group last, so the file is not a single
+//! point in time. A region's copy may hold a resource that was deleted and recreated elsewhere a
+//! moment later, so a restore deletes the resources that the catalog does not place in that region.
+//! The running cluster later releases any name reservation that has no resource.
 
 mod file;
 mod restore;

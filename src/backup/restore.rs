@@ -1,5 +1,5 @@
-//! Writes what a node of a new cluster begins with. All nodes have to begin with the same, so
-//! nothing here may depend on the machine: no clock, no chance.
+//! Initializes a node's data directory from a backup. All nodes must produce the same state, so
+//! this code must not use a clock or randomness.
 
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -9,7 +9,7 @@ use std::path::Path;
 use ratequeue_limiter::{
     ApiKey, BadName, Command, Condition, DeleteResource, RequestId, ResourceName, State, next_epoch,
 };
-use ratequeue_raft::{BadCopy, Copied, Founders, NotBegun};
+use ratequeue_raft::{BadCopy, Copied, InitialMembers, RestoreGroupError};
 use ratequeue_storage::{
     DataDir, GroupName, InvalidGroupName, StateError, StateOptions, StateStore,
 };
@@ -17,10 +17,10 @@ use ratequeue_storage::{
 use super::file::{BackupFile, Damaged, Manifest};
 use crate::config::GLOBAL;
 
-/// Resources that are looked at in one piece.
+/// Resources read per page.
 const PIECE: usize = 1_000;
 
-/// Why a node does not begin with a backup.
+/// An error restoring a node from a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum NotRestored {
     /// The backup cannot be read.
@@ -30,47 +30,47 @@ pub enum NotRestored {
         #[source]
         why: Damaged,
     },
-    /// The copy of a group cannot be used.
-    #[error("{file}: the copy of group {group}: {why}")]
+    /// A group's data in the backup is unusable.
+    #[error("{file}: group {group}: {why}")]
     Copy {
         file: String,
         group: String,
         #[source]
         why: BadCopy,
     },
-    /// The system refuses something in the data folder.
-    #[error("the data folder: {0}")]
+    /// An I/O error in the data directory.
+    #[error("data directory: {0}")]
     Io(#[from] io::Error),
     #[error(transparent)]
     Name(#[from] InvalidGroupName),
     #[error(transparent)]
     State(#[from] StateError),
     #[error(transparent)]
-    Begin(#[from] NotBegun),
-    /// A request that the restore makes has no name.
+    Begin(#[from] RestoreGroupError),
+    /// A generated request id is invalid.
     #[error(transparent)]
     Request(#[from] BadName),
-    /// It panicked.
+    /// The restore panicked.
     #[error("the restore has failed: {0}")]
     Panicked(String),
 }
 
 impl NotRestored {
-    /// Whether the backup is at fault, and not the machine.
+    /// Returns true if the backup is at fault rather than the machine.
     pub fn is_about_data(&self) -> bool {
         matches!(self, Self::Backup { .. } | Self::Copy { .. })
     }
 }
 
-/// Writes what both groups of a node begin with: that of its region, and the global one. Numbers go
-/// on from `first` at the least. Blocks.
+/// Initializes a node's regional and global groups. Log indexes, lease numbers and fencing tokens
+/// continue from at least `first`. Blocks.
 ///
 /// # Errors
-/// [`NotRestored`]. The backup is still there then, and all can be done again.
+/// [`NotRestored`]. The backup remains, so the restore can be repeated.
 pub fn begin(
     backup: &Path,
     region: &str,
-    founders: [Founders; 2],
+    founders: [InitialMembers; 2],
     first: u64,
     data: &DataDir,
 ) -> Result<(), NotRestored> {
@@ -91,18 +91,18 @@ pub fn begin(
     global.state_mut().begin_epoch(first);
     delete_foreign(own.state_mut(), global.state(), region, first)?;
 
-    data.begin_anew()?;
+    data.remove_partial_restore()?;
     let (store, _) = StateStore::open(data.state_dir(), StateOptions::default())?;
     let [of_region, of_global] = founders;
     for (copy, group, founders) in [(own, region, of_region), (global, GLOBAL, of_global)] {
-        copy.begin_group(&store, &data.log_dir(&GroupName::new(group)?), founders, first)?;
+        copy.restore_group(&store, &data.log_dir(&GroupName::new(group)?), founders, first)?;
     }
     store.close();
-    Ok(data.has_begun()?)
+    Ok(data.finish_restore()?)
 }
 
-/// Reads a whole backup; `each` is given every group as it comes, before it is known whether the
-/// rest is as it was written. Gives the first line and the checksum. Blocks.
+/// Reads and verifies a backup, and returns its manifest and checksum. `each` receives every group
+/// before the file's checksum is verified. Blocks.
 ///
 /// # Errors
 /// [`NotRestored::Backup`] or [`NotRestored::Copy`].
@@ -118,7 +118,7 @@ pub fn read(
     for name in &manifest.groups {
         let copied = Copied::read(GroupName::new(name.clone())?, || {
             let frame = backup.frame()?;
-            let missing = || io::Error::new(io::ErrorKind::UnexpectedEof, "it is missing");
+            let missing = || io::Error::new(io::ErrorKind::UnexpectedEof, "its data is missing");
             if frame.is_empty() { Err(missing()) } else { Ok(frame) }
         });
         let copied = copied.map_err(|why| {
@@ -139,7 +139,7 @@ pub fn valid_keys(global: &Copied, now_ms: u64) -> Vec<ApiKey> {
     keys
 }
 
-/// Deletes the resources of a region that the catalog does not have there.
+/// Deletes the resources that the catalog does not place in this region.
 fn delete_foreign(
     state: &mut State,
     catalog: &State,

@@ -1,5 +1,4 @@
-//! Requests for a change of members: checked by the leader of the global group, and recorded in the
-//! address book.
+//! Validates membership change requests on the global leader, and records them in the address book.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +11,11 @@ use super::{Refused, checks, global, global_voters};
 use crate::config::GLOBAL;
 use crate::node::{Member, Node};
 
-/// Checks a request and records it; says how far it is. Repeating it does nothing, so that whoever
-/// waits asks again.
+/// Validates and records a request, and returns its progress. Idempotent, so clients poll by
+/// repeating it.
 ///
 /// # Errors
-/// [`Refused`] says why it is not made. Only the leader of the global group can tell:
-/// [`Refused::Submit`] otherwise.
+/// [`Refused`], with [`Refused::Submit`] unless this node leads the global group.
 pub async fn admit(
     node: &Node,
     member: &Member,
@@ -35,12 +33,12 @@ pub async fn admit(
         ChangeRequest::Rebalance {} => admission.rebalance().await,
     };
     match admitted {
-        Err(waits @ Refused::Unsettled(_)) => Ok(goes_on(waits.to_string())),
+        Err(waits @ Refused::Unsettled(_)) => Ok(in_progress(waits.to_string())),
         other => other,
     }
 }
 
-/// A request, and what it is checked against.
+/// The context in which a request is validated.
 struct Admission<'a> {
     node: &'a Node,
     member: &'a Member,
@@ -51,7 +49,7 @@ fn done(text: String) -> ChangeAnswer {
     ChangeAnswer { done: true, progress: text }
 }
 
-fn goes_on(text: impl Into<String>) -> ChangeAnswer {
+fn in_progress(text: impl Into<String>) -> ChangeAnswer {
     ChangeAnswer { done: false, progress: text.into() }
 }
 
@@ -102,11 +100,8 @@ impl Admission<'_> {
         }
 
         let report = RegionReport::of(self.node, &self.book, &region).await;
-        if checks::takes_place(&self.book, &report, old, new.id)? {
-            return Ok(done(format!(
-                "node {} has taken the place of node {old} in group {region}",
-                new.id
-            )));
+        if checks::check_replacement(&self.book, &report, old, new.id)? {
+            return Ok(done(format!("node {} has replaced node {old} in group {region}", new.id)));
         }
         match self.book.get(new.id) {
             Some(entry) => self.refuse_other_region(new, &entry.node.region)?,
@@ -117,7 +112,7 @@ impl Admission<'_> {
 
     async fn remove(&self, id: NodeId, shrink: bool) -> Result<ChangeAnswer, Refused> {
         let Some(entry) = self.book.get(id) else {
-            return Ok(done(format!("node {id} is no member of the cluster")));
+            return Ok(done(format!("node {id} is not a member of the cluster")));
         };
         if matches!(entry.change, Some(Change::Leaving { .. })) {
             return Ok(self.progress());
@@ -133,7 +128,7 @@ impl Admission<'_> {
         self.record(entry.node.clone(), Change::Leaving { gone, shrink }).await
     }
 
-    /// What is under way with the member goes on.
+    /// Updates a member's addresses, preserving any change in progress.
     async fn relocate(&self, to: &NodeView) -> Result<ChangeAnswer, Refused> {
         let is_there =
             |text: &str| done(format!("node {} {text} at {}, peer {}", to.id, to.http, to.peer));
@@ -152,7 +147,7 @@ impl Admission<'_> {
         let members = group.members_applied();
         let from = members.get(&to.id).ok_or(Refused::NoMember(to.id))?;
         group.set_address(to.id, moved(from, to)).await?;
-        tracing::info!(node = to.id, http = to.http, peer = to.peer, "a member has moved");
+        tracing::info!(node = to.id, http = to.http, peer = to.peer, "updated a member's address");
         Ok(is_there("is now"))
     }
 
@@ -161,32 +156,34 @@ impl Admission<'_> {
             return Ok(self.progress());
         }
         if let Some(progress) =
-            global::give_votes(self.node, self.member, &self.book, None, false).await?
+            global::update_voters(self.node, self.member, &self.book, None, false).await?
         {
-            return Ok(goes_on(progress));
+            return Ok(in_progress(progress));
         }
         let voters: Vec<NodeId> = self.member.global.status().voters.into_keys().collect();
         Ok(done(format!("nodes {voters:?} vote in group {GLOBAL}")))
     }
 
-    /// Has the change that this is about to wait for, when another one is under way.
+    /// Returns a progress response if another node's change must finish first.
     fn other_change(&self, id: NodeId) -> Option<ChangeAnswer> {
         let (other, _) = self.book.changes().find(|(other, _)| *other != id)?;
         let progress = self.progress().progress;
-        Some(goes_on(format!("the change of node {other} comes first: {progress}")))
+        Some(in_progress(format!("waiting for the change of node {other}: {progress}")))
     }
 
     fn progress(&self) -> ChangeAnswer {
-        goes_on(self.node.changes.progress().unwrap_or_else(|| "it is under way".to_owned()))
+        in_progress(
+            self.node.changes.progress().unwrap_or_else(|| "the change is in progress".to_owned()),
+        )
     }
 
     async fn record(&self, node: NodeView, change: Change) -> Result<ChangeAnswer, Refused> {
         let entry = Entry { node, change: Some(change) };
         self.member.global.add_learners([(entry.node.id, entry.address())].into()).await?;
-        Ok(goes_on("it is recorded"))
+        Ok(in_progress("the change is recorded"))
     }
 
-    /// A node that is no member yet can be one.
+    /// Checks that a new node can join.
     async fn check_new(&self, new: &NodeView) -> Result<(), Refused> {
         let report = RegionReport::of(self.node, &self.book, &new.region).await;
         checks::joins_region(&self.book, new, &report, self.member.has_names(&new.region))?;
@@ -217,8 +214,7 @@ impl Admission<'_> {
             .map_or(Ok(()), |missed| Err(unreached(new, missed.reason)))
     }
 
-    /// All members elect the leader of the global group within the same times. Those that are
-    /// silent cannot be asked.
+    /// Checks that all reachable members and the new node use the same global timing.
     async fn check_timing(&self, new: ClusterView) -> Result<(), Refused> {
         let ours = new_timing(self.node);
         let members = ask_all(self.node, self.book.nodes()).await;
@@ -232,7 +228,7 @@ impl Admission<'_> {
         })
     }
 
-    /// The global group can go on without a node.
+    /// Checks that the global group can continue without a node.
     async fn check_leaves_global(&self, id: NodeId, shrink: bool) -> Result<(), Refused> {
         let status = self.member.global.status();
         let is_settled = status.is_settled();
@@ -264,7 +260,7 @@ fn unreached(node: &NodeView, why: String) -> Refused {
     Refused::Unreached { node: node.id, peer: node.peer.clone(), why }
 }
 
-/// The region of a node, by its own file.
+/// Returns a node's region according to its own cluster file.
 fn region_of(view: &ClusterView, id: NodeId) -> String {
     let own = view.groups.keys().find(|group| *group != GLOBAL);
     let listed =

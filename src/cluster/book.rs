@@ -1,13 +1,13 @@
-//! The address book, and the changes that are recorded in it.
+//! The address book, and the membership changes recorded in it.
 //!
-//! An address is `PEER HTTP REGION`, which each node tells of itself (`address.rs`). While a member
-//! comes or goes a fourth word says so, and versions that do not know it pass over it:
+//! An address is `PEER HTTP REGION`, as advertised by the node itself (`address.rs`). A fourth word
+//! records a change in progress. Versions that do not know the word ignore it.
 //!
-//! | word | the member |
+//! | word | meaning |
 //! |---|---|
-//! | `founding` | votes in a cluster that is being formed |
-//! | `joining`, `joining,4` | is given its votes; those of node 4, which leaves |
-//! | `leaving` with `,gone` and `,shrink` | loses its votes; its region is gone; fewer losses may be tolerated afterwards |
+//! | `founding` | a voter of a cluster that is being bootstrapped |
+//! | `joining`, `joining,4` | being added; in the second form as the replacement of node 4 |
+//! | `leaving` | being removed; `,gone` if its region is lost, `,shrink` if fault tolerance may drop |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,33 +16,33 @@ use ratequeue_raft::{Address, NodeId};
 
 use crate::node::regions::{FOUNDING, address, parse};
 
-/// A change of a member that is under way.
+/// A membership change in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// The cluster is being formed.
+    /// The cluster is being bootstrapped.
     Founding,
-    /// It joins.
+    /// The node is being added.
     Joining {
-        /// The node whose place it takes.
+        /// The node that it replaces.
         replaces: Option<NodeId>,
     },
-    /// It leaves.
+    /// The node is being removed.
     Leaving {
-        /// Its region is lost or given up: nobody is left there to take its vote.
+        /// Its region is lost or abandoned, so the regional group is not changed.
         gone: bool,
-        /// The groups may tolerate the loss of fewer nodes afterwards.
+        /// The groups' fault tolerance may decrease.
         shrink: bool,
     },
 }
 
-/// A member as the book has it.
+/// A member's entry in the address book.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub node: NodeView,
     pub change: Option<Change>,
 }
 
-/// The members of the cluster, and what is under way.
+/// The cluster's members and the changes in progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AddressBook(BTreeMap<NodeId, Entry>);
 
@@ -76,12 +76,12 @@ impl Change {
 }
 
 impl Entry {
-    /// A member of which nothing is under way.
+    /// Creates an entry without a change in progress.
     pub fn settled(node: NodeView) -> Self {
         Self { node, change: None }
     }
 
-    /// The member as the book keeps it.
+    /// Encodes the entry as an address.
     pub fn address(&self) -> Address {
         let mut address = address(&self.node);
         if let Some(change) = self.change {
@@ -92,15 +92,14 @@ impl Entry {
     }
 }
 
-/// The address of a member that is found elsewhere from now on. What is under way with it stays,
-/// whatever it is.
+/// Replaces a member's addresses, preserving any further words.
 pub fn moved(from: &Address, to: &NodeView) -> Address {
     let rest = from.0.splitn(4, ' ').nth(3).map(|rest| format!(" {rest}")).unwrap_or_default();
     Address(address(to).0 + &rest)
 }
 
 impl AddressBook {
-    /// The book that these members of the global group make.
+    /// Parses the global group's members.
     pub fn of(members: &BTreeMap<NodeId, Address>) -> Self {
         let entry = |(id, address): (&NodeId, &Address)| {
             let node = parse(*id, address)?;
@@ -122,12 +121,12 @@ impl AddressBook {
         self.0.values().map(|entry| &entry.node)
     }
 
-    /// The members of a region.
+    /// Returns the members of a region.
     pub fn region(&self, region: &str) -> BTreeSet<NodeId> {
         self.nodes().filter(|node| node.region == region).map(|node| node.id).collect()
     }
 
-    /// The book without a member.
+    /// Returns a copy without this member.
     pub fn without(&self, id: NodeId) -> Self {
         Self(
             self.0
@@ -138,12 +137,12 @@ impl AddressBook {
         )
     }
 
-    /// What is under way, in the order of the nodes.
+    /// Returns the changes in progress, by node id.
     pub fn changes(&self) -> impl Iterator<Item = (NodeId, Change)> {
         self.0.iter().filter_map(|(id, entry)| Some((*id, entry.change?)))
     }
 
-    /// Whether the cluster is still being formed.
+    /// Returns true during the bootstrap.
     pub fn is_founding(&self) -> bool {
         self.changes().any(|(_, change)| change == Change::Founding)
     }
@@ -163,7 +162,7 @@ mod tests {
         }
     }
 
-    /// Nodes of other versions read these words.
+    /// Other versions parse these words.
     #[test]
     fn a_change_is_the_fourth_word_of_an_address() {
         let leaving = |gone, shrink| Change::Leaving { gone, shrink };

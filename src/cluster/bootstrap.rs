@@ -1,15 +1,15 @@
-//! Founding a cluster: its nodes form its groups by themselves, once all of them agree on what it
-//! is.
+//! Bootstraps a cluster. The nodes form its groups once they all agree on its configuration.
 //!
 //! ```text
-//!  adopt                every node is given the cluster's id and the content of the cluster file, and keeps both
-//!  agree                each asks all others, over the peer link, whether they keep the same
-//!  form a region        the lowest id of it, once all agree
-//!  form the global one  the lowest id of its voters, once every region has a leader
-//!  complete             the leader of the global group adds all nodes, and with that the cluster is formed
+//!  adopt         each node stores the cluster id and the content of the cluster file
+//!  agree         each node checks over the peer link that all others store the same
+//!  form regions  by the lowest id of each region, once all agree
+//!  form global   by its voter with the lowest id, once every region has a leader
+//!  complete      the global leader adds the remaining nodes as learners
 //! ```
-//! Every step is repeated until it is done, so that any node may stop in between. A node that keeps
-//! no founding, as one that was adopted to join a cluster, never forms anything here.
+//! Every step is retried until it succeeds, so any node may restart in between. A node that was
+//! adopted to join an existing cluster stores no bootstrap configuration and never forms a group
+//! here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::node::peer_calls::PeerError;
 use crate::node::regions::{address, is_founding};
 use crate::node::{Member, Node};
 
-/// Makes a node part of a cluster, to found it or to join it; says of which it is part.
+/// Assigns a node to a cluster, to bootstrap it or to join it. Returns the id of its cluster.
 ///
 /// # Errors
-/// [`Refused::NotFounded`] says what does not fit.
+/// [`Refused::NotFounded`] if the request conflicts with the node's configuration.
 pub async fn adopt(
     node: &Arc<Node>,
     cluster_id: &str,
@@ -54,8 +54,8 @@ pub async fn adopt(
         .map_err(|error| Refused::NotFounded(format!("this node cannot join: {error}")))
 }
 
-/// A node of which nothing is formed founds only what it was started for, and never a cluster that
-/// it was adopted to join.
+/// Checks an adoption of a node without groups. It may bootstrap only the cluster in its own file,
+/// and never one that it was adopted to join.
 pub(super) fn check(
     is_adopted: bool,
     known: Option<&Founding>,
@@ -65,25 +65,31 @@ pub(super) fn check(
     let refused = |text: String| Err(Refused::NotFounded(text));
     match founding {
         Some(_) if is_adopted && known.is_none() => refused(
-            "this node was adopted to join a cluster, and cannot found one: give it an empty data folder".to_owned(),
+            "this node was adopted to join a cluster and cannot bootstrap one: give it an empty \
+             data directory"
+                .to_owned(),
         ),
         None if own.restored.is_some() => refused(
-            "this node was restored from a backup, to found a cluster: give it an empty data folder, and it can join one"
+            "this node was restored from a backup to bootstrap a cluster: give it an empty data \
+             directory to join one instead"
                 .to_owned(),
         ),
         None if is_adopted && known.is_some() => refused(
-            "this node is to found its cluster: repeat `ratequeue cluster init`, or give it an empty data folder"
+            "this node is waiting to bootstrap its cluster: repeat `ratequeue cluster init`, or \
+             give it an empty data directory"
                 .to_owned(),
         ),
         Some(founding) => match difference(own, founding) {
-            Some(text) => refused(format!("this node was started with another cluster file: {text}")),
+            Some(text) => {
+                refused(format!("this node was started with another cluster file: {text}"))
+            }
             None => Ok(()),
         },
         None => Ok(()),
     }
 }
 
-/// A node that has formed the group of its region already founds the same cluster to the end.
+/// Checks that a node which has formed its region continues with the same configuration.
 pub(super) fn check_begun(
     begun: Option<&Founding>,
     founding: Option<&Founding>,
@@ -91,13 +97,15 @@ pub(super) fn check_begun(
     let (Some(begun), Some(founding)) = (begun, founding) else { return Ok(()) };
     match difference(begun, founding) {
         Some(text) => Err(Refused::NotFounded(format!(
-            "this node has begun to found its cluster with another file: {text}. Start all nodes with that file and repeat              `ratequeue cluster init`, or give every node an empty data folder"
+            "this node has started to bootstrap its cluster with another file: {text}. Start all \
+             nodes with that file and repeat `ratequeue cluster init`, or give every node an \
+             empty data directory"
         ))),
         None => Ok(()),
     }
 }
 
-/// The first thing in which two foundings differ, in words.
+/// Describes the first difference between two bootstrap configurations.
 fn difference(ours: &Founding, theirs: &Founding) -> Option<String> {
     let by_id = |founding: &Founding| -> BTreeMap<NodeId, NodeView> {
         founding.nodes.iter().map(|node| (node.id, node.clone())).collect()
@@ -134,10 +142,10 @@ fn difference(ours: &Founding, theirs: &Founding) -> Option<String> {
         restored.map_or_else(|| "nothing".to_owned(), |of| format!("backup {}", of.checksum))
     };
     let (here, there) = (backup(ours), backup(theirs));
-    (here != there).then(|| format!("there it begins with {there}, here with {here}"))
+    (here != there).then(|| format!("there it starts from {there}, here from {here}"))
 }
 
-/// Takes the next step towards the cluster that this node founds; says what it waits for.
+/// Takes the next bootstrap step, and returns what it is waiting for.
 pub async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refused> {
     let Some(founding) = node.founds() else { return Ok(None) };
     let own = node.options.id;
@@ -166,7 +174,7 @@ pub async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refuse
     Ok(Some("the groups are being formed".to_owned()))
 }
 
-/// The voters of the group of a region, on the node that has to form it: the lowest id of it.
+/// Returns a region's voters if this node, as its lowest id, must form the group.
 pub(super) fn region_to_form<'a>(
     founding: &'a Founding,
     own: NodeId,
@@ -178,7 +186,7 @@ pub(super) fn region_to_form<'a>(
     (is_first && !is_formed(views, region)).then_some(here)
 }
 
-/// Whether this node has to form the global group: the lowest id of its voters.
+/// Returns true if this node, as the lowest voter id, must form the global group.
 pub(super) fn forms_global(founding: &Founding, own: NodeId, views: &[ClusterView]) -> bool {
     let voters = global_voters(&founding.nodes, founding.voters_per_region);
     voters.first() == Some(&own) && !is_formed(views, GLOBAL)
@@ -188,27 +196,27 @@ fn is_formed(views: &[ClusterView], group: &str) -> bool {
     views.iter().any(|view| has_voters(view, group))
 }
 
-/// What the nodes of a cluster do not agree on yet.
+/// The reason why the bootstrap cannot start yet.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Disagreement {
-    #[error("node {node} does not answer: {why}")]
+    #[error("node {node} is unreachable: {why}")]
     Silent {
         node: NodeId,
         #[source]
         why: PeerError,
     },
-    #[error("node {node} founds another cluster: {difference}")]
+    #[error("node {node} is bootstrapping another cluster: {difference}")]
     OtherCluster { node: NodeId, difference: String },
-    #[error("node {0} was adopted to join, not to found")]
+    #[error("node {0} was adopted to join a cluster, not to bootstrap one")]
     Joins(NodeId),
     #[error(
-        "node {0} is in a formed cluster, with other voters: give this node an empty data folder, then run `ratequeue cluster \
-         add-node`"
+        "node {0} belongs to an existing cluster with other voters: give this node an empty data \
+         directory, then run `ratequeue cluster add-node`"
     )]
     Formed(NodeId),
 }
 
-/// The views of all nodes, once they all keep the same founding.
+/// Returns the views of all nodes if they all have the same bootstrap configuration.
 pub(super) fn agreement(
     founding: &Founding,
     asked: Vec<(NodeView, Result<ClusterView, PeerError>)>,
@@ -219,13 +227,14 @@ pub(super) fn agreement(
         match &view.founding {
             Some(theirs) => {
                 let numbers = founding.restored != theirs.restored;
-                let difference = difference(founding, theirs)
-                    .or_else(|| numbers.then(|| "its numbers go on from elsewhere".to_owned()));
+                let difference = difference(founding, theirs).or_else(|| {
+                    numbers.then(|| "its restored counters start from another number".to_owned())
+                });
                 if let Some(difference) = difference {
                     return Err(Disagreement::OtherCluster { node: node.id, difference });
                 }
             }
-            // It has heard of the formed cluster before this node has.
+            // That node learned of the completed bootstrap before this one.
             None if has_voters(&view, GLOBAL) => {
                 let theirs = view.groups.get(GLOBAL).map(|group| &group.voters);
                 let ours = global_voters(&founding.nodes, founding.voters_per_region);
@@ -245,30 +254,29 @@ fn has_voters(view: &ClusterView, group: &str) -> bool {
     view.groups.get(group).is_some_and(|group| !group.voters.is_empty())
 }
 
-/// Whether the group of a node's region has a leader that it knows.
+/// Returns true if a node knows a leader of its region.
 pub(super) fn has_leader(view: &ClusterView) -> bool {
     let mut own = view.groups.iter().filter(|(name, _)| *name != GLOBAL);
     own.any(|(_, group)| group.leader.is_some() && group.settled)
 }
 
-/// What a cluster that begins with a backup waits for: its groups are there before all of its nodes
-/// have come. None of them elects a leader until then, so that a node which is restored once more
-/// has forgotten nothing.
+/// Enables elections in a restored cluster once all its nodes are present, and otherwise returns
+/// what it is waiting for. Until then nothing is acknowledged, so a node can safely be restored
+/// again.
 pub async fn gather(node: &Node, member: &Member) -> Option<String> {
     let founding = node.founding().filter(|founding| founding.restored.is_some())?;
-    // As of the last entry here: it was acknowledged if anything was, and a node may be lost since.
+    // Use the uncommitted membership: the bootstrap may have completed, and a node been lost since.
     let known = member.global.addresses();
     let is_over = !known.is_empty() && !known.values().any(is_founding);
     if !is_over && let Err(waits) = agreement(&founding, ask_all(node, &founding.nodes).await) {
-        let advice = "If it is lost, restore once more, for a cluster file without it";
+        let advice = "If that node is lost, restore again with a cluster file that omits it";
         return Some(format!("{waits}. {advice}"));
     }
     member.groups().into_iter().for_each(Group::may_lead);
     None
 }
 
-/// Adds the nodes that have no vote in the global group, and with that ends the founding. On the
-/// leader of that group.
+/// Completes the bootstrap on the global leader by adding the non-voters as learners.
 pub async fn complete(
     node: &Node,
     member: &Member,

@@ -1,4 +1,4 @@
-//! What a request for a change of members is checked against, once everybody was asked.
+//! The safety checks for membership changes, as pure functions of the nodes' reports.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,7 @@ use super::book::{AddressBook, Entry};
 use super::survey::RegionReport;
 use crate::config::GLOBAL;
 
-/// A node that is no member yet can be one of its region: the first one, or beside those of a group
-/// that has a leader.
+/// Checks that a new node can join its region: as its first node, or through the region's leader.
 pub fn joins_region(
     book: &AddressBook,
     new: &NodeView,
@@ -26,8 +25,8 @@ pub fn joins_region(
     }
 }
 
-/// A node can take the place of another one in the group of their region. True when it has.
-pub fn takes_place(
+/// Checks that a node can replace another in their region. Returns true if it already has.
+pub fn check_replacement(
     book: &AddressBook,
     report: &RegionReport,
     old: NodeId,
@@ -52,8 +51,8 @@ pub fn takes_place(
     Ok(false)
 }
 
-/// The group of the region can go on without a node. True when nobody is left in the region to
-/// take its vote.
+/// Checks that a region can continue without a node. Returns true if no regional group remains to
+/// be changed.
 pub fn leaves_region(
     book: &AddressBook,
     entry: &Entry,
@@ -73,7 +72,7 @@ pub fn leaves_region(
     }
     refuse_unsettled(report)?;
     let Some(group) = report.group() else {
-        // The first node of a region, which has not formed its group, takes nothing along.
+        // A region's first node can leave freely before it has formed the group.
         return if report.is_unformed() { Ok(true) } else { Err(no_leader(book, region, 0)) };
     };
 
@@ -93,8 +92,7 @@ pub fn leaves_region(
     if shrink { Ok(false) } else { refuse_fewer(id, region, &now, &rest).map(|()| false) }
 }
 
-/// The global group can go on without a node: from the voters that it has `now` to those that are
-/// `wanted` then.
+/// Checks that the global group can change its voters from `now` to `wanted`.
 pub fn leaves_global(
     id: NodeId,
     now: &BTreeSet<NodeId>,
@@ -110,8 +108,8 @@ pub fn leaves_global(
     if shrink { Ok(()) } else { refuse_fewer(id, GLOBAL, now, wanted) }
 }
 
-/// A region that is silent may come back after all: with too few nodes then, or with none of
-/// what lives there.
+/// Guards against abandoning an unreachable region, which might return with too few nodes or
+/// without its resources.
 fn refuse_giving_up(
     book: &AddressBook,
     id: NodeId,
@@ -125,8 +123,7 @@ fn refuse_giving_up(
     refuse_fewer(id, region, &now, &rest)
 }
 
-/// Half way from some voters to others both count as voters, and what a request costs cannot be
-/// told.
+/// Rejects a request during joint consensus, when its effect on fault tolerance is unknown.
 fn refuse_unsettled(report: &RegionReport) -> Result<(), Refused> {
     match report.group() {
         Some(group) if !group.settled => Err(Refused::Unsettled(report.region.clone())),
@@ -158,7 +155,7 @@ fn refuse_fewer(
     })
 }
 
-/// Refuses what would leave the group without a majority of nodes that are well.
+/// Rejects a change that leaves the group without a healthy majority.
 fn refuse_no_majority(
     node: NodeId,
     group: &str,
@@ -193,8 +190,8 @@ mod tests {
         ids.into_iter().map(node).collect()
     }
 
-    /// Node 6 takes the place of node 1, and the leader died half way: six nodes have a vote, of
-    /// which five will be left. To let one of those six go costs nothing; of the five it does.
+    /// Node 6 replaces node 1, and the leader died during joint consensus. Removing one of the six
+    /// voters costs no fault tolerance, but removing one of the final five does.
     #[test]
     fn what_a_request_costs_is_not_told_half_way() {
         let nodes = names(1..=6);
@@ -212,7 +209,7 @@ mod tests {
         let half_way = report_of(&group, &nodes);
         let leaves = |report: &RegionReport| leaves_region(&book, entry, report, true, false);
         assert!(matches!(leaves(&half_way), Err(Refused::Unsettled(_))));
-        assert!(matches!(takes_place(&book, &half_way, 2, 7), Err(Refused::Unsettled(_))));
+        assert!(matches!(check_replacement(&book, &half_way, 2, 7), Err(Refused::Unsettled(_))));
 
         let settled = report_of(&Group { before: None, ..group }, &nodes);
         assert!(matches!(leaves(&settled), Err(Refused::FewerLosses { .. })));

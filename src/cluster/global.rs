@@ -1,4 +1,5 @@
-//! The part of the global group's leader: the votes in that group, and the end of a change.
+//! The global leader's part of a membership change: it updates the global voters and completes the
+//! change.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use super::next_voters;
 use super::survey::RegionReport;
 use crate::node::{Member, Node};
 
-/// Takes the next step in the global group; says what it waits for.
+/// Takes the next step in the global group, and returns what it is waiting for.
 pub async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refused> {
     let group = &member.global;
     if !group.is_leader() {
@@ -40,7 +41,7 @@ pub async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refuse
     }
 }
 
-/// What is to be done in the group.
+/// The next step in the global group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step<'a> {
     FinishVoters,
@@ -62,8 +63,7 @@ pub(super) fn next(is_joint: bool, book: &AddressBook) -> Option<Step<'_>> {
     })
 }
 
-/// A node that votes in its region's group by now has caught up in this one too before it counts
-/// here.
+/// Completes a join once the node votes in its region and has caught up in the global group.
 async fn join(
     node: &Node,
     member: &Member,
@@ -86,12 +86,14 @@ async fn join(
         Some(lag) if lag <= LAG_MAX => {}
         Some(lag) => return Ok(Some(format!("node {id} is {lag} entries behind in group global"))),
         None => {
-            return Ok(Some(format!("node {id} has not answered the leader of group global yet")));
+            return Ok(Some(format!(
+                "node {id} has not responded to the leader of group global yet"
+            )));
         }
     }
 
     let rest = replaces.map_or_else(|| book.clone(), |old| book.without(old));
-    if let Some(progress) = give_votes(node, member, &rest, replaces, false).await? {
+    if let Some(progress) = update_voters(node, member, &rest, replaces, false).await? {
         return Ok(Some(progress));
     }
     if let Some(old) = replaces.filter(|old| book.get(*old).is_some()) {
@@ -116,14 +118,15 @@ async fn leave(
         return Ok(Some(progress));
     }
 
-    if let Some(progress) = give_votes(node, member, &book.without(id), Some(id), shrink).await? {
+    if let Some(progress) = update_voters(node, member, &book.without(id), Some(id), shrink).await?
+    {
         return Ok(Some(progress));
     }
     group.remove_learner(id).await?;
     Ok(None)
 }
 
-/// What the leader of the node's region has still to do, until its group is as it should be.
+/// Returns the progress of the node's region until `is_done` holds for its group.
 async fn waits_for_region(
     node: &Node,
     book: &AddressBook,
@@ -134,18 +137,14 @@ async fn waits_for_region(
     let report = RegionReport::of(node, book, region).await;
     match report.group() {
         Some(group) if group.settled && is_done(group) => None,
-        Some(_) => Some(
-            report
-                .progress()
-                .unwrap_or_else(|| format!("group {region} has its next step to take")),
-        ),
-        None => Some(format!("group {region} has no leader that answers")),
+        Some(_) => Some(report.progress().unwrap_or_else(|| format!("waiting for group {region}"))),
+        None => Some(format!("group {region} has no reachable leader")),
     }
 }
 
-/// Sets the voters of the global group, excluding `without`. Their votes are left as they are
-/// when the group would tolerate fewer losses otherwise, unless one of them has to go.
-pub async fn give_votes(
+/// Recomputes the global voters, excluding `without`. Keeps the current ones if the change would
+/// reduce fault tolerance, unless one of them must leave.
+pub async fn update_voters(
     node: &Node,
     member: &Member,
     book: &AddressBook,
@@ -159,7 +158,7 @@ pub async fn give_votes(
         return Ok(None);
     };
 
-    // A leader that is to lose its vote hands over first, so that nobody waits for an election.
+    // A leader that loses its vote transfers leadership first, to avoid an election timeout.
     if !wanted.contains(&group.node()) {
         let mut refused = None;
         for to in wanted.intersection(&now) {

@@ -1,20 +1,16 @@
-//! Changes of the members of a cluster, decided and carried out by its leaders.
+//! Cluster bootstrap, membership changes and status.
 //!
 //! ```text
-//!  address    every node tells the global group's leader where it is, when the book says otherwise
-//!  admit      the global group's leader checks a request against the committed members, and records it in the address book
-//!  region     the leader of the node's region gives it a vote there, or takes it
-//!  global     the global group's leader gives the votes of that group anew, and takes the record away
-//!   checks     what is refused                    votes  who votes in the global group
-//!   survey     looks at other nodes           view   what they see: the cluster, as this node sees it
+//!  admit    the global leader validates a request and records it in the address book
+//!  region   the leader of the node's region adds or removes it there
+//!  global   the global leader updates the global voters and clears the record
 //! ```
-//! The address book is the membership of the global group, replicated to every node; a
-//! [`book::Change`] in it is the record. So nobody has to be there while a change is carried out:
-//! every leader looks at the book again and again ([`drive`]) and takes the next step, which does
-//! nothing when it was taken already. When a leader dies, the next one goes on. One change is under
-//! way at a time.
+//! The address book is the global group's membership, which every node replicates, and a
+//! [`book::Change`] in it records a change in progress. Each leader polls the book ([`drive`]) and
+//! takes the next idempotent step. A change therefore needs no connected client and survives leader
+//! failures. Only one runs at a time.
 //!
-//! Before there is a book, the nodes that found the cluster form its groups: see [`founding`].
+//! See [`bootstrap`] for how the groups are first formed.
 
 mod address;
 mod admit;
@@ -32,74 +28,77 @@ use std::time::Duration;
 use ratequeue_raft::{ChangeError, FormError, Group, NodeId, SubmitError, VoterChange};
 
 pub use crate::node::global_voters;
-pub use address::tell as tell_address;
+pub use address::advertise as tell_address;
 pub use admit::admit;
 pub use votes::next_voters;
 
 use crate::node::{Member, Node};
 use book::AddressBook;
 
-/// Pause between two steps of a change.
+/// Delay between the steps of a change.
 const STEP_PAUSE: Duration = Duration::from_millis(100);
-/// Pause between two looks at a book in which nothing is under way.
-const LOOK_PAUSE: Duration = Duration::from_millis(300);
-/// A learner that lacks at most this many entries has caught up: the rest comes while it is made a
-/// voter.
+/// Poll interval while no change is in progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// A learner this many entries behind counts as caught up.
 const LAG_MAX: u64 = 100;
 
-/// Why a change of members is refused, or a step of one cannot be taken now.
+/// The reason why a membership change, or one of its steps, is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    /// The group did not answer, or this node does not lead it.
+    /// The group is unavailable, or this node is not its leader.
     #[error(transparent)]
     Submit(#[from] SubmitError),
-    /// The group refuses the change.
+    /// The group rejected the change.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// The group cannot be formed.
     #[error(transparent)]
     Form(#[from] FormError),
-    /// A node is not where it is said to be.
+    /// A node does not respond at its address.
     #[error(
-        "node {node} does not answer at its peer address {peer} as a node of this cluster ({why}): start it, and open the port"
+        "node {node} is not reachable as a node of this cluster at its peer address {peer} \
+         ({why}): start it and open the port"
     )]
     Unreached {
         /// The node.
         node: NodeId,
         /// The address.
         peer: String,
-        /// What came of it.
+        /// The probe's error.
         why: String,
     },
-    /// The node and the request do not agree on its region.
+    /// The request names another region than the node's own cluster file.
     #[error(
-        "node {node} was started with a file in which it is in region {theirs}, not {ours}: give all nodes the same file"
+        "node {node} is in region {theirs} according to its cluster file, not {ours}: give all \
+         nodes the same file"
     )]
     OtherRegion {
         /// The node.
         node: NodeId,
-        /// Its region, by its own file.
+        /// Its region in its own file.
         theirs: String,
-        /// Its region, by the request or the address book.
+        /// Its region in the request or the address book.
         ours: String,
     },
-    /// Nodes run with other times for the global group.
+    /// Some nodes use a different timing for the global group.
     #[error(
-        "nodes {nodes:?} were started with a longest round trip between regions of {theirs} ms, and the leader with {ours} ms: \
-         restart every node, one after the other, with the file of the cluster as it is to be, and repeat this"
+        "nodes {nodes:?} were started with a round trip between regions of {theirs} ms, and the \
+         leader with {ours} ms: restart every node with the new cluster file, one at a time, and \
+         retry"
     )]
     OtherTiming {
         /// Those nodes.
         nodes: Vec<NodeId>,
-        /// What they were started with.
+        /// Their round-trip time.
         theirs: u64,
-        /// What this node was started with.
+        /// This node's round-trip time.
         ours: u64,
     },
-    /// The region has nodes whose group does not decide anything.
+    /// The region has nodes but no leader.
     #[error(
-        "region {region} has nodes already ({nodes:?}), and its group has no leader: bring them back, then repeat this. If they \
-         are lost for good, take them out first: `ratequeue cluster remove-node --id N` for each of them"
+        "region {region} has nodes already ({nodes:?}), but no leader: bring them back and \
+         retry. If they are lost permanently, first run `ratequeue cluster remove-node --id N` \
+         for each of them"
     )]
     NoLeader {
         /// The region.
@@ -107,15 +106,16 @@ pub enum Refused {
         /// Its nodes.
         nodes: Vec<NodeId>,
     },
-    /// The region was taken out with all that was in it.
+    /// The region was removed together with its resources.
     #[error(
-        "There was a region {0}, and names are still claimed for it: give a new region a new name"
+        "region {0} was removed, but resource names are still reserved for it: give the new \
+         region a new name"
     )]
     RegionIsGone(String),
-    /// Nobody could decide any more what lives in the region.
+    /// The region's resources would have no voter left.
     #[error(
-        "node {node} is the only voter of region {region}, where resources live: it cannot be removed. Delete them, or add \
-         another node to the region first"
+        "node {node} is the only voter of region {region}, where resources live. Delete them, or \
+         add another node to the region first"
     )]
     OnlyVoter {
         /// The node.
@@ -123,10 +123,11 @@ pub enum Refused {
         /// Its region.
         region: String,
     },
-    /// A region that may come back would be given up.
+    /// The change would abandon a region that may return.
     #[error(
-        "node {node} is the last of region {region}, where resources live, and does not answer: bring it back. To give up the \
-         region with all that lives there, repeat this with --shrink"
+        "node {node} is unreachable and is the last node of region {region}, where resources \
+         live: bring it back, or repeat this with --shrink to abandon the region and its \
+         resources"
     )]
     LastOfRegion {
         /// The node.
@@ -134,30 +135,32 @@ pub enum Refused {
         /// Its region.
         region: String,
     },
-    /// It is the last node of the cluster.
+    /// The node is the cluster's last.
     #[error("node {0} is the only node of the cluster: it cannot be removed")]
     LastNode(NodeId),
-    /// The group would tolerate the loss of fewer nodes.
+    /// The group's fault tolerance would decrease.
     #[error(
-        "without node {node} group {group} would have the voters {voters:?} and tolerate the loss of {after} of them; now it \
-         tolerates {before}. Add a node first, or use replace-node; to have fewer all the same, repeat this with --shrink"
+        "without node {node}, group {group} would have the voters {voters:?} and tolerate the \
+         loss of {after} instead of {before}. Add a node first, use replace-node, or repeat this \
+         with --shrink to accept this"
     )]
     FewerLosses {
         /// The node.
         node: NodeId,
         /// The group.
         group: String,
-        /// Who would vote.
+        /// The remaining voters.
         voters: Vec<NodeId>,
-        /// How many may be lost now.
+        /// Voter failures tolerated now.
         before: usize,
-        /// How many could be lost afterwards.
+        /// Voter failures tolerated after the change.
         after: usize,
     },
     /// The group would be left without a majority.
     #[error(
-        "without node {node} only {healthy} of the {count} voters {voters:?} of group {group} would be healthy, which is no \
-         majority: bring one back, or replace one that is lost, then repeat this",
+        "without node {node}, only {healthy} of the {count} voters {voters:?} of group {group} \
+         would be healthy, which is not a majority: bring one back or replace a lost one, and \
+         retry",
         count = .voters.len()
     )]
     NoMajority {
@@ -165,18 +168,18 @@ pub enum Refused {
         node: NodeId,
         /// The group.
         group: String,
-        /// Those of its voters that are well.
+        /// The number of healthy remaining voters.
         healthy: usize,
-        /// Who would vote.
+        /// The remaining voters.
         voters: Vec<NodeId>,
     },
-    /// The voters of the group are just being changed. It ends by itself.
+    /// The group is in joint consensus, which ends automatically.
     #[error("group {0} is changing its voters")]
     Unsettled(String),
-    /// The node to be replaced is none that votes.
+    /// The node to be replaced is not a voter.
     #[error(
-        "node {node} does not vote in group {region}: use add-node for the new one, and remove-node for node {node} if it is a \
-         member still"
+        "node {node} does not vote in group {region}: use add-node for the new node, and \
+         remove-node for node {node} if it is still a member"
     )]
     NoVoter {
         /// The node.
@@ -184,51 +187,47 @@ pub enum Refused {
         /// The group.
         region: String,
     },
-    /// The new node is a voter beside the one that it is to replace.
-    #[error(
-        "node {with} votes in group {region} itself: to go on without node {node}, use remove-node"
-    )]
+    /// The replacement is already a voter.
+    #[error("node {with} already votes in group {region}: use remove-node to remove node {node}")]
     BothVote {
         /// The node to be replaced.
         node: NodeId,
-        /// The other one.
+        /// The replacement.
         with: NodeId,
         /// The group.
         region: String,
     },
-    /// An id names one node for ever.
+    /// The replacement has the same id.
     #[error(
-        "a node id is never used twice: give the new node another id, and put it into the file"
+        "a node id cannot be reused: give the new node another id, and add it to the cluster file"
     )]
     SameId,
-    /// The node is no member of the cluster.
+    /// The node is not a member of the cluster.
     #[error(
-        "node {0} is no member of the cluster: add it first, with `ratequeue cluster add-node`"
+        "node {0} is not a member of the cluster: add it first with `ratequeue cluster add-node`"
     )]
     NoMember(NodeId),
-    /// A node that founds a cluster does not agree on it.
+    /// A node disagrees about the bootstrap configuration.
     #[error("{0}")]
     NotFounded(String),
 }
 
-/// Carries out the changes that the address book records, as far as this node leads the groups that
-/// they are about. For as long as the node runs.
+/// Carries out the changes in the address book, for the groups that this node leads. Runs forever.
 pub async fn drive(node: &Node) {
     let member = node.joined().await;
     if member.regions.peers().is_none() {
-        // A node that is alone has nobody to change anything with.
+        // A single node has no peer link.
         return;
     }
     loop {
         let progress = step(node, member).await.unwrap_or_else(|refused| Some(refused.to_string()));
-        let pause = if progress.is_some() { STEP_PAUSE } else { LOOK_PAUSE };
+        let pause = if progress.is_some() { STEP_PAUSE } else { POLL_INTERVAL };
         node.changes.show(progress);
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Takes the next step of what is under way; says what it waits for, or nothing when there is
-/// nothing to do here.
+/// Takes the next step, and returns what it is waiting for, or `None` if there is nothing to do.
 async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refused> {
     if AddressBook::of(&member.global.members_applied()).is_empty() {
         return bootstrap::step(node, member).await;
@@ -242,7 +241,7 @@ async fn step(node: &Node, member: &Member) -> Result<Option<String>, Refused> {
     Ok(all.or(own))
 }
 
-/// Finishes a change of voters that its leader left half way.
+/// Completes a joint voter change that an earlier leader left unfinished.
 async fn finish_joint(group: &Group) -> Result<(), Refused> {
     if group.status().is_joint {
         let nothing = VoterChange { keep: true, shrink: true, ..VoterChange::default() };

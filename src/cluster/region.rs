@@ -1,4 +1,4 @@
-//! The part of the region's leader: the votes in the group of the region.
+//! The regional leader's part of a membership change.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::{LAG_MAX, Refused, finish_joint};
 use crate::node::Member;
 use crate::node::regions::address;
 
-/// Takes the next step in the group of this node's region; says what it waits for.
+/// Takes the next step in this node's region, and returns what it is waiting for.
 pub async fn step(member: &Member) -> Result<Option<String>, Refused> {
     let group = &member.region;
     let book = AddressBook::of(&member.global.members_applied());
@@ -19,34 +19,33 @@ pub async fn step(member: &Member) -> Result<Option<String>, Refused> {
     if !group.is_leader() {
         return Ok(None);
     }
-    if let Some(Step::FinishVoters) = next(&Standing::of(group), &book) {
+    if let Some(Step::FinishVoters) = next(&Membership::of(group), &book) {
         finish_joint(group).await?;
     }
-    if book.is_founding() || next(&Standing::of(group), &book).is_none() {
+    if book.is_founding() || next(&Membership::of(group), &book).is_none() {
         return Ok(None);
     }
 
-    // What this node has applied may be old, and a change that was taken back must not be carried
-    // out.
+    // The local copy may be stale, and a cancelled change must not be carried out.
     member.global.read_barrier().await?;
     let book = AddressBook::of(&member.global.members_applied());
-    match next(&Standing::of(group), &book) {
+    match next(&Membership::of(group), &book) {
         Some(Step::Join(entry, replaces)) => join(group, &entry, replaces).await,
         Some(Step::Leave(id, shrink)) => leave(group, id, shrink).await,
         Some(Step::FinishVoters) | None => Ok(None),
     }
 }
 
-/// Who is in the group, as its leader has it.
-pub(super) struct Standing {
+/// A group's membership on its leader.
+pub(super) struct Membership {
     pub name: String,
     pub voters: BTreeSet<NodeId>,
     pub learners: BTreeSet<NodeId>,
-    /// A change of voters is half way.
+    /// The group is in joint consensus.
     pub is_joint: bool,
 }
 
-impl Standing {
+impl Membership {
     fn of(group: &Group) -> Self {
         let (name, status) = (group.name().to_owned(), group.status());
         let (voters, learners) = (status.voters.into_keys(), status.learners.into_keys());
@@ -55,7 +54,7 @@ impl Standing {
     }
 }
 
-/// What is to be done in the group.
+/// The next step in a regional group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     FinishVoters,
@@ -63,7 +62,7 @@ pub(super) enum Step {
     Leave(NodeId, bool),
 }
 
-pub(super) fn next(group: &Standing, book: &AddressBook) -> Option<Step> {
+pub(super) fn next(group: &Membership, book: &AddressBook) -> Option<Step> {
     if group.is_joint {
         return Some(Step::FinishVoters);
     }
@@ -86,15 +85,14 @@ pub(super) fn next(group: &Standing, book: &AddressBook) -> Option<Step> {
             Change::Leaving { .. } | Change::Founding => {}
         }
     }
-    // One that was taken out of the cluster while this group could not be asked, or whose joining
-    // was taken back in the same moment as it was carried out. What that costs was weighed when
-    // it was asked for.
+    // Remove members that are not in the book: they left while this group was unreachable, or their
+    // join was cancelled as it completed. The loss of fault tolerance was checked at that time.
     let mut members = group.voters.iter().chain(&group.learners);
     members.find(|id| book.get(**id).is_none()).map(|id| Step::Leave(*id, true))
 }
 
-/// A region has one group for ever: a second one would grant everything once more. So its first
-/// node forms it only when the book has no other node of the region, and no name is claimed for it.
+/// Forms a new region's group on its first node. A second group for the same region would grant
+/// everything twice, so the region must have no other nodes and no reserved names.
 async fn form_first(member: &Member, book: &AddressBook) -> Result<Option<String>, Refused> {
     let (group, own) = (&member.region, member.region.node());
     if !is_first(own, group.name(), book) {
@@ -141,7 +139,7 @@ async fn join(
             }
             None => {
                 return Ok(Some(format!(
-                    "node {id} has not answered the leader of group {name} yet"
+                    "node {id} has not responded to the leader of group {name} yet"
                 )));
             }
         }
@@ -159,7 +157,7 @@ async fn leave(group: &Group, id: NodeId, shrink: bool) -> Result<Option<String>
     let (name, status) = (group.name(), group.status());
     if id == group.node() {
         let to = group.hand_over(None).await?;
-        return Ok(Some(format!("node {to} leads group {name} in place of node {id}")));
+        return Ok(Some(format!("node {to} took over group {name} from node {id}")));
     }
 
     if status.voters.contains_key(&id) {

@@ -1,4 +1,4 @@
-//! Looks at other nodes, over the peer link.
+//! Queries other nodes' status over the peer link.
 
 use std::time::Duration;
 
@@ -10,24 +10,24 @@ use super::view;
 use crate::node::Node;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
 
-/// How long a node may take to say how it stands.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// Timeout of a status request.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a node says of itself and its groups.
+/// Returns a node's view of the cluster.
 ///
 /// # Errors
-/// Why it does not say anything.
+/// If the node does not respond.
 pub async fn ask(node: &Node, of: &NodeView) -> Result<ClusterView, PeerError> {
     if of.id == node.options.id {
         return Ok(view::of(node).await);
     }
     let regions = node.member().map(|member| &member.regions).ok_or(PeerError::NotJoined)?;
-    let answer = regions.call_node(of, &PeerCall::View, ANSWER_WITHIN).await?;
+    let answer = regions.call_node(of, &PeerCall::View, RESPONSE_TIMEOUT).await?;
     let PeerAnswer::View(view) = answer else { return Err(PeerError::Failed) };
     Ok(view)
 }
 
-/// What these nodes say, all asked at once.
+/// Queries these nodes concurrently.
 pub async fn ask_all<'a>(
     node: &Node,
     of: impl IntoIterator<Item = &'a NodeView>,
@@ -35,25 +35,25 @@ pub async fn ask_all<'a>(
     join_all(of.into_iter().map(async |of| (of.clone(), ask(node, of).await))).await
 }
 
-/// How a region stands, as its nodes say.
+/// The views of a region's nodes.
 pub struct RegionReport {
     pub nodes: Vec<(NodeView, Result<ClusterView, PeerError>)>,
     pub region: String,
 }
 
 impl RegionReport {
-    /// The region's nodes that are in the book, all asked.
+    /// Queries all of the region's nodes in the book.
     pub async fn of(node: &Node, book: &AddressBook, region: &str) -> Self {
         let nodes = ask_all(node, book.nodes().filter(|of| of.region == region)).await;
         Self { nodes, region: region.to_owned() }
     }
 
-    /// No node of it answers.
+    /// Returns true if no node responds.
     pub fn is_lost(&self) -> bool {
         self.nodes.iter().all(|(_, view)| view.is_err())
     }
 
-    /// The group of the region, as its leader sees it.
+    /// Returns the region's group as its leader sees it.
     pub fn group(&self) -> Option<&GroupView> {
         let groups =
             self.nodes.iter().filter_map(|(_, view)| view.as_ref().ok()?.groups.get(&self.region));
@@ -62,13 +62,13 @@ impl RegionReport {
             .max_by_key(|group| group.term)
     }
 
-    /// None of its nodes that answer has a group of the region with voters.
+    /// Returns true if no responding node knows any voters of the region.
     pub fn is_unformed(&self) -> bool {
         let views = self.nodes.iter().filter_map(|(_, view)| view.as_ref().ok());
         views.filter_map(|view| view.groups.get(&self.region)).all(|group| group.voters.is_empty())
     }
 
-    /// What the leader of the region says that a change waits for.
+    /// Returns what the region's leader reports that a change is waiting for.
     pub fn progress(&self) -> Option<String> {
         let leads = |view: &&ClusterView| {
             view.groups.get(&self.region).is_some_and(|group| group.role == Role::Leader)
@@ -77,7 +77,7 @@ impl RegionReport {
         views.find_map(|view| view.changes.iter().find_map(|change| change.progress.clone()))
     }
 
-    /// The nodes that answer and know a leader of this group.
+    /// Returns the nodes that respond and know a leader of this group.
     pub fn healthy(&self, group: &str) -> impl Iterator<Item = u64> {
         let knows =
             |view: &ClusterView| view.groups.get(group).is_some_and(|group| group.leader.is_some());

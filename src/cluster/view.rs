@@ -1,4 +1,4 @@
-//! The cluster as one node sees it: regions, nodes, groups, and what is under way.
+//! The cluster status as one node sees it: regions, nodes, groups and changes in progress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::node::Node;
 use crate::node::peer_calls::{PeerAnswer, PeerCall, PeerError};
 use crate::telemetry::metrics::open_files;
 
-/// How long another node may take to say how it stands.
-const REPORT_WITHIN: Duration = Duration::from_secs(2);
+/// Timeout of a report request.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The cluster as this node sees it.
+/// Returns this node's view of the cluster.
 pub async fn of(node: &Node) -> ClusterView {
     let cluster = &node.options.cluster;
     let mut groups = BTreeMap::new();
@@ -105,7 +105,7 @@ async fn group_view(group: &Group) -> GroupView {
     }
 }
 
-/// What this node says of itself.
+/// Returns this node's report on itself.
 pub async fn report(node: &Node, is_ready: bool) -> NodeReport {
     let mut groups = BTreeMap::new();
     let mut disk = None;
@@ -151,7 +151,7 @@ fn mean_us(time: Duration, times: u64) -> Option<u64> {
     u64::try_from(us).ok()
 }
 
-/// All nodes of the cluster, each asked for what it says of itself. `own` is what this node says.
+/// Collects the reports of all nodes. `own` is this node's.
 pub async fn nodes(node: &Node, own: NodeReport) -> NodesView {
     let nodes: Vec<NodeView> =
         regions(node).into_values().flat_map(|region| region.nodes).collect();
@@ -172,16 +172,16 @@ pub async fn nodes(node: &Node, own: NodeReport) -> NodesView {
 
 async fn ask(node: &Node, other: &NodeView) -> Result<NodeReport, PeerError> {
     let member = node.member().ok_or(PeerError::NotJoined)?;
-    let asking = member.regions.call_node(other, &PeerCall::Report, REPORT_WITHIN);
-    match tokio::time::timeout(REPORT_WITHIN, asking).await {
+    let asking = member.regions.call_node(other, &PeerCall::Report, REPORT_TIMEOUT);
+    match tokio::time::timeout(REPORT_TIMEOUT, asking).await {
         Ok(Ok(PeerAnswer::Report(report))) => Ok(report),
         Ok(Ok(_)) => Err(PeerError::Failed),
         Ok(Err(error)) => Err(error),
-        Err(_elapsed) => Err(PeerError::Refused("it does not answer".to_owned())),
+        Err(_elapsed) => Err(PeerError::Refused("no response".to_owned())),
     }
 }
 
-/// The changes that are under way, as this node knows.
+/// Returns the changes in progress that this node knows of.
 fn under_way(node: &Node) -> Vec<ChangeView> {
     let Some(member) = node.member() else { return Vec::new() };
     let book = AddressBook::of(&member.global.members_applied());

@@ -1,4 +1,4 @@
-//! How the voters of the global group change.
+//! Decides when the global group's voters change.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,8 @@ use ratequeue_raft::{NodeId, tolerated_losses};
 
 use crate::node::global_voters;
 
-/// The voters that the group is to have instead of those of `now`, when `without` leaves; nothing
-/// when it keeps them. They are kept when the group would tolerate fewer losses otherwise, unless
-/// one of them has to go.
+/// Returns the new voters when `without` leaves, or `None` to keep `now`. They are kept if a change
+/// would reduce fault tolerance, unless one of them must leave.
 pub fn next_voters<'a>(
     now: &BTreeSet<NodeId>,
     members: impl IntoIterator<Item = &'a NodeView>,

@@ -1,4 +1,4 @@
-//! What a node knows of the founding of its cluster.
+//! A node's bootstrap configuration and progress.
 
 use std::sync::atomic::Ordering;
 
@@ -10,27 +10,27 @@ use tokio::sync::Notify;
 use super::Node;
 use super::regions::is_founding;
 
-/// Forming the cluster from this node, when somebody asks it to.
+/// A request for this node to run the bootstrap, and its progress.
 #[derive(Debug, Default)]
-pub struct Forming {
+pub struct BootstrapRequest {
     asked: Notify,
     waits_for: Mutex<Option<String>>,
 }
 
-impl Forming {
-    /// Resolves once somebody has asked.
+impl BootstrapRequest {
+    /// Waits for a bootstrap request.
     pub async fn asked(&self) {
         self.asked.notified().await;
     }
 
-    /// Keeps what it waits for, for whoever asks.
+    /// Records what the bootstrap is waiting for.
     pub fn waits_for(&self, what: &str) {
         *self.waits_for.lock() = Some(what.to_owned());
     }
 }
 
 impl Node {
-    /// Has this node form its cluster, unless it is formed; says how far that is.
+    /// Asks this node to bootstrap its cluster if necessary, and returns the progress.
     pub fn form(&self) -> FormAnswer {
         let formed = self.member().is_some() && self.founds().is_none();
         if !formed {
@@ -39,12 +39,12 @@ impl Node {
         FormAnswer { formed, waits_for: self.forming.waits_for.lock().clone() }
     }
 
-    /// The nodes that this one founds its cluster with; nothing when it joins one.
+    /// Returns the bootstrap configuration, or `None` on a node that joins an existing cluster.
     pub fn founding(&self) -> Option<Founding> {
         self.founding.lock().clone()
     }
 
-    /// The same; nothing once the cluster is formed.
+    /// Returns the bootstrap configuration until the bootstrap is complete.
     pub fn founds(&self) -> Option<Founding> {
         let is_formed = self.member().is_some_and(|member| {
             let members = member.global.members_applied();
@@ -53,9 +53,9 @@ impl Node {
         self.founding().filter(|_| !is_formed)
     }
 
-    /// Whether the cluster begins with a backup, and some of its nodes have not come yet. Nothing
-    /// may be acknowledged until then: one that is restored once more would have forgotten it.
-    pub(super) fn waits_for_founders(&self) -> bool {
+    /// Returns true while a restored cluster waits for its nodes. Nothing may be acknowledged until
+    /// then, because a node that is restored again would forget it.
+    pub(super) fn waits_for_restored_nodes(&self) -> bool {
         if !self.may_wait.load(Ordering::Relaxed) {
             return false;
         }
@@ -64,7 +64,7 @@ impl Node {
         waits
     }
 
-    /// Says from where the numbers of a cluster go on that begins with a backup, unless it is said.
+    /// Sets the number from which a restored cluster continues, unless it is already set.
     pub(super) fn number_from(&self, first: u64) -> Result<(), OpenError> {
         let mut founding = self.founding();
         let restored = founding.as_mut().and_then(|founding| founding.restored.as_mut());
@@ -75,16 +75,16 @@ impl Node {
         self.set_founding(founding.as_ref())
     }
 
-    /// Keeps durably which nodes this one founds its cluster with, if it does.
+    /// Durably stores or removes the bootstrap configuration.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// On write errors.
     pub fn set_founding(&self, founding: Option<&Founding>) -> Result<(), OpenError> {
         let mut kept = self.founding.lock();
         if kept.as_ref() == founding {
             return Ok(());
         }
-        // A founding is made of strings and numbers, which always have a JSON form.
+        // Strings and numbers always serialize.
         let text = founding.map(|founding| serde_json::to_string(founding).unwrap_or_default());
         self.data.write_founding(text.as_deref())?;
         self.may_wait.store(is_restored(founding), Ordering::Relaxed);
@@ -93,7 +93,7 @@ impl Node {
     }
 }
 
-/// Whether the cluster begins with a backup.
+/// Returns true if the cluster is restored from a backup.
 pub(super) fn is_restored(founding: Option<&Founding>) -> bool {
     founding.is_some_and(|founding| founding.restored.is_some())
 }

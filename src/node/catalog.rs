@@ -1,5 +1,5 @@
-//! Where a resource lives, and how its name is claimed and given back. The catalog itself is a part
-//! of the global group's state; `limiter/src/state/catalog.rs` says why names stay unique.
+//! Locates resources, and reserves and releases their names. The catalog is part of the global
+//! group's state. See `limiter/src/state/catalog.rs` for why names stay unique.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use ratequeue_raft::{Group, SubmitError};
 use super::member::Member;
 use super::restored::first_number;
 
-/// How long a claim without a resource counts as a creation that is under way, in microseconds of
-/// the global group's time.
+/// How long a reservation without a resource counts as a creation in progress, in microseconds of
+/// the global group's log time.
 const CREATION_US: u64 = 10_000_000;
 
 /// Returns a fencing token above all that a lost region issued, given the token of one of its names.
@@ -21,29 +21,27 @@ const CREATION_US: u64 = 10_000_000;
 /// The region's counter is lost, and other names may have raised it. No group issues more than one
 /// token per microsecond, so Unix time in microseconds is ahead of it. If the clock is behind even
 /// the known token, the next epoch is used instead.
-fn beyond_a_lost_region(claimed: u64) -> u64 {
+fn token_after_lost_region(claimed: u64) -> u64 {
     let now = first_number();
     if now > claimed { now } else { next_epoch(claimed) }
 }
 
-/// How long a claim has been without a resource when it is taken back, in microseconds of the
-/// global group's time. Nothing relies on it: a creation that comes later finds its claim outdated,
-/// and claims anew.
+/// The age at which a reservation without a resource is released, in the same unit. Safety does not
+/// depend on it: a late creation finds its reservation outdated and makes a new one.
 const ABANDONED_US: u64 = 60_000_000;
-/// Pause between two looks at all claims.
+/// Interval between sweeps of all reservations.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// Claims that are looked at in one go.
+/// Reservations per page of a sweep.
 const SWEEP_CLAIMS: usize = 1_000;
-/// Pause between two such.
+/// Delay between pages.
 const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 
-/// Where a resource lives.
+/// The location of a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Home {
     /// A region, or [`GLOBAL`](crate::config::GLOBAL).
     pub placement: String,
-    /// The claim of its name; `None` when the resource was found here, without a look into the
-    /// catalog.
+    /// The name's reservation, or `None` if the resource was found locally without the catalog.
     pub claim: Option<ClaimView>,
 }
 
@@ -54,13 +52,13 @@ impl Home {
 }
 
 impl Member {
-    /// The group of this placement, if this node is in it.
+    /// Returns the group of this placement, if this node is a member.
     pub fn group_of(&self, placement: &str) -> Option<&Group> {
         [&self.region, &self.global].into_iter().find(|group| group.name() == placement)
     }
 
-    /// Where a resource lives, as far as this node knows. In memory: the own region first, so that
-    /// it needs nobody else.
+    /// Locates a resource from local state. Checks this node's region first, so that its resources
+    /// do not depend on the catalog.
     pub fn locate(&self, name: &ResourceName) -> Option<Home> {
         if self.region.read(|state| state.has_resource(name)) {
             return Some(Home { placement: self.region.name().to_owned(), claim: None });
@@ -68,10 +66,10 @@ impl Member {
         self.claim_of(name).map(Home::of)
     }
 
-    /// The same, with everything that the catalog has acknowledged to anybody.
+    /// Like [`Member::locate`], with an up-to-date catalog.
     ///
     /// # Errors
-    /// When the global group cannot be asked.
+    /// If the global group is unavailable.
     pub async fn locate_linearizable(
         &self,
         name: &ResourceName,
@@ -84,15 +82,14 @@ impl Member {
         self.global.read(|state| state.claim(name)).filter(|claim| !self.is_gone(claim))
     }
 
-    /// Whether the name was claimed for a region that was taken out of the cluster, with all that
-    /// was in it. The membership of the global group says so; a claim for a new region comes
-    /// after its nodes in the same log.
+    /// Returns true if the name is reserved for a region that was removed. A new region's nodes
+    /// precede its reservations in the global log, so this cannot mistake a new region for a
+    /// removed one.
     fn is_gone(&self, claim: &ClaimView) -> bool {
         !self.is_there(&claim.placement)
     }
 
-    /// Where the name was until a while ago, as far as this node knows; without regions that are
-    /// not there any more.
+    /// Returns a name's recent placements from local state, excluding removed regions.
     pub fn past_places(&self, name: &ResourceName) -> Vec<Placement> {
         let past = self.global.read_now(|state, now| state.past_claims(name, now));
         let mut places = past.map(|past| past.placements).unwrap_or_default();
@@ -100,16 +97,16 @@ impl Member {
         places
     }
 
-    /// Whether there is a group of this placement.
+    /// Returns true if this placement has a group.
     pub fn is_there(&self, placement: &Placement) -> bool {
         self.group_of(placement.as_str()).is_some() || self.regions.has(placement.as_str())
     }
 
-    /// Claims a name for a placement. Gives the claim that there is now, which may be another's;
-    /// true when it is new.
+    /// Reserves a name for a placement. Returns the current reservation, which may be for another
+    /// placement, and whether it is new.
     ///
     /// # Errors
-    /// When the global group cannot be asked, or refuses.
+    /// If the global group is unavailable.
     pub async fn claim(
         &self,
         name: &ResourceName,
@@ -121,11 +118,11 @@ impl Member {
         if let Ok(Reply::Claimed { claim: old, .. }) = &applied.outcome
             && self.is_gone(old)
         {
-            // This node knows for certain who was taken out once it knows the claim: both are in
-            // one log.
+            // Removals are in the same log, so the membership is current once this entry is
+            // applied.
             self.global.wait_applied(applied.index).await?;
             if self.is_gone(old) {
-                self.take_from_lost(old).await?;
+                self.release_from_lost_region(old).await?;
                 applied = self.global.submit(Command::Claim(claim)).await?;
             }
         }
@@ -137,29 +134,27 @@ impl Member {
         }
     }
 
-    async fn take_from_lost(&self, claim: &ClaimView) -> Result<(), SubmitError> {
+    async fn release_from_lost_region(&self, claim: &ClaimView) -> Result<(), SubmitError> {
         let unclaim = UnclaimName {
             resource: claim.resource.clone(),
             number: claim.number,
-            fencing_token: beyond_a_lost_region(claim.fencing_token),
+            fencing_token: token_after_lost_region(claim.fencing_token),
         };
         self.global.submit(Command::Unclaim(unclaim)).await.map(drop)
     }
 
-    /// Whether names are claimed for this region, as far as this node knows. O(n) in the number of
-    /// all names.
+    /// Returns true if any name is reserved for this region in local state. O(n) in all names.
     pub fn has_names(&self, region: &str) -> bool {
         self.global.read(|state| state.has_claims_for(region))
     }
 
-    /// Whether a creation under this claim may still be under way.
+    /// Returns true if a creation under this reservation may still be in progress.
     pub fn is_young(&self, claim: &ClaimView) -> bool {
         self.global.read_now(|_, now| now.since_us(claim.at)) < CREATION_US
     }
 
-    /// Takes back the claims without a resource, again and again: those for the groups that this
-    /// node leads. So each has one node that cares for it, which sees from memory whether there
-    /// is a resource.
+    /// Periodically releases abandoned reservations for the groups that this node leads. Each
+    /// reservation thus has one responsible node, which can check for its resource locally.
     pub async fn sweep(&self) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
@@ -174,8 +169,8 @@ impl Member {
         }
     }
 
-    /// The same for the claims that follow `after` and are so old; gives the last one that was
-    /// looked at, if more follow.
+    /// Sweeps one page after `after` for reservations of at least `age_us`. Returns the cursor of
+    /// the next page.
     async fn sweep_some(&self, after: Option<&ResourceName>, age_us: u64) -> Option<ResourceName> {
         let led: Vec<&Group> =
             self.groups().into_iter().filter(|group| group.is_leader()).collect();
@@ -194,7 +189,7 @@ impl Member {
             if home.is_some_and(|group| !group.read(|state| state.has_resource(&claim.resource))) {
                 tracing::info!(
                     resource = claim.resource.as_str(),
-                    "a claim without a resource is taken back"
+                    "releasing a name reservation that has no resource"
                 );
                 self.try_give_back(&claim.resource).await;
             }
@@ -202,20 +197,18 @@ impl Member {
         last
     }
 
-    /// As [`Member::give_back`], when nobody waits for it: what is left is swept, or taken over by
-    /// the next put of the name.
+    /// Like [`Member::give_back`], but only logs errors. A leftover reservation is swept later, or
+    /// reused by the next put.
     pub async fn try_give_back(&self, name: &ResourceName) {
         if let Err(error) = self.give_back(name).await {
-            tracing::info!(resource = name.as_str(), %error, "a claim is left over");
+            tracing::info!(resource = name.as_str(), %error, "cannot release a name reservation now");
         }
     }
 
-    /// Gives a name back that this node's groups have no resource for. Does nothing when there is
-    /// one, or no claim.
+    /// Releases a name that is reserved for one of this node's groups, unless its resource exists.
     ///
     /// # Errors
-    /// When one of the groups cannot be asked. What is left over does no harm, and anybody may do
-    /// it again.
+    /// If a group is unavailable. The operation is safe to repeat from any node.
     pub async fn give_back(&self, name: &ResourceName) -> Result<(), SubmitError> {
         self.global.read_barrier().await?;
         let Some(claim) = self.claim_of(name) else { return Ok(()) };
@@ -227,11 +220,11 @@ impl Member {
                 let unclaim =
                     UnclaimName { resource: name.clone(), number: claim.number, fencing_token };
                 let applied = self.global.submit(Command::Unclaim(unclaim)).await?;
-                // The next look here must not find it again.
+                // The next local lookup must not find the reservation.
                 self.global.wait_applied(applied.index).await
             }
             Ok(_) => Err(SubmitError::UnknownOutcome),
-            // It exists (again).
+            // The resource exists.
             Err(_) => Ok(()),
         }
     }
@@ -274,7 +267,7 @@ mod tests {
         })
     }
 
-    /// Creations that broke off between the claim and the resource.
+    /// Simulates creations that were interrupted after the reservation.
     #[tokio::test]
     async fn claims_without_a_resource_are_taken_back_when_they_are_old() {
         let folder = tempfile::tempdir().unwrap();
@@ -311,7 +304,7 @@ mod tests {
         assert_eq!(member.sweep_some(None, 0).await, None);
         assert_eq!(names().collect::<Vec<_>>(), ["made"]);
 
-        // The creation comes late.
+        // A late creation is rejected.
         let late = member.region.submit(creation(&left)).await.unwrap().outcome;
         assert!(matches!(late, Err(Refusal::ClaimOutdated { .. })), "{late:?}");
         node.shutdown().await.unwrap();

@@ -1,33 +1,33 @@
-//! What a node keeps of the changes of members in which it takes part.
+//! This node's state for membership changes.
 
 use parking_lot::Mutex;
 
-/// The changes of members in which this node takes part.
+/// The progress and locks of the membership changes that this node carries out.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// What the change that this node carries out waits for.
+    /// The condition that the current change is waiting for.
     progress: Mutex<Option<String>>,
-    /// Held while a request is checked and recorded, so that the next one sees the record.
+    /// Held while a request is validated and recorded, so that the next one sees the record.
     pub admitting: tokio::sync::Mutex<()>,
-    /// Held while the leader of the global group takes a step, and while a member's address is
-    /// replaced: both read a record of the book and write it anew.
+    /// Serializes the global leader's steps with address updates. Both rewrite address book
+    /// entries.
     pub writing: tokio::sync::Mutex<()>,
 }
 
 impl Changes {
-    /// What the change that this node carries out waits for.
+    /// Returns what the current change is waiting for.
     pub fn progress(&self) -> Option<String> {
         self.progress.lock().clone()
     }
 
-    /// Shows what it waits for now.
+    /// Updates the progress, and logs it if it has changed.
     pub fn show(&self, progress: Option<String>) {
         let mut shown = self.progress.lock();
         if *shown == progress {
             return;
         }
         if let Some(progress) = &progress {
-            tracing::info!(progress, "a change of members");
+            tracing::info!(progress, "membership change");
         }
         *shown = progress;
     }

@@ -1,14 +1,14 @@
-//! Why a node does not start, and why it cannot go on.
+//! Errors of a node's startup, operation and shutdown.
 
 use ratequeue_raft::{Group, Health, LinkError};
 use ratequeue_storage::StateError;
 
 use crate::backup::NotRestored;
 
-/// Why a node does not start.
+/// An error starting a node.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data folder cannot be used.
+    /// The data directory is unusable.
     #[error(transparent)]
     Data(#[from] ratequeue_storage::OpenError),
     /// The checkpoints cannot be opened.
@@ -17,30 +17,31 @@ pub enum StartError {
     /// The group cannot be opened.
     #[error(transparent)]
     Group(#[from] ratequeue_raft::OpenError),
-    /// The group cannot be formed.
+    /// The group cannot be bootstrapped.
     #[error(transparent)]
     Form(#[from] ratequeue_raft::FormError),
-    /// The other nodes cannot be listened for.
+    /// The peer link cannot listen.
     #[error(transparent)]
     Link(#[from] LinkError),
-    /// What the node founds its cluster with was written by another version.
+    /// The bootstrap configuration was written by another version.
     #[error(
-        "founding.json cannot be read ({0}): start the version that wrote it, or give the node an empty data folder"
+        "founding.json cannot be read ({0}): start the version that wrote it, or give the node \
+         an empty data directory"
     )]
     Founding(serde_json::Error),
-    /// The node cannot begin with its backup.
+    /// The restore failed.
     #[error(transparent)]
     Restore(#[from] NotRestored),
-    /// It was told to begin with another one, or with nothing.
-    #[error("the data folder was restored from another backup than the cluster begins with")]
+    /// The cluster is bootstrapped from another backup, or from none.
+    #[error("the data directory was restored from a different backup than the rest of the cluster")]
     OtherBackup,
-    /// The region has no name that a group can have.
+    /// The region's name is not a valid group name.
     #[error(transparent)]
     Name(#[from] ratequeue_storage::InvalidGroupName),
 }
 
 impl StartError {
-    /// True when the data folder is foreign, locked or damaged: starting again does not help.
+    /// Returns true if the data directory is foreign, locked or corrupt, so a restart cannot help.
     pub fn is_about_data(&self) -> bool {
         match self {
             Self::Data(error) => error.needs_operator(),
@@ -52,34 +53,34 @@ impl StartError {
     }
 }
 
-/// What went wrong while a group was stopped.
+/// An error shutting down a group.
 #[derive(Debug, thiserror::Error)]
 #[error("group {group}: {error}")]
 pub struct ShutdownError {
     /// The group.
     pub group: String,
-    /// What happened.
+    /// The cause.
     #[source]
     pub error: ratequeue_raft::ShutdownError,
 }
 
-/// Stops a group cleanly.
+/// Shuts a group down gracefully.
 pub(super) async fn shut_down(group: &Group) -> Result<(), ShutdownError> {
     let stopped = group.shutdown().await;
     stopped.map_err(|error| ShutdownError { group: group.name().to_owned(), error })
 }
 
-/// Why a node cannot go on.
+/// The failure that stops a node.
 #[derive(Debug)]
 pub struct Ended {
-    /// What has happened, and what to do.
+    /// The cause and its remedy.
     pub why: String,
-    /// Only a newer version can.
+    /// The node needs a newer version.
     pub is_outdated: bool,
 }
 
 impl Ended {
-    /// Resolves when a group has failed.
+    /// Waits until a group fails.
     pub(super) async fn of(group: &Group) -> Self {
         let mut health = group.health();
         loop {

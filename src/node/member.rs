@@ -1,4 +1,4 @@
-//! A node's part in its cluster: its two groups, and the regions as it knows them.
+//! A node's cluster membership: its two groups and its view of the regions.
 
 use std::sync::Arc;
 
@@ -8,22 +8,22 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::regions::Regions;
 
-/// A node's part in its cluster.
+/// A node that belongs to a cluster.
 #[derive(Debug)]
 pub struct Member {
     pub identity: Identity,
     /// The group of the node's region.
     pub region: Group,
-    /// The group that spans the regions: it has the global resources and the catalog.
+    /// The group that spans all regions. It holds the catalog and the global resources.
     pub global: Group,
     pub regions: Arc<Regions>,
-    /// Its checkpoints could not be opened, and were moved aside.
+    /// A corrupt checkpoint store was quarantined at startup.
     pub moved_aside: bool,
     /// The task that publishes the feature level ceilings of both groups.
     pub(super) _levels: AbortOnDropHandle<()>,
 }
 
-/// There is no region of this name.
+/// An unknown region name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("region is {wanted:?}: must be one of {}", places.join(", "))]
 pub struct NoRegion {
@@ -32,15 +32,15 @@ pub struct NoRegion {
 }
 
 impl Member {
-    /// Both groups.
+    /// Returns both groups.
     pub fn groups(&self) -> [&Group; 2] {
         [&self.region, &self.global]
     }
 
-    /// Checks that there is a region of this name, or that it is the global group's.
+    /// Checks that `wanted` names a region or the global group.
     ///
     /// # Errors
-    /// What there is.
+    /// [`NoRegion`], which lists the valid names.
     pub fn check_region(&self, wanted: &str) -> Result<(), NoRegion> {
         if wanted == self.global.name() || self.regions.has(wanted) {
             return Ok(());
@@ -48,12 +48,12 @@ impl Member {
         Err(NoRegion { wanted: wanted.to_owned(), places: self.places() })
     }
 
-    /// The names of all groups of the cluster: where a resource can live.
+    /// Returns all valid placements.
     pub fn places(&self) -> Vec<String> {
         self.regions.names().into_iter().chain([self.global.name().to_owned()]).collect()
     }
 
-    /// The URL of the node that leads a group, if this node knows it.
+    /// Returns the URL of a group's leader, if known.
     pub fn leader_url(&self, group: &Group) -> Option<String> {
         self.regions.url_of(group.leader()?)
     }

@@ -1,21 +1,4 @@
-//! A node: its identity, its two groups, and what it knows about itself and the others.
-//!
-//! ```text
-//!   options.rs      what it needs to open
-//!   member.rs       its part in a cluster: the group of its region, and the global one
-//!   peer_calls.rs   what nodes ask of each other, beside their groups
-//!   regions.rs      who is in which region, and whether it can be reached
-//!   catalog.rs      where a resource lives; claiming its name
-//!   counters/       what it remembers of what it did
-//!   metrics/        the same, and how it stands, for Prometheus
-//!   aside.rs        reads that are long: one at a time, on a thread of their own
-//!   changes.rs      what it keeps of the changes of members in which it takes part
-//!   keyring.rs      API keys, as it checks them; shares.rs: how much of the node one may take
-//!   descriptors.rs  how many files and connections the process may have
-//!   founding.rs     with whom it founds its cluster
-//!   restored.rs     beginning with a backup         voters.rs  who votes in the global group
-//!   ends.rs         why it does not start, or cannot go on
-//! ```
+//! A node's lifecycle, its two groups, the catalog, and requests between nodes.
 
 mod bootstrap;
 pub mod catalog;
@@ -62,8 +45,8 @@ use changes::Changes;
 use regions::{Regions, address};
 use slow_reads::SlowReadQueue;
 
-/// A group of one has nobody to tell that it is there, and elects itself at once: it need not wake
-/// up for either.
+/// Timing for a single node. It has no followers and elects itself immediately, so long intervals
+/// avoid idle wakeups.
 const ALONE: Timing = Timing {
     round_trip: Duration::ZERO,
     heartbeat: Duration::from_secs(2),
@@ -71,14 +54,13 @@ const ALONE: Timing = Timing {
     election_max: Duration::from_secs(12),
 };
 
-/// Between two answers with the metrics: a text serves everybody for a second, but it is long to
-/// send.
-const SCRAPES_APART: Duration = Duration::from_millis(50);
+/// Minimum delay between metrics responses. The text is cached for a second, but is large to send.
+const SCRAPE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
-/// Streams of events that are open at a node.
+/// Maximum number of open event streams per node.
 pub const EVENT_STREAMS_MAX: u32 = 256;
 
-/// Where a node that is open is on its way. It only goes forward.
+/// The shutdown stage of a node. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Running,
@@ -86,28 +68,28 @@ enum Stage {
     Stopping,
 }
 
-/// A running node. It answers from its first start on; it decides once it is part of a cluster.
+/// A running node. It responds from startup, and decides requests once it belongs to a cluster.
 #[derive(Debug)]
 pub struct Node {
     pub options: NodeOptions,
     pub stats: Stats,
-    /// Where lists are made.
+    /// The queue for list requests.
     pub lists: SlowReadQueue,
-    /// Where the metrics are rendered.
+    /// The queue for rendering metrics.
     pub scrapes: SlowReadQueue,
     pub metrics: Metrics,
-    /// Places for those who read events.
+    /// Permits for event streams.
     pub event_streams: Arc<Semaphore>,
     pub changes: Changes,
     pub keyring: Keyring,
-    pub forming: bootstrap::Forming,
-    /// The nodes that this one founds its cluster with; `None` when it joins one.
+    pub forming: bootstrap::BootstrapRequest,
+    /// The bootstrap configuration, or `None` on a node that joins an existing cluster.
     founding: Mutex<Option<Founding>>,
-    /// The cluster begins with a backup, and not all of its nodes may have come yet.
+    /// The cluster is restored from a backup, and may still be waiting for nodes.
     may_wait: AtomicBool,
     data: Arc<DataDir>,
     member: OnceCell<Member>,
-    /// Told when the node became part of a cluster.
+    /// Signals that the node has joined a cluster.
     joined: Notify,
     stage: watch::Sender<Stage>,
 }
@@ -117,11 +99,11 @@ pub struct Node {
 pub struct NotJoined;
 
 impl Node {
-    /// Opens the data folder, and goes on as the member it was. A cluster of one node is formed at
-    /// once.
+    /// Opens the data directory and resumes the node's membership. A single-node cluster is
+    /// bootstrapped immediately.
     ///
     /// # Errors
-    /// [`StartError`] says what is wrong and what to do.
+    /// See [`StartError`].
     pub async fn open(options: NodeOptions, data: &Path) -> Result<Self, StartError> {
         // raft-log and sled take no file mode, so the umask keeps their files private.
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -131,7 +113,7 @@ impl Node {
         let founding = founding.map_err(StartError::Founding)?;
 
         let founding = match restored::found(&data)?.filter(|_| identity.is_none()) {
-            // It founds the cluster of its file, and nothing else.
+            // A restored node can only bootstrap the cluster in its file.
             Some(restored) => {
                 Some(Founding { restored: Some(restored), ..options.cluster.founding() })
             }
@@ -144,12 +126,12 @@ impl Node {
             options,
             stats,
             lists: SlowReadQueue::new(Duration::ZERO),
-            scrapes: SlowReadQueue::new(SCRAPES_APART),
+            scrapes: SlowReadQueue::new(SCRAPE_INTERVAL_MIN),
             metrics: Metrics::default(),
             event_streams: Arc::new(Semaphore::new(EVENT_STREAMS_MAX as usize)),
             changes: Changes::default(),
             keyring,
-            forming: bootstrap::Forming::default(),
+            forming: bootstrap::BootstrapRequest::default(),
             may_wait: AtomicBool::new(bootstrap::is_restored(founding.as_ref())),
             founding: Mutex::new(founding),
             data,
@@ -183,10 +165,10 @@ impl Node {
         Ok(node)
     }
 
-    /// Makes the node part of a cluster, unless it is part of one already; says of which.
+    /// Joins a cluster unless the node already belongs to one, and returns its cluster's id.
     ///
     /// # Errors
-    /// [`StartError`] says what is wrong and what to do.
+    /// See [`StartError`].
     pub async fn join(&self, cluster_id: &str) -> Result<String, StartError> {
         let opening =
             || TokioContext::new(self.open_member(cluster_id), self.options.consensus.clone());
@@ -195,8 +177,8 @@ impl Node {
         Ok(member.identity.cluster_id.clone())
     }
 
-    /// Opens the groups and the peer link. Whatever it spawns runs where it is polled: in the
-    /// context of `consensus`.
+    /// Opens the groups and the peer link. Poll it in the context of the consensus runtime, so that
+    /// its tasks are spawned there.
     async fn open_member(&self, cluster_id: &str) -> Result<Member, StartError> {
         let options = &self.options;
         let expected = |cluster_id: String, incarnation: u64| Identity {
@@ -213,7 +195,7 @@ impl Node {
             None => expected(cluster_id.to_owned(), new_incarnation()),
         };
 
-        // Compares when there is one, and writes when there is none.
+        // Verifies an existing identity, or writes a new one.
         self.data.write_identity(&identity)?;
         restored::begin(&self.data, self.founding(), &options.region).await?;
         let (store, opened) = StateStore::open(self.data.state_dir(), StateOptions::default())?;
@@ -234,8 +216,8 @@ impl Node {
             None => (ALONE, ALONE),
         };
 
-        // Side by side, and at work as soon as it is open: what one group lacks does not stop the
-        // other.
+        // Open the groups concurrently and serve each at once, so that one that is fetching its
+        // state does not block the other.
         let open = async |name: &str, timing: Timing, ceiling: LevelCeiling| {
             let group = self.open_group(name, timing, ceiling, &store, &transport).await?;
             if let Some(peers) = &peers {
@@ -286,14 +268,14 @@ impl Node {
             checkpoint: self.options.checkpoint,
             transport: Arc::clone(transport),
             others: self.others_in(name),
-            // Who is alone waits for nobody.
+            // A restored cluster holds no elections until all its nodes are present.
             may_lead: is_alone || !bootstrap::is_restored(self.founding().as_ref()),
             is_store_replaceable: !self.others_in(&self.options.region).is_empty(),
         };
         Ok(Group::open(options).await?)
     }
 
-    /// The other nodes of the cluster file that are in a group.
+    /// Returns the other nodes in the cluster file that belong to a group.
     fn others_in(&self, group: &str) -> Vec<(NodeId, Address)> {
         let views = self.options.cluster.views().filter(|node| node.id != self.options.id);
         let views = views.filter(|node| group == GLOBAL || node.region == group);
@@ -312,17 +294,17 @@ impl Node {
         Ok(Peers::start(options).await?)
     }
 
-    /// The node's part in its cluster, if it has one.
+    /// Returns the node's membership, if it has joined a cluster.
     pub fn member(&self) -> Option<&Member> {
         self.member.get()
     }
 
-    /// The node's part in its cluster, which a call needs.
+    /// Returns the node's membership if it may serve requests.
     pub fn joined_member(&self) -> Result<&Member, NotJoined> {
-        self.member.get().filter(|_| !self.waits_for_founders()).ok_or(NotJoined)
+        self.member.get().filter(|_| !self.waits_for_restored_nodes()).ok_or(NotJoined)
     }
 
-    /// Resolves once the node is part of a cluster.
+    /// Waits until the node has joined a cluster.
     pub async fn joined(&self) -> &Member {
         loop {
             let joined = self.joined.notified();
@@ -333,33 +315,33 @@ impl Node {
         }
     }
 
-    /// True once the node is on its way to stop: no new callers should come.
+    /// Returns true once the node is draining.
     pub fn is_leaving(&self) -> bool {
         *self.stage.borrow() >= Stage::Leaving
     }
 
-    /// True once the node is stopping.
+    /// Returns true once the node is stopping.
     pub fn is_stopping(&self) -> bool {
         *self.stage.borrow() >= Stage::Stopping
     }
 
-    /// Resolves once the node is stopping.
+    /// Waits until the node is stopping.
     pub async fn stopping(&self) {
-        // The sender lives as long as the node, so this ends with a value.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.stage.subscribe().wait_for(|stage| *stage >= Stage::Stopping).await;
     }
 
-    /// Says from now on that the node is not ready. Calls go on.
+    /// Starts draining: the node reports not ready, but keeps serving requests.
     pub fn leave(&self) {
         self.stage.send_replace(Stage::Leaving);
     }
 
-    /// Answers every waiting call, so that connections can end.
+    /// Ends all waiting requests, so that connections can close.
     pub fn stop(&self) {
         self.stage.send_replace(Stage::Stopping);
     }
 
-    /// Counts what happens in the groups, for as long as the node runs.
+    /// Collects statistics from the groups' events. Runs forever.
     pub async fn count(&self) {
         let member = self.joined().await;
         tokio::join!(
@@ -369,19 +351,19 @@ impl Node {
         );
     }
 
-    /// Asks the other regions whether they are there, for as long as the node runs.
+    /// Monitors the reachability of other regions. Runs forever.
     pub async fn watch_regions(&self) {
         self.joined().await.regions.watch().await;
     }
 
-    /// Answers what other nodes pass on, for as long as somebody keeps `calls`.
+    /// Serves other nodes' requests with `calls` for as long as it lives.
     pub async fn answer(&self, calls: Weak<dyn Calls>) {
         if let Some(peers) = self.joined().await.regions.peers() {
             peers.serve(calls);
         }
     }
 
-    /// Resolves when a group has failed and the process has to end; says why.
+    /// Waits until a group fails, after which the process must exit.
     pub async fn failed(&self) -> Ended {
         let member = self.joined().await;
         tokio::select! {
@@ -390,7 +372,7 @@ impl Node {
         }
     }
 
-    /// Hands over what this node leads, so that nobody has to wait for an election.
+    /// Transfers leadership of this node's groups, to avoid an election timeout.
     pub async fn hand_over(&self) {
         let Some(member) = self.member.get() else { return };
         if member.regions.peers().is_none() {
@@ -401,15 +383,15 @@ impl Node {
                 && group.status().voters.len() > 1
                 && let Err(error) = group.hand_over(None).await
             {
-                tracing::warn!(group = group.name(), %error, "leadership could not be handed over");
+                tracing::warn!(group = group.name(), %error, "leadership transfer failed");
             }
         }
     }
 
-    /// Stops the node's part in its cluster cleanly.
+    /// Shuts down the groups and the peer link gracefully.
     ///
     /// # Errors
-    /// What went wrong on the way; it is stopped all the same.
+    /// The first error. The node is stopped regardless.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         let Some(member) = self.member.get() else { return Ok(()) };
         let (region, global) =
@@ -421,9 +403,8 @@ impl Node {
     }
 }
 
-/// Tells apart the folders that a node ever had: later ones are higher. The one use of the wall
-/// clock, by people's measure of later; it decides nothing but which of two folders of the same
-/// node is the new one.
+/// Returns the incarnation of a new data directory. The wall clock is used only to order two
+/// directories of the same node.
 fn new_incarnation() -> u64 {
     let since =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();

@@ -1,13 +1,11 @@
-//! Calls between nodes, beside those of their groups: typed, over the peer link.
+//! Typed node-level requests over the peer link, outside of consensus.
 //!
 //! ```text
-//!  this node                                        another node
-//!    Regions::call_node ── PeerCall ══ Lane::Call ══> service/relay.rs RelayService
-//!                       <─ PeerAnswer ══════════════
+//!  Regions::call_node ── PeerCall ══ Lane::Call ══> service/relay.rs on another node
+//!                     <─ PeerAnswer ═══════════════
 //! ```
-//! A call of the API that is relayed crosses as it came in, in the bytes of its caller
-//! ([`ApiCall`]); everything else is a question of its own. When the caller leaves, the link tells
-//! the other node, which drops what it does for it.
+//! A relayed API request is sent as the client's original bytes ([`ApiCall`]). If the client
+//! disconnects, the link cancels the request on the other node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,32 +21,32 @@ use serde::{Deserialize, Serialize};
 
 use super::regions::{Regions, address};
 
-/// Nodes of a region that are tried, one after the other.
+/// The number of a region's nodes that are tried in turn.
 pub const NODES_TRIED_MAX: usize = 3;
 
-/// What a node asks of another.
+/// A request to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerCall {
-    /// To answer a call of the API that is decided there.
+    /// Handles an API request for one of the node's groups.
     Relay(ApiCall),
-    /// How it stands.
+    /// Returns the node's view of the cluster.
     View,
-    /// To check a change of members and record it, as the leader of the global group.
+    /// Validates and records a membership change on the global leader.
     Change(#[serde(with = "as_json")] ChangeRequest),
-    /// To give a name back that is claimed for a group of it, unless the resource exists there.
+    /// Releases a name reserved for one of the node's groups, unless its resource exists.
     GiveBack(ResourceName),
-    /// Whether a resource exists in the group of its region.
+    /// Checks whether a resource exists in the node's region.
     Exists(ResourceName),
-    /// The resources of its region that follow `after`, at most `max` of them, and only those whose
-    /// names one of the patterns covers, if there are any.
+    /// Lists up to `max` of the region's resources after `after`, filtered by `readable` if
+    /// present.
     Resources { after: Option<ResourceName>, max: u32, readable: Option<Vec<NamePattern>> },
-    /// What happens in a group of it.
+    /// Returns the events of one of the node's groups.
     Events(EventsCall),
-    /// What it says of itself.
+    /// Returns the node's report on itself.
     Report,
 }
 
-/// A call of the API, as it can be made again and again.
+/// A buffered API request, which can be resent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiCall {
     pub method: String,
@@ -58,7 +56,7 @@ pub struct ApiCall {
     pub body: Vec<u8>,
 }
 
-/// What a node answers.
+/// A response from another node.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerAnswer {
     Relayed(RelayAnswer),
@@ -67,49 +65,49 @@ pub enum PeerAnswer {
     GivenBack,
     Exists(bool),
     Resources(RegionPage),
-    /// It was not done, and why.
+    /// The request was rejected for this reason.
     Refused(String),
-    /// It broke off: the outcome is unknown.
+    /// The request failed with an unknown outcome.
     Failed,
     Events(EventsPage),
     Report(#[serde(with = "as_json")] NodeReport),
 }
 
-/// Resources of a region, in name order.
+/// A page of a region's resources, in name order.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionPage {
     pub items: Vec<ResourceView>,
-    /// There are more.
+    /// More pages follow.
     pub more: bool,
 }
 
-/// The answer to a call of the API that was relayed: what it means, and the reply for its caller.
+/// The response to a relayed API request.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelayAnswer {
     pub verdict: Verdict,
-    /// For how many microseconds the node had the call.
+    /// The time spent on the handling node, in microseconds.
     pub handled_us: u64,
     pub reply: ApiReply,
 }
 
-/// What a reply means, for the node that relayed the call.
+/// The classification of a response, for the relaying node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// It was done.
+    /// The request succeeded.
     Done,
-    /// There is no resource of this name.
+    /// The resource does not exist.
     NotFound,
-    /// It was refused, and will be wherever it is decided.
+    /// The request was rejected, as it would be on any node.
     Refused,
-    /// The disk of the node is full.
+    /// The node's disk is full.
     StorageFull,
-    /// The node could not decide it. `no_effect`: it certainly changed nothing.
+    /// The node could not decide the request. With `no_effect`, it certainly changed nothing.
     Unavailable { no_effect: bool },
-    /// The resource does not live there.
+    /// The resource belongs to another region.
     WrongRegion,
 }
 
-/// A reply of the API, in the bytes that its caller gets.
+/// An API response, as the client receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiReply {
     pub status: u16,
@@ -117,38 +115,38 @@ pub struct ApiReply {
     pub body: Vec<u8>,
 }
 
-/// Why another node has not done what it was asked for.
+/// A failed request to another node.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// This node has no peer link.
-    #[error("this node was started with a file of one node")]
+    #[error("this node was started with a single-node cluster file")]
     Alone,
-    /// This node has no part in a cluster.
-    #[error("this node is in no cluster")]
+    /// This node has not joined a cluster.
+    #[error("this node has not joined a cluster")]
     NotJoined,
-    /// The question has no frame.
-    #[error("it cannot be asked: {0}")]
+    /// The request cannot be encoded.
+    #[error("cannot encode the request: {0}")]
     Unsendable(#[source] CodecError),
-    /// The node did not answer.
+    /// The node did not respond.
     #[error(transparent)]
     Link(#[from] TransportError),
-    /// The answer is not one of this version.
-    #[error("its answer cannot be read: {0}")]
+    /// The response cannot be decoded.
+    #[error("cannot decode the response: {0}")]
     Unreadable(#[source] CodecError),
-    /// The node did not do it.
+    /// The node rejected the request.
     #[error("{0}")]
     Refused(String),
-    /// The node broke off, or answered something else.
-    #[error("it failed")]
+    /// The request failed there, or got an unexpected response.
+    #[error("the request failed")]
     Failed,
 }
 
-/// Why a call to another region has no answer.
+/// The reason why a request to another region has no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lost {
-    /// Nothing happened: the node cannot be reached.
+    /// The node is unreachable, so the request had no effect.
     Unreachable,
-    /// The node was lost before it answered.
+    /// The connection was lost, so the outcome is unknown.
     Unknown,
 }
 
@@ -206,33 +204,33 @@ pub struct EventsPage {
 }
 
 impl PeerCall {
-    /// The frame that carries it.
+    /// Encodes the request.
     ///
     /// # Errors
-    /// When it is too large.
+    /// If it is too large.
     pub fn encode(&self) -> Result<Bytes, CodecError> {
         codec::encode(schema::NODE_CALL, self).map(Bytes::from)
     }
 
-    /// The call in a frame.
+    /// Decodes a request.
     ///
     /// # Errors
-    /// When there is none.
+    /// If the frame is invalid.
     pub fn decode(frame: &[u8]) -> Result<Self, CodecError> {
         codec::decode(schema::NODE_CALL, frame)
     }
 }
 
 impl PeerAnswer {
-    /// The frame that carries it.
+    /// Encodes the response.
     ///
     /// # Errors
-    /// When it is too large.
+    /// If it is too large.
     pub fn encode(&self) -> Result<Bytes, CodecError> {
         codec::encode(schema::NODE_ANSWER, self).map(Bytes::from)
     }
 
-    /// The answer of a node that has done what it was asked for.
+    /// Converts rejections and failures to errors.
     fn done(self) -> Result<Self, PeerError> {
         match self {
             Self::Refused(why) => Err(PeerError::Refused(why)),
@@ -248,20 +246,20 @@ impl PeerAnswer {
         }
     }
 
-    /// The answer in a frame.
+    /// Decodes a response.
     ///
     /// # Errors
-    /// When there is none.
+    /// If the frame is invalid.
     pub fn decode(frame: &[u8]) -> Result<Self, CodecError> {
         codec::decode(schema::NODE_ANSWER, frame)
     }
 }
 
 impl Regions {
-    /// Asks a node something.
+    /// Sends a request to one node.
     ///
     /// # Errors
-    /// Why it has not been done.
+    /// See [`PeerError`].
     pub async fn call_node(
         &self,
         node: &NodeView,
@@ -275,11 +273,10 @@ impl Regions {
         PeerAnswer::decode(&answer).map_err(PeerError::Unreadable)?.done()
     }
 
-    /// Asks a region something that may be asked twice: one node after the other, until one has
-    /// done it.
+    /// Sends an idempotent request to a region's nodes in turn, until one succeeds.
     ///
     /// # Errors
-    /// Why the last one has not.
+    /// The last node's error.
     pub async fn call_region(
         &self,
         region: &str,
@@ -304,10 +301,11 @@ impl Regions {
         Err(failed)
     }
 
-    /// Sends a frame to a node of another region. It is not waited for a node that falls silent.
+    /// Sends a frame to a node in another region, and gives up if that node stops responding to
+    /// pings.
     ///
     /// # Errors
-    /// [`Lost`] says whether anything may have happened.
+    /// See [`Lost`] for whether the request may have had an effect.
     pub async fn exchange(
         &self,
         node: &NodeView,
@@ -327,7 +325,7 @@ impl Regions {
 
         match answered {
             Ok(frame) => PeerAnswer::decode(&frame).map_err(|error| {
-                tracing::warn!(node = node.id, %error, "the answer of a node cannot be read");
+                tracing::warn!(node = node.id, %error, "cannot decode a node's response");
                 Lost::Unknown
             }),
             Err(TransportError::Unreachable(_) | TransportError::Overloaded) => {
@@ -338,7 +336,7 @@ impl Regions {
     }
 }
 
-/// Types of the API cross as JSON, which their encodings are made for.
+/// Serializes API types as JSON, the only format that their serde attributes support.
 pub(super) mod as_json {
     use serde::de::{DeserializeOwned, Error as _};
     use serde::ser::Error as _;

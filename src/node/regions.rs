@@ -1,16 +1,10 @@
-//! The regions of the cluster as this node knows them: who is in them, and whether they can be
-//! reached.
+//! The cluster's regions, their nodes and their reachability.
 //!
-//! Every node is a member of the global group, as a voter or a learner, and the address of a member
-//! says where the node is, how it is called, and in which region: `PEER HTTP REGION`, and what is
-//! under way with it (`crate::cluster`). So the membership of the global group is the address book,
-//! replicated to every node. Addresses of nodes are resolved here, the same for HTTP and the peer
-//! link:
+//! Every node is a voter or learner of the global group, and each member's address has the form
+//! `PEER HTTP REGION`. That membership is therefore a replicated address book (`crate::cluster`).
 //!
-//! ```text
-//!   this node       what it tells of itself: its flags, the environment, its file, in this order (`cli/addresses.rs`)
-//!   another node    what the book says, which is what that node told (`ops/address.rs`); before it is in the book, the file
-//! ```
+//! This node's own addresses come from its flags, environment or cluster file. Another node's come
+//! from the book, or from the cluster file until the book has them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,20 +16,20 @@ use tokio::sync::watch;
 
 use crate::config::ClusterFile;
 
-/// How often the other regions are asked whether they are there.
+/// Interval between pings of other regions.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// How soon all are asked again when one did not answer.
+/// The shorter interval after a missed ping.
 const PING_AGAIN: Duration = Duration::from_millis(250);
-/// How long a call waits for a region that did not answer last time: it may just have come back.
-const LOST_PATIENCE: Duration = Duration::from_millis(300);
-/// A node that takes longer to say that it is there does not count as being there.
+/// How long a request waits for an unreachable region, which may just have recovered.
+const UNREACHABLE_GRACE: Duration = Duration::from_millis(300);
+/// Timeout of a ping.
 const PING_LIMIT: Duration = Duration::from_secs(1);
-/// How often a node is looked for at an address before it counts as not being there.
+/// Attempts of a probe.
 const REACH_ATTEMPTS: u32 = 2;
-/// Pause between two such attempts.
+/// Delay between those attempts.
 const REACH_PAUSE: Duration = Duration::from_millis(200);
-/// Interval at which addresses, and which regions there are, are looked up.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between address updates in a cluster of one region.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The regions of the cluster.
 #[derive(Debug)]
@@ -43,28 +37,29 @@ pub struct Regions {
     own: NodeView,
     file: ClusterFile,
     global: Group,
-    /// `None` in a cluster of one node.
+    /// `None` in a single-node cluster.
     peers: Option<Peers>,
     contacts: watch::Sender<BTreeMap<String, Contact>>,
 }
 
-/// How another region was reached last.
+/// The result of the latest pings of a region.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contact {
-    /// The node to call first.
+    /// The node to try first.
     pub via: Option<NodeId>,
-    /// How long that took to answer.
+    /// The round-trip time to that node.
     pub round_trip: Option<Duration>,
-    /// Those that did not answer when they were asked last.
+    /// The nodes that missed the last ping.
     pub missed: BTreeSet<NodeId>,
-    /// Those that did not answer twice in a row: a single answer may be late.
+    /// The nodes that missed two pings in a row. A single response may just be late.
     pub silent: BTreeSet<NodeId>,
-    /// All are silent.
+    /// All nodes are silent.
     pub lost: bool,
 }
 
 impl Contact {
-    /// The contact after these nodes were asked: each with how long it took to answer, if it did.
+    /// Returns the contact after a round of pings, given each node's round-trip time if it
+    /// responded.
     fn after(&self, answers: &[(NodeId, Option<Duration>)]) -> Self {
         let answered: BTreeMap<NodeId, Duration> =
             answers.iter().filter_map(|(id, took)| took.map(|took| (*id, took))).collect();
@@ -72,7 +67,7 @@ impl Contact {
             answers.iter().filter(|(_, took)| took.is_none()).map(|(id, _)| *id).collect();
         let silent: BTreeSet<NodeId> = missed.intersection(&self.missed).copied().collect();
 
-        // The same as before, for its connections are open; else the nearest.
+        // Prefer the previous node, whose connections are open, and then the nearest.
         let nearest = answered.iter().min_by_key(|(_, took)| **took).map(|(id, _)| *id);
         let before = |is: &dyn Fn(&NodeId) -> bool| self.via.filter(|id| is(id));
         let via = before(&|id| answered.contains_key(id))
@@ -88,20 +83,20 @@ impl Contact {
     }
 }
 
-/// A node as the address book keeps it.
+/// Encodes a node for the address book.
 pub fn address(node: &NodeView) -> Address {
     Address(format!("{} {} {}", node.peer, node.http, node.region))
 }
 
-/// The fourth word of the address of a member while its cluster is being formed.
+/// The fourth word of a member's address during the bootstrap.
 pub const FOUNDING: &str = "founding";
 
-/// Whether the cluster of a member is still being formed.
+/// Returns true if a member's address is marked as bootstrapping.
 pub fn is_founding(member: &Address) -> bool {
     member.0.split(' ').nth(3) == Some(FOUNDING)
 }
 
-/// A node as the address book has it.
+/// Parses a node from the address book.
 pub fn parse(id: NodeId, address: &Address) -> Option<NodeView> {
     let mut words = address.0.split(' ').map(str::to_owned);
     let (peer, http, region) = (words.next()?, words.next()?, words.next()?);
@@ -113,29 +108,28 @@ fn views(nodes: &BTreeMap<NodeId, Address>) -> BTreeMap<NodeId, NodeView> {
 }
 
 impl Regions {
-    /// The regions as the node `own` knows them, which tells of itself what is in it.
+    /// Creates the regions as seen from `own`, which holds this node's advertised addresses.
     pub fn new(own: NodeView, file: ClusterFile, global: Group, peers: Option<Peers>) -> Self {
         Self { own, file, global, peers, contacts: watch::Sender::default() }
     }
 
-    /// Every node of the cluster, as the latest entry of the global group's log has it: whom to
-    /// talk to. That entry may be taken back; what is decided for good asks
-    /// [`Regions::members`].
+    /// Returns all nodes as of the last entry in the global log, which may be uncommitted. Use it
+    /// for communication, and [`Regions::members`] for decisions.
     pub fn nodes(&self) -> BTreeMap<NodeId, NodeView> {
-        let mut nodes = self.or_of_file(views(&self.global.addresses()));
+        let mut nodes = self.or_from_file(views(&self.global.addresses()));
         if let Some(own) = nodes.get_mut(&self.own.id) {
             own.clone_from(&self.own);
         }
         nodes
     }
 
-    /// The members of the global group that this node has applied; none before it is formed.
+    /// Returns the applied members of the global group. Empty before the bootstrap.
     fn members(&self) -> BTreeMap<NodeId, NodeView> {
         views(&self.global.members_applied())
     }
 
-    /// Before the cluster is formed its nodes are those of the file.
-    fn or_of_file(&self, nodes: BTreeMap<NodeId, NodeView>) -> BTreeMap<NodeId, NodeView> {
+    /// Falls back to the cluster file before the bootstrap.
+    fn or_from_file(&self, nodes: BTreeMap<NodeId, NodeView>) -> BTreeMap<NodeId, NodeView> {
         if nodes.is_empty() {
             self.file.views().map(|node| (node.id, node)).collect()
         } else {
@@ -143,7 +137,7 @@ impl Regions {
         }
     }
 
-    /// Where a node answers HTTP.
+    /// Returns a node's HTTP URL.
     pub fn url_of(&self, node: NodeId) -> Option<String> {
         if node == self.own.id {
             return Some(self.own.http.clone());
@@ -153,7 +147,7 @@ impl Regions {
         known.or_else(|| self.file.node(node).map(|(_, node)| self.file.scheme.url(&node.http)))
     }
 
-    /// The names of all regions.
+    /// Returns the names of all regions.
     pub fn names(&self) -> BTreeSet<String> {
         self.nodes()
             .into_values()
@@ -162,22 +156,20 @@ impl Regions {
             .collect()
     }
 
-    /// Whether there is a region of this name: one that was taken out is gone only once that is
-    /// applied here.
+    /// Returns true if the region exists. A removal counts only once it is applied here.
     pub fn has(&self, region: &str) -> bool {
         self.own.region == region
-            || self.or_of_file(self.members()).values().any(|node| node.region == region)
+            || self.or_from_file(self.members()).values().any(|node| node.region == region)
     }
 
-    /// All regions but this node's.
+    /// Returns all regions except this node's.
     pub fn others(&self) -> BTreeSet<String> {
         let mut names = self.names();
         names.remove(&self.own.region);
         names
     }
 
-    /// The nodes of a region, the one to call first at the front, and those that were silent at the
-    /// end.
+    /// Returns a region's nodes, with the preferred one first and the silent ones last.
     pub fn nodes_of(&self, region: &str) -> Vec<NodeView> {
         let contact = self.contact(region);
         let mut nodes: Vec<NodeView> =
@@ -186,20 +178,20 @@ impl Regions {
         nodes
     }
 
-    /// How a region was reached last. One that was never asked counts as reachable.
+    /// Returns the latest contact with a region. One that was never pinged counts as reachable.
     pub fn contact(&self, region: &str) -> Contact {
         self.contacts.borrow().get(region).cloned().unwrap_or_default()
     }
 
-    /// Resolves when a node of another region is silent.
+    /// Waits until a node of another region is silent.
     pub async fn silent(&self, region: &str, node: NodeId) {
         let is_silent = |contact: &Contact| contact.silent.contains(&node);
         let mut contacts = self.contacts.subscribe();
-        // The sender lives as long as this, so it ends with a value.
+        // Cannot fail, because `self` owns the sender.
         let _ = contacts.wait_for(|contacts| contacts.get(region).is_some_and(is_silent)).await;
     }
 
-    /// Whether a region can be reached, or can be again in a moment.
+    /// Returns true if a region is reachable, waiting briefly for one that is not.
     pub async fn is_reachable(&self, region: &str) -> bool {
         if !self.contact(region).lost {
             return true;
@@ -208,27 +200,26 @@ impl Regions {
             contacts.get(region).is_none_or(|contact| !contact.lost)
         };
         let mut contacts = self.contacts.subscribe();
-        tokio::time::timeout(LOST_PATIENCE, contacts.wait_for(is_back)).await.is_ok()
+        tokio::time::timeout(UNREACHABLE_GRACE, contacts.wait_for(is_back)).await.is_ok()
     }
 
-    /// The link to the other nodes.
+    /// Returns the peer link.
     pub fn peers(&self) -> Option<&Peers> {
         self.peers.as_ref()
     }
 
-    /// Those of these nodes that do not answer this one at their peer addresses. Where it calls
-    /// them otherwise does not matter.
+    /// Probes these nodes at their given peer addresses, and returns those that do not respond.
     pub async fn unreached(&self, own: NodeId, nodes: &[NodeView]) -> Vec<UnreachedNode> {
-        let looks = nodes.iter().filter(|node| node.id != own).map(|node| self.look_for(node));
+        let looks = nodes.iter().filter(|node| node.id != own).map(|node| self.probe(node));
         join_all(looks).await.into_iter().flatten().collect()
     }
 
-    async fn look_for(&self, node: &NodeView) -> Option<UnreachedNode> {
+    async fn probe(&self, node: &NodeView) -> Option<UnreachedNode> {
         let unreached =
             |reason: String| Some(UnreachedNode { id: node.id, peer: node.peer.clone(), reason });
         let Some(peers) = &self.peers else {
             return unreached(
-                "the node that looks for it was started with a file of one node".to_owned(),
+                "the probing node was started with a single-node cluster file".to_owned(),
             );
         };
 
@@ -243,7 +234,7 @@ impl Regions {
         }
     }
 
-    /// Asks the other regions again and again whether they are there.
+    /// Pings the other regions, and keeps the link's addresses current. Runs forever.
     pub async fn watch(&self) {
         let Some(peers) = &self.peers else { return std::future::pending().await };
         loop {
@@ -260,13 +251,17 @@ impl Regions {
             let found: BTreeMap<String, Contact> = join_all(asked).await.into_iter().collect();
             for (region, contact) in &found {
                 if contact.lost != self.contact(region).lost {
-                    tracing::warn!(region, reachable = !contact.lost, "another region");
+                    tracing::warn!(
+                        region,
+                        reachable = !contact.lost,
+                        "region reachability changed"
+                    );
                 }
             }
             let missed = found.values().any(|contact| contact.lost || !contact.missed.is_empty());
             self.contacts.send_replace(found);
             let pause = match (others.is_empty(), missed) {
-                (true, _) => LOOK_INTERVAL,
+                (true, _) => POLL_INTERVAL,
                 (false, true) => PING_AGAIN,
                 (false, false) => PING_INTERVAL,
             };
@@ -274,9 +269,8 @@ impl Regions {
         }
     }
 
-    /// The node with the address of this node's file beside the one of the book, if they differ:
-    /// nodes that were all moved at once find each other by their files, and can write the new
-    /// addresses into the book only then.
+    /// Adds a node's address from the cluster file if the book has another. Nodes that all moved at
+    /// once need their files to reach a quorum and update the book.
     fn findable(&self, mut node: NodeView) -> NodeView {
         if let Some((_, of_file)) = self.file.node(node.id)
             && of_file.peer.to_string() != node.peer

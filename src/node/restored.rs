@@ -1,5 +1,5 @@
-//! Nodes that begin with a backup. It lies in their folder until they are part of a cluster, and
-//! all nodes that found it agree on the same one.
+//! Restores a node at startup. The backup stays in the data directory until all nodes of the new
+//! cluster have agreed on it.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use ratequeue_api::cluster::{Founding, NodeView, Restored};
-use ratequeue_raft::Founders;
+use ratequeue_raft::InitialMembers;
 use ratequeue_storage::{DataDir, OpenError};
 
 use super::regions::{FOUNDING, address};
 use super::{StartError, global_voters};
 use crate::backup::{self, NotRestored};
 
-/// The backup with which the node of a folder begins, if there is one.
+/// Returns the backup in a data directory, if there is one.
 ///
 /// # Errors
-/// When it cannot be read.
+/// If it cannot be read.
 pub fn found(data: &DataDir) -> Result<Option<Restored>, StartError> {
     let path = data.restored();
     if !path.try_exists().map_err(|error| unreadable(path.clone(), error))? {
@@ -27,26 +27,26 @@ pub fn found(data: &DataDir) -> Result<Option<Restored>, StartError> {
     Ok(Some(Restored { checksum, first_number: 0 }))
 }
 
-/// From where the numbers of a cluster go on that begins with a backup now: microseconds since
-/// 1970. No cluster gives out more than one in each, so none that began with the same backup before
-/// has come so far.
+/// Returns the current Unix time in microseconds, from which restored counters continue. No cluster
+/// issues more than one number per microsecond, so this is ahead of any earlier restore.
 pub fn first_number() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or_default()
 }
 
-/// Has the node begin with its backup, if there is one: once, before its groups are opened. What an
-/// attempt that broke off has left is written anew.
+/// Restores a pending backup before the groups are opened, starting over after an interrupted
+/// attempt.
 ///
 /// # Errors
-/// When it is damaged, or is not the one that its cluster begins with.
+/// If the backup is corrupt, or is not the one that the cluster agreed on.
 pub async fn begin(
     data: &Arc<DataDir>,
     founding: Option<Founding>,
     region: &str,
 ) -> Result<(), StartError> {
     let Some(found) = found(data)? else {
-        // It may have been removed a moment ago, and must not come back with the power.
+        // The backup may just have been removed. Sync, so that a power failure cannot bring it
+        // back.
         let is_settled = founding.is_none_or(|founding| founding.restored.is_none());
         let settled = if is_settled { Ok(()) } else { data.settle() };
         return settled.map_err(|error| unreadable(data.restored(), error));
@@ -66,12 +66,12 @@ pub async fn begin(
     Ok(beginning.await.map_err(panicked)??)
 }
 
-/// The members of both groups of a node. The founding ends when all have come; who is alone waits
-/// for nobody.
-fn founders(founding: &Founding, region: &str) -> [Founders; 2] {
+/// Returns the initial members of a node's two groups. With several nodes they are marked as
+/// bootstrapping until all are present.
+fn founders(founding: &Founding, region: &str) -> [InitialMembers; 2] {
     let of_region = founding.nodes.iter().filter(|node| node.region == region);
     let voters = of_region.map(|node| (node.id, address(node))).collect();
-    let of_region = Founders { voters, ..Founders::default() };
+    let of_region = InitialMembers { voters, ..InitialMembers::default() };
 
     let ids = global_voters(&founding.nodes, founding.voters_per_region);
     let member = |node: &NodeView| {
@@ -84,7 +84,7 @@ fn founders(founding: &Founding, region: &str) -> [Founders; 2] {
     };
     let (voters, learners) =
         founding.nodes.iter().map(member).partition(|(id, _)| ids.contains(id));
-    [of_region, Founders { voters, learners }]
+    [of_region, InitialMembers { voters, learners }]
 }
 
 fn unreadable(path: PathBuf, source: io::Error) -> StartError {

@@ -1,17 +1,16 @@
-//! Who votes in the global group.
+//! Chooses the voters of the global group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_api::cluster::NodeView;
 use ratequeue_raft::NodeId;
 
-/// Voters of a region when it is the only one.
+/// Global voters in a cluster of one region.
 const VOTERS_OF_ONE_REGION: usize = 3;
 
-/// The members that vote in the global group: of each region that has members those with the lowest
-/// ids. Without a number of `per_region` that is one with three or more regions, two with two, at
-/// most three with one. It is fewer where one region would have half of the votes otherwise, and
-/// need not: the others go on without it.
+/// Returns the global voters: the lowest ids of each region. `per_region` defaults to three for one
+/// region, two for two regions, and one otherwise. It is reduced if that keeps a single region from
+/// holding half of the votes.
 pub fn global_voters<'a>(
     members: impl IntoIterator<Item = &'a NodeView>,
     per_region: Option<u32>,
@@ -75,7 +74,7 @@ mod tests {
             (vec![3, 1, 1], 3, vec![1, 11, 21]),
             (vec![3, 2, 1], 3, vec![1, 2, 11, 12, 21]),
             (vec![3, 1, 1, 1], 3, vec![1, 2, 11, 21, 31]),
-            // With two regions one of them has it anyway.
+            // With two regions, one always has half.
             (vec![3, 1], 3, vec![1, 2, 3, 11]),
         ] {
             let chosen = global_voters(&nodes(&counts), Some(per_region));

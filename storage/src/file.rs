@@ -1,4 +1,4 @@
-//! The few file operations that must reach the disk, done the same way everywhere.
+//! Durable file operations.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -10,12 +10,12 @@ const DIR_MODE: u32 = 0o700;
 /// Mode of new files in the data directory.
 pub(crate) const FILE_MODE: u32 = 0o600;
 
-/// Makes the names in a folder durable: a file that was made, renamed or removed in it.
+/// Syncs a directory, making the creation, renaming and removal of its entries durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Makes the name of `path` itself durable.
+/// Syncs the directory that contains `path`.
 pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => sync_dir(parent),
@@ -23,7 +23,7 @@ pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the folder and all above it that are missing, each of them durable in its parent.
+/// Durably creates a directory and its missing ancestors.
 pub(crate) fn create_dir_durable(dir: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     let mut at = dir;
@@ -41,9 +41,8 @@ pub(crate) fn create_dir_durable(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces `path` by a file with these bytes, whole or not at all: a temporary file beside it is
-/// written, synced and renamed over it, and the folder is synced.
-pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Replaces `path` atomically and durably, through a temporary file.
+pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let file =
         File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(&temporary)?;
@@ -52,11 +51,11 @@ pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     whole.keep()
 }
 
-/// The same, by a file that has this mode from its first byte on, as a secret must.
+/// Replaces `path` atomically and durably. The file has `mode` from its creation, so it may hold a
+/// secret.
 ///
 /// # Errors
-/// When it cannot be written. What was at `path` is still there then, unless only the sync of the
-/// folder failed.
+/// If it cannot be written. The old file remains, unless only the final directory sync failed.
 #[cfg(unix)]
 pub fn write_whole_as(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut whole = WholeFile::create(path, mode)?;
@@ -64,28 +63,29 @@ pub fn write_whole_as(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     whole.keep()
 }
 
-/// A file that takes the place of another only once it is whole. Dropped before, it is removed.
+/// A temporary file that atomically replaces another once it is complete. Removed if dropped
+/// earlier.
 #[derive(Debug)]
 pub struct WholeFile {
-    /// To be written.
+    /// The file to write to.
     pub file: File,
-    /// Where it is until then.
+    /// The temporary path, until the rename.
     temporary: Option<PathBuf>,
     path: PathBuf,
 }
 
 impl WholeFile {
-    /// Begins to write what will be at `path`, with this mode.
+    /// Creates a temporary file with this mode, to replace `path`.
     ///
     /// # Errors
-    /// When no file can be made beside it.
+    /// If no file can be created in that directory.
     #[cfg(unix)]
     pub fn create(path: &Path, mode: u32) -> io::Result<Self> {
-        // Of this process alone: another may write the same file, and the last one counts.
+        // The process id keeps concurrent writers apart. The last rename wins.
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}.tmp", std::process::id()));
         let temporary = PathBuf::from(temporary);
-        // What was left when an earlier process of this number was killed.
+        // Left over from a killed process with the same id.
         if temporary.try_exists()? {
             fs::remove_file(&temporary)?;
         }
@@ -93,7 +93,7 @@ impl WholeFile {
         Ok(Self { file, temporary: Some(temporary), path: path.to_path_buf() })
     }
 
-    /// Puts it in its place, durably.
+    /// Syncs the file and renames it into place.
     ///
     /// # Errors
     /// As [`write_whole_as`].
@@ -110,7 +110,7 @@ impl WholeFile {
 impl Drop for WholeFile {
     fn drop(&mut self) {
         if let Some(temporary) = &self.temporary {
-            // The next one removes it.
+            // Best effort: the next writer removes it too.
             let _ = fs::remove_file(temporary);
         }
     }

@@ -1,16 +1,15 @@
-//! The name of a group, checked once, safe as a folder and as part of a tree name.
+//! Validated group names.
 
 use std::fmt;
 
 use crate::caps;
 
-/// The name of a Raft group: 1 to 64 letters, digits, `-` or `_`, the first a letter or digit.
-///
-/// It becomes a folder (`log/<group>`) and part of a tree name, so nothing else is allowed in it.
+/// The name of a Raft group: 1 to 64 letters, digits, `-` or `_`, starting with a letter or digit.
+/// It is used in directory and tree names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupName(String);
 
-/// The text is not a group name.
+/// An invalid group name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "'{0}' is not a group name: use 1 to 64 letters, digits, '-' or '_', the first a letter or digit"
@@ -18,10 +17,10 @@ pub struct GroupName(String);
 pub struct InvalidGroupName(String);
 
 impl GroupName {
-    /// Checks and takes over `name`.
+    /// Validates `name`.
     ///
     /// # Errors
-    /// When it breaks the rules of [`GroupName`].
+    /// If it breaks the rules of [`GroupName`].
     pub fn new(name: impl Into<String>) -> Result<Self, InvalidGroupName> {
         let name = name.into();
         let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
@@ -33,7 +32,7 @@ impl GroupName {
         }
     }
 
-    /// The name as text.
+    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,4 +1,4 @@
-//! The data folder: whose it is, and that only one process uses it.
+//! The data directory, its owner and its lock.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -9,32 +9,32 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::file::{FILE_MODE, create_dir_durable, sync_parent, write_whole};
+use crate::file::{FILE_MODE, create_dir_durable, sync_parent, write_atomic};
 use crate::group::GroupName;
 use crate::keys;
 
-/// The layout of the data folder that this version writes.
+/// The data directory format that this version writes.
 pub const FORMAT: u32 = 1;
 
-/// Who a node is. Written once, when the node is made part of a cluster; never changed afterwards.
+/// A node's identity. Written once, when the node is assigned to a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// Layout of the data folder; [`FORMAT`] in this version.
+    /// The data directory format, [`FORMAT`] in this version.
     pub format: u32,
     /// The cluster's unique id.
     pub cluster_id: String,
-    /// The cluster's name, for people.
+    /// The cluster's display name.
     pub cluster_name: String,
-    /// The node's number, given by the cluster and never used twice in it.
+    /// The node's id. Never reused within a cluster.
     pub node: u64,
     /// The region the node is in.
     pub region: String,
-    /// Tells apart two data folders that were ever made for the same node.
+    /// Distinguishes data directories created for the same node id.
     pub incarnation: u64,
 }
 
-/// What stands in `identity.json`. The checksum is there because one changed digit would make this
+/// The content of `identity.json`. It has a checksum because one changed digit would make this
 /// another node.
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
@@ -42,14 +42,14 @@ struct IdentityFile {
     crc32c: String,
 }
 
-/// What stands in `founding.json`. The text is opaque to this crate.
+/// The content of `founding.json`. The text is opaque to this crate.
 #[derive(Serialize, Deserialize)]
 struct FoundingFile {
     founding: String,
     crc32c: String,
 }
 
-/// Only what is needed to know whether the rest can be read.
+/// The part of `identity.json` that every format shares.
 #[derive(Deserialize)]
 struct FormatProbe {
     identity: FormatField,
@@ -60,75 +60,76 @@ struct FormatField {
     format: u32,
 }
 
-/// Why a data folder cannot be used.
+/// An error opening a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The folder holds something else.
+    /// The directory holds unrelated files.
     #[error(
-        "{path} is not a RateQueue data folder: it has no {file} but holds '{entry}'. Give an empty folder or the right one",
+        "{path} is not a RateQueue data directory: it has no {file} but holds '{entry}'. Use an \
+         empty directory or the node's own",
         path = path.display(), file = keys::FILE_IDENTITY
     )]
     Foreign {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// Something found in it.
+        /// One of its entries.
         entry: String,
     },
-    /// The folder belongs to another node or cluster.
+    /// The directory belongs to another node or cluster.
     #[error(
-        "{path} belongs to another node: its {field} is '{found}', expected '{expected}'. Give this node's own folder, or an empty one for a new node",
+        "{path} belongs to another node: its {field} is '{found}', expected '{expected}'. Use \
+         this node's own directory, or an empty one for a new node",
         path = path.display()
     )]
     OtherOwner {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// Which part of the identity differs.
+        /// The identity field that differs.
         field: &'static str,
-        /// What stands in the folder.
+        /// The stored value.
         found: String,
-        /// What this node expected.
+        /// The expected value.
         expected: String,
     },
-    /// Another process uses the folder.
+    /// Another process has locked the directory.
     #[error("{path} is in use by another process{}. Stop that process first", holder_text(.holder), path = path.display())]
     Locked {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// Process id of the holder, when it could be read.
+        /// The id of that process, if readable.
         holder: Option<u32>,
     },
-    /// A newer version wrote the folder.
+    /// A newer version wrote the directory.
     #[error("{path} has format {found}, this version of RateQueue reads up to {FORMAT}. Start the newer version", path = path.display())]
     NewerFormat {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The format found.
         found: u32,
     },
-    /// The identity is missing from a used folder, or cannot be trusted.
+    /// The identity is corrupt, or missing from a used directory.
     #[error(
         "{path} cannot be trusted: {detail}. This node must not vote any more: replace it with `ratequeue cluster replace-node`",
         path = path.display()
     )]
     Damaged {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem.
         detail: String,
     },
-    /// The system refused a file operation.
+    /// A file operation failed.
     #[error("{path}: {source}", path = path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
 }
 
 impl OpenError {
-    /// Whether starting again cannot help, because the folder itself is the trouble: everything but
-    /// [`OpenError::Io`].
+    /// Returns true if a restart cannot help, which is the case for all but [`OpenError::Io`].
     pub fn needs_operator(&self) -> bool {
         !matches!(self, Self::Io { .. })
     }
@@ -138,7 +139,7 @@ fn holder_text(holder: &Option<u32>) -> String {
     holder.map_or_else(String::new, |pid| format!(" (process {pid})"))
 }
 
-/// An open data folder. It is locked for as long as this value lives.
+/// An open data directory. It stays locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
@@ -148,37 +149,35 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens and locks the folder, and makes it if it is missing.
+    /// Opens and locks the directory, creating it if necessary.
     ///
     /// # Errors
-    /// Any [`OpenError`] but [`OpenError::OtherOwner`]. A folder that is refused is left as it was.
+    /// Any [`OpenError`] except [`OpenError::OtherOwner`]. A rejected directory is left unchanged.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
         let path = path.as_ref().to_path_buf();
         let io = |source| io_error(&path, source);
         create_dir_durable(&path).map_err(io)?;
-        // Looked at before the lock file is made: a foreign folder gets nothing of ours.
-        refuse_foreign(&path)?;
+        // Check first, so that no lock file is created in a foreign directory.
+        reject_foreign(&path)?;
         let lock = lock(&path)?;
         let identity = read_identity(&path)?;
         Ok(Self { path, identity: Mutex::new(identity), _lock: lock })
     }
 
-    /// The folder itself.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Who the folder belongs to; `None` while it is new.
+    /// Returns the directory's owner, or `None` if it is new.
     pub fn identity(&self) -> Option<Identity> {
         self.identity.lock().clone()
     }
 
-    /// Makes the folder belong to `identity`, durably. Writing the same identity again does
-    /// nothing.
+    /// Durably assigns the directory to `identity`. Idempotent.
     ///
     /// # Errors
-    /// [`OpenError::OtherOwner`] when it already belongs to another, [`OpenError::Io`] when it
-    /// cannot be written.
+    /// [`OpenError::OtherOwner`] if it has another owner, or [`OpenError::Io`].
     pub fn write_identity(&self, identity: &Identity) -> Result<(), OpenError> {
         let mut current = self.identity.lock();
         if let Some(current) = current.as_ref() {
@@ -186,15 +185,15 @@ impl DataDir {
         }
         let path = self.path.join(keys::FILE_IDENTITY);
         let text = identity_text(identity).map_err(|error| io_error(&path, error.into()))?;
-        write_whole(&path, &text).map_err(|source| io_error(&path, source))?;
+        write_atomic(&path, &text).map_err(|source| io_error(&path, source))?;
         *current = Some(identity.clone());
         Ok(())
     }
 
-    /// Checks that the folder belongs to `expected`.
+    /// Checks that the directory belongs to `expected`.
     ///
     /// # Errors
-    /// [`OpenError::OtherOwner`] naming the first field that differs, [`OpenError::Damaged`] when
+    /// [`OpenError::OtherOwner`] with the first field that differs, or [`OpenError::Damaged`] if
     /// there is no identity.
     pub fn check(&self, expected: &Identity) -> Result<(), OpenError> {
         match self.identity.lock().as_ref() {
@@ -203,10 +202,10 @@ impl DataDir {
         }
     }
 
-    /// The text that was written by [`DataDir::write_founding`] last; `None` when none was.
+    /// Returns the text last written by [`DataDir::write_founding`], if any.
     ///
     /// # Errors
-    /// [`OpenError::Damaged`] when it was changed since, [`OpenError::Io`] when it cannot be read.
+    /// [`OpenError::Damaged`] if it is corrupt, or [`OpenError::Io`].
     pub fn founding(&self) -> Result<Option<String>, OpenError> {
         let path = self.path.join(keys::FILE_FOUNDING);
         let Some(bytes) = read_small(&path, caps::FOUNDING_BYTES_MAX)? else { return Ok(None) };
@@ -215,15 +214,15 @@ impl DataDir {
             |error: serde_json::Error| damaged(&path, &format!("it cannot be read ({error})"));
         let stored: FoundingFile = serde_json::from_slice(&bytes).map_err(unreadable)?;
         if checksum_text(stored.founding.as_bytes()) != stored.crc32c {
-            return Err(damaged(&path, "it was changed: its checksum does not fit"));
+            return Err(damaged(&path, "checksum mismatch"));
         }
         Ok(Some(stored.founding))
     }
 
-    /// Records durably which nodes this one founds a cluster with, or that it founds none.
+    /// Durably stores or removes the node's bootstrap configuration.
     ///
     /// # Errors
-    /// [`OpenError::Io`] when it cannot be written.
+    /// [`OpenError::Io`].
     pub fn write_founding(&self, text: Option<&str>) -> Result<(), OpenError> {
         let path = self.path.join(keys::FILE_FOUNDING);
         let io = |source| io_error(&path, source);
@@ -238,39 +237,39 @@ impl DataDir {
             FoundingFile { founding: text.to_owned(), crc32c: checksum_text(text.as_bytes()) };
         let mut bytes = serde_json::to_vec_pretty(&stored).map_err(|error| io(error.into()))?;
         bytes.push(b'\n');
-        write_whole(&path, &bytes).map_err(io)
+        write_atomic(&path, &bytes).map_err(io)
     }
 
-    /// The folder of a group's log. It is made when the log is opened, which must not be before the
-    /// identity was written: a log without an identity is damage.
+    /// Returns the directory of a group's log. Write the identity before opening the log, because a
+    /// log without an identity counts as corruption.
     pub fn log_dir(&self, group: &GroupName) -> PathBuf {
         self.path.join(keys::DIR_LOG).join(group.as_str())
     }
 
-    /// The folder of the checkpoints. It is made when the state is opened.
+    /// Returns the directory of the checkpoints.
     pub fn state_dir(&self) -> PathBuf {
         self.path.join(keys::DIR_STATE)
     }
 
-    /// Free bytes on the folder's file system.
+    /// Returns the free bytes on the directory's file system.
     ///
     /// # Errors
-    /// When the system does not tell.
+    /// If `statvfs` fails.
     pub fn free_bytes(&self) -> io::Result<u64> {
         crate::space::free_bytes(&self.path)
     }
 }
 
-fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
+fn reject_foreign(path: &Path) -> Result<(), OpenError> {
     let io = |source| io_error(path, source);
     if path.join(keys::FILE_IDENTITY).try_exists().map_err(io)? {
         return Ok(());
     }
 
     let missing = |name: &str| {
-        damaged(path, &format!("'{name}' is there, but {} is missing", keys::FILE_IDENTITY))
+        damaged(path, &format!("'{name}' exists, but {} is missing", keys::FILE_IDENTITY))
     };
-    // Both together are a node's, whatever lies beside them: to give it an empty folder would be wrong.
+    // This is a node's data whatever else is here, so do not suggest an empty directory.
     let is_there = |name| path.join(name).try_exists().map_err(io);
     if is_there(keys::DIR_LOG)? && is_there(keys::DIR_STATE)? {
         return Err(missing(keys::DIR_LOG));
@@ -279,7 +278,7 @@ fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
     for entry in fs::read_dir(path).map_err(io)? {
         let name = entry.map_err(io)?.file_name().to_string_lossy().into_owned();
         match name.as_str() {
-            // Left by a start that got no further; `lost+found` stands in every fresh volume.
+            // Left by an interrupted first start. Every new ext4 volume has `lost+found`.
             keys::FILE_LOCK
             | keys::FILE_FOUNDING
             | keys::FILE_RESTORED
@@ -287,7 +286,7 @@ fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
             | "identity.tmp"
             | "lost+found" => {}
             keys::DIR_LOG | keys::DIR_STATE => return Err(missing(&name)),
-            // A restore that broke off.
+            // Left by an interrupted restore.
             _ if name.starts_with(keys::FILE_RESTORED) => {}
             // Storage systems add hidden entries such as `.snapshot` to new volumes.
             _ if name.starts_with('.') => {}
@@ -316,7 +315,7 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut holder = String::new();
-            // Only for the message, so it may fail.
+            // Best effort: it is only for the message.
             let _ = (&file).take(32).read_to_string(&mut holder);
             return Err(OpenError::Locked {
                 path: dir.to_path_buf(),
@@ -331,7 +330,7 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
     Ok(file)
 }
 
-/// The bytes of a file, as far as the limit; `None` when there is no such file.
+/// Reads up to `limit` bytes of a file, or returns `None` if it does not exist.
 fn read_small(path: &Path, limit: u64) -> Result<Option<Vec<u8>>, OpenError> {
     let io = |source| io_error(path, source);
     let file = match File::open(path) {
@@ -348,7 +347,7 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
     let path = dir.join(keys::FILE_IDENTITY);
     let Some(bytes) = read_small(&path, caps::IDENTITY_BYTES_MAX)? else { return Ok(None) };
 
-    // The format first: of a newer one only this field is known to be where we look for it.
+    // Check the format first, because a newer one may have changed the other fields.
     let unreadable =
         |error: serde_json::Error| damaged(&path, &format!("it cannot be read ({error})"));
     let probe: FormatProbe = serde_json::from_slice(&bytes).map_err(unreadable)?;
@@ -363,7 +362,7 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
     let stored: IdentityFile = serde_json::from_slice(&bytes).map_err(unreadable)?;
     let checksum = checksum(&stored.identity).map_err(unreadable)?;
     if checksum != stored.crc32c {
-        return Err(damaged(&path, "it was changed: its checksum does not fit"));
+        return Err(damaged(&path, "checksum mismatch"));
     }
 
     Ok(Some(stored.identity))
@@ -378,7 +377,7 @@ fn identity_text(identity: &Identity) -> Result<Vec<u8>, serde_json::Error> {
     Ok(text)
 }
 
-/// Over the compact JSON of the identity, so that the layout of the file does not matter.
+/// Checksums the identity's compact JSON, so that whitespace in the file does not matter.
 fn checksum(identity: &Identity) -> Result<String, serde_json::Error> {
     Ok(checksum_text(&serde_json::to_vec(identity)?))
 }

@@ -1,22 +1,21 @@
-//! Everything that is persisted under a name or a key: one file, so that nothing is ever used
-//! twice. What a value is says its envelope ([`ratequeue_codec::schema`]).
+//! The registry of all file names and record keys. See [`ratequeue_codec::schema`] for the values.
 //!
-//! # Files in the data folder
+//! # Files in the data directory
 //!
 //! | path | content |
 //! |---|---|
-//! | `lock` | advisory lock and the process id of its holder |
-//! | `identity.json` | who this node is ([`crate::Identity`]) |
-//! | `founding.json` | the nodes that this one founds a cluster with; not there on a node that joined one |
+//! | `lock` | advisory lock, and the id of the process that holds it |
+//! | `identity.json` | the node's [`crate::Identity`] |
+//! | `founding.json` | the bootstrap configuration; absent on a node that joined later |
 //! | `log/<group>/wal/` | chunk files of the log |
-//! | `log/<group>/mark` | [`ratequeue_codec::schema::LOG_MARK`]: what the log must at least hold |
+//! | `log/<group>/mark` | the minimum that the log must contain |
 //! | `state/` | sled |
-//! | `state.damaged-<n>/` | an earlier `state/` that did not verify |
-//! | `restored.rqb` | the backup that the node begins with, until it has |
+//! | `state.damaged-<n>/` | a corrupt `state/`, quarantined |
+//! | `restored.rqb` | a backup that has not been applied yet |
 //!
 //! # Trees and keys in sled
 //!
-//! A group has two trees, `<group>/0` and `<group>/1` ([`tree_name`]). In a tree:
+//! A group has two trees, `<group>/0` and `<group>/1` ([`tree_name`]):
 //!
 //! | key | value |
 //! |---|---|
@@ -30,34 +29,34 @@ use crate::group::GroupName;
 pub const FILE_LOCK: &str = "lock";
 /// Name of the identity file.
 pub const FILE_IDENTITY: &str = "identity.json";
-/// Name of the founding file.
+/// Name of the bootstrap configuration file.
 pub const FILE_FOUNDING: &str = "founding.json";
-/// Folder of all logs.
+/// Directory of all logs.
 pub const DIR_LOG: &str = "log";
-/// Folder of one log's chunk files, inside the group's folder.
+/// Directory of a log's chunk files, inside the group's directory.
 pub const DIR_WAL: &str = "wal";
-/// Name of a log's mark file, inside the group's folder.
+/// Name of a log's mark file, inside the group's directory.
 pub const FILE_MARK: &str = "mark";
-/// Folder of the checkpoints.
+/// Directory of the checkpoints.
 pub const DIR_STATE: &str = "state";
-/// Name of the backup that a node begins with.
+/// Name of a backup that has not been applied yet.
 pub const FILE_RESTORED: &str = "restored.rqb";
-/// A damaged state is kept under this name plus a number.
+/// Prefix of a quarantined checkpoint directory.
 pub const DIR_STATE_DAMAGED: &str = "state.damaged-";
 
-/// Record kind 0: the checkpoint record itself. It has no id; its key is one byte.
+/// Record kind 0: the checkpoint header. Its key is one byte, without an id.
 pub const KIND_CHECKPOINT: u8 = 0;
-/// Record kind 1: what belongs to the group as a whole (log time, counters).
+/// Record kind 1: the group's log time and counters.
 pub const KIND_META: u8 = 1;
 /// Record kind 2: a resource.
 pub const KIND_RESOURCE: u8 = 2;
-/// Record kind 3: a lease, waiting or held.
+/// Record kind 3: a lease.
 pub const KIND_LEASE: u8 = 3;
-/// Record kind 4: a remembered request.
+/// Record kind 4: an idempotency record.
 pub const KIND_REMEMBERED: u8 = 4;
 /// Record kind 5: the counters of the catalog.
 pub const KIND_CATALOG: u8 = 5;
-/// Record kind 6: a name that is claimed in the catalog.
+/// Record kind 6: a name reservation in the catalog.
 pub const KIND_CLAIM: u8 = 6;
 
 /// Record kind 7: the feature level of the group.
@@ -68,7 +67,7 @@ pub const KIND_API_KEY: u8 = 8;
 /// Length of a record key.
 pub const RECORD_KEY_BYTES: usize = 9;
 
-/// Whether `kind` names a record that lives under a record key.
+/// Returns true if `kind` is valid in a record key.
 pub fn is_record_kind(kind: u8) -> bool {
     matches!(
         kind,
@@ -83,25 +82,25 @@ pub fn is_record_kind(kind: u8) -> bool {
     )
 }
 
-/// The key of a slot's checkpoint record.
+/// Returns the key of a slot's header.
 pub fn checkpoint_key() -> [u8; 1] {
     [KIND_CHECKPOINT]
 }
 
-/// The key of a record.
+/// Returns the key of a record.
 pub fn record_key(kind: u8, id: u64) -> [u8; RECORD_KEY_BYTES] {
     let [a, b, c, d, e, f, g, h] = id.to_be_bytes();
     [kind, a, b, c, d, e, f, g, h]
 }
 
-/// Kind and id of a record key; `None` when it is not one.
+/// Parses a record key into kind and id.
 pub fn parse_record_key(key: &[u8]) -> Option<(u8, u64)> {
     let (&kind, id) = key.split_first()?;
     let id = u64::from_be_bytes(id.try_into().ok()?);
     is_record_kind(kind).then_some((kind, id))
 }
 
-/// The name of a slot's tree.
+/// Returns the name of a slot's tree.
 pub fn tree_name(group: &GroupName, slot: Slot) -> String {
     format!("{group}/{slot}")
 }

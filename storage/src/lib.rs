@@ -1,35 +1,24 @@
-//! What RateQueue keeps on disk, and when it may be trusted.
-//!
-//! ```text
-//!  data folder
-//!  ├── lock            one process at a time                       identity.rs
-//!  ├── identity.json   which node of which cluster this is
-//!  ├── log/<group>/    votes and entries: THE TRUTH                log/
-//!  └── state/          sled: records, a checkpoint of the truth    state/
-//! ```
+//! Durable storage: the data directory, the Raft logs and the checkpoints.
 //!
 //! # Model
-//! A node is in a few groups. Each has a **log** ([`LogStore`]): what it promised in elections and
-//! every entry, durable before anything is acknowledged. What the entries add up to is decided in
-//! memory, by others; now and then it is written down as a **checkpoint** ([`StateStore`]), so that
-//! a restart need not replay the whole log, and the log can be purged up to there. Losing a
-//! checkpoint costs time. Losing a piece of the log costs the node its vote.
+//! Each group has a **log** ([`LogStore`]) of votes and entries, which are durable before they are
+//! acknowledged. The state is computed from the log in memory, and periodically written as a
+//! **checkpoint** ([`StateStore`]) so that restarts are fast and the log can be purged. Losing a
+//! checkpoint only costs time. A node that loses part of its log must not vote again.
 //!
 //! # Invariants
-//! 1. "Durable" is said after an fsync returned, in order, and never again once one failed
+//! 1. Records are reported durable in order, after their fsync, and never after an fsync has failed
 //!    (`tests/log_faults.rs`).
-//! 2. A log that is damaged, or shorter than what it acknowledged as committed, does not open
-//!    (`tests/log_damage.rs`).
-//! 3. A checkpoint counts whole or not at all; every damage to sled's files is noticed
+//! 2. A log that is corrupt, or shorter than its mark, does not open (`tests/log_damage.rs`).
+//! 3. A checkpoint is used completely or not at all, and any corruption of sled's files is detected
 //!    (`tests/state_damage.rs`).
-//! 4. A data folder has one owner for life, and one process at a time (`tests/identity.rs`).
-//! 5. Every size has a maximum in [`caps`]; every name and key stands in [`keys`], every number in
-//!    [`ratequeue_codec::schema`].
+//! 4. A data directory has one owner for life, and one process at a time (`tests/identity.rs`).
+//! 5. Every limit is in [`caps`], and every file name and key in [`keys`].
 //!
-//! # What it leaves out
-//! It knows neither Raft's rules (beyond order) nor what a record means, has no clock, no async,
-//! and never decides what to do about a failure: its errors say what is the matter, the node
-//! decides whether to stop or to rebuild. raft-log and sled are named here and nowhere else.
+//! # Out of scope
+//! Raft's rules other than ordering, the meaning of records, clocks, async, and recovery policy:
+//! the caller decides whether an error means stopping or rebuilding. Only this crate uses raft-log
+//! and sled.
 
 pub mod caps;
 pub mod keys;

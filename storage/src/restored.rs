@@ -1,5 +1,5 @@
-//! The backup that a node begins with. It lies in the data folder until logs and checkpoints are
-//! made of it: while it is there, what there is of them does not count.
+//! A pending restore. While the backup file is in the data directory, any logs and checkpoints
+//! there are incomplete and must be discarded.
 
 use std::fs;
 use std::io;
@@ -10,17 +10,17 @@ use crate::identity::DataDir;
 use crate::keys;
 
 impl DataDir {
-    /// The backup that the node begins with, if there is one.
+    /// Returns the path of the pending backup, which may not exist.
     #[must_use]
     pub fn restored(&self) -> PathBuf {
         self.path().join(keys::FILE_RESTORED)
     }
 
-    /// Removes all logs and checkpoints, durably: what an attempt to begin with a backup has left.
+    /// Durably removes all logs and checkpoints, which an interrupted restore may have left.
     ///
     /// # Errors
-    /// When the system refuses.
-    pub fn begin_anew(&self) -> io::Result<()> {
+    /// On I/O errors.
+    pub fn remove_partial_restore(&self) -> io::Result<()> {
         for dir in [keys::DIR_LOG, keys::DIR_STATE] {
             match fs::remove_dir_all(self.path().join(dir)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -30,19 +30,19 @@ impl DataDir {
         sync_dir(self.path())
     }
 
-    /// Makes durable which files there are.
+    /// Syncs the directory's entries.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// On I/O errors.
     pub fn settle(&self) -> io::Result<()> {
         sync_dir(self.path())
     }
 
-    /// Removes the backup, durably, once the node has begun with it.
+    /// Completes a restore by durably removing the backup.
     ///
     /// # Errors
-    /// When the system refuses.
-    pub fn has_begun(&self) -> io::Result<()> {
+    /// On I/O errors.
+    pub fn finish_restore(&self) -> io::Result<()> {
         fs::remove_file(self.restored())?;
         sync_dir(self.path())
     }

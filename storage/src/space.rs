@@ -1,4 +1,4 @@
-//! How much room is left, so that new work is refused before the disk is really full.
+//! Free space and the disk reserve, which rejects new work before the disk is full.
 
 use std::fmt;
 use std::io;
@@ -7,29 +7,28 @@ use std::sync::Arc;
 
 use crate::caps;
 
-/// Free bytes on the file system of `path` that this process may use (blocks kept back for root do
-/// not count).
+/// Returns the bytes available to unprivileged processes on the file system of `path`.
 ///
 /// # Errors
-/// When the path cannot be reached.
+/// If `statvfs` fails.
 pub fn free_bytes(path: &Path) -> io::Result<u64> {
     let stat = rustix::fs::statvfs(path)?;
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
-/// Tells how many bytes are free. The system's answer, unless a test puts its own in place.
+/// Measures free space. Tests substitute their own function.
 #[derive(Clone)]
 pub struct SpaceProbe(Arc<Probe>);
 
 type Probe = dyn Fn(&Path) -> io::Result<u64> + Send + Sync;
 
 impl SpaceProbe {
-    /// A probe that answers what `free` says.
+    /// Creates a probe that calls `free`.
     pub fn new(free: impl Fn(&Path) -> io::Result<u64> + Send + Sync + 'static) -> Self {
         Self(Arc::new(free))
     }
 
-    /// Free bytes on the file system of `path`.
+    /// Returns the free bytes on the file system of `path`.
     ///
     /// # Errors
     /// As [`free_bytes`].
@@ -50,9 +49,8 @@ impl fmt::Debug for SpaceProbe {
     }
 }
 
-/// Free bytes that there must be before so many bytes of records are written, when the file of the
-/// checkpoints has `unused_bytes`: what sled takes for them on the disk, and what the log must
-/// keep.
+/// Returns the free space needed to checkpoint `bytes` of records into a file with `unused_bytes`,
+/// including what must remain for the log.
 pub fn checkpoint_bytes(bytes: u64, unused_bytes: u64) -> u64 {
     let written = bytes.saturating_mul(caps::STATE_BYTES_FACTOR);
     if written.saturating_add(caps::STATE_EMPTY_BYTES) <= unused_bytes {
@@ -61,28 +59,26 @@ pub fn checkpoint_bytes(bytes: u64, unused_bytes: u64) -> u64 {
     written.saturating_sub(unused_bytes).saturating_add(caps::STATE_FREE_BYTES_MIN)
 }
 
-/// When the data folder counts as full.
+/// The disk reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpaceLimit {
-    /// Below this many free bytes no new work is granted.
+    /// New work is rejected below this many free bytes.
     pub free_bytes_min: u64,
 }
 
 impl SpaceLimit {
-    /// The reserve of a node whose next checkpoints have to write so many bytes of records, and
-    /// whose file of the checkpoints has `unused_bytes`: room for them beside
-    /// [`caps::FREE_BYTES_MIN`]. With less the log could not be purged any more.
+    /// Computes the reserve: [`caps::FREE_BYTES_MIN`] plus space to checkpoint `lacking_bytes` of
+    /// records into a file with `unused_bytes`. With less, the log could not be purged.
     pub fn for_checkpoints(lacking_bytes: u64, unused_bytes: u64) -> Self {
         let written = lacking_bytes.saturating_mul(caps::STATE_BYTES_FACTOR);
-        // The least reserve has room for a small checkpoint, too, which may be there already.
+        // The minimum reserve covers a small checkpoint, for which the file may already have space.
         let unused = unused_bytes.min(written.saturating_add(caps::STATE_FREE_BYTES_MIN));
         let reserve = caps::FREE_BYTES_MIN.saturating_add(written);
         Self { free_bytes_min: reserve.saturating_sub(unused) }
     }
 
-    /// Whether `free_bytes` is too little. `full_before` is the last answer: once full, space must
-    /// grow past the limit by a quarter of the smallest reserve before work is granted again,
-    /// so that the node does not flap at the edge.
+    /// Returns true if `free_bytes` is too low. To avoid flapping, a disk that was `full_before`
+    /// must exceed the reserve by a quarter of the minimum reserve.
     pub fn is_full(&self, free_bytes: u64, full_before: bool) -> bool {
         let margin =
             if full_before { self.free_bytes_min.min(caps::FREE_BYTES_MIN) / 4 } else { 0 };

@@ -85,7 +85,7 @@ fn a_foreign_folder_is_refused_and_left_alone() {
         "{error}"
     );
     assert!(error.needs_operator());
-    assert!(error.to_string().contains("not a RateQueue data folder"), "{error}");
+    assert!(error.to_string().contains("not a RateQueue data directory"), "{error}");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 

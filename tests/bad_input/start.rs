@@ -30,7 +30,7 @@ async fn a_folder_of_something_else_is_left_alone() {
     failed(
         &dev(&folder).await,
         78,
-        &["photos", "holiday.jpg", "is not a RateQueue data folder", "empty folder"],
+        &["photos", "holiday.jpg", "is not a RateQueue data directory", "empty directory"],
     );
     let left: Vec<_> =
         fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
@@ -131,7 +131,7 @@ async fn wrong_flags() {
     for (args, words) in [
         (&["dev", "--prot", "1"][..], &["--prot"][..]),
         (&["dev", "--http", "nowhere"], &["--http", "nowhere", "host:port"]),
-        (&["dev", "--http", "*:7600"], &["--http", "no host name"]),
+        (&["dev", "--http", "*:7600"], &["--http", "not a host name"]),
         (&["dev", "--http", "fd00::7:7600"], &["--http", "[fd00::7]:7600"]),
         (&["dev", "--advertise", "0.0.0.0"], &["--advertise", "every interface"]),
         (&["node", "--advertise-http", "node-1:0"], &["--advertise-http", "1 to 65535"]),

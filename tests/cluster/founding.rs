@@ -67,7 +67,7 @@ async fn nodes_that_were_adopted_to_join_never_found_a_cluster() {
 
     // They would make a second global group under the same id.
     let output = run(&["cluster", "init", "--cluster", partial.to_str().unwrap()], &[]).await;
-    failed(&output, 1, &["adopted to join a cluster", "empty data folder"]);
+    failed(&output, 1, &["adopted to join a cluster", "empty data directory"]);
     for node in [3, 4] {
         let groups = cluster.at(node).get("/v1/cluster").await.is(200).body["groups"].clone();
         assert_eq!((&groups["us"]["voters"], &groups[GLOBAL]["voters"]), (&json!([]), &json!([])));

@@ -117,7 +117,7 @@ async fn a_member_that_cannot_follow_stops() {
     let said = failed(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
-        &["node 4 follows feature level 1 only"],
+        &["node 4 supports only feature level 1"],
     );
     assert!(said.contains("install the version that the others run"), "{said}");
     let view = cluster.at(1).get("/v1/cluster").await.is(200).body.clone();
@@ -140,6 +140,24 @@ async fn levels_at(cluster: &Cluster, id: u64) -> [u64; 2] {
     let view = cluster.at(id).get("/v1/cluster").await;
     [cluster.region_of(id), GLOBAL]
         .map(|group| view.is(200).body["groups"][group]["feature_level"].as_u64().unwrap())
+}
+
+#[tokio::test]
+async fn a_new_cluster_has_its_level_when_it_is_ready() {
+    let _turn = Turn::shared();
+    // Node 4 is a learner of the global group, and joins it last.
+    for level_max in [None, Some(2)] {
+        let mut cluster = Cluster::described(4);
+        cluster.node_mut(4).level_max = level_max;
+        cluster.start().await;
+        let cluster = &cluster;
+        let probes = [1, 2, 3, 4].map(async |id| {
+            cluster.node(id).ready().await;
+            let level = level_max.map_or(LEVEL, u64::from);
+            assert_eq!(levels_at(cluster, id).await, [level; 2], "node {id}");
+        });
+        tokio::join!(cluster.init(), futures::future::join_all(probes));
+    }
 }
 
 #[tokio::test]

@@ -79,11 +79,11 @@ async fn a_fourth_node_joins_and_another_leaves() {
     let leader = busy.cluster.leader().await;
     let rest: Vec<u64> = (1..=4).filter(|id| *id != leader).collect();
     let said = done(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
-    assert!(said.contains("is no member of the cluster") && said.contains("Stop it"), "{said}");
+    assert!(said.contains("is not a member of the cluster") && said.contains("Stop it"), "{said}");
     voters_are(&busy.cluster, &rest, &rest).await;
     busy.cluster.node_mut(leader).stop().await;
     let said = done(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
-    assert!(said.contains("is no member"), "repeating it does nothing: {said}");
+    assert!(said.contains("is not a member"), "repeating it does nothing: {said}");
     busy.ends_well(&rest).await;
 }
 
@@ -98,15 +98,15 @@ async fn a_lost_node_is_replaced_by_one_with_a_new_id() {
 
     let lost_id = lost.to_string();
     let output = busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", &lost_id]).await;
-    failed(&output, 2, &["never used twice"]);
+    failed(&output, 2, &["cannot be reused"]);
     let said = done(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
-    assert!(said.contains(&format!("node 4 has taken the place of node {lost}")), "{said}");
+    assert!(said.contains(&format!("node 4 has replaced node {lost}")), "{said}");
     let rest: Vec<u64> = (1..=4).filter(|id| *id != lost).collect();
 
     voters_are(&busy.cluster, &rest, &rest).await;
     let third = rest.iter().find(|id| **id != 4).unwrap().to_string();
     let shrink = busy.cluster.cli(&["replace-node", "--id", "4", "--with", &third]).await;
-    failed(&shrink, 1, &[&format!("node {third} votes in group eu itself"), "use remove-node"]);
+    failed(&shrink, 1, &[&format!("node {third} already votes in group eu"), "use remove-node"]);
 
     // Repeating it finds it done.
     done(&busy.cluster.cli(&["replace-node", "--id", &lost_id, "--with", "4"]).await);
@@ -121,15 +121,15 @@ async fn a_change_that_would_cost_the_majority_is_refused() {
     let followers = cluster.followers().await;
     cluster.node_mut(followers[0]).kill().await;
     let output = cluster.cli(&["remove-node", "--id", &followers[1].to_string()]).await;
-    failed(&output, 1, &["only 1 of the 2 voters", "no majority"]);
+    failed(&output, 1, &["only 1 of the 2 voters", "not a majority"]);
     let leader = cluster.leader().await;
     let output = cluster.cli(&["remove-node", "--id", &leader.to_string()]).await;
-    failed(&output, 1, &["no majority"]);
+    failed(&output, 1, &["not a majority"]);
     voters_are(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
     // The one that is dead may go, if that is meant: then no other one may be lost.
     let dead = followers[0].to_string();
     let output = cluster.cli(&["remove-node", "--id", &dead]).await;
-    failed(&output, 1, &["tolerate the loss of 0", "now it tolerates 1", "--shrink"]);
+    failed(&output, 1, &["tolerate the loss of 0", "instead of 1", "--shrink"]);
     voters_are(&cluster, &[leader, followers[1]], &[1, 2, 3]).await;
     done(&cluster.cli(&["remove-node", "--shrink", "--id", &dead]).await);
     cluster.at(leader).create("goes-on", concurrency(1)).await;

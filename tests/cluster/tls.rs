@@ -92,7 +92,7 @@ async fn strangers_are_refused(cluster: &Cluster, certs: &Path) {
     }
 
     let reason = refused_by(cluster.node(1), None).await;
-    assert!(reason.contains("nodes need certificates here"), "{reason}");
+    assert!(reason.contains("the peer port requires TLS"), "{reason}");
 }
 
 struct Nothing;

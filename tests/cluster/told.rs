@@ -76,7 +76,9 @@ async fn an_address_at_which_a_node_does_not_answer_is_not_told() {
     cluster.node_mut(moved).args = vec!["--advertise-peer".to_owned(), nobody.to_string()];
     cluster.node_mut(moved).start().await;
 
-    let why = format!("node {moved} does not answer at its peer address {nobody}");
+    let why = format!(
+        "node {moved} is not reachable as a node of this cluster at its peer address {nobody}"
+    );
     eventually("it says why", || async { cluster.node(moved).log().contains(&why).then_some(()) })
         .await;
     let leader = cluster.leader().await;

@@ -1,7 +1,7 @@
 use tokio::io::AsyncWriteExt;
 
 use super::super::frame::{Batch, Kind};
-use super::super::greeting::{Message, encode};
+use super::super::hello::{Message, encode};
 use super::raw::{Raw, greeting, listener, requests, written};
 use super::*;
 
@@ -41,7 +41,7 @@ async fn garbage_closes_the_connection_and_nothing_else() {
         let mut raw = Raw::open(&two).await;
         raw.send(garbage).await;
         raw.closed().await;
-        let mut raw = Raw::greeted(&two, 7, Lane::Log).await;
+        let mut raw = Raw::established(&two, 7, Lane::Log).await;
         raw.send(garbage).await;
         raw.closed().await;
     }
@@ -54,7 +54,7 @@ async fn garbage_closes_the_connection_and_nothing_else() {
 async fn a_claim_of_four_gigabytes_closes_the_connection_at_once() {
     let (one, two, _coming) = guarded().await;
     for claim in [u32::MAX, u32::try_from(Lane::Forward.caps().frame_bytes_max).unwrap() + 1] {
-        let mut raw = Raw::greeted(&two, 7, Lane::Forward).await;
+        let mut raw = Raw::established(&two, 7, Lane::Forward).await;
         raw.send(&claim.to_le_bytes()).await;
         raw.closed().await;
     }
@@ -67,7 +67,7 @@ async fn a_claim_of_four_gigabytes_closes_the_connection_at_once() {
 #[tokio::test]
 async fn half_a_frame_is_no_request() {
     let (one, two, mut coming) = guarded().await;
-    let mut raw = Raw::greeted(&two, 7, Lane::Log).await;
+    let mut raw = Raw::established(&two, 7, Lane::Log).await;
     let frames = requests(raw.session, &["whole", "half"]);
     raw.send(&frames[..frames.len() - 1]).await;
     assert_eq!(within(coming.recv()).await.unwrap(), "whole");
@@ -80,7 +80,7 @@ async fn half_a_frame_is_no_request() {
 #[tokio::test]
 async fn frames_of_an_older_connection_are_refused() {
     let (one, two, mut coming) = guarded().await;
-    let mut raw = Raw::greeted(&two, 7, Lane::Log).await;
+    let mut raw = Raw::established(&two, 7, Lane::Log).await;
     let recorded = requests(raw.session, &["whole"]);
     raw.send(&recorded).await;
     assert_eq!(within(coming.recv()).await.unwrap(), "whole");
@@ -88,7 +88,7 @@ async fn frames_of_an_older_connection_are_refused() {
     raw.send(&recorded).await;
     raw.closed().await;
     // And on a later one: it carries another session.
-    let mut raw = Raw::greeted(&two, 7, Lane::Log).await;
+    let mut raw = Raw::established(&two, 7, Lane::Log).await;
     raw.send(&recorded).await;
     raw.closed().await;
     assert!(coming.try_recv().is_err());
@@ -100,7 +100,7 @@ async fn frames_that_are_missing_or_swapped_are_noticed() {
     let (one, two, mut coming) = guarded().await;
     let len = requests(0, &["whole"]).len();
     for swapped in [false, true] {
-        let mut raw = Raw::greeted(&two, 7, Lane::Log).await;
+        let mut raw = Raw::established(&two, 7, Lane::Log).await;
         let frames = requests(raw.session, &["whole", "later"]);
         if swapped {
             raw.send(&[&frames[len..], &frames[..len]].concat()).await;
@@ -118,7 +118,7 @@ async fn no_flipped_bit_reaches_the_service() {
     let (one, two, mut coming) = guarded().await;
     let len = requests(0, &["whole"]).len();
     for bit in 0..len * 8 {
-        let mut raw = Raw::greeted(&two, 7, Lane::Control).await;
+        let mut raw = Raw::established(&two, 7, Lane::Control).await;
         let mut frame = requests(raw.session, &["whole"]);
         frame[bit / 8] ^= 1 << (bit % 8);
         raw.send(&frame).await;
@@ -142,7 +142,7 @@ async fn well_formed_nonsense_closes_the_connection() {
     ];
 
     for (kind, call, body) in frames {
-        let mut raw = Raw::greeted(&two, 7, Lane::Control).await;
+        let mut raw = Raw::established(&two, 7, Lane::Control).await;
         let mut batch = Batch::new(raw.session);
         batch.push(kind, call, &[], Bytes::from_static(body));
         raw.send(&written(batch)).await;
@@ -151,7 +151,7 @@ async fn well_formed_nonsense_closes_the_connection() {
 
     assert!(coming.try_recv().is_err());
     // A cancellation of what is not there is no offence: the answer may just have left.
-    let mut raw = Raw::greeted(&two, 7, Lane::Control).await;
+    let mut raw = Raw::established(&two, 7, Lane::Control).await;
     let mut batch = Batch::new(raw.session);
     batch.push(Kind::Cancel, 5, &[], Bytes::new());
     batch.push(Kind::Request, 6, b"\x01g", Bytes::from_static(b"whole"));
@@ -209,7 +209,7 @@ async fn a_connection_that_was_delayed_never_follows_its_successor() {
         let Message::Welcome(welcome) = delayed.exchange(greeting(7, 2, Lane::Log)).await else {
             panic!("not welcome")
         };
-        let mut successor = Raw::greeted(&two, 7, Lane::Log).await;
+        let mut successor = Raw::established(&two, 7, Lane::Log).await;
         successor.send(&requests(successor.session, &["whole"])).await;
         assert_eq!(within(coming.recv()).await.unwrap(), "whole");
         if successor_gone {

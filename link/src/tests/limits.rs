@@ -1,4 +1,4 @@
-use super::super::greeting::{Message, RefusalCode};
+use super::super::hello::{Message, RefusalCode};
 use super::raw::{Raw, greeting, requests};
 use super::*;
 use crate::caps;
@@ -27,7 +27,7 @@ async fn an_answer_that_is_too_large_is_a_refusal() {
     let Err(CallError::Refused { reason }) = call(&one, Lane::Forward, "x").await else {
         panic!("not refused")
     };
-    assert_eq!(reason, "the answer has 307200 bytes, 262115 are allowed");
+    assert_eq!(reason, "the response has 307200 bytes, 262115 are allowed");
     assert_eq!(lane_state(&one, Lane::Forward), LaneState::Connected);
 }
 
@@ -101,7 +101,7 @@ async fn a_peer_that_reads_no_answers_cannot_pile_them_up() {
     )
     .await;
 
-    let mut raw = Raw::greeted(&two, 1, Lane::Forward).await;
+    let mut raw = Raw::established(&two, 1, Lane::Forward).await;
     raw.send(&requests(raw.session, &["x"; 8_000])).await;
     until("it works", || handled.load(std::sync::atomic::Ordering::SeqCst) > 60).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -119,7 +119,7 @@ async fn connections_are_bounded_in_number() {
 
     for node in 100..100 + nodes {
         for lane in Lane::ALL {
-            open.push(Raw::greeted(&two, node, lane).await);
+            open.push(Raw::established(&two, node, lane).await);
         }
     }
 
@@ -133,14 +133,14 @@ async fn connections_are_bounded_in_number() {
     assert_eq!(refusal.code, RefusalCode::Busy);
     open.truncate(1);
     until("they are gone", || two.connections() == 1).await;
-    Raw::greeted(&two, 1, Lane::Control).await;
+    Raw::established(&two, 1, Lane::Control).await;
 }
 
 #[tokio::test]
 async fn a_node_has_one_connection_a_lane() {
     let two = start(2, echo()).await;
-    let mut old = Raw::greeted(&two, 1, Lane::Log).await;
-    let mut new = Raw::greeted(&two, 1, Lane::Log).await;
+    let mut old = Raw::established(&two, 1, Lane::Log).await;
+    let mut new = Raw::established(&two, 1, Lane::Log).await;
     old.closed().await;
     until("one is left", || two.connections() == 1).await;
     new.send(&requests(new.session, &["x"])).await;
@@ -152,7 +152,7 @@ async fn whoever_does_not_greet_makes_room_and_is_closed_in_time() {
     let (one, two) = pair(echo()).await;
     let mut mute = Vec::new();
     let began = Instant::now();
-    for _ in 0..caps::UNGREETED_MAX + 10 {
+    for _ in 0..caps::PENDING_HANDSHAKES_MAX + 10 {
         mute.push(Raw::open(&two).await);
     }
 
@@ -178,7 +178,7 @@ async fn whoever_does_not_greet_makes_room_and_is_closed_in_time() {
 #[tokio::test]
 async fn a_greeting_in_drops_is_closed_in_time() {
     let two = start(2, echo()).await;
-    let hello = super::super::greeting::encode(&Message::Hello(greeting(1, 2, Lane::Log)));
+    let hello = super::super::hello::encode(&Message::Hello(greeting(1, 2, Lane::Log)));
     let mut raw = Raw::open(&two).await;
     let began = Instant::now();
     for byte in hello.iter().cycle() {

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::super::frame::{Batch, Kind};
-use super::super::greeting::{Greeting, Message, WIRE_MAX, WIRE_MIN, decode, encode};
+use super::super::hello::{Hello, Message, WIRE_MAX, WIRE_MIN, decode, encode};
 use super::{GROUP, Ipv4Addr, Lane, Link, within};
 
 pub(super) struct Raw {
@@ -14,8 +14,8 @@ pub(super) struct Raw {
     pub(super) session: u64,
 }
 
-pub(super) fn greeting(from: u64, to: u64, lane: Lane) -> Greeting {
-    Greeting {
+pub(super) fn greeting(from: u64, to: u64, lane: Lane) -> Hello {
+    Hello {
         wire_min: WIRE_MIN,
         wire_max: WIRE_MAX,
         from,
@@ -35,7 +35,7 @@ impl Raw {
     }
 
     /// Connects to node 2 as `from` and greets.
-    pub(super) async fn greeted(link: &Link, from: u64, lane: Lane) -> Self {
+    pub(super) async fn established(link: &Link, from: u64, lane: Lane) -> Self {
         let mut raw = Self::open(link).await;
         let Message::Welcome(welcome) = raw.exchange(greeting(from, 2, lane)).await else {
             panic!("not welcome")
@@ -59,7 +59,7 @@ impl Raw {
         raw
     }
 
-    pub(super) async fn exchange(&mut self, hello: Greeting) -> Message {
+    pub(super) async fn exchange(&mut self, hello: Hello) -> Message {
         self.send(&encode(&Message::Hello(hello))).await;
         self.message().await
     }

@@ -1,11 +1,8 @@
-use super::super::greeting::{Message, Refusal, RefusalCode, encode};
+use super::super::hello::{Message, Refusal, RefusalCode, encode};
 use super::raw::{Raw, greeting, listener};
 use super::*;
 
-async fn refusal(
-    link: &Link,
-    change: impl FnOnce(&mut super::super::greeting::Greeting),
-) -> Refusal {
+async fn refusal(link: &Link, change: impl FnOnce(&mut super::super::hello::Hello)) -> Refusal {
     let mut hello = greeting(1, 2, Lane::Control);
     change(&mut hello);
     let mut raw = Raw::open(link).await;
@@ -61,8 +58,8 @@ async fn a_node_that_calls_itself_is_refused() {
 #[tokio::test]
 async fn lower_incarnations_are_refused_and_closed() {
     let two = start(2, echo()).await;
-    let mut control = Raw::greeted(&two, 1, Lane::Control).await;
-    let mut log = Raw::greeted(&two, 1, Lane::Log).await;
+    let mut control = Raw::established(&two, 1, Lane::Control).await;
+    let mut log = Raw::established(&two, 1, Lane::Log).await;
     until("both are admitted", || two.connections() == 2).await;
     let one = Link::start(LinkOptions { incarnation: 2, ..options(1) }, echo()).await.unwrap();
     one.set_peer(2, two.address().to_string());
@@ -71,7 +68,7 @@ async fn lower_incarnations_are_refused_and_closed() {
     log.closed().await;
     let refusal = refusal(&two, |hello| hello.incarnation = 1).await;
     assert_eq!(refusal.code, RefusalCode::Incarnation);
-    assert_eq!(refusal.reason, "incarnation 1 of node 1 is over: 2 was met");
+    assert_eq!(refusal.reason, "incarnation 1 of node 1 was superseded by 2");
     assert!(call(&one, Lane::Control, "x").await.is_ok(), "the newer one goes on");
 }
 
@@ -85,7 +82,7 @@ async fn a_greeting_alone_does_not_make_an_incarnation_known() {
     replayed.send(&encode(&Message::Confirm { echo: 4_711 })).await;
     let Message::Refusal(refusal) = replayed.message().await else { panic!("not refused") };
     assert_eq!(refusal.code, RefusalCode::Malformed);
-    Raw::greeted(&two, 1, Lane::Log).await;
+    Raw::established(&two, 1, Lane::Log).await;
 }
 
 #[tokio::test]
@@ -106,7 +103,7 @@ async fn unknown_versions_lanes_and_magic_are_refused() {
     let newer = refusal(&two, |hello| (hello.wire_min, hello.wire_max) = (2, 3)).await;
     assert_eq!(
         (newer.code, newer.reason.as_str()),
-        (RefusalCode::Version, "wire versions 2 to 3 are not 1 to 1")
+        (RefusalCode::Version, "wire versions 2 to 3 are incompatible with 1 to 1")
     );
     assert_eq!(refusal(&two, |hello| hello.lane = 9).await.code, RefusalCode::Malformed);
 

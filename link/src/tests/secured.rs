@@ -87,7 +87,7 @@ async fn a_certificate_of_somebody_else_is_refused_on_both_sides() {
     let other = Cluster::new("other");
 
     for (tls, words) in [
-        (cluster.node(3), "the certificate is that of node 3, not of node 1"),
+        (cluster.node(3), "the certificate belongs to node 3, not node 1"),
         (cluster.port(&client, ca), "ratequeue://demo/client/ci: only nodes talk here"),
         (other.node(1), "signed by another CA"),
         (
@@ -102,7 +102,7 @@ async fn a_certificate_of_somebody_else_is_refused_on_both_sides() {
     // The other way round: the node that was dialled is not the one that is meant.
     let wrong = secured(2, Some(cluster.node(3)), echo()).await;
     let reason = reason(Some(cluster.node(1)), &wrong).await;
-    assert!(reason.contains("the certificate is that of node 3, not of node 2"), "{reason}");
+    assert!(reason.contains("the certificate belongs to node 3, not node 2"), "{reason}");
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn plain_text_and_tls_meet_only_where_both_are_allowed() {
 
     let strict = cluster.start(2, echo()).await;
     let refused = reason(None, &strict).await;
-    assert!(refused.contains("nodes need certificates here"), "{refused}");
+    assert!(refused.contains("the peer port requires TLS"), "{refused}");
     let plain = start(2, echo()).await;
     let refused = reason(Some(cluster.node(1)), &plain).await;
     assert!(refused.contains("started without certificates?"), "{refused}");
@@ -162,8 +162,8 @@ async fn who_only_looks_whether_the_port_is_open_is_no_reason_to_warn() {
                 .await
                 .map(drop)
         };
-        let (greeted, ()) = within(async { tokio::join!(greeting, looking) }).await;
-        assert!(greeted.as_ref().is_err_and(HandshakeError::is_closed), "{greeted:?}");
+        let (established, ()) = within(async { tokio::join!(greeting, looking) }).await;
+        assert!(established.as_ref().is_err_and(HandshakeError::is_closed), "{established:?}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Why a checkpoint was not made, and what that means for the group.
+//! Checkpoint errors, and which of them are fatal.
 
 use ratequeue_codec::CodecError;
 use ratequeue_limiter::NotCut;
@@ -6,17 +6,17 @@ use ratequeue_storage::{SlotError, StateError};
 
 use crate::error::Outdated;
 
-/// Why a checkpoint was not made.
+/// An error writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckpointError {
-    /// The group is being dropped.
+    /// The group is shutting down.
     #[error("stopped")]
     Stopped,
-    /// The slots are being written by somebody else, or the spare one is being read.
+    /// Another writer is active, or the spare slot is being read.
     #[error("the slots are in use")]
     Busy,
-    /// There is too little room for it.
-    #[error("{free} bytes are free, it may need {needed}")]
+    /// The disk has too little free space.
+    #[error("{free} bytes are free, but {needed} may be needed")]
     NoSpace { free: u64, needed: u64 },
     #[error(transparent)]
     Outdated(#[from] Outdated),
@@ -31,8 +31,8 @@ pub(crate) enum CheckpointError {
 }
 
 impl CheckpointError {
-    /// Whether it can be tried again later. A slot that was begun is given up, and the next
-    /// checkpoint is a full one.
+    /// Returns true if the checkpoint can be retried. If writing had begun, the retry is a full
+    /// one.
     pub fn is_deferred(&self) -> bool {
         match self {
             Self::Busy | Self::NoSpace { .. } | Self::NotCut(_) => true,
@@ -41,8 +41,8 @@ impl CheckpointError {
         }
     }
 
-    /// Whether the disk is too full for it.
-    pub fn is_no_room(&self) -> bool {
+    /// Returns true if the cause is a full disk.
+    pub fn is_disk_full(&self) -> bool {
         match self {
             Self::NoSpace { .. } => true,
             Self::State(error) => error.is_storage_full() && !error.is_final(),
@@ -55,11 +55,11 @@ impl CheckpointError {
         }
     }
 
-    /// Whether nothing is wrong but that it is not the time for it.
+    /// Returns true if the cause is temporary and no fault.
     pub fn is_expected(&self) -> bool {
         matches!(
             self,
             Self::Busy | Self::State(StateError::Busy(_) | StateError::NoDescriptors { .. })
-        ) || self.is_no_room()
+        ) || self.is_disk_full()
     }
 }

@@ -1,4 +1,4 @@
-//! Opening: from which checkpoint the state goes on, and whether log and checkpoint meet.
+//! Loads the newest usable checkpoint at startup, and checks that it connects to the log.
 
 use ratequeue_limiter::LogTime;
 use ratequeue_storage::{
@@ -13,26 +13,26 @@ use crate::format::membership::{self, BadMembership};
 use crate::format::record::StateSink;
 use crate::replica::Machine;
 
-/// What opening found.
+/// The state found at startup.
 pub(crate) struct Loaded {
     pub machine: Machine,
     pub slots: SlotTable,
-    /// From where log time goes on.
+    /// The log time to resume from.
     pub time: LogTime,
 }
 
-/// A state that cannot be put together from what this node has.
+/// The state cannot be rebuilt from this node's data.
 pub(crate) struct Missing {
-    /// The log begins after this entry.
+    /// The last purged entry.
     pub purged: LogId,
     pub detail: String,
 }
 
-/// A log that lacks entries of which the effect is in a checkpoint.
+/// The log is missing entries that a checkpoint includes.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the log {}, but entries up to {applied} were applied: it was cut or removed. If the group has other nodes, \
-     replace this one with `ratequeue cluster replace-node`; a node that is alone needs its backup",
+    "the log {}, but entries up to {applied} were applied: it was truncated or removed. Replace \
+     this node with `ratequeue cluster replace-node`, or restore a backup if it is the only one",
     .last.map_or_else(|| "is empty".to_owned(), |last| format!("ends at {last}"))
 )]
 struct CutLog {
@@ -40,7 +40,7 @@ struct CutLog {
     applied: u64,
 }
 
-/// Why a whole slot is not used.
+/// The reason why a finished checkpoint is skipped.
 #[derive(Debug, thiserror::Error)]
 enum Unusable {
     #[error(transparent)]
@@ -51,9 +51,9 @@ enum Unusable {
     TooOld { next: u64, first: u64 },
 }
 
-/// Reads the newest slot that is whole and meets the log. Without one the state begins empty, if
-/// the log begins at its very start. What is of a higher feature level than `level_max` is left as it
-/// is. Blocks.
+/// Loads the newest intact slot that connects to the log. Without one, starts from an empty state
+/// if the log was never purged. Fails without changing anything if the feature level exceeds
+/// `level_max`. Blocks.
 pub(crate) fn load(
     store: &StateStore,
     group: &GroupName,
@@ -88,8 +88,9 @@ pub(crate) fn load(
 
     if let Some(purged) = state.purged {
         let detail = format!(
-            "no checkpoint can be read ({tried} found), and the log begins at {} only. If the group has other nodes, replace \
-             this one with `ratequeue cluster replace-node`; a node that is alone needs its backup",
+            "no checkpoint can be read ({tried} found), and the log starts at {}. Replace this \
+             node with `ratequeue cluster replace-node`, or restore a backup if it is the only \
+             one",
             state.first_index()
         );
         return Ok(Err(Missing { purged, detail }));
@@ -102,8 +103,8 @@ pub(crate) fn load(
     finish(log, Machine::default(), None, group).map(Ok)
 }
 
-/// A log that does not reach to a checkpoint that was made from it has lost entries that were
-/// acknowledged, and votes.
+/// Checks that the log reaches every checkpoint made from it. Otherwise it has lost acknowledged
+/// entries, and possibly votes.
 fn check_reach(log: &LogState, checkpoints: &[(Slot, Header)]) -> Result<(), CutLog> {
     let last = log.last.map(|last| last.index);
     for (_, header) in checkpoints {
@@ -115,7 +116,7 @@ fn check_reach(log: &LogState, checkpoints: &[(Slot, Header)]) -> Result<(), Cut
     Ok(())
 }
 
-/// The state of a slot.
+/// Reads and verifies one slot.
 fn load_slot(
     store: &StateStore,
     group: &GroupName,
@@ -140,13 +141,13 @@ fn finish(
     group: &GroupName,
 ) -> Result<Loaded, OpenError> {
     let time = continue_from(log, &machine, group)?;
-    // The other slot was not read, so nothing is known of it.
+    // The other slot was not read, so it stays unknown.
     let slots = SlotTable::loaded(newest, &machine.state);
     Ok(Loaded { machine, slots, time })
 }
 
-/// Has the log go on from a state, which may be from elsewhere: what contradicts it is dropped.
-/// Returns from where log time goes on. Blocks.
+/// Drops log entries that conflict with a state, which may come from another node. Returns the log
+/// time to resume from. Blocks.
 pub(crate) fn continue_from(
     log: &LogStore,
     machine: &Machine,
@@ -158,9 +159,8 @@ pub(crate) fn continue_from(
     Ok(machine.state.now().max(stamp.unwrap_or_default()))
 }
 
-/// Drops what the log has at its end from a leader whose successors have gone another way, as a
-/// state from another node shows. It was never committed: whoever leads in a later term has all
-/// that was.
+/// Drops a tail of the log that conflicts with `applied`. Those entries were never committed,
+/// because the leader of a later term has every committed entry.
 fn drop_conflicting(log: &LogStore, applied: Option<LogId>) -> Result<(), LogError> {
     let state = log.state();
     let (Some(last), Some(applied)) = (state.last, applied) else { return Ok(()) };
@@ -171,7 +171,7 @@ fn drop_conflicting(log: &LogStore, applied: Option<LogId>) -> Result<(), LogErr
     log.sync()
 }
 
-/// The stamp of the last entry of commands in the log.
+/// Returns the timestamp of the last command entry in the log.
 fn last_stamp(log: &LogStore) -> Result<Option<LogTime>, LogError> {
     let state = log.state();
     let step = u64::try_from(caps::READ_ENTRIES_MAX).unwrap_or(1);

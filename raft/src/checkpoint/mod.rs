@@ -1,5 +1,4 @@
-//! The two checkpoint slots of a group, which have one owner: what each holds, and what the next
-//! one must contain.
+//! Checkpoints of a group's state, written alternately to two slots.
 
 pub(crate) mod error;
 pub(crate) mod load;

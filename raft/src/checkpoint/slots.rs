@@ -1,17 +1,17 @@
-//! The two slots of a group's checkpoint, and the one owner of what is known about them.
+//! The owner of a group's two checkpoint slots.
 //!
 //! ```text
 //!            newest                        spare
-//!   slot 0: sequence 7, whole      slot 1: sequence 6, whole, or unknown
+//!   slot 0: sequence 7, intact     slot 1: sequence 6, intact or unknown
 //!                                          ^ the next checkpoint, or a snapshot from the leader
 //! ```
 //!
-//! A slot is whole or unknown. Whole, it holds exactly the checkpoint of its header, and mostly it
-//! is known in which period of the state that was cut: then only what has changed since has to be
-//! written ([`Extent::Since`]). Of anything else nothing is assumed: the slot is emptied, and
-//! written in full. A slot becomes unknown when it is opened for writing and whole when its header
-//! is on the disk, so whatever ends in between (an error, a panic, a snapshot that is not
-//! installed) leaves an unknown slot behind, without anybody having to say so.
+//! An intact slot holds exactly the checkpoint that its header describes. If the period in which it
+//! was cut is known, the next checkpoint writes only the changes since then ([`Extent::Since`]).
+//! Otherwise the slot is cleared and written in full.
+//!
+//! A slot becomes unknown when it is opened for writing, and intact once its header is durable. An
+//! error, a panic or an abandoned snapshot therefore leaves it unknown without any cleanup.
 
 pub(crate) mod incoming;
 
@@ -25,26 +25,25 @@ use ratequeue_storage::{
 };
 
 use crate::checkpoint::error::CheckpointError;
-use crate::checkpoint::table::{Checkpoint, Content, SlotTable, WholeSlot, index, stored_bytes};
+use crate::checkpoint::table::{Checkpoint, Content, IntactSlot, SlotTable, index, stored_bytes};
 use crate::format::membership;
 use crate::format::record;
 use crate::replica::{Machine, Replica};
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
-/// The slots of one group.
+/// The checkpoint slots of one group.
 pub(crate) struct Slots {
     store: StateStore,
     group: GroupName,
     table: Mutex<SlotTable>,
     writing: AtomicBool,
-    /// The highest feature level that this node follows.
+    /// The highest feature level that this node supports.
     level_max: u32,
-    /// Other nodes have the state of every group of this one, so that the store, which they share,
-    /// may be begun anew when it is damaged.
+    /// Every group on this node has other replicas, so a corrupt shared store may be replaced.
     is_replaceable: bool,
 }
 
-/// The right to write the spare slot: a checkpoint or a snapshot, one at a time.
+/// Exclusive permission to write a checkpoint or a snapshot to the spare slot.
 pub(crate) struct SlotWriteGuard(Arc<Slots>);
 
 impl Drop for SlotWriteGuard {
@@ -52,13 +51,13 @@ impl Drop for SlotWriteGuard {
         let Slots { store, group, .. } = &*self.0;
         debug_assert!(
             !store.is_written(group),
-            "the right to write a slot is given back before its writer is gone"
+            "the write guard was dropped before the slot's writer"
         );
         self.0.writing.store(false, Ordering::SeqCst);
     }
 }
 
-/// A checkpoint that is not overwritten for as long as this exists.
+/// Keeps a checkpoint from being overwritten.
 pub(crate) struct Pin {
     pub slots: Arc<Slots>,
     pub checkpoint: Checkpoint,
@@ -67,19 +66,19 @@ pub(crate) struct Pin {
 impl Drop for Pin {
     fn drop(&mut self) {
         if let Some(pins) = self.slots.table().pins.get_mut(index(self.checkpoint.slot)) {
-            debug_assert!(*pins > 0, "a pin is given back twice");
+            debug_assert!(*pins > 0, "a pin was released twice");
             *pins = pins.saturating_sub(1);
         }
     }
 }
 
-/// The spare slot, while it is written. It is unknown until [`OpenSlot::finish`]. Fields are
-/// dropped in this order: the right to write must be the last to go.
+/// The spare slot while it is being written. It is unknown until [`OpenSlot::finish`]. The guard
+/// must be the last field, so that it is dropped last.
 struct OpenSlot {
     writer: SlotWriter,
     slot: Slot,
     sequence: u64,
-    /// How often the store had been begun anew when it was opened.
+    /// The store's replacement count when the slot was opened.
     replaced: u64,
     guard: SlotWriteGuard,
 }
@@ -96,8 +95,7 @@ impl Slots {
         Arc::new(Self { store, group, table, writing, level_max, is_replaceable })
     }
 
-    /// What is known of the slots: nothing, when they were begun anew meanwhile, by this group or
-    /// the other one.
+    /// Locks the slot table, and resets it if either group has replaced the store.
     fn table(&self) -> MutexGuard<'_, SlotTable> {
         let mut table = self.table.lock();
         let replaced = self.store.replaced();
@@ -107,7 +105,7 @@ impl Slots {
         table
     }
 
-    /// Whether the slots were begun anew, and no checkpoint was made since.
+    /// Returns true if the store was replaced and has no new checkpoint yet.
     pub fn is_lost(&self) -> bool {
         self.store.replaced() > 0 && self.newest().is_none()
     }
@@ -116,13 +114,13 @@ impl Slots {
         self.table().newest().map(|(slot, whole)| whole.at(slot))
     }
 
-    /// The newest checkpoint, with what is known of it.
-    pub fn newest_whole(&self) -> Option<WholeSlot> {
+    /// Returns the newest checkpoint with its metadata.
+    pub fn newest_intact(&self) -> Option<IntactSlot> {
         self.table().newest().map(|(_, whole)| whole.clone())
     }
 
-    /// The log may be purged up to the last entry in there: a restart that finds the newest slot
-    /// damaged begins with it.
+    /// Returns the header of the older checkpoint. The log may be purged only up to it, because a
+    /// restart falls back to it if the newest is corrupt.
     pub fn older(&self) -> Option<Header> {
         let table = self.table();
         table
@@ -131,8 +129,8 @@ impl Slots {
             .map(|whole| whole.header.clone())
     }
 
-    /// Bytes of records for which the reserve must have room: the next checkpoint writes some of
-    /// them anew, and both slots have to hold what the state has grown by.
+    /// Returns the record bytes that the disk reserve must cover: the larger of the next
+    /// checkpoint's writes and the growth of both slots.
     pub fn lacking_bytes(&self, state: &State) -> u64 {
         let table = self.table();
         let grown = Slot::ALL.map(|slot| table.bytes_grown(slot, state));
@@ -141,8 +139,8 @@ impl Slots {
         written.into_iter().fold(grown, u64::max)
     }
 
-    /// Bytes of the checkpoint file that are unused, or will be when the slots that have to be
-    /// written in full are emptied.
+    /// Returns the bytes of the checkpoint file that are unused, or will be once the slots that
+    /// need a full write are cleared.
     pub fn unused_bytes(&self) -> u64 {
         let unused = self.store.unused_bytes();
         let table = self.table();
@@ -151,7 +149,7 @@ impl Slots {
         emptied.fold(unused, u64::saturating_add)
     }
 
-    /// Bytes of the file that become unused when this slot is emptied.
+    /// Returns the bytes of the file that clearing this slot frees.
     fn emptied_bytes(&self, slot: Slot) -> u64 {
         let bytes = self.store.slot_bytes(&self.group, slot).unwrap_or_default();
         bytes.saturating_mul(STATE_BYTES_FACTOR)
@@ -161,15 +159,15 @@ impl Slots {
         self.pin(SlotTable::newest)
     }
 
-    /// The checkpoint of this sequence, if it is still there.
+    /// Pins the checkpoint with this sequence number, if it still exists.
     pub fn pin_sequence(self: &Arc<Self>, sequence: u64) -> Option<Pin> {
-        self.pin(|table| table.wholes().find(|(_, whole)| whole.header.sequence == sequence))
+        self.pin(|table| table.intact_slots().find(|(_, whole)| whole.header.sequence == sequence))
     }
 
-    /// Finds and pins under one lock: between two, a writer could open the slot.
+    /// Finds and pins a checkpoint under one lock, so that no writer can open the slot in between.
     fn pin(
         self: &Arc<Self>,
-        find: impl FnOnce(&SlotTable) -> Option<(Slot, &WholeSlot)>,
+        find: impl FnOnce(&SlotTable) -> Option<(Slot, &IntactSlot)>,
     ) -> Option<Pin> {
         let mut table = self.table();
         let checkpoint = find(&table).map(|(slot, whole)| whole.at(slot))?;
@@ -186,12 +184,12 @@ impl Slots {
         &self.group
     }
 
-    /// Opens the spare slot, to be written to this extent; without one, to that of the next
-    /// checkpoint. `bytes` is the expected size of what is written.
+    /// Opens the spare slot for writing about `bytes`. `extent` defaults to what the next
+    /// checkpoint needs.
     ///
     /// # Errors
-    /// [`CheckpointError::NoSpace`] when the disk lacks room for so much: the log needs the rest.
-    /// The slot is unchanged then.
+    /// [`CheckpointError::NoSpace`] if the write would take space that the log needs. The slot is
+    /// then unchanged.
     fn open(
         self: &Arc<Self>,
         extent: Option<Extent>,
@@ -238,7 +236,7 @@ impl Slots {
 
             debug_assert!(
                 table.newest().is_none_or(|(newest, _)| newest != slot),
-                "the newest checkpoint is written over"
+                "the newest checkpoint must not be overwritten"
             );
             let sequence =
                 table.newest().map_or(0, |(_, newest)| newest.header.sequence).saturating_add(1);
@@ -253,11 +251,11 @@ impl Slots {
         Ok((OpenSlot { writer, slot, sequence, replaced, guard }, extent))
     }
 
-    /// Writes a checkpoint of the state as it is now into the spare slot. Blocks, for as long as
-    /// there are records to write, and locks the state for short steps only.
+    /// Writes a checkpoint of the current state to the spare slot. Blocks, but locks the state only
+    /// for short steps.
     ///
     /// # Errors
-    /// [`CheckpointError::is_deferred`] tells whether the group can go on.
+    /// See [`CheckpointError::is_deferred`] for which errors are fatal.
     pub fn checkpoint(
         self: &Arc<Self>,
         replica: &Replica,
@@ -287,7 +285,7 @@ impl Slots {
         let (cut, bytes, time, applied, members) = {
             let mut machine = replica.machine.write();
             let cut = machine.state.freeze(extent)?;
-            // What is applied from here on is not in it.
+            // Entries applied from here on belong to the next checkpoint.
             replica.checkpoints.reset();
             let Machine { state, applied, membership } = &*machine;
             (cut, stored_bytes(state), state.now(), *applied, membership.clone())
@@ -322,26 +320,25 @@ impl Slots {
             received: false,
         };
         let period = Some(cut.period);
-        open.finish(WholeSlot { header: header.clone(), time, bytes, period })?;
+        open.finish(IntactSlot { header: header.clone(), time, bytes, period })?;
         Ok(header)
     }
 }
 
 impl OpenSlot {
-    /// Makes the slot the newest checkpoint, durably. Gives the right to write back when the result
-    /// is dropped.
-    fn finish(self, whole: WholeSlot) -> Result<SlotWriteGuard, StateError> {
+    /// Durably makes the slot the newest checkpoint, and returns the write guard.
+    fn finish(self, whole: IntactSlot) -> Result<SlotWriteGuard, StateError> {
         debug_assert!(
             self.guard.0.table().whole(self.slot).is_none(),
-            "a slot is written while it counts as whole"
+            "a slot being written must not be marked intact"
         );
         self.writer.commit(&whole.header)?;
         let mut table = self.guard.0.table();
         if table.replaced != self.replaced {
-            // The other group has begun the store anew since: what was written is not there.
+            // The other group has replaced the store, so the written data is gone.
             return Err(StateError::Gone);
         }
-        table.set(self.slot, Content::Whole(whole));
+        table.set(self.slot, Content::Intact(whole));
         drop(table);
         Ok(self.guard)
     }

@@ -1,40 +1,39 @@
-//! What is known about the two slots.
+//! In-memory bookkeeping for the two slots.
 
 use ratequeue_codec::ENVELOPE_BYTES;
 use ratequeue_limiter::{Extent, LogTime, Period, State};
 use ratequeue_storage::{Header, Slot, keys};
 
-/// A whole slot.
+/// An intact slot and its header.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoint {
     pub slot: Slot,
     pub header: Header,
 }
 
-/// What a slot holds.
+/// The content of a slot.
 #[derive(Debug, Clone, Default)]
 pub(super) enum Content {
-    /// Nothing to be relied on.
+    /// The content must not be relied on.
     #[default]
     Unknown,
-    Whole(WholeSlot),
+    Intact(IntactSlot),
 }
 
-/// A checkpoint that is on the disk.
+/// A durable checkpoint.
 #[derive(Debug, Clone)]
-pub(crate) struct WholeSlot {
+pub(crate) struct IntactSlot {
     pub header: Header,
-    /// Log time of the state that it was cut from.
+    /// Log time of the checkpointed state.
     pub time: LogTime,
-    /// What its records take, as [`stored_bytes`] of the state that it was cut from.
+    /// [`stored_bytes`] of the checkpointed state.
     pub bytes: u64,
-    /// The period that began when it was cut; `None` when it is no checkpoint of the state that is
-    /// in use.
+    /// The period that began at the cut, or `None` if the current state does not descend from it.
     pub period: Option<Period>,
 }
 
-impl WholeSlot {
-    /// A slot that holds this state, which is in use.
+impl IntactSlot {
+    /// Describes a slot that holds the current state.
     pub fn of(header: Header, state: &State) -> Self {
         let (bytes, period) = (stored_bytes(state), Some(state.period()));
         Self { header, time: state.now(), bytes, period }
@@ -45,19 +44,19 @@ impl WholeSlot {
     }
 }
 
-/// Bytes that the records of a state take in a slot, with keys and envelopes.
+/// Returns the size of a state's records in a slot, including keys and envelopes.
 pub(super) fn stored_bytes(state: &State) -> u64 {
     let around = u64::try_from(ENVELOPE_BYTES + keys::RECORD_KEY_BYTES).unwrap_or(u64::MAX);
     state.bytes().saturating_add(state.records().saturating_mul(around))
 }
 
-/// What is known about the slots.
+/// The known content of both slots.
 #[derive(Debug, Default)]
 pub(crate) struct SlotTable {
     pub(super) contents: [Content; 2],
-    /// How many read them.
+    /// Readers per slot.
     pub(super) pins: [u32; 2],
-    /// How often the store had been begun anew when this was known.
+    /// The store's replacement count for which this table is valid.
     pub(super) replaced: u64,
 }
 
@@ -69,18 +68,18 @@ pub(super) fn index(slot: Slot) -> usize {
 }
 
 impl SlotTable {
-    /// What a start knows: from which slot the state was loaded, if from any.
+    /// Creates the table at startup, given the checkpoint that was loaded.
     pub fn loaded(newest: Option<Checkpoint>, state: &State) -> Self {
         let mut table = Self::default();
         if let Some(Checkpoint { slot, header }) = newest {
-            table.set(slot, Content::Whole(WholeSlot::of(header, state)));
+            table.set(slot, Content::Intact(IntactSlot::of(header, state)));
         }
         table
     }
 
-    pub(super) fn whole(&self, slot: Slot) -> Option<&WholeSlot> {
+    pub(super) fn whole(&self, slot: Slot) -> Option<&IntactSlot> {
         match self.contents.get(index(slot)) {
-            Some(Content::Whole(whole)) => Some(whole),
+            Some(Content::Intact(whole)) => Some(whole),
             Some(Content::Unknown) | None => None,
         }
     }
@@ -91,28 +90,28 @@ impl SlotTable {
         }
     }
 
-    pub(super) fn wholes(&self) -> impl Iterator<Item = (Slot, &WholeSlot)> {
+    pub(super) fn intact_slots(&self) -> impl Iterator<Item = (Slot, &IntactSlot)> {
         Slot::ALL.into_iter().filter_map(|slot| Some((slot, self.whole(slot)?)))
     }
 
-    /// What a restart would begin with.
-    pub(super) fn newest(&self) -> Option<(Slot, &WholeSlot)> {
-        self.wholes().max_by_key(|(_, whole)| whole.header.sequence)
+    /// Returns the checkpoint that a restart would load.
+    pub(super) fn newest(&self) -> Option<(Slot, &IntactSlot)> {
+        self.intact_slots().max_by_key(|(_, whole)| whole.header.sequence)
     }
 
-    /// Where the next checkpoint goes.
+    /// Returns the slot for the next checkpoint.
     pub(super) fn spare(&self) -> Slot {
         self.newest().map_or(Slot::Zero, |(slot, _)| slot.other())
     }
 
-    /// What a checkpoint into this slot would have to contain now.
+    /// Returns the extent that a checkpoint into this slot needs.
     pub(super) fn plan(&self, slot: Slot) -> Extent {
         let period = self.whole(slot).and_then(|whole| whole.period);
         period.map_or(Extent::Full, Extent::Since)
     }
 
-    /// Bytes of records that a checkpoint of this state into this slot would write, about: each
-    /// change of a record writes it anew, and the slot has to hold what the state has grown by.
+    /// Estimates the record bytes that a checkpoint into this slot writes: the changed records, and
+    /// at least the growth of the state.
     pub(super) fn bytes_to_write(&self, slot: Slot, state: &State) -> u64 {
         let size = stored_bytes(state);
         let changed = match self.plan(slot) {
@@ -124,7 +123,7 @@ impl SlotTable {
         changed.saturating_mul(average).min(size).max(self.bytes_grown(slot, state))
     }
 
-    /// Bytes by which the state has outgrown this slot.
+    /// Returns how much the state has grown since this slot was written.
     pub(super) fn bytes_grown(&self, slot: Slot, state: &State) -> u64 {
         let whole = self.whole(slot).filter(|whole| whole.period.is_some());
         stored_bytes(state).saturating_sub(whole.map_or(0, |whole| whole.bytes))

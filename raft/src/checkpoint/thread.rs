@@ -1,8 +1,7 @@
-//! When checkpoints are made: a thread of its own, so that the writing of records never stands in
-//! the way of deciding.
+//! The checkpoint thread. It is separate so that writing records never delays a decision.
 //!
 //! ```text
-//!  apply --grew--> CheckpointTrigger --wakes--> thread: freeze, drain, write, commit --> housekeeping: tell openraft, purge the log
+//!  apply --> CheckpointTrigger --> thread: freeze, drain, write, commit --> purge the log
 //! ```
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,10 +19,12 @@ use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::slots::Slots;
 use crate::health::{Health, fail};
 use crate::replica::Replica;
-use crate::replica::growth::{CheckpointRequest, CheckpointRequests, CheckpointSkipped};
+use crate::replica::checkpoint_trigger::{
+    CheckpointRequest, CheckpointRequests, CheckpointSkipped,
+};
 use crate::sync::AtomicBool;
 
-/// The checkpoint thread. Dropping it stops the thread, in the middle of a checkpoint if need be.
+/// The checkpoint thread. Dropping it stops the thread and aborts a running checkpoint.
 pub(crate) struct Checkpointer {
     stop: Arc<AtomicBool>,
     replica: Arc<Replica>,
@@ -61,7 +62,7 @@ impl Drop for Checkpointer {
         self.stop.store(true, Ordering::SeqCst);
         self.replica.checkpoints.stop();
         if let Some(thread) = self.thread.take() {
-            // It looks at `stop` between two small batches. A panic in there has failed the group.
+            // The thread checks `stop` between batches. A panic has already failed the group.
             let _ = thread.join();
         }
     }
@@ -77,8 +78,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// Without checkpoints the log would grow for ever: should the thread panic, the group has
-    /// failed.
+    /// Fails the group if the thread panics, because the log would grow forever.
     fn run_guarded(self, requests: &Receiver<CheckpointRequest>) {
         let (health, group) = (self.health.clone(), self.replica.group.clone());
         if catch_unwind(AssertUnwindSafe(|| self.run(requests))).is_err() {
@@ -89,10 +89,10 @@ impl Worker {
 
     fn run(self, requests: &Receiver<CheckpointRequest>) {
         let mut at: Option<Instant> = None;
-        let mut for_room = false;
+        let mut under_pressure = false;
 
         while !self.stop.load(Ordering::SeqCst) {
-            // Now and then also without news: the other group may have had to begin the store anew.
+            // Wake up periodically too: the other group may have replaced the store.
             let wait = at
                 .map_or(caps::CHECKPOINT_RETRY, |at| at.saturating_duration_since(Instant::now()));
             let wake = requests.recv_timeout(wait.min(caps::CHECKPOINT_RETRY));
@@ -103,10 +103,10 @@ impl Worker {
                     at = at.or(Some(Instant::now() + self.replica.checkpoints.policy.interval));
                     continue;
                 }
-                Ok(CheckpointRequest::LittleRoom) => {
+                Ok(CheckpointRequest::DiskPressure) => {
                     let soon = Instant::now() + caps::CHECKPOINT_RETRY;
                     at = Some(at.map_or(soon, |at| at.min(soon)));
-                    for_room = true;
+                    under_pressure = true;
                     continue;
                 }
                 Err(RecvTimeoutError::Timeout) if !is_due => continue,
@@ -116,32 +116,32 @@ impl Worker {
             };
 
             at = None;
-            let result = self.checkpoint(std::mem::take(&mut for_room));
+            let result = self.checkpoint(std::mem::take(&mut under_pressure));
             let deferred = result.as_ref().is_err_and(CheckpointError::is_deferred);
             if deferred {
                 at = Some(Instant::now() + caps::CHECKPOINT_RETRY);
             }
             if let Some(answer) = asked {
-                // Whoever asked may have gone.
+                // The requester may be gone.
                 let skipped = |error: CheckpointError| {
-                    let no_room = error.is_no_room();
-                    CheckpointSkipped { deferred, no_room, why: error.to_string() }
+                    let is_disk_full = error.is_disk_full();
+                    CheckpointSkipped { deferred, is_disk_full, why: error.to_string() }
                 };
                 let _ = answer.send(result.map_err(skipped));
             }
         }
     }
 
-    /// One checkpoint. An error is the end of the group, unless it was deferred or stopped. Without
-    /// news it is made only `for_room`, and only if the other slot keeps more of the log back.
-    fn checkpoint(&self, for_room: bool) -> Result<Header, CheckpointError> {
+    /// Writes one checkpoint. Errors fail the group unless deferred or caused by shutdown. An
+    /// unchanged state is written again only `under_pressure`, and only if that lets more log be purged.
+    fn checkpoint(&self, under_pressure: bool) -> Result<Header, CheckpointError> {
         let group = &self.replica.group;
         if let Some(newest) = self.slots.newest() {
             let machine = self.replica.machine.read();
             let is_last = newest.header.applied == machine.applied;
             let keeps_back =
                 || self.slots.older().is_none_or(|older| older.applied != newest.header.applied);
-            if is_last && !(for_room && keeps_back()) {
+            if is_last && !(under_pressure && keeps_back()) {
                 self.replica.checkpoints.reset();
                 return Ok(newest.header);
             }
@@ -158,10 +158,9 @@ impl Worker {
                 );
                 match self.log.write_mark() {
                     Ok(()) => {}
-                    // The older mark is true too, and says less. The next checkpoint writes it
-                    // again.
+                    // The old mark is weaker but still true. The next checkpoint retries.
                     Err(error @ LogError::Io { .. }) => {
-                        tracing::warn!(group, "the log's mark is deferred: {error}")
+                        tracing::warn!(group, "writing the log's mark is deferred: {error}")
                     }
                     Err(error) => self.fail(&format!("the log's mark: {error}")),
                 }
@@ -170,7 +169,7 @@ impl Worker {
             Err(CheckpointError::Stopped) => {}
             Err(error) if error.is_expected() => {
                 tracing::warn!(group, "checkpoint deferred: {error}");
-                // The ticker may have to make the state smaller.
+                // The ticker may be able to shrink the state.
                 self.replica.due.nudge();
             }
             Err(error) if error.is_deferred() => {

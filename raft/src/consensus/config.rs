@@ -6,10 +6,10 @@ use std::time::Duration;
 use crate::caps;
 use crate::timing::Timing;
 
-/// The configuration of a group.
+/// Builds the configuration of a group.
 ///
 /// # Errors
-/// Times that openraft does not take.
+/// If openraft rejects the timing.
 pub(crate) fn config(
     name: &str,
     timing: Timing,
@@ -23,24 +23,24 @@ pub(crate) fn config(
         election_timeout_max: ms(timing.election_max),
         enable_elect: may_lead,
         enable_pre_vote: Some(true),
-        // A process that comes back asks for votes like everybody else.
+        // A restarted leader must win a new election.
         enable_leader_restore: Some(false),
         broadcast_submitted_on_append: Some(true),
-        // Checkpoints are ours to make, and the log is purged when we say so.
+        // We schedule checkpoints and purges ourselves.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // A follower gets entries for as long as the log has them.
+        // Prefer the log to a snapshot for as long as it has the entries.
         replication_lag_threshold: u64::MAX,
         backoff: caps::BACKOFF.to_owned(),
         max_payload_entries: caps::REPLICATE_ENTRIES_MAX,
         max_append_entries: Some(caps::APPEND_ENTRIES_MAX),
         api_channel_size: Some(caps::CORE_REQUESTS_MAX),
         notification_channel_size: Some(caps::CORE_NOTIFICATIONS_MAX),
-        // A follower whose log was put back, or cut, sent again what it lacks: a leader that has
-        // seen more of it would panic, and its successor would send it all the same.
+        // Resend entries to a follower whose log was rolled back. Otherwise the leader would panic,
+        // and its successor would resend them anyway.
         allow_log_reversion: Some(true),
-        // Of five voters, a leader that reaches one other only would keep that one from voting for
-        // a leader whom the rest follows.
+        // Otherwise, with five voters, a leader that reaches only one of them would keep that one
+        // from voting for a new leader.
         quorum_loss_probe_interval: Some(ms(timing.election_max) * 2),
         ..openraft::Config::default()
     };

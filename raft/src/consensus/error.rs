@@ -1,4 +1,4 @@
-//! Why a snapshot, or a page of a checkpoint, did not come over.
+//! Errors of snapshot and checkpoint transfers.
 
 use ratequeue_codec::CodecError;
 use ratequeue_storage::{LogId, SlotError};
@@ -10,7 +10,7 @@ use crate::format::bytes::WireError;
 use crate::format::membership::BadMembership;
 use crate::transport::TransportError;
 
-/// Why a snapshot, or a page of a checkpoint, did not come over. The receiver has nothing of it.
+/// An error transferring a snapshot or a checkpoint page. The receiver keeps nothing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
     #[error(transparent)]
@@ -27,34 +27,34 @@ pub(crate) enum SnapshotError {
     Transport(#[from] TransportError),
     #[error(transparent)]
     Request(#[from] std::io::Error),
-    /// The task that reads or writes it panicked, or the runtime ends.
+    /// The reading or writing task panicked, or the runtime is shutting down.
     #[error("the task has failed: {0}")]
     Task(#[from] JoinError),
-    /// What openraft says to it.
+    /// openraft rejected the snapshot.
     #[error("{0}")]
     NotInstalled(String),
-    /// What the other node says.
+    /// The other node rejected the request.
     #[error("{0}")]
     Refused(String),
     #[error("only a stored snapshot can be sent")]
     NotStored,
-    #[error("no answer")]
+    #[error("no response")]
     NoAnswer,
-    #[error("an answer to another question")]
+    #[error("unexpected response type")]
     OtherAnswer,
-    #[error("nothing of it was taken for {:?}", caps::SNAPSHOT_STUCK)]
+    #[error("no progress for {:?}", caps::SNAPSHOT_STUCK)]
     Stuck,
     #[error("the stream has ended")]
     Ended,
-    #[error("a snapshot of the group {0}")]
+    #[error("the snapshot belongs to group {0}")]
     OtherGroup(String),
-    #[error("the snapshot is cut")]
+    #[error("the snapshot is truncated")]
     Cut,
-    #[error("a snapshot that does not begin")]
+    #[error("the snapshot has no header frame")]
     NoBeginning,
     #[error("chunk {0} of the snapshot is missing")]
     NoChunk(u64),
-    #[error("a checkpoint is being made")]
+    #[error("a checkpoint is being written")]
     BeingMade,
     #[error("checkpoint {0} is gone")]
     Gone(u64),

@@ -1,15 +1,14 @@
-//! State from another node, for a group whose own checkpoints are damaged and whose log no longer
-//! reaches back.
+//! Fetches the state from another node when the local checkpoints are corrupt and the log has been
+//! purged.
 //!
-//! The log of such a node is whole: its votes and entries count, and only what they add up to is
-//! missing. So it does not join anew. Before it takes part it asks the other nodes for a
-//! checkpoint, page by page, writes it into a slot like a snapshot, verifies it whole, and goes on
-//! from there with its own log.
+//! The node's log is intact, so its votes and entries remain valid and it need not rejoin. Before
+//! it takes part, it downloads a checkpoint page by page, writes it to a slot like a snapshot,
+//! verifies it, and continues with its own log.
 //!
 //! ```text
-//!  this node                               another node of the group
-//!    page after nothing        ──────>     makes a checkpoint, answers with its header and the first records
-//!    page after the last one   ──────>     the next records of the same checkpoint, or that it is gone: from the start
+//!  this node                     another member
+//!    first page     ──────>      makes a checkpoint, returns its header and first records
+//!    next page      ──────>      returns more records, or that the checkpoint is gone
 //! ```
 
 use std::sync::Arc;
@@ -31,8 +30,8 @@ use crate::node::{Address, NodeId};
 use crate::replica::{Machine, Replica};
 use crate::transport::{Lane, Target, Transport};
 
-/// Answers with a page of a checkpoint. Whoever begins has one made when none reaches far enough,
-/// and asks again when it is there: that may take longer than an answer.
+/// Returns a checkpoint page. If no checkpoint is recent enough for a first page, starts one and
+/// returns an error so that the requester retries: a checkpoint can outlast the request.
 pub(crate) async fn answer(
     replica: &Arc<Replica>,
     slots: &Arc<Slots>,
@@ -43,7 +42,7 @@ pub(crate) async fn answer(
     };
     if asked.sequence == 0 && !slots.newest().is_some_and(reaches) {
         let replica = Arc::clone(replica);
-        // Its outcome shows in the slots.
+        // The result shows up in the slots.
         tokio::spawn(async move { drop(replica.checkpoints.request().await) });
         return Err(SnapshotError::BeingMade);
     }
@@ -66,30 +65,29 @@ fn read_page(slots: &Arc<Slots>, asked: PageRequest) -> Result<Page, SnapshotErr
         caps::SNAPSHOT_CHUNK_RECORDS_MAX,
     );
 
-    // What does not fit into the frame is asked for next.
+    // Records that do not fit into the frame go into the next page.
     let mut chunks = snapshot::chunked(page?).into_iter();
     let records = chunks.next().unwrap_or_default();
     let header = snapshot::encode_header(slots.group(), &found.header)?;
     Ok(Page { sequence, header, records })
 }
 
-/// Where a missing state may be found.
+/// The nodes that may have a missing state.
 pub(crate) struct Sources {
     pub nodes: Vec<(NodeId, Address)>,
     pub transport: Arc<dyn Transport>,
-    /// The state must reach to this entry, after which the log goes on.
+    /// The last purged entry, which the state must include.
     pub purged: LogId,
 }
 
 impl Sources {
-    /// Asks one node after the other, again and again, until one has given its state. It is in a
-    /// slot then, durably.
+    /// Asks each node in turn until one has supplied its state, and stores it durably in a slot.
     ///
     /// # Errors
-    /// When this node does not follow the rules of the state.
+    /// If this node does not support the state's feature level.
     pub async fn fetch(&self, slots: &Arc<Slots>) -> Result<Machine, Outdated> {
         let group = slots.group();
-        tracing::error!(%group, "the state is damaged, and the log does not reach back: it is asked for at the other nodes");
+        tracing::error!(%group, "the state is damaged and cannot be rebuilt from the log; fetching it from another node");
 
         loop {
             for (node, address) in &self.nodes {
@@ -104,7 +102,7 @@ impl Sources {
                         return Err(error);
                     }
                     Err(error) => {
-                        tracing::warn!(%group, node, why = %error, "no state from this node")
+                        tracing::warn!(%group, node, why = %error, "cannot fetch the state from this node")
                     }
                 }
             }
@@ -167,7 +165,7 @@ fn put_all(mut incoming: Incoming, records: Vec<Record>) -> Result<Incoming, Che
     Ok(incoming)
 }
 
-/// Runs what blocks aside.
+/// Runs blocking work on the blocking pool.
 async fn blocking<A: Send + 'static, T: Send + 'static>(
     argument: A,
     run: impl FnOnce(A) -> Result<T, CheckpointError> + Send + 'static,

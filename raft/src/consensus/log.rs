@@ -1,4 +1,4 @@
-//! The log, as openraft wants it.
+//! Implements openraft's log storage on [`LogStore`].
 
 use std::fmt::Debug;
 use std::io;
@@ -77,7 +77,7 @@ impl RaftLogReader<Types> for Log {
         self.read(start..end, Some(READ_LIMIT))
     }
 
-    /// In steps, so that a long catch-up is not held in memory.
+    /// Reads in bounded steps, so that a long catch-up is not held in memory.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -134,7 +134,7 @@ impl RaftLogStorage<Types> for Log {
         };
         let (tx, rx) = oneshot::channel();
         self.store.save_vote_with(vote, Box::new(move |result| drop(tx.send(result))))?;
-        rx.await.unwrap_or_else(|_gone| Err(io::Error::other("no answer from the log")))
+        rx.await.unwrap_or_else(|_gone| Err(io::Error::other("the log dropped the request")))
     }
 
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), io::Error> {
@@ -163,8 +163,8 @@ impl RaftLogStorage<Types> for Log {
             stored.push(to_stored(&entry)?);
         }
 
-        // The callback runs on the log's own thread, and only counts and sends; it is told of
-        // refusals too.
+        // The callback runs on the log's flush thread, so it must be quick. It also receives
+        // rejections.
         let (measures, since) = (Arc::clone(&self.measures), Instant::now());
         let on_durable = move |result: io::Result<()>| {
             if result.is_ok() {

@@ -1,9 +1,9 @@
-//! What openraft calls, and what calls openraft: log, state machine, network.
+//! Adapters between openraft and our log, state machine and network.
 
-pub(crate) mod abstention;
 pub(crate) mod config;
 pub(crate) mod error;
 pub(crate) mod fetch;
+pub(crate) mod holdoff;
 pub(crate) mod log;
 pub(crate) mod network;
 pub(crate) mod receive;

@@ -1,4 +1,4 @@
-//! The network, as openraft wants it, over a [`Transport`].
+//! Implements openraft's network on a [`Transport`].
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::caps;
-use crate::consensus::abstention::Abstention;
+use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::reversion::Acknowledged;
 use crate::consensus::snapshot::{self, SnapshotData};
 use crate::format::types::{RaftVote, Snapshot, Types, without_later_commit};
@@ -30,23 +30,23 @@ use crate::transport::{self, Lane, Responses, Target, Transport, TransportError}
 type Append = AppendEntriesRequest<Types>;
 type AppendItem = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
-/// Makes the connections of one group.
+/// Creates the clients of one group.
 pub(crate) struct Network {
     pub group: String,
     pub transport: Arc<dyn Transport>,
-    /// A stream of appends in which nothing moves for so long is given up.
-    pub patience: Duration,
-    /// Until when this node asks for no votes.
-    pub abstention: Abstention,
+    /// An append stream without progress for this long is abandoned.
+    pub timeout: Duration,
+    /// Delays this node's vote requests after a restart.
+    pub holdoff: VoteHoldoff,
 }
 
-/// One node of the group, as another sees it.
+/// A client for one other member.
 pub(crate) struct Peer {
     target: Target,
     transport: Arc<dyn Transport>,
-    patience: Duration,
-    abstention: Abstention,
-    /// For heartbeats: each is sent by itself, past the entries.
+    timeout: Duration,
+    holdoff: VoteHoldoff,
+    /// Sends each request separately on the control lane, so that heartbeats bypass entries.
     heartbeats: bool,
     acknowledged: Acknowledged,
 }
@@ -57,8 +57,8 @@ impl Network {
         Peer {
             target,
             transport: Arc::clone(&self.transport),
-            patience: self.patience,
-            abstention: self.abstention,
+            timeout: self.timeout,
+            holdoff: self.holdoff,
             heartbeats,
             acknowledged: Acknowledged::default(),
         }
@@ -81,7 +81,7 @@ fn rpc_error(error: TransportError) -> RPCError<Types> {
     match error {
         TransportError::Unreachable(why) => RPCError::Unreachable(Unreachable::from_string(why)),
         TransportError::Broken(why) => broken(why),
-        TransportError::Overloaded => broken("too many calls wait"),
+        TransportError::Overloaded => broken("the peer's send queue is full"),
     }
 }
 
@@ -91,13 +91,13 @@ fn broken(why: impl ToString) -> RPCError<Types> {
 
 fn unexpected(response: &Response) -> RPCError<Types> {
     match response {
-        // The other group is not open, or has stopped: to be tried again after a pause.
+        // The group is not open there, or has stopped. Retry with backoff.
         Response::Refused(why) => RPCError::Unreachable(Unreachable::from_string(why)),
         Response::Vote(_)
         | Response::Append(_)
         | Response::TransferLeader(_)
         | Response::Snapshot(_)
-        | Response::Page(_) => broken("an answer to another question"),
+        | Response::Page(_) => broken("unexpected response type"),
     }
 }
 
@@ -108,7 +108,7 @@ impl Peer {
         match tokio::time::timeout(limit, answer).await {
             Ok(Ok(frame)) => Response::decode(frame).map_err(broken),
             Ok(Err(error)) => Err(rpc_error(error)),
-            Err(_) => Err(broken(format!("no answer within {limit:?}"))),
+            Err(_) => Err(broken(format!("no response within {limit:?}"))),
         }
     }
 
@@ -122,7 +122,7 @@ impl Peer {
     }
 
     async fn call_heartbeat(&self, heartbeat: Append, limit: Duration) -> AppendItem {
-        // A heartbeat names the last entry that the follower has acknowledged.
+        // A heartbeat carries the last entry that the follower has acknowledged.
         let mut acknowledged = Acknowledged(heartbeat.prev_log_id);
         let answer = self.call_append(heartbeat, limit).await?;
         acknowledged.record(&self.target, &answer);
@@ -135,7 +135,7 @@ impl Peer {
         option: &RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let agreed = matches!(&request, Request::Vote(vote) | Request::PreVote(vote) if vote.leadership_transfer);
-        if let Some(left) = self.abstention.left().filter(|_| !agreed) {
+        if let Some(left) = self.holdoff.left().filter(|_| !agreed) {
             tokio::time::sleep(left).await;
         }
         let response = self.call(request, option.hard_ttl()).await?;
@@ -178,11 +178,11 @@ impl RaftNetworkV2<Types> for Peer {
         Box::pin(async move {
             let (frames, taken) = mpsc::channel(caps::APPENDS_WAITING_MAX);
             let opening = self.transport.stream(&self.target, Lane::Log, transport::frames(taken));
-            let responses = match tokio::time::timeout(self.patience, opening).await {
+            let responses = match tokio::time::timeout(self.timeout, opening).await {
                 Ok(responses) => responses.map_err(rpc_error)?,
                 Err(_) => {
                     return Err(RPCError::Unreachable(Unreachable::from_string(
-                        "it takes too long to connect",
+                        "connection timed out",
                     )));
                 }
             };
@@ -193,7 +193,7 @@ impl RaftNetworkV2<Types> for Peer {
                 responses: Some(responses),
                 owed: 0,
                 moved: Instant::now(),
-                patience: self.patience,
+                timeout: self.timeout,
             };
             let answers = futures::stream::unfold(exchange, Exchange::next)
                 .inspect_ok(move |answer| self.acknowledged.record(&self.target, answer));
@@ -246,28 +246,27 @@ impl RaftNetworkV2<Types> for Peer {
         match answer {
             Ok(Ok(Response::Snapshot(vote))) => Ok(SnapshotResponse::new(vote)),
             Ok(Ok(other)) => Err(unexpected(&other).into()),
-            // With a pause in any case: a snapshot is expensive to begin with.
+            // Always back off, because starting a snapshot is expensive.
             Ok(Err(why)) => Err(StreamingError::Unreachable(Unreachable::from_string(why))),
-            Err(_) => Err(StreamingError::Unreachable(Unreachable::from_string(
-                "the snapshot takes too long",
-            ))),
+            Err(_) => {
+                Err(StreamingError::Unreachable(Unreachable::from_string("the snapshot timed out")))
+            }
         }
     }
 }
 
-/// A stream of appends and its answers. openraft's stream of appends holds a lock that it needs
-/// again as soon as the answers have ended, so it is kept here, and dropped with the answers,
-/// whatever the transport does with the frames.
+/// An append stream and its responses. openraft's request stream holds a lock that openraft needs
+/// again once the responses end, so it is owned here and dropped with them, not by the transport.
 struct Exchange<S> {
     appends: Fuse<S>,
-    /// `None` once all appends are on their way.
+    /// `None` once all requests are sent.
     frames: Option<mpsc::Sender<Bytes>>,
     ready: Option<Bytes>,
-    /// `None` after the last answer.
+    /// `None` after the last response.
     responses: Option<Responses>,
     owed: u64,
     moved: Instant,
-    patience: Duration,
+    timeout: Duration,
 }
 
 enum Step {
@@ -305,7 +304,7 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                     continue;
                 }
                 Step::Sent => continue,
-                Step::Stuck => Err(broken("no answers")),
+                Step::Stuck => Err(broken("the append stream timed out")),
             };
 
             self.moved = Instant::now();
@@ -317,7 +316,7 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
         }
     }
 
-    /// Whatever comes first.
+    /// Waits for the next event.
     async fn step(&mut self) -> Option<Step> {
         let responses = self.responses.as_mut()?;
         let frames = self.frames.as_ref();
@@ -343,12 +342,12 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                         self.owed = self.owed.saturating_add(1);
                         Some(Step::Sent)
                     }
-                    // The transport takes no more; its answers tell why.
+                    // The transport is closed. Its responses carry the reason.
                     _ => Some(Step::Append(None)),
                 }
             }
             append = self.appends.next(), if self.frames.is_some() && !has_frame => Some(Step::Append(append)),
-            () = tokio::time::sleep_until(self.moved + self.patience), if self.owed > 0 => Some(Step::Stuck),
+            () = tokio::time::sleep_until(self.moved + self.timeout), if self.owed > 0 => Some(Step::Stuck),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a node does with the frames of another.
+//! Handles consensus requests from other nodes.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use openraft::type_config::TypeConfigExt;
 
 use crate::caps;
 use crate::checkpoint::slots::Slots;
-use crate::consensus::abstention::Abstention;
 use crate::consensus::error::SnapshotError;
 use crate::consensus::fetch;
+use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::snapshot::{self, SnapshotData};
 use crate::consensus::state_machine;
 use crate::consensus::state_machine::Raft;
@@ -25,12 +25,12 @@ use crate::replica::Replica;
 
 const JUST_STARTED: &str = "this node has just started and does not vote yet";
 
-/// Answers one frame.
+/// Handles a single request.
 pub(crate) async fn one(
     raft: &Raft,
     replica: &Arc<Replica>,
     slots: &Arc<Slots>,
-    abstention: Abstention,
+    holdoff: VoteHoldoff,
     newest_leader: &NewestLeader,
     frame: Bytes,
 ) -> Bytes {
@@ -38,8 +38,8 @@ pub(crate) async fn one(
         Ok(Request::Page(asked)) => {
             fetch::answer(replica, slots, asked).await.map(Response::Page).map_err(text)
         }
-        Ok(Request::Vote(request)) => vote(raft, abstention, newest_leader, request).await,
-        Ok(Request::PreVote(_)) if abstention.left().is_some() => Err(JUST_STARTED.to_owned()),
+        Ok(Request::Vote(request)) => vote(raft, holdoff, newest_leader, request).await,
+        Ok(Request::PreVote(_)) if holdoff.left().is_some() => Err(JUST_STARTED.to_owned()),
         Ok(Request::PreVote(request)) => {
             raft.pre_vote(request).await.map(Response::Vote).map_err(text)
         }
@@ -54,7 +54,7 @@ pub(crate) async fn one(
     response.encode()
 }
 
-/// Only appends of the leader that this node follows are taken.
+/// An accepted append can only come from the current leader.
 fn note_leader(replica: &Replica, response: &Response) {
     if matches!(response, Response::Append(Ok(_))) {
         replica.leader_contact.record_contact();
@@ -67,12 +67,12 @@ fn text(error: impl std::error::Error) -> String {
 
 async fn vote(
     raft: &Raft,
-    abstention: Abstention,
+    holdoff: VoteHoldoff,
     newest_leader: &NewestLeader,
     mut request: VoteRequest<Types>,
 ) -> Result<Response, String> {
     request.leadership_transfer &= newest_leader.allows_transfer(&request);
-    if abstention.left().is_some() && !request.leadership_transfer {
+    if holdoff.left().is_some() && !request.leadership_transfer {
         return Err(JUST_STARTED.to_owned());
     }
     let response = raft.vote(request.clone()).await.map_err(text)?;
@@ -121,8 +121,8 @@ async fn append(
     })
 }
 
-/// Answers a stream of appends, in order. It ends with the first frame that is not one, or cannot
-/// be appended.
+/// Handles a stream of appends in order. Ends at the first frame that is not an append or that
+/// fails.
 pub(crate) fn appends(
     raft: &Raft,
     replica: Arc<Replica>,
@@ -148,7 +148,7 @@ fn to_append(frame: Bytes) -> Option<AppendEntriesRequest<Types>> {
             Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) | Request::Page(_),
         ) => None,
         Err(error) => {
-            tracing::warn!(%error, "a frame of appends");
+            tracing::warn!(%error, "invalid frame in an append stream");
             None
         }
     }
@@ -158,7 +158,7 @@ fn to_response(result: Result<StreamAppendResult<Types>, impl ToString>) -> Resp
     result.map_or_else(|error| Response::Refused(error.to_string()), Response::Append)
 }
 
-/// Takes a snapshot and answers once, when it is installed or refused.
+/// Receives a snapshot, and responds once it is installed or rejected.
 pub(crate) fn snapshot(
     raft: Raft,
     slots: Arc<Slots>,
@@ -166,7 +166,7 @@ pub(crate) fn snapshot(
 ) -> BoxStream<'static, Bytes> {
     let answer = async move {
         let response = install(&raft, slots, frames).await.unwrap_or_else(|error| {
-            tracing::warn!(why = %error, "a snapshot was refused");
+            tracing::warn!(why = %error, "rejected a snapshot");
             Response::Refused(error.to_string())
         });
         response.encode()

@@ -1,12 +1,12 @@
-//! Detects a log that has lost its end: an old copy was put back, or the disk ignores fsync.
+//! Detects a log that has lost its tail, because an old copy was restored or the disk ignores
+//! fsync.
 //!
-//! Such a log is whole by all that its folder says, and the leader sends again what it lacks. Only
-//! another node's memory shows the loss, and the operator has to hear of it: until it is made good,
-//! one more failure may lose what was acknowledged.
+//! Such a log looks intact locally, and the leader resends what is missing. The operator still
+//! needs a warning: until the log has caught up, one more failure can lose acknowledged entries.
 //!
 //! ```text
-//!   it followed   the leader sees it deny an entry that it has acknowledged    Acknowledged
-//!   it led        it is sent an entry that it has proposed itself              OwnEntries
+//!   was a follower   it rejects an entry that it had acknowledged    Acknowledged
+//!   was the leader   it receives an entry that it had proposed       OwnEntries
 //! ```
 
 use openraft::raft::{StreamAppendError, StreamAppendResult};
@@ -20,19 +20,20 @@ use crate::transport::Target;
 pub(crate) struct Acknowledged(pub Option<RaftLogId>);
 
 impl Acknowledged {
-    /// Takes in the follower's next answer, and warns when it shows a loss.
+    /// Records the follower's response, and warns if it reveals a loss.
     pub fn record(&mut self, follower: &Target, answer: &StreamAppendResult<Types>) {
         if let Some(lost) = self.lost(answer) {
             tracing::warn!(
                 group = follower.group,
                 node = follower.node,
                 index = lost.index,
-                "a follower has lost entries that it had acknowledged; they are sent again. Check that its folder was not put back, and that its disk keeps what was synced"
+                "a follower has lost entries that it had acknowledged; resending them. Check \
+                 that its data directory was not rolled back and that its disk honors fsync"
             );
         }
     }
 
-    /// The acknowledged entry that an answer denies; once for each loss.
+    /// Returns the acknowledged entry that a response denies, once per loss.
     fn lost(&mut self, answer: &StreamAppendResult<Types>) -> Option<RaftLogId> {
         match answer {
             Ok(matching) => {
@@ -45,7 +46,7 @@ impl Acknowledged {
     }
 }
 
-/// Watches the entries that other nodes send for those that this node has proposed.
+/// Detects received entries that this node proposed itself.
 #[derive(Debug, Clone)]
 pub(crate) struct OwnEntries {
     group: String,
@@ -58,14 +59,17 @@ impl OwnEntries {
         Self { group, node, has_warned: false }
     }
 
-    /// Takes in an entry that the log lacked. Warns once: a log loses its end only before a start.
+    /// Records an entry that the log lacked. Warns only once, since a tail is lost only before a
+    /// start.
     pub fn received(&mut self, id: &RaftLogId) {
         if id.leader_id.node_id == self.node && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
                 group = self.group,
                 node = self.node,
                 index = id.index,
-                "this node has lost entries that it had proposed; they are sent again. A crash may cost the last few; else check that its folder was not put back"
+                "this node has lost entries that it had proposed; the leader resends them. A \
+                 crash can lose the last few; otherwise check that its data directory was not \
+                 rolled back"
             );
         }
     }

@@ -1,14 +1,13 @@
-//! Snapshots: a checkpoint of the leader, streamed to a follower that is too far behind for the
-//! log.
+//! Streams a leader's checkpoint to a follower that is too far behind for the log.
 //!
 //! ```text
-//!  leader: newest slot --pages--> begin | chunk 0 | chunk 1 | ... | end --> follower: spare slot, verified whole
-//!                                                                                      |
-//!                                               openraft: install --> header written, state switched
+//!  leader: newest slot --> begin | chunk 0 | chunk 1 | ... | end --> follower: spare slot
+//!                                                                      |
+//!                          verify, write the header, switch the state <+
 //! ```
-//! The follower's own state and newest slot stay in use until the last moment. The leader's slot is
-//! not overwritten while it is read. Every frame carries a checksum, every record another, and
-//! number and digest are compared at the end.
+//! The follower keeps its state and newest slot until the last step, and the leader's slot is
+//! pinned. Frames and records have checksums, and the record count and digest are verified at the
+//! end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -30,18 +29,18 @@ use crate::checkpoint::slots::incoming::{Incoming, Received};
 use crate::checkpoint::slots::{Pin, SlotWriteGuard, Slots};
 use crate::consensus::error::SnapshotError;
 use crate::format::types::RaftVote;
-use crate::format::wire::{Piece, Response};
+use crate::format::wire::{Response, SnapshotFrame};
 use crate::transport::{self, Lane, Target, Transport};
 
-/// A snapshot that can be read, or installed.
+/// A snapshot to send or to install.
 pub(crate) enum SnapshotData {
-    /// A whole slot of this process, to be read. It is not overwritten as long as this exists.
+    /// A pinned local slot.
     Stored(Pin),
-    /// What has come from the leader, in the spare slot, to be switched to.
+    /// A snapshot received into the spare slot.
     Received(Box<Received>),
 }
 
-/// What a snapshot promises.
+/// The header of a snapshot.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SnapshotHeader {
     group: String,
@@ -52,8 +51,8 @@ struct SnapshotHeader {
 }
 
 impl SnapshotData {
-    /// Makes it the newest checkpoint of `into`. Blocks. No checkpoint is made until the last part
-    /// of the result is dropped.
+    /// Makes the snapshot the newest checkpoint of `into`. Blocks. No other checkpoint is written
+    /// until the returned guard is dropped.
     pub fn install(
         self,
         into: &Arc<Slots>,
@@ -92,14 +91,14 @@ impl RecordSink for Copy {
     }
 }
 
-/// What a checkpoint promises to another node.
+/// Encodes a checkpoint's header for another node.
 pub(crate) fn encode_header(group: &GroupName, header: &Header) -> Result<Bytes, SnapshotError> {
     let Header { applied, membership, records, digest, sequence: _, received: _ } = header.clone();
     let header = SnapshotHeader { group: group.to_string(), applied, membership, records, digest };
     Ok(codec::encode(schema::SNAPSHOT, &header)?.into())
 }
 
-/// What another node's checkpoint of this group promises.
+/// Decodes another node's header, and checks that it belongs to this group.
 pub(crate) fn decode_header(group: &GroupName, header: &[u8]) -> Result<Header, SnapshotError> {
     let header: SnapshotHeader = codec::decode(schema::SNAPSHOT, header)?;
     if header.group != group.as_str() {
@@ -109,7 +108,7 @@ pub(crate) fn decode_header(group: &GroupName, header: &[u8]) -> Result<Header, 
     Ok(Header { applied, membership, records, digest, sequence: 0, received: true })
 }
 
-/// Sends a stored snapshot and returns the answer.
+/// Sends a stored snapshot and returns the response.
 pub(crate) async fn send(
     vote: RaftVote,
     data: SnapshotData,
@@ -121,13 +120,13 @@ pub(crate) async fn send(
     };
 
     let (frames, taken) = mpsc::channel(caps::SNAPSHOT_CHUNKS_WAITING_MAX);
-    let sent = Arc::new(Taken::default());
+    let sent = Arc::new(SendProgress::default());
 
-    // Pinned until the answer, and by the reader, which goes on when this future is dropped.
+    // The reader needs its own pin, because it keeps running if this future is dropped.
     let pin = Arc::new(pin);
     let read = Arc::clone(&pin);
-    // Ends when all is sent, or when the transport drops its end.
-    let reading = tokio::task::spawn_blocking(move || read_pieces(vote, &read, &frames));
+    // Ends when all frames are sent or the transport drops the receiver.
+    let reading = tokio::task::spawn_blocking(move || read_frames(vote, &read, &frames));
     let opening = transport.stream(target, Lane::Bulk, sent.counted(transport::frames(taken)));
     let mut responses = opening.await?;
 
@@ -142,21 +141,21 @@ pub(crate) async fn send(
 
     drop(responses);
     match reading.await {
-        // What went wrong here is the better reason, if both sides have one.
+        // If both sides failed, the local error is the more informative.
         Ok(Err(why)) if answer.is_err() => Err(why),
         _ => answer,
     }
 }
 
-/// Which frames of a snapshot have been taken by the transport.
+/// Counts the snapshot frames that the transport has taken.
 #[derive(Debug, Default)]
-struct Taken {
+struct SendProgress {
     frames: AtomicU64,
     all: AtomicBool,
 }
 
-impl Taken {
-    /// The same frames, counted as they are taken.
+impl SendProgress {
+    /// Wraps a stream to count its frames.
     fn counted(self: &Arc<Self>, frames: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let (each, end) = (Arc::clone(self), Arc::clone(self));
         let counted = frames.inspect(move |_| _ = each.frames.fetch_add(1, Ordering::Relaxed));
@@ -167,8 +166,8 @@ impl Taken {
         counted.chain(ended).boxed()
     }
 
-    /// Resolves when none was taken for long: a peer that hangs may neither answer nor fail. Once
-    /// it has them all, it installs the snapshot, which takes its time.
+    /// Resolves when no frame was taken for too long, as with a hung peer. Never resolves after the
+    /// last frame, because installing takes time.
     async fn stuck(&self) {
         let (mut seen, mut since) = (0, Instant::now());
         loop {
@@ -184,17 +183,18 @@ impl Taken {
     }
 }
 
-/// Reads a checkpoint, piece by piece, until nobody takes them any more. Blocks.
-pub(crate) fn read_pieces(
+/// Reads a checkpoint into `frames` until it ends or the receiver is dropped. Blocks.
+pub(crate) fn read_frames(
     vote: RaftVote,
     Pin { slots, checkpoint }: &Pin,
     frames: &mpsc::Sender<Bytes>,
 ) -> Result<(), SnapshotError> {
-    let send =
-        |piece: &Piece| frames.blocking_send(piece.encode()).map_err(|_gone| SnapshotError::Ended);
+    let send = |piece: &SnapshotFrame| {
+        frames.blocking_send(piece.encode()).map_err(|_gone| SnapshotError::Ended)
+    };
 
     let header = encode_header(slots.group(), &checkpoint.header)?;
-    send(&Piece::Begin { vote, header })?;
+    send(&SnapshotFrame::Begin { vote, header })?;
     let (mut after, mut chunks) = (None, 0_u64);
 
     loop {
@@ -208,15 +208,15 @@ pub(crate) fn read_pieces(
         let Some(last) = records.last() else { break };
         after = Some((last.kind, last.id));
         for records in chunked(records) {
-            send(&Piece::Chunk { number: chunks, records })?;
+            send(&SnapshotFrame::Chunk { number: chunks, records })?;
             chunks = chunks.saturating_add(1);
         }
     }
 
-    send(&Piece::End { chunks })
+    send(&SnapshotFrame::End { chunks })
 }
 
-/// The records in the same order, in chunks that fit into a frame.
+/// Splits records into chunks that fit into a frame, in order.
 pub(crate) fn chunked(records: Vec<Record>) -> Vec<Vec<Record>> {
     let (mut chunks, mut bytes) = (Vec::new(), usize::MAX);
     for record in records {
@@ -232,25 +232,25 @@ pub(crate) fn chunked(records: Vec<Record>) -> Vec<Vec<Record>> {
     chunks
 }
 
-/// A snapshot that has come whole, and the vote of the leader that sent it.
+/// A complete snapshot, and the vote of the leader that sent it.
 pub(crate) struct Arrived {
     pub vote: RaftVote,
     pub header: Header,
     pub received: Received,
 }
 
-/// Takes a snapshot into the spare slot.
+/// Receives a snapshot into the spare slot.
 pub(crate) async fn receive(
     slots: Arc<Slots>,
     mut frames: BoxStream<'static, Bytes>,
 ) -> Result<Arrived, SnapshotError> {
     let (pieces, taken) = mpsc::channel(caps::SNAPSHOT_CHUNKS_WAITING_MAX);
-    let writing = tokio::task::spawn_blocking(move || write_pieces(&slots, taken));
+    let writing = tokio::task::spawn_blocking(move || write_frames(&slots, taken));
 
-    // A sender that dies does not end its stream. Until the slot is given back, this node makes no
-    // checkpoint and takes no snapshot of the next leader.
+    // A crashed sender does not end its stream, and the open slot would block checkpoints and the
+    // next leader's snapshot.
     while let Ok(Some(frame)) = tokio::time::timeout(caps::SNAPSHOT_STUCK, frames.next()).await {
-        // Once the writer has gone it has its reasons.
+        // The writer has failed, and returns its error below.
         if pieces.send(frame).await.is_err() {
             break;
         }
@@ -259,16 +259,16 @@ pub(crate) async fn receive(
     writing.await?
 }
 
-fn write_pieces(
+fn write_frames(
     slots: &Arc<Slots>,
     mut frames: mpsc::Receiver<Bytes>,
 ) -> Result<Arrived, SnapshotError> {
     let mut next = || {
         let frame = frames.blocking_recv().ok_or(SnapshotError::Cut)?;
-        Piece::decode(frame).map_err(SnapshotError::from)
+        SnapshotFrame::decode(frame).map_err(SnapshotError::from)
     };
 
-    let Piece::Begin { vote, header } = next()? else {
+    let SnapshotFrame::Begin { vote, header } = next()? else {
         return Err(SnapshotError::NoBeginning);
     };
 
@@ -278,14 +278,16 @@ fn write_pieces(
 
     loop {
         match next()? {
-            Piece::Chunk { number, records } if number == expected => {
+            SnapshotFrame::Chunk { number, records } if number == expected => {
                 expected = expected.saturating_add(1);
                 for record in records {
                     incoming.record(record.kind, record.id, &record.value)?;
                 }
             }
-            Piece::End { chunks } if chunks == expected => break,
-            Piece::Begin { .. } | Piece::Chunk { .. } | Piece::End { .. } => {
+            SnapshotFrame::End { chunks } if chunks == expected => break,
+            SnapshotFrame::Begin { .. }
+            | SnapshotFrame::Chunk { .. }
+            | SnapshotFrame::End { .. } => {
                 return Err(SnapshotError::NoChunk(expected));
             }
         }

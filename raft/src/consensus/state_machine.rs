@@ -1,4 +1,4 @@
-//! The state machine, as openraft wants it.
+//! Implements openraft's state machine on the replica.
 
 use std::io;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::format::types::{
 use crate::health::{self, Health};
 use crate::replica::{Machine, Replica};
 
-/// openraft's handle of a group.
+/// openraft's handle for a group.
 pub(crate) type Raft = openraft::Raft<Types, Applier>;
 
-/// Applies entries to the replica and speaks of its checkpoints as openraft's snapshots.
+/// Applies entries to the replica, and presents its checkpoints to openraft as snapshots.
 pub(crate) struct Applier {
     replica: Arc<Replica>,
     slots: Arc<Slots>,
@@ -47,7 +47,7 @@ impl Applier {
         Self { replica, slots, log, health, synced_commit }
     }
 
-    /// Nothing of a higher level than this node follows is applied.
+    /// Rejects an entry that raises the feature level above what this node supports.
     fn check_level(&self, batch: &EntryBatch) -> io::Result<()> {
         let raised = batch.commands.iter().filter_map(|command| {
             let Command::RaiseLevel(level) = command else { return None };
@@ -57,7 +57,7 @@ impl Applier {
             .map_err(|error| self.outdated(error))
     }
 
-    /// Ends the group.
+    /// Fails the group because of its feature level.
     fn outdated(&self, error: Outdated) -> io::Error {
         let detail = error.to_string();
         health::end(&self.health, Health::Outdated(detail.clone()));
@@ -93,8 +93,8 @@ impl Applier {
                 self.check_level(&batch)?;
                 self.sync_commit(stored, &batch).await?;
                 let outcomes = self.replica.apply(stored, batch);
-                // Only now: a checkpoint that is cut in between has the entry, and at worst one
-                // more follows it.
+                // Record after applying. A checkpoint cut in between includes the entry, and at
+                // worst is followed by an unnecessary one.
                 self.replica.checkpoints.record(data.bytes.len());
                 Ok(Outcomes(outcomes))
             }
@@ -159,9 +159,8 @@ impl RaftStateMachine<Types> for Applier {
     ) -> Result<(), io::Error> {
         let (slots, log) = (Arc::clone(&self.slots), self.log.clone());
         let installing = tokio::task::spawn_blocking(move || {
-            // Entries that contradict the snapshot were truncated. Were they back after a crash,
-            // with the snapshot in place, log and checkpoint would not fit together any
-            // more.
+            // Make the truncation of conflicting entries durable first. If a crash brought them
+            // back, the log would contradict the snapshot.
             log.sync()?;
             Ok::<_, io::Error>(snapshot.install(&slots))
         });
@@ -184,7 +183,7 @@ impl RaftStateMachine<Types> for Applier {
         let before = self.replica.replace(Machine { state, applied: header.applied, membership });
         drop(writing);
 
-        // A large state takes its time to be taken apart.
+        // Dropping a large state is slow.
         drop(tokio::task::spawn_blocking(move || drop(before)));
         Ok(())
     }
@@ -206,7 +205,7 @@ pub(crate) fn snapshot_meta(header: &Header) -> io::Result<SnapshotMeta> {
     Ok(SnapshotMeta { last_log_id: header.applied.map(raft_id), last_membership })
 }
 
-/// Makes openraft's "snapshot": the newest checkpoint, as it is or made anew.
+/// Gives openraft the newest checkpoint as a snapshot, after writing a new one if required.
 pub(crate) struct Builder {
     replica: Arc<Replica>,
     slots: Arc<Slots>,

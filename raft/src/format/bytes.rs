@@ -1,5 +1,4 @@
-//! Frames as bytes: head, checksum, and the primitive values of a body. The layout is in
-//! [`wire`](crate::format::wire).
+//! Frame headers, checksums and primitive values. See [`wire`](crate::format::wire) for the layout.
 
 use bytes::{Buf, Bytes};
 use ratequeue_storage::{LogId, Record};
@@ -10,24 +9,24 @@ const MAGIC: u8 = b'Q';
 const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 7;
 
-/// Why a frame cannot be read.
+/// An error decoding a frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("the frame is cut")]
-    Cut,
-    #[error("the frame is damaged, or not a frame")]
+    #[error("the frame is truncated")]
+    Truncated,
+    #[error("the frame is corrupt")]
     Damaged,
-    #[error("frame version {0} is not known: the other node runs another version of RateQueue")]
+    #[error("unknown frame version {0}: the other node runs another version of RateQueue")]
     Version(u8),
-    #[error("a frame of kind {0} is not expected")]
+    #[error("unexpected frame kind {0}")]
     Kind(u8),
     #[error("an entry cannot be read: {0}")]
     Entry(String),
 }
 
-pub(super) fn open(mut frame: Bytes) -> Result<(u8, In), WireError> {
+pub(super) fn open(mut frame: Bytes) -> Result<(u8, FrameReader), WireError> {
     if frame.len() < HEAD_BYTES {
-        return Err(WireError::Cut);
+        return Err(WireError::Truncated);
     }
     let (magic, version, kind, stored) =
         (frame.get_u8(), frame.get_u8(), frame.get_u8(), frame.get_u32_le());
@@ -37,17 +36,17 @@ pub(super) fn open(mut frame: Bytes) -> Result<(u8, In), WireError> {
     if version != VERSION {
         return Err(WireError::Version(version));
     }
-    Ok((kind, In(frame)))
+    Ok((kind, FrameReader(frame)))
 }
 
 fn checksum(version: u8, kind: u8, body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&[version, kind]), body)
 }
 
-/// A frame that is being written.
-pub(super) struct Out(Vec<u8>, u8);
+/// Encodes a frame.
+pub(super) struct FrameWriter(Vec<u8>, u8);
 
-impl Out {
+impl FrameWriter {
     pub fn new(kind: u8) -> Self {
         Self(vec![0; HEAD_BYTES], kind)
     }
@@ -60,7 +59,7 @@ impl Out {
         self.0.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// A number of things; there are never so many that it does not fit.
+    /// Writes a count, which always fits into 32 bits.
     pub fn u32(&mut self, value: usize) {
         self.0.extend_from_slice(&u32::try_from(value).unwrap_or(u32::MAX).to_le_bytes());
     }
@@ -98,7 +97,7 @@ impl Out {
     }
 
     pub fn finish(mut self) -> Bytes {
-        debug_assert!(self.0.len() >= HEAD_BYTES, "a frame without room for its head");
+        debug_assert!(self.0.len() >= HEAD_BYTES, "a frame must start with space for its header");
         let crc = checksum(VERSION, self.1, self.0.get(HEAD_BYTES..).unwrap_or_default());
         let head = [MAGIC, VERSION, self.1].into_iter().chain(crc.to_le_bytes());
         for (to, from) in self.0.iter_mut().zip(head) {
@@ -108,12 +107,12 @@ impl Out {
     }
 }
 
-/// A body that is being read.
-pub(super) struct In(Bytes);
+/// Decodes a frame's body.
+pub(super) struct FrameReader(Bytes);
 
-impl In {
+impl FrameReader {
     pub fn take(&mut self, len: usize) -> Result<Bytes, WireError> {
-        if self.0.len() < len { Err(WireError::Cut) } else { Ok(self.0.split_to(len)) }
+        if self.0.len() < len { Err(WireError::Truncated) } else { Ok(self.0.split_to(len)) }
     }
 
     pub fn u8(&mut self) -> Result<u8, WireError> {

@@ -1,12 +1,12 @@
-//! Entries of the log, as the log keeps them and as openraft wants them.
+//! Converts between stored log entries and openraft's entries.
 //!
 //! ```text
-//!  entry      payload in the log
-//!  blank      nothing
-//!  normal     a batch of commands (batch.rs), the very bytes that its proposer encoded
-//!  membership a membership (membership.rs)
+//!  entry       stored payload
+//!  blank       empty
+//!  normal      a batch of commands (batch.rs), exactly as the proposer encoded it
+//!  membership  a membership (membership.rs)
 //! ```
-//! Which it is stands in the payload's envelope.
+//! The payload's envelope identifies the kind.
 
 use std::io;
 
@@ -18,7 +18,7 @@ use ratequeue_storage::{Entry, LogId};
 use crate::format::membership;
 use crate::format::types::{Data, Payload, RaftEntry, raft_id, stored_id};
 
-/// As the log keeps it.
+/// Converts an entry to its stored form.
 pub(crate) fn to_stored(entry: &RaftEntry) -> io::Result<Entry> {
     let payload = match &entry.payload {
         EntryPayload::Blank => Bytes::new(),
@@ -30,7 +30,7 @@ pub(crate) fn to_stored(entry: &RaftEntry) -> io::Result<Entry> {
     Ok(Entry { id: stored_id(&entry.log_id), payload })
 }
 
-/// As openraft wants it.
+/// Converts a stored entry to openraft's form.
 pub(crate) fn to_raft(entry: Entry) -> io::Result<RaftEntry> {
     let payload = to_payload(entry.id, entry.payload)?;
     Ok(RaftEntry { log_id: raft_id(entry.id), payload })

@@ -1,4 +1,4 @@
-//! Who is in the group, as it is kept in the log and in checkpoints.
+//! The stored form of a group's membership, in the log and in checkpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,17 @@ use crate::error::TooLarge;
 use crate::format::types::{RaftMembership, StoredMembership, raft_id, stored_id};
 use crate::node::{Address, NodeId};
 
-/// The record. Two sets of voters while the group moves from the one to the other.
+/// A membership. It has two voter sets during joint consensus.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
-    /// The entry that brought it; `None` inside that entry itself, and for a group that is not
-    /// formed.
+    /// The entry that introduced it. `None` within that entry, and before the bootstrap.
     log_id: Option<LogId>,
     voters: Vec<BTreeSet<NodeId>>,
     /// Voters and learners.
     nodes: BTreeMap<NodeId, Address>,
 }
 
-/// Why stored bytes are not a membership.
+/// An error decoding a membership.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BadMembership {
     #[error(transparent)]

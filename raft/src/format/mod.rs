@@ -1,4 +1,4 @@
-//! Every byte that is ours, and the one map to the types of openraft.
+//! Our stored and wire formats, and their mapping to openraft's types.
 
 pub(crate) mod batch;
 pub(crate) mod bytes;

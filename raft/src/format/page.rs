@@ -1,16 +1,16 @@
-//! Pages of a checkpoint, which a node whose own state is damaged asks others for.
+//! Checkpoint pages, which a node with a corrupt state fetches from other nodes.
 
 use bytes::Bytes;
 use ratequeue_storage::{Record, RecordKey};
 
-/// A page of a checkpoint that is asked for.
+/// A request for a checkpoint page.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct PageRequest {
-    /// Of which checkpoint; 0 is any that reaches far enough.
+    /// The checkpoint's sequence number, or 0 for any that is recent enough.
     pub sequence: u64,
-    /// The index that it must have applied.
+    /// The log index that the checkpoint must include.
     pub reach: u64,
-    /// After which record; from the first one without it.
+    /// The last record received, or `None` for the first page.
     pub after: Option<RecordKey>,
 }
 
@@ -18,8 +18,8 @@ pub(crate) struct PageRequest {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Page {
     pub sequence: u64,
-    /// What the checkpoint promises, as a snapshot says it.
+    /// The checkpoint's header, encoded as in a snapshot.
     pub header: Bytes,
-    /// None after the last one.
+    /// Empty after the last record.
     pub records: Vec<Record>,
 }

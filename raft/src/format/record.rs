@@ -1,10 +1,10 @@
-//! Records of the state, as a slot keeps them and a snapshot carries them.
+//! The stored form of state records, in checkpoints and snapshots.
 
 use ratequeue_codec::{self as codec, CodecError, schema};
 use ratequeue_limiter::{Loader, Record, RecordKey, State};
 use ratequeue_storage::{RecordSink, SlotError, keys};
 
-/// Kind and id under which a record is stored.
+/// Returns the kind and id under which a record is stored.
 pub(crate) fn stored_key(key: RecordKey) -> (u8, u64) {
     match key {
         RecordKey::Meta => (keys::KIND_META, 0),
@@ -18,7 +18,7 @@ pub(crate) fn stored_key(key: RecordKey) -> (u8, u64) {
     }
 }
 
-/// The stored value of a record.
+/// Encodes a record's value.
 pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, CodecError> {
     match record {
         Record::Meta(meta) => codec::encode(schema::META, meta),
@@ -58,7 +58,7 @@ fn decode(kind: u8, id: u64, value: &[u8]) -> Result<(RecordKey, Record), SlotEr
     decoded.map_err(|error| SlotError::Value { kind, id, error })
 }
 
-/// Puts a state together from stored records.
+/// Builds a state from stored records.
 #[derive(Debug)]
 pub(crate) struct StateSink {
     loader: Loader,

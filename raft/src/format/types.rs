@@ -1,5 +1,4 @@
-//! The types openraft is used with. None of them is ever written to disk or sent: our own records
-//! are.
+//! The type configuration for openraft. None of these types is stored or sent.
 
 use std::fmt;
 
@@ -17,7 +16,8 @@ use crate::node::{Address, NodeId};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Types;
 
-/// Term and node: two candidates of one term need no second election to be told apart.
+/// Term and node id. Ordering the candidates of one term avoids a second election after a split
+/// vote.
 pub(crate) type LeaderId = leader_id_adv::LeaderId<u64, NodeId>;
 pub(crate) type RaftLogId = openraft::LogId<LeaderId>;
 pub(crate) type RaftVote = openraft::impls::Vote<LeaderId>;
@@ -50,11 +50,11 @@ impl RaftTypeConfig for Types {
     type ErrorSource = BoxedErrorSource;
 }
 
-/// The content of an entry, encoded ([`crate::format::batch`]).
+/// An encoded batch of commands ([`crate::format::batch`]).
 #[derive(Clone)]
 pub(crate) struct Data {
     pub bytes: Bytes,
-    /// Stamped by this process. Such an entry does not move the log clock.
+    /// Timestamped by this process. Such an entry does not adjust the log clock.
     pub own: bool,
 }
 
@@ -70,12 +70,11 @@ impl fmt::Display for Data {
     }
 }
 
-/// What an entry came to: one outcome for each of its commands. Empty for an entry of the
-/// protocol's own.
+/// One outcome per command of an entry. Empty for blank and membership entries.
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes(pub Vec<Outcome>);
 
-/// Called once with the end of a proposal.
+/// A callback for the result of a proposal.
 pub(crate) struct Completion<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Completion<T> {
@@ -90,12 +89,12 @@ impl<T: OptionalSend + 'static> Responder<Types, T> for Completion<T> {
     }
 }
 
-/// As the log keeps it.
+/// Converts a log id to its stored form.
 pub(crate) fn stored_id(id: &RaftLogId) -> LogId {
     LogId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
 }
 
-/// As openraft wants it.
+/// Converts a stored log id to openraft's form.
 pub(crate) fn raft_id(id: LogId) -> RaftLogId {
     RaftLogId::new(LeaderId { term: id.term, node_id: id.node }, id.index)
 }

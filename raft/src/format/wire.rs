@@ -1,31 +1,30 @@
-//! What the nodes of a group say to each other, byte by byte. It is ours: openraft's types are put
-//! in and taken out here.
+//! The wire format of consensus messages, and its mapping to openraft's types.
 //!
 //! ```text
 //! 0       1         2      3        7
 //! | magic | version | kind | crc32c | body
 //! ```
-//! Numbers are little endian. The checksum covers version, kind and body. An option is one byte, 0
-//! or 1, and then the value; bytes are a length (u32) and then themselves. A new field is a new
-//! kind, or a new version when all nodes know it.
+//! Numbers are little endian. The checksum covers version, kind and body. An optional value follows
+//! a byte that is 0 or 1, and a byte string follows its length (u32). A new field needs a new kind,
+//! or a new version once all nodes support it.
 //!
 //! | kind | body |
 //! |---|---|
-//! | 1 vote, 2 pre-vote | vote, option of the last log id, whether leadership is handed over |
-//! | 3 append | vote, option of the log id before, option of the committed one, number (u32), entries: log id, payload |
-//! | 4 hand over | vote of the old leader, the new leader, option of the last log id |
-//! | 5 snapshot begins | vote, header (its own schema) |
-//! | 6 snapshot goes on | number of the chunk from 0, number (u32), records: kind, id, value |
-//! | 7 snapshot ends | number of chunks |
-//! | 8 page of a checkpoint | its sequence, or 0; option of the record before: kind, id |
-//! | 16 vote answered | vote, granted, option of the last log id |
-//! | 17 append done | option of the log id up to which the logs agree |
-//! | 18 append conflicts | the log id that is missing |
-//! | 19 higher vote | the vote |
-//! | 20 handed over | nothing |
+//! | 1 vote, 2 pre-vote | vote, optional last log id, leadership transfer flag |
+//! | 3 append | vote, optional previous and committed log ids, count (u32), entries: log id, payload |
+//! | 4 transfer leadership | the old leader's vote, the new leader, optional last log id |
+//! | 5 snapshot start | vote, header (separate schema) |
+//! | 6 snapshot chunk | chunk number from 0, count (u32), records: kind, id, value |
+//! | 7 snapshot end | number of chunks |
+//! | 8 page request | sequence or 0, required index, optional previous record: kind, id |
+//! | 16 vote response | vote, granted flag, optional last log id |
+//! | 17 append accepted | optional last matching log id |
+//! | 18 append conflict | the missing log id |
+//! | 19 higher vote | vote |
+//! | 20 transfer accepted | empty |
 //! | 21 snapshot installed | vote |
-//! | 22 refused | why, as text |
-//! | 23 page | sequence, header (its own schema), number (u32), records: kind, id, value |
+//! | 22 rejected | reason, as text |
+//! | 23 page | sequence, header (separate schema), count (u32), records: kind, id, value |
 
 #[cfg(test)]
 mod tests;
@@ -37,12 +36,12 @@ use openraft::raft::{
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest};
 use ratequeue_storage::{Entry, Record};
 
-use crate::format::bytes::{In, Out, WireError, open};
+use crate::format::bytes::{FrameReader, FrameWriter, WireError, open};
 use crate::format::entry;
 use crate::format::page::{Page, PageRequest};
 use crate::format::types::{RaftVote, Types, raft_id, stored_id};
 
-/// What a node asks of another.
+/// A request to another node.
 #[derive(Debug)]
 pub(crate) enum Request {
     Vote(VoteRequest<Types>),
@@ -52,25 +51,25 @@ pub(crate) enum Request {
     Page(PageRequest),
 }
 
-/// A piece of a snapshot.
+/// One frame of a snapshot.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub(crate) enum SnapshotFrame {
     Begin { vote: RaftVote, header: Bytes },
     Chunk { number: u64, records: Vec<Record> },
     End { chunks: u64 },
 }
 
-/// Why leadership was not taken over, in the words of the node that was to take it.
+/// The target's reason for rejecting a leadership transfer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct NotTransferred(pub String);
+pub(crate) struct TransferRejected(pub String);
 
-/// What the other answers.
+/// A response from another node.
 #[derive(Debug)]
 pub(crate) enum Response {
     Vote(VoteResponse<Types>),
     Append(StreamAppendResult<Types>),
-    TransferLeader(Result<(), NotTransferred>),
+    TransferLeader(Result<(), TransferRejected>),
     Snapshot(RaftVote),
     Refused(String),
     Page(Page),
@@ -78,7 +77,7 @@ pub(crate) enum Response {
 
 impl Response {
     pub fn of_transfer(result: Result<(), TransferLeaderError<Types>>) -> Self {
-        Self::TransferLeader(result.map_err(|error| NotTransferred(error.to_string())))
+        Self::TransferLeader(result.map_err(|error| TransferRejected(error.to_string())))
     }
 }
 
@@ -89,14 +88,14 @@ impl Request {
             Self::PreVote(vote) => Ok(encode_vote(2, vote)),
             Self::Append(append) => encode_append(append),
             Self::TransferLeader(transfer) => {
-                let mut out = Out::new(4);
+                let mut out = FrameWriter::new(4);
                 out.vote(transfer.from_leader());
                 out.u64(*transfer.to_node_id());
                 out.option_id(transfer.last_log_id());
                 Ok(out.finish())
             }
             Self::Page(asked) => {
-                let mut out = Out::new(8);
+                let mut out = FrameWriter::new(8);
                 out.u64(asked.sequence);
                 out.u64(asked.reach);
                 out.u8(u8::from(asked.after.is_some()));
@@ -135,23 +134,23 @@ impl Request {
     }
 }
 
-impl Piece {
+impl SnapshotFrame {
     pub fn encode(&self) -> Bytes {
         match self {
             Self::Begin { vote, header } => {
-                let mut out = Out::new(5);
+                let mut out = FrameWriter::new(5);
                 out.vote(vote);
                 out.bytes(header);
                 out.finish()
             }
             Self::Chunk { number, records } => {
-                let mut out = Out::new(6);
+                let mut out = FrameWriter::new(6);
                 out.u64(*number);
                 out.records(records);
                 out.finish()
             }
             Self::End { chunks } => {
-                let mut out = Out::new(7);
+                let mut out = FrameWriter::new(7);
                 out.u64(*chunks);
                 out.finish()
             }
@@ -179,34 +178,34 @@ impl Response {
         let mut out;
         match self {
             Self::Vote(vote) => {
-                out = Out::new(16);
+                out = FrameWriter::new(16);
                 out.vote(&vote.vote);
                 out.u8(u8::from(vote.vote_granted));
                 out.option_id(vote.last_log_id.as_ref());
             }
             Self::Append(Ok(matching)) => {
-                out = Out::new(17);
+                out = FrameWriter::new(17);
                 out.option_id(matching.as_ref());
             }
             Self::Append(Err(StreamAppendError::Conflict(id))) => {
-                out = Out::new(18);
+                out = FrameWriter::new(18);
                 out.id(id);
             }
             Self::Append(Err(StreamAppendError::HigherVote(vote))) => {
-                out = Out::new(19);
+                out = FrameWriter::new(19);
                 out.vote(vote);
             }
-            Self::TransferLeader(Ok(())) => out = Out::new(20),
+            Self::TransferLeader(Ok(())) => out = FrameWriter::new(20),
             Self::Snapshot(vote) => {
-                out = Out::new(21);
+                out = FrameWriter::new(21);
                 out.vote(vote);
             }
-            Self::TransferLeader(Err(NotTransferred(why))) | Self::Refused(why) => {
-                out = Out::new(22);
+            Self::TransferLeader(Err(TransferRejected(why))) | Self::Refused(why) => {
+                out = FrameWriter::new(22);
                 out.bytes(why.as_bytes());
             }
             Self::Page(page) => {
-                out = Out::new(23);
+                out = FrameWriter::new(23);
                 out.u64(page.sequence);
                 out.bytes(&page.header);
                 out.records(&page.records);
@@ -243,7 +242,7 @@ impl Response {
 }
 
 fn encode_vote(kind: u8, vote: &VoteRequest<Types>) -> Bytes {
-    let mut out = Out::new(kind);
+    let mut out = FrameWriter::new(kind);
     out.vote(&vote.vote);
     out.option_id(vote.last_log_id.as_ref());
     out.u8(u8::from(vote.leadership_transfer));
@@ -251,7 +250,7 @@ fn encode_vote(kind: u8, vote: &VoteRequest<Types>) -> Bytes {
 }
 
 fn encode_append(append: &AppendEntriesRequest<Types>) -> std::io::Result<Bytes> {
-    let mut out = Out::new(3);
+    let mut out = FrameWriter::new(3);
     out.vote(&append.vote);
     out.option_id(append.prev_log_id.as_ref());
     out.option_id(append.leader_commit.as_ref());
@@ -264,7 +263,7 @@ fn encode_append(append: &AppendEntriesRequest<Types>) -> std::io::Result<Bytes>
     Ok(out.finish())
 }
 
-fn decode_append(body: &mut In) -> Result<AppendEntriesRequest<Types>, WireError> {
+fn decode_append(body: &mut FrameReader) -> Result<AppendEntriesRequest<Types>, WireError> {
     let (vote, prev_log_id, leader_commit) = (body.vote()?, body.option_id()?, body.option_id()?);
     let count = body.u32()?;
     let mut entries = Vec::new();

@@ -1,7 +1,7 @@
-//! [`Attachment`]: a call that waits for a lease, kept alive while it waits and woken when the wait is over.
+//! [`Attachment`]: a request that waits for a lease.
 //!
-//! An attachment registers first, then looks at the state, then sleeps. Apply changes the state
-//! first, then wakes. So one of them sees the other, whatever the order.
+//! An attachment registers, reads the state, and then sleeps. Apply changes the state and then
+//! wakes. In any interleaving one of them sees the other, so no wakeup is lost.
 
 use std::sync::Arc;
 
@@ -11,31 +11,28 @@ use tokio::sync::Notify;
 use crate::caps;
 use crate::group::handle::Group;
 
-/// Why a wait is over.
+/// The reason why a wait ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Woken {
-    /// The lease does not wait (any more): it was granted, it ended, or there is no such lease. The
-    /// state tells which.
+    /// The lease was granted, has ended or does not exist. Read the state to find out which.
     NoLongerWaiting,
-    /// The group is being stopped. The lease may still wait: attach at another node.
+    /// The group is shutting down. The lease may still be waiting, so attach at another node.
     ShuttingDown,
 }
 
-/// One call that waits for a lease. While it exists the lease is kept alive, on this node's word or
-/// through the leader: it is not cancelled for want of interest. Dropping it ends that.
+/// A request that waits for a lease. This node sends keepalives for the lease until it is dropped.
 #[derive(Debug)]
 pub struct Attachment {
     group: Group,
     lease: LeaseId,
-    /// A log entry after which the lease was in the queue.
+    /// A log index at which the lease was in the queue.
     index: u64,
     notify: Arc<Notify>,
 }
 
 impl Group {
-    /// Attaches a call that waits for a lease: as long as it exists the lease is kept alive,
-    /// through whoever leads. `index` is a log entry after which the lease was in the queue;
-    /// this node may still have to apply it.
+    /// Attaches a request to a waiting lease. `index` is a log index at which the lease was in the
+    /// queue. This node need not have applied it yet.
     #[must_use]
     pub fn attach(&self, lease: LeaseId, index: u64) -> Attachment {
         Attachment::new(self.clone(), lease, index)
@@ -48,21 +45,19 @@ impl Attachment {
         Self { group, lease, index, notify }
     }
 
-    /// The lease.
+    /// Returns the lease.
     #[must_use]
     pub fn lease(&self) -> LeaseId {
         self.lease
     }
 
-    /// Returns when the lease no longer waits, as far as this node has applied, or the group is
-    /// being stopped. Whoever leads meanwhile does not matter: the queue is the same
-    /// everywhere. May be dropped and called again.
+    /// Waits until the lease leaves this node's copy of the queue, or the group shuts down. Leader
+    /// changes do not affect it. Cancel safe.
     pub async fn ended_waiting(&mut self) -> Woken {
         let replica = self.group.replica();
         let is_stopping = || replica.attachments.is_stopping();
 
-        // Before it has the entry, this node does not know the queue. However long it lags, the
-        // call is not given up.
+        // This node's queue lacks the lease until the entry is applied, however long that takes.
         while self.group.wait_applied(self.index).await.is_err() {
             if is_stopping() {
                 return Woken::ShuttingDown;

@@ -1,4 +1,4 @@
-//! A copy of the group's state, for a backup.
+//! Streams a group's state for a backup.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -10,40 +10,40 @@ use crate::consensus::snapshot;
 use crate::error::SubmitError;
 use crate::format::types::RaftVote;
 use crate::group::handle::Group;
-use crate::replica::growth::CheckpointSkipped;
+use crate::replica::checkpoint_trigger::CheckpointSkipped;
 use crate::transport;
 
-/// Why there is no copy.
+/// An error starting a backup of a group.
 #[derive(Debug, thiserror::Error)]
 pub enum NotCopied {
-    /// The group could not be asked.
+    /// The read barrier failed.
     #[error(transparent)]
     Submit(#[from] SubmitError),
-    /// No checkpoint could be made to copy.
+    /// No checkpoint could be written.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointSkipped),
 }
 
 impl Group {
-    /// A copy of the state, with all that was acknowledged anywhere before this call: the frames
-    /// that [`Copied::read`](crate::Copied::read) takes. They are read from the disk as they are
-    /// taken, for at most [`caps::SNAPSHOT_SEND`]. A copy that does not end with
-    /// [`CopyPiece::End`](crate::CopyPiece::End) is cut.
+    /// Streams a state that includes everything acknowledged before this call, as frames for
+    /// [`Copied::read`](crate::Copied::read). Frames are read from disk on demand, for at most
+    /// [`caps::SNAPSHOT_SEND`]. A stream without [`CopyPiece::End`](crate::CopyPiece::End) is
+    /// truncated.
     ///
     /// # Errors
-    /// [`NotCopied`]; it may be tried again, here or on another node.
+    /// [`NotCopied`]. The call may be retried on any node.
     pub async fn copy(&self) -> Result<BoxStream<'static, Bytes>, NotCopied> {
         self.read_barrier().await?;
-        self.inner.replica.checkpoints.request_patiently().await?;
+        self.inner.replica.checkpoints.request_with_retries().await?;
         let pin = self.inner.slots.pin_newest().ok_or_else(CheckpointSkipped::gone)?;
 
         let (frames, taken) = mpsc::channel(caps::SNAPSHOT_CHUNKS_WAITING_MAX);
         let group = self.name().to_owned();
         tokio::task::spawn_blocking(move || {
-            let read = snapshot::read_pieces(RaftVote::new(0, 0), &pin, &frames);
+            let read = snapshot::read_frames(RaftVote::new(0, 0), &pin, &frames);
             drop(pin);
             if let Err(error) = read {
-                tracing::warn!(group, %error, "a copy of the state broke off");
+                tracing::warn!(group, %error, "backup stream aborted");
             }
         });
         let end = tokio::time::sleep(caps::SNAPSHOT_SEND);

@@ -1,5 +1,5 @@
-//! What a node does about a disk that is nearly full: it has its log purged, and a leader hands
-//! over to a voter that has room, as only its own group would stand still for it.
+//! Responses to a nearly full disk: purge the log, and transfer leadership to a voter with free
+//! space so that the group keeps running.
 
 use std::sync::Arc;
 
@@ -11,13 +11,12 @@ use crate::group::tick::wait_to_lead;
 use crate::propose::space::{DiskPressure, Space};
 use crate::replica::Replica;
 
-/// Looks now and then, and has checkpoints made as long as the log has files that could be purged
-/// after them, or the reserve has room for them. Otherwise the log or the reserve might keep the
-/// disk full: for a minute or two, or, since nothing new is written, for good.
+/// Requests checkpoints under disk pressure, as long as they let log files be purged or shrink the
+/// reserve. Otherwise the disk could stay full indefinitely, since no new entry would trigger one.
 pub(crate) async fn shorten_log(replica: Arc<Replica>, space: Arc<Space>, log: LogStore) {
     loop {
-        tokio::time::sleep(caps::ROOM_INTERVAL).await;
-        // The last file is the one that is written to.
+        tokio::time::sleep(caps::DISK_CHECK_INTERVAL).await;
+        // The last file is still open for writing.
         let has_closed_files =
             usize::try_from(log.disk_bytes()).is_ok_and(|bytes| bytes > LOG_CHUNK_BYTES_MAX);
         if space.room() < DiskPressure::Enough && (has_closed_files || space.lacking_bytes() > 0) {
@@ -26,7 +25,7 @@ pub(crate) async fn shorten_log(replica: Arc<Replica>, space: Arc<Space>, log: L
     }
 }
 
-/// Looks now and then, while this node leads, and hands over.
+/// Transfers leadership whenever this node leads under disk pressure.
 pub(crate) async fn hand_over(replica: Arc<Replica>, space: Arc<Space>, group: WeakGroup) {
     let mut roles = replica.roles.subscribe();
     while wait_to_lead(&mut roles).await {
@@ -39,14 +38,14 @@ pub(crate) async fn hand_over(replica: Arc<Replica>, space: Arc<Space>, group: W
                     tracing::warn!(
                         group = replica.group,
                         to,
-                        "leadership is handed over for want of room"
+                        "transferring leadership because the disk is nearly full"
                     );
-                    // Whoever leads after it looks for itself.
+                    // The next leader runs the same check.
                     let _ = group.hand_over(Some(to)).await;
                 }
-                caps::ROOM_PAUSE
+                caps::DISK_TRANSFER_PAUSE
             }
-            Some(_) => caps::ROOM_INTERVAL,
+            Some(_) => caps::DISK_CHECK_INTERVAL,
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}

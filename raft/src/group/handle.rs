@@ -1,4 +1,4 @@
-//! [`Group`]: the handle.
+//! [`Group`], the handle of a Raft group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,19 +21,19 @@ use crate::group::inner::Inner;
 use crate::group::status::{CheckpointStatus, GroupMeasures, GroupStatus};
 use crate::health::Health;
 use crate::node::{Address, NodeId};
-use crate::propose::proposal::{self, Answer, Applied, Submitted, Together};
+use crate::propose::proposal::{self, Applied, BatchResults, Responder, Submitted};
 use crate::propose::proposer;
 use crate::propose::space::{DiskPressure, DiskStatus};
 use crate::replica::Replica;
-use crate::replica::growth::CheckpointSkipped;
+use crate::replica::checkpoint_trigger::CheckpointSkipped;
 use crate::replica::journal::EventReader;
 use crate::replica::role::Role;
 use crate::time_left;
 use crate::timing::Timing;
 use crate::transport::{Lane, Transport};
 
-/// One Raft group as seen from this node. A cheap handle: clones share the group, which ends with
-/// [`Group::shutdown`], or abruptly with its last handle.
+/// One Raft group on this node. Clones share the group. It stops gracefully with
+/// [`Group::shutdown`], or abruptly when the last handle is dropped.
 #[derive(Clone)]
 pub struct Group {
     pub(super) inner: Arc<Inner>,
@@ -49,42 +49,46 @@ impl WeakGroup {
 }
 
 impl Group {
-    /// The group's name.
+    /// Returns the group's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.inner.replica.group
     }
 
-    /// This node.
+    /// Returns this node's id.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.inner.replica.node
     }
 
-    /// Whether the group has members, as far as this node knows.
+    /// Returns true if this node knows of any members.
     pub async fn is_formed(&self) -> bool {
         self.inner.raft.is_initialized().await.unwrap_or(false)
     }
 
-    /// Puts a command into the log and returns what it came to, once it is durable on a majority
-    /// and applied here. Answers within about two election timeouts, whatever happens.
+    /// Proposes a command on this node, and returns its outcome once it is committed and applied
+    /// here. Gives up after about two election timeouts without a quorum, and waits longer for a
+    /// slow disk.
     ///
     /// # Errors
-    /// [`SubmitError`] says whether anything may have happened.
+    /// See [`SubmitError`] for whether the command may have taken effect.
     pub async fn submit_local(&self, command: Command) -> Result<Applied, SubmitError> {
         self.wait_for_initial_level().await?;
         let (answer, answered) = oneshot::channel();
-        self.enqueue(Submitted { command, answer: Answer::Alone(answer), since: Instant::now() });
-        // Every command is answered. If the proposer is gone, no answer comes and the outcome is
-        // unknown.
+        self.enqueue(Submitted {
+            command,
+            answer: Responder::Single(answer),
+            since: Instant::now(),
+        });
+        // The responder is dropped unused only if the proposer is gone.
         let mut applied = answered.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
-        // What was decided a moment ago is told as it is now.
+        // Account for the time since the entry's timestamp.
         time_left::show(&mut applied.outcome, self.inner.replica.clock.now());
         Ok(applied)
     }
 
-    /// As [`Group::submit_local`], of several commands that come together, mostly into one entry.
-    /// Each is decided by itself, in their order.
+    /// Like [`Group::submit_local`] for several commands, which usually share an entry. Each is
+    /// decided separately, in order.
     pub(super) async fn submit_all_local(
         &self,
         commands: Vec<Command>,
@@ -93,7 +97,7 @@ impl Group {
             return vec![Err(error); commands.len()];
         }
         let (count, since) = (commands.len(), Instant::now());
-        let (answers, answered) = Together::answers(count);
+        let (answers, answered) = BatchResults::answers(count);
         for (command, answer) in commands.into_iter().zip(answers) {
             self.enqueue(Submitted { command, answer, since });
         }
@@ -119,17 +123,16 @@ impl Group {
         }
     }
 
-    /// Returns when [`Group::read`] shows everything that was acknowledged anywhere before this
-    /// call. On the leader only.
+    /// Waits until [`Group::read`] reflects everything acknowledged before this call. Leader only.
     ///
     /// # Errors
-    /// [`SubmitError::NotLeader`], [`SubmitError::NoQuorum`], or [`SubmitError::ShuttingDown`].
+    /// [`SubmitError::NotLeader`], [`SubmitError::NoQuorum`] or [`SubmitError::ShuttingDown`], and
+    /// [`SubmitError::StorageFull`] if a new group cannot log its feature level.
     pub async fn read_barrier_local(&self) -> Result<(), SubmitError> {
         self.wait_for_initial_level().await?;
 
-        // A majority that answered this recently cannot have elected another leader, not even one
-        // whose nodes have shorter timeouts than this. The tenth is for clocks of unequal
-        // speed.
+        // A majority that responded this recently cannot have elected another leader, even if its
+        // nodes use the shortest timeouts. The 10 % margin covers clock drift.
         let age = self.inner.timing.election_max.min(Timing::default().election_max).mul_f32(0.9);
 
         if self.is_leader() && self.leaderless_for() > self.inner.timing.election_max {
@@ -138,7 +141,7 @@ impl Group {
 
         let option = LinearizerOption::new(Some(age), true)
             .with_wait_timeout(self.inner.timing.election_max);
-        // In a box, or every future that may come to read like this would have its size.
+        // Boxed to keep the callers' futures small.
         match Box::pin(self.inner.raft.ensure_linearizable(option)).await {
             Ok(_) => Ok(()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
@@ -163,31 +166,29 @@ impl Group {
         Ok(())
     }
 
-    /// Reads the state of this node, which may lag behind the group's. To be kept short: it holds up
-    /// the next entry.
+    /// Reads this node's state, which may be stale. Keep `read` short, because it blocks apply.
     pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
         self.inner.replica.read(read)
     }
 
-    /// As [`Group::read`], for what changes by itself. The second argument is log time now, as this
-    /// node estimates it.
+    /// Like [`Group::read`], and also passes this node's estimate of the current log time.
     pub fn read_now<R>(&self, read: impl FnOnce(&State, LogTime) -> R) -> R {
         self.inner.replica.read_now(read)
     }
 
-    /// What happens in the group, as this node applies it: after a log index, or from now on. The
-    /// journal has the last [`caps::JOURNAL_EVENTS_MAX`] events.
+    /// Subscribes to the events that this node applies after a log index, or from now on. The
+    /// journal retains the last [`caps::JOURNAL_EVENTS_MAX`] events.
     #[must_use]
     pub fn events(&self, after: Option<u64>) -> EventReader {
         let after = after.unwrap_or_else(|| self.applied_index().unwrap_or_default());
         EventReader::new(&self.inner.replica, after)
     }
 
-    /// How the group stands, as far as this node knows.
+    /// Returns this node's view of the group.
     #[must_use]
     pub fn status(&self) -> GroupStatus {
         let mut status = GroupStatus::of(self.name(), &self.inner.raft.metrics().borrow_watched());
-        status.checkpoint = self.inner.slots.newest_whole().map(|newest| CheckpointStatus {
+        status.checkpoint = self.inner.slots.newest_intact().map(|newest| CheckpointStatus {
             sequence: newest.header.sequence,
             applied: newest.header.applied.map(|id| id.index),
             records: newest.header.records,
@@ -199,7 +200,7 @@ impl Group {
         status
     }
 
-    /// What the group has measured on this node since it was opened.
+    /// Returns the measurements taken on this node since the group was opened.
     #[must_use]
     pub fn measures(&self) -> GroupMeasures {
         let measures = &self.inner.replica.measures;
@@ -211,45 +212,44 @@ impl Group {
         }
     }
 
-    /// How the disk of the group stands; `None` when free space cannot be read. Blocks for a
-    /// moment.
+    /// Returns the disk status, or `None` if free space cannot be read. Blocks briefly.
     #[must_use]
     pub fn disk(&self) -> Option<DiskStatus> {
         self.inner.space.status()
     }
 
-    /// The last applied log index and the digest of the state there: equal on all nodes that have
-    /// applied as much. 0 and the digest of the empty state before the first entry.
+    /// Returns the last applied index (0 if none) and the state's digest, which is equal on all
+    /// nodes at that index.
     pub async fn digest(&self) -> (u64, u64) {
         let mut machine = self.inner.replica.machine.write();
         (machine.applied.map_or(0, |id| id.index), machine.state.digest())
     }
 
-    /// Lets this node ask for votes, if it was opened without that right.
+    /// Enables elections on a node that was opened without them.
     pub fn may_lead(&self) {
         self.inner.raft.runtime_config().elect(true);
     }
 
-    /// Whether the group works. After [`Health::Failed`] the process has to end.
+    /// Watches the group's health. The process must exit after [`Health::Failed`].
     #[must_use]
     pub fn health(&self) -> watch::Receiver<Health> {
         self.inner.health.subscribe()
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Returns true if this node believes that it leads.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.inner.replica.roles.leading()
     }
 
-    /// Answers a frame that [`Transport::call`] brought from another node of the group.
+    /// Handles a frame that another member sent with [`Transport::call`].
     pub async fn receive(&self, frame: Bytes) -> Bytes {
-        let Inner { raft, replica, slots, abstention, newest_leader, .. } = &*self.inner;
-        receive::one(raft, replica, slots, *abstention, newest_leader, frame).await
+        let Inner { raft, replica, slots, holdoff, newest_leader, .. } = &*self.inner;
+        receive::one(raft, replica, slots, *holdoff, newest_leader, frame).await
     }
 
-    /// Answers the frames that [`Transport::stream`] brings from another node of the group. They
-    /// must come in order. The answers have to be polled; dropping them ends it.
+    /// Handles the frames that another member sends with [`Transport::stream`]. They must arrive in
+    /// order. The returned stream must be polled, and dropping it ends the exchange.
     #[must_use]
     pub fn receive_stream(
         &self,
@@ -267,10 +267,10 @@ impl Group {
         }
     }
 
-    /// Makes a checkpoint now and returns the last log index in it.
+    /// Writes a checkpoint now and returns its last log index.
     ///
     /// # Errors
-    /// What stood in the way.
+    /// If the checkpoint was deferred or failed.
     pub async fn checkpoint(&self) -> Result<Option<u64>, CheckpointSkipped> {
         let header = self.inner.replica.checkpoints.request().await?;
         Ok(header.applied.map(|id| id.index))
@@ -278,7 +278,7 @@ impl Group {
 
     #[cfg(test)]
     pub(crate) fn close_log(&self) {
-        // Only a failure of the mark would be reported; the files are closed all the same.
+        // Only writing the mark can fail, and the files are closed regardless.
         let _ = self.inner.log.close();
     }
 }
@@ -304,7 +304,7 @@ impl Group {
         WeakGroup(Arc::downgrade(&self.inner))
     }
 
-    /// The feature level of the group, as far as this node has applied.
+    /// Returns the feature level that this node has applied.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.inner.replica.level()
@@ -314,15 +314,14 @@ impl Group {
         self.inner.space.room() == DiskPressure::Enough
     }
 
-    /// The last log index that this node has applied.
+    /// Returns the last log index that this node has applied.
     #[must_use]
     pub fn applied_index(&self) -> Option<u64> {
         self.inner.replica.machine.read().applied.map(|id| id.index)
     }
 
-    /// Everybody in the group, voters and learners, as of the last entry that this node has
-    /// applied: what decisions are made by. [`Group::addresses`] may know more, and take it
-    /// back.
+    /// Returns the voters and learners as of the last applied entry. Base decisions on these,
+    /// because [`Group::addresses`] may include uncommitted changes.
     #[must_use]
     pub fn members_applied(&self) -> BTreeMap<NodeId, Address> {
         let machine = self.inner.replica.machine.read();
@@ -334,8 +333,8 @@ impl Group {
             .collect()
     }
 
-    /// Everybody in the group, voters and learners, and where they are, as of the last entry in
-    /// this node's log, whether it is committed or not: whom to talk to.
+    /// Returns the voters and learners as of the last entry in the log, committed or not. Use these
+    /// for communication.
     #[must_use]
     pub fn addresses(&self) -> BTreeMap<NodeId, Address> {
         let metrics = self.inner.raft.metrics();
@@ -348,7 +347,7 @@ impl Group {
             .collect()
     }
 
-    /// Where a member is; `None` when it is none.
+    /// Returns a member's address.
     #[must_use]
     pub fn address_of(&self, node: NodeId) -> Option<Address> {
         let metrics = self.inner.raft.metrics();
@@ -356,17 +355,16 @@ impl Group {
         metrics.membership_config.membership().get_node(&node).cloned()
     }
 
-    /// Returns once this node has applied this log index.
+    /// Waits until this node has applied a log index.
     ///
     /// # Errors
-    /// [`SubmitError::NoQuorum`] when it has not in bounded time: it may be cut off from the
-    /// leader.
+    /// [`SubmitError::NoQuorum`] on timeout, as when the node is partitioned from the leader.
     pub async fn wait_applied(&self, index: u64) -> Result<(), SubmitError> {
         if self.applied_index().is_some_and(|applied| applied >= index) {
             return Ok(());
         }
         let wait = self.inner.raft.wait(Some(caps::FORWARD_TIMEOUT));
-        // In a box, as in `read_barrier_local`.
+        // Boxed to keep the callers' futures small.
         Box::pin(wait.applied_index_at_least(Some(index), "read"))
             .await
             .map(drop)
@@ -377,22 +375,22 @@ impl Group {
         self.inner.replica.roles.subscribe()
     }
 
-    /// Notes what a leader said of its quorum.
+    /// Records whether a leader's response showed that it has a quorum.
     pub(crate) fn record_quorum(&self, has_one: bool) {
         self.inner.replica.leader_contact.record_quorum(has_one);
     }
 
-    /// For how long this node has known no leader that works.
+    /// Returns how long this node has been without a working leader.
     pub(crate) fn leaderless_for(&self) -> Duration {
         if self.is_leader() {
-            return proposer::quorum_silence(&self.inner.raft).unwrap_or_default();
+            return proposer::time_since_quorum_ack(&self.inner.raft).unwrap_or_default();
         }
         let contact = &self.inner.replica.leader_contact;
         contact.silence().max(contact.without_quorum())
     }
 
-    /// Who leads, as far as this node knows: nobody that it has not heard from for an election
-    /// timeout, nor this node itself when it has not heard from a majority for so long.
+    /// Returns the leader if it was heard from within an election timeout. This node counts as the
+    /// leader only if it has heard from a majority in that time.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         let (replica, limit) = (&self.inner.replica, self.inner.timing.election_max);

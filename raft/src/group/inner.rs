@@ -1,4 +1,4 @@
-//! What the handles of a group share.
+//! The state shared by a group's handles.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::checkpoint::slots::Slots;
 use crate::checkpoint::thread::Checkpointer;
-use crate::consensus::abstention::Abstention;
+use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::state_machine::Raft;
 use crate::consensus::transfer::NewestLeader;
 use crate::group::options::LevelCeiling;
@@ -20,7 +20,6 @@ use crate::replica::Replica;
 use crate::timing::Timing;
 use crate::transport::Transport;
 
-/// What the handles of a group share.
 pub(crate) struct Inner {
     pub replica: Arc<Replica>,
     pub raft: Raft,
@@ -30,22 +29,21 @@ pub(crate) struct Inner {
     pub queue: mpsc::Sender<Submitted>,
     pub health: watch::Sender<Health>,
     pub stop: watch::Sender<bool>,
-    /// The proposer has ended.
+    /// Set when the proposer has exited.
     pub drained: watch::Sender<bool>,
     pub timing: Timing,
     pub transport: Arc<dyn Transport>,
-    pub abstention: Abstention,
+    pub holdoff: VoteHoldoff,
     pub newest_leader: NewestLeader,
     pub ceiling: LevelCeiling,
-    /// Aborted with the last handle.
+    /// Aborted when the last handle is dropped.
     pub tasks: Mutex<JoinSet<()>>,
     pub checkpointer: Mutex<Option<Checkpointer>>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // A peer's stream that is still being answered would keep the core alive for as long as the
-        // peer likes.
+        // An open stream from a peer would otherwise keep openraft's core alive indefinitely.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let raft = self.raft.clone();
             runtime.spawn(async move { raft.shutdown().await });

@@ -1,4 +1,4 @@
-//! The tasks of a group while it runs, and how they end.
+//! A group's background tasks and its shutdown.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -15,38 +15,38 @@ use crate::checkpoint::slots::Slots;
 use crate::consensus::state_machine::Raft;
 use crate::group::handle::Group;
 use crate::group::inner::Inner;
-use crate::group::tick::{self, OwnCommands};
+use crate::group::tick::{self, TaskSubmitter};
 use crate::group::{disk_pressure, raise};
 use crate::health::{Health, fail};
 use crate::propose::proposal::Submitted;
 use crate::propose::proposer::Proposer;
 use crate::replica::Replica;
-use crate::replica::growth::CheckpointSkipped;
+use crate::replica::checkpoint_trigger::CheckpointSkipped;
 use crate::replica::role::Role;
 
-/// Why a group did not stop cleanly. It is stopped all the same.
+/// An error during shutdown. The group is stopped regardless.
 #[derive(Debug, thiserror::Error)]
 pub enum ShutdownError {
-    /// It had failed before.
+    /// The group had already failed.
     #[error("{0}")]
     Failed(String),
-    /// There is no last checkpoint: a restart has more of the log to apply.
+    /// The final checkpoint failed, so a restart replays more of the log.
     #[error(transparent)]
     Checkpoint(CheckpointSkipped),
-    /// The log was not closed as it should be.
+    /// Closing the log failed.
     #[error(transparent)]
     Log(LogError),
-    /// A task of it panicked.
+    /// A task panicked.
     #[error(transparent)]
     Task(JoinError),
 }
 
 impl Group {
-    /// Stops the group cleanly: no new commands, the entries in flight get their time, a last
-    /// checkpoint, all durable.
+    /// Shuts the group down gracefully: rejects new commands, drains the entries in flight, writes
+    /// a checkpoint and syncs the log.
     ///
     /// # Errors
-    /// What went wrong on the way; the group is stopped all the same.
+    /// The first error. The group is stopped regardless.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         self.inner.shutdown().await
     }
@@ -67,12 +67,12 @@ impl Inner {
             health: self.health.subscribe(),
             space: Arc::clone(&self.space),
             transport: Arc::clone(&self.transport),
-            patience: self.timing.election_max * 2 + caps::SUBMIT_GRACE,
+            timeout: self.timing.election_max * 2 + caps::SUBMIT_GRACE,
             lease: self.timing.election_max,
             entries_in_flight: self.timing.entries_in_flight(),
         };
 
-        let own = OwnCommands { queue: self.queue.downgrade() };
+        let own = TaskSubmitter { queue: self.queue.downgrade() };
         let mut tasks = self.tasks.lock();
         let drained = self.drained.clone();
         let proposing = guarded(self.health.clone(), "proposer", proposer.run());
@@ -105,14 +105,14 @@ impl Inner {
             self.log.clone(),
         );
         tasks.spawn(guarded(self.health.clone(), "room", shortening));
-        let keeping = tick::keep_all(Arc::clone(&self.replica), own.clone());
+        let keeping = tick::renew_after_election(Arc::clone(&self.replica), own.clone());
         tasks.spawn(guarded(self.health.clone(), "places", keeping));
         let space = Arc::clone(&self.space);
         let ticking = tick::tick(Arc::clone(&self.replica), move || space.room(), own);
         tasks.spawn(guarded(self.health.clone(), "tick", ticking));
     }
 
-    /// Starts the tasks that need a handle of their own.
+    /// Starts the tasks that need a group handle.
     pub fn start_tasks_of(&self, group: &Group) {
         let mut tasks = self.tasks.lock();
         let keeping = tick::keep_alive(Arc::clone(&self.replica), group.downgrade());
@@ -122,15 +122,15 @@ impl Inner {
             Arc::clone(&self.space),
             group.downgrade(),
         );
-        tasks.spawn(guarded(self.health.clone(), "hand over", making_room));
+        tasks.spawn(guarded(self.health.clone(), "leadership transfer", making_room));
     }
 
-    /// The end of [`Group::shutdown`].
+    /// Implements [`Group::shutdown`].
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         self.stop.send_replace(true);
         self.replica.attachments.stop();
 
-        // An error would mean that the sender is gone, and this is it.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.drained.subscribe().wait_for(|drained| *drained).await;
         let checkpoint = match &*self.health.borrow() {
             Health::Running => Ok(()),
@@ -169,7 +169,7 @@ impl Inner {
     }
 }
 
-/// A task without which the group does not work: should it panic, the group has failed.
+/// Runs an essential task, and fails the group if it panics.
 async fn guarded(
     health: watch::Sender<Health>,
     task: &'static str,
@@ -180,13 +180,12 @@ async fn guarded(
     }
 }
 
-/// Follows openraft's view of who leads, and notices when it dies.
+/// Tracks openraft's view of the leader, and fails the group if openraft's core dies.
 async fn watch_role(raft: Raft, replica: Arc<Replica>, health: watch::Sender<Health>) {
     let mut server = raft.server_metrics();
     let metrics = raft.metrics();
 
-    // The sender of the metrics lives as long as the core, which a handle here would not keep from
-    // stopping.
+    // The metrics channel closes when the core stops, which a handle held here would prevent.
     drop(raft);
     loop {
         let role = {
@@ -217,7 +216,7 @@ async fn watch_role(raft: Raft, replica: Arc<Replica>, health: watch::Sender<Hea
 fn set_role(replica: &Replica, role: Role) {
     let before = replica.roles.set(role);
     if before.leader != role.leader {
-        // What the last one said of its quorum says nothing about the next.
+        // The previous leader's loss of quorum does not apply to the new one.
         replica.leader_contact.record_quorum(true);
         tracing::info!(
             group = replica.group,
@@ -228,7 +227,7 @@ fn set_role(replica: &Replica, role: Role) {
     }
 }
 
-/// After a checkpoint: openraft learns of it, and the log is purged up to the older one.
+/// After each checkpoint, notifies openraft and purges the log up to the older checkpoint.
 async fn purge(raft: Raft, slots: Arc<Slots>, mut made: watch::Receiver<Option<Header>>) {
     while made.changed().await.is_ok() {
         if raft.trigger().snapshot().await.is_err() {

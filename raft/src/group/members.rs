@@ -1,8 +1,7 @@
-//! Members: who follows, who votes, who leads. One change at a time, on the leader.
+//! Membership changes and leadership transfers. They run on the leader, one at a time.
 //!
-//! A node joins as a learner, catches up, and only then votes: so a change never leaves the group
-//! without a majority that has the log. Changes of voters go through openraft's joint membership
-//! (Raft dissertation, chapter 4.3).
+//! A node joins as a learner and becomes a voter only after it has caught up, so a majority always
+//! has the log. Voter changes use joint consensus (Raft dissertation, section 4.3).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -19,69 +18,68 @@ use crate::group::handle::Group;
 use crate::node::{Address, NodeId};
 use crate::propose::proposal;
 
-/// Why a change of members was not made.
+/// An error changing the membership or the leader.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// This node does not lead, or the group did not answer.
+    /// This node is not the leader, or the group is unavailable.
     #[error(transparent)]
     Submit(SubmitError),
-    /// Another change is under way.
-    #[error("another change of members is under way")]
+    /// Another change is in progress.
+    #[error("another membership change is in progress")]
     InProgress,
-    /// The change cannot be made.
+    /// The change is invalid.
     #[error("{0}")]
     Refused(String),
-    /// The group would tolerate the loss of fewer voters than it does.
-    #[error(
-        "group {group} would go on after the loss of {after} of its voters, and does after the loss of {before} now"
-    )]
+    /// The change would reduce the group's fault tolerance.
+    #[error("group {group} would tolerate the loss of {after} voters instead of {before}")]
     FewerLosses {
         /// The group.
         group: String,
-        /// How many voters may be lost now.
+        /// Voter failures tolerated now.
         before: usize,
-        /// How many could be lost afterwards.
+        /// Voter failures tolerated after the change.
         after: usize,
     },
-    /// Too few of the new voters answer the leader.
+    /// The leader cannot reach a majority of the new voters.
     #[error(
-        "only {answering} of the {voters} voters that group {group} would have answer, which is no majority"
+        "only {answering} of the {voters} voters that group {group} would have are reachable, \
+         which is not a majority"
     )]
     NoMajority {
         /// The group.
         group: String,
-        /// Those that answer.
+        /// The number of reachable voters.
         answering: usize,
-        /// All of them.
+        /// The number of voters.
         voters: usize,
     },
-    /// The voter that leadership was handed to did not take it in time. This node then still leads,
-    /// or nobody does.
+    /// The target of a leadership transfer did not take over in time. This node still leads, or
+    /// none does.
     #[error("node {to} did not take over within {} ms", .within.as_millis())]
     NotTaken {
-        /// That voter.
+        /// The target.
         to: NodeId,
-        /// How long it was waited for.
+        /// The timeout.
         within: Duration,
     },
 }
 
-/// A change of the voters of a group.
+/// A change to a group's voters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VoterChange {
-    /// Members that vote from now on.
+    /// Members to promote.
     pub add: BTreeSet<NodeId>,
-    /// Voters that vote no longer.
+    /// Voters to demote or remove.
     pub remove: BTreeSet<NodeId>,
-    /// Those that vote no longer become learners. Otherwise they are no members any more.
+    /// Keep removed voters as learners.
     pub keep: bool,
-    /// The group may tolerate the loss of fewer voters afterwards.
+    /// Allow the fault tolerance to decrease.
     pub shrink: bool,
 }
 
 impl VoterChange {
-    /// The voters of a group afterwards, which are `now` before, when some of them answer its
-    /// leader.
+    /// Validates the change and returns the resulting voters, given the current ones and which
+    /// nodes the leader can reach.
     ///
     /// # Errors
     /// As [`Group::change_voters`].
@@ -112,18 +110,18 @@ impl VoterChange {
     }
 }
 
-/// How many of so many voters may be lost before there is no majority.
+/// Returns how many of `voters` can fail without losing the majority.
 #[must_use]
 pub fn tolerated_losses(voters: usize) -> usize {
     voters.saturating_sub(1) / 2
 }
 
 impl Group {
-    /// Adds learners, or gives members other addresses. Returns once that is in the log of a
-    /// majority; catching up goes on after it.
+    /// Adds learners or updates members' addresses. Returns once the change is committed, without
+    /// waiting for the learners to catch up.
     ///
     /// # Errors
-    /// [`ChangeError`]; on another node than the leader [`SubmitError::NotLeader`].
+    /// [`ChangeError`], with [`SubmitError::NotLeader`] on a follower.
     pub async fn add_learners(&self, nodes: BTreeMap<NodeId, Address>) -> Result<(), ChangeError> {
         let status = self.status();
         let known = |node: &NodeId| status.voters.get(node).or_else(|| status.learners.get(node));
@@ -135,8 +133,8 @@ impl Group {
         if let Some((node, level)) = self.first_behind(added.keys()) {
             let group = self.level();
             return Err(ChangeError::Refused(format!(
-                "node {node} follows feature level {level} only, and group {} is at {group}: install the version that the \
-                 others run on it",
+                "node {node} supports only feature level {level}, but group {} is at level \
+                 {group}: install the version that the others run",
                 self.name()
             )));
         }
@@ -157,23 +155,23 @@ impl Group {
         Ok(())
     }
 
-    /// Gives a member another address. Returns once that is in the log of a majority.
+    /// Updates a member's address. Returns once the change is committed.
     ///
     /// # Errors
-    /// [`ChangeError`], also for a node that is no member; on another node than the leader
-    /// [`SubmitError::NotLeader`].
+    /// [`ChangeError`], also for an unknown node, and with [`SubmitError::NotLeader`] on a
+    /// follower.
     pub async fn set_address(&self, node: NodeId, address: Address) -> Result<(), ChangeError> {
         let status = self.status();
         if !status.voters.contains_key(&node) && !status.learners.contains_key(&node) {
             return Err(ChangeError::Refused(format!(
-                "node {node} is no member of group {}",
+                "node {node} is not a member of group {}",
                 self.name()
             )));
         }
         self.add_learners([(node, address)].into()).await
     }
 
-    /// A node that has said that it cannot follow the group, and what it can.
+    /// Finds a node that does not support the group's feature level, and returns its highest level.
     fn first_behind<'a>(
         &self,
         mut nodes: impl Iterator<Item = &'a NodeId>,
@@ -185,13 +183,11 @@ impl Group {
         })
     }
 
-    /// Gives members a vote and takes it from others, in one step. Repeating it finishes a change
-    /// that broke off half way.
+    /// Promotes and demotes voters in one change. Repeating it completes an interrupted change.
     ///
     /// # Errors
-    /// [`ChangeError`]; on another node than the leader [`SubmitError::NotLeader`].
-    /// [`ChangeError::FewerLosses`] unless the change says that it may, and
-    /// [`ChangeError::NoMajority`] when the leader hears from too few of the new voters.
+    /// [`ChangeError::FewerLosses`] unless `shrink` is set, [`ChangeError::NoMajority`] if too few
+    /// of the new voters respond, and [`SubmitError::NotLeader`] on a follower.
     pub async fn change_voters(&self, change: VoterChange) -> Result<(), ChangeError> {
         let now: BTreeSet<NodeId> = self.status().voters.into_keys().collect();
         let answering = self.answered_within(self.timing().election_max);
@@ -206,20 +202,19 @@ impl Group {
     /// Removes a learner.
     ///
     /// # Errors
-    /// [`ChangeError`]; on another node than the leader [`SubmitError::NotLeader`].
+    /// [`ChangeError`], with [`SubmitError::NotLeader`] on a follower.
     pub async fn remove_learner(&self, node: NodeId) -> Result<(), ChangeError> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node])), false).await
     }
 
-    /// Makes a change; waits for one that is just ending, as the last one of a new leader's
-    /// predecessor. A change of voters has two steps, and goes on to its end when the caller
-    /// leaves after the first.
+    /// Applies a change, after waiting briefly for an earlier one, such as a previous leader's. It
+    /// is spawned so that both steps of a joint change complete even if the caller is cancelled.
     async fn change(
         &self,
         change: ChangeMembers<NodeId, Address>,
         retain: bool,
     ) -> Result<(), ChangeError> {
-        let give_up = Instant::now() + caps::CHANGE_PATIENCE;
+        let give_up = Instant::now() + caps::MEMBERSHIP_CHANGE_TIMEOUT;
         loop {
             let (raft, change) = (self.raft().clone(), change.clone());
             let changing =
@@ -237,11 +232,11 @@ impl Group {
         }
     }
 
-    /// Hands leadership to another voter and returns who leads then. Without a choice it goes to
-    /// the voter that has most of the log, of those that answer. On the leader only.
+    /// Transfers leadership to `to`, or to the most up-to-date reachable voter, and returns the new
+    /// leader. Leader only.
     ///
     /// # Errors
-    /// [`ChangeError::Refused`] when nobody can take it, [`ChangeError::NotTaken`] when nobody did.
+    /// [`ChangeError::Refused`] without an eligible voter, [`ChangeError::NotTaken`] on timeout.
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
         let status = self.status();
         if !self.is_leader() {
@@ -262,7 +257,7 @@ impl Group {
             && to != self.node()
             && !answering.contains(&to)
         {
-            return Err(ChangeError::Refused(format!("node {to} does not answer")));
+            return Err(ChangeError::Refused(format!("node {to} is unreachable")));
         }
 
         let others = status
@@ -274,7 +269,7 @@ impl Group {
         let most_of_the_log =
             |node: &NodeId| status.progress.get(node).map(|progress| progress.matched);
         let Some(to) = to.or_else(|| others.max_by_key(most_of_the_log)) else {
-            return Err(ChangeError::Refused("there is no other voter that answers".to_owned()));
+            return Err(ChangeError::Refused("no other voter is reachable".to_owned()));
         };
 
         let stopped = |_| ChangeError::Submit(SubmitError::ShuttingDown);
@@ -292,7 +287,7 @@ impl Group {
         led.then_some(node).ok_or(ChangeError::NotTaken { to: node, within })
     }
 
-    /// The members that this leader heard from in so long.
+    /// Returns the members that have responded to this leader within `limit`.
     pub(crate) fn answered_within(&self, limit: Duration) -> BTreeSet<NodeId> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();

@@ -1,4 +1,4 @@
-//! The handle of a group and all that belongs to its life.
+//! The group handle, its lifecycle and its background tasks.
 
 mod attachment;
 mod batch;

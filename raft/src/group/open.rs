@@ -1,4 +1,4 @@
-//! Opening a group, how its parts are put together, and forming it.
+//! Opens and bootstraps a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::checkpoint::load;
 use crate::checkpoint::slots::Slots;
 use crate::checkpoint::table::SlotTable;
 use crate::checkpoint::thread::Checkpointer;
-use crate::consensus::abstention::Abstention;
 use crate::consensus::config::config;
 use crate::consensus::fetch::Sources;
+use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::log::Log;
 use crate::consensus::network::Network;
 use crate::consensus::reversion::OwnEntries;
@@ -34,11 +34,11 @@ use crate::group::options::GroupOptions;
 use crate::health::Health;
 use crate::node::{Address, NodeId};
 use crate::propose::space::Space;
+use crate::replica::checkpoint_trigger::CheckpointTrigger;
 use crate::replica::clock::{Clock, LogClock, SystemClock};
-use crate::replica::growth::CheckpointTrigger;
 use crate::replica::{Machine, Replica};
 
-/// What a group begins with.
+/// The data that a group starts from.
 struct Start {
     log: LogStore,
     machine: Machine,
@@ -46,8 +46,7 @@ struct Start {
     slots: Arc<Slots>,
 }
 
-/// Opens the log, and finds the state that goes with it: in a slot, from the log alone, or at
-/// another node.
+/// Opens the log and recovers the state from a checkpoint, the log alone, or another node.
 async fn start(options: &GroupOptions, group: GroupName) -> Result<Start, OpenError> {
     let name = &options.name;
     let io = |detail: String| OpenError::Io { group: name.clone(), detail };
@@ -92,11 +91,11 @@ async fn start(options: &GroupOptions, group: GroupName) -> Result<Start, OpenEr
     Ok(Start { log, machine, time, slots })
 }
 
-/// Starts openraft on what was loaded.
+/// Starts openraft on the recovered data.
 async fn consensus(
     options: &GroupOptions,
     config: Arc<openraft::Config>,
-    abstention: Abstention,
+    holdoff: VoteHoldoff,
     replica: &Arc<Replica>,
     slots: &Arc<Slots>,
     log: &LogStore,
@@ -111,8 +110,8 @@ async fn consensus(
     let network = Network {
         group: group.clone(),
         transport: Arc::clone(&options.transport),
-        patience: options.timing.election_max * caps::APPEND_PATIENCE_ELECTIONS,
-        abstention,
+        timeout: options.timing.election_max * caps::APPEND_TIMEOUT_ELECTIONS,
+        holdoff,
     };
 
     let raft = Raft::new(options.node, config, network, log_adapter, applier).await;
@@ -125,18 +124,16 @@ async fn consensus(
 }
 
 impl Group {
-    /// Opens the group on this node: loads the newest checkpoint that is whole, replays the log,
-    /// takes part.
-    ///
-    /// Must be called on a tokio runtime, which has to outlive the group.
+    /// Opens the group on this node: loads the newest intact checkpoint, replays the log and joins
+    /// the protocol. Must be called on a tokio runtime that outlives the group.
     ///
     /// # Errors
-    /// [`OpenError::Damaged`] when starting again cannot help, [`OpenError::Io`] when it may.
+    /// [`OpenError::Damaged`] if a restart cannot help, [`OpenError::Io`] if it may.
     pub fn open(options: GroupOptions) -> BoxFuture<'static, Result<Self, OpenError>> {
         Self::open_with_clock(options, Arc::new(SystemClock::default()))
     }
 
-    /// As [`Group::open`], with log time running by `clock`.
+    /// Like [`Group::open`], with log time driven by `clock`.
     ///
     /// # Errors
     /// As [`Group::open`].
@@ -144,7 +141,7 @@ impl Group {
         options: GroupOptions,
         clock: Arc<dyn Clock>,
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
-        // As an async function it would be compiled anew, with all of openraft, where it is called.
+        // An async function would be instantiated, with all of openraft, in each calling crate.
         Box::pin(Self::start(options, clock))
     }
 
@@ -181,12 +178,12 @@ impl Group {
         )
         .map_err(|error| io(error.to_string()))?;
 
-        let abstention = match log.state().vote {
-            Some(_) => Abstention::for_a_voter(options.timing.election_max),
-            None => Abstention::none(),
+        let holdoff = match log.state().vote {
+            Some(_) => VoteHoldoff::for_a_voter(options.timing.election_max),
+            None => VoteHoldoff::none(),
         };
         let (raft, newest_leader) =
-            consensus(&options, config, abstention, &replica, &slots, &log, &health).await?;
+            consensus(&options, config, holdoff, &replica, &slots, &log, &health).await?;
 
         let (queue, commands) = mpsc::channel(caps::COMMANDS_WAITING_MAX);
         let space = Arc::new(Space::new(options.log_dir, Arc::clone(&replica), Arc::clone(&slots)));
@@ -202,7 +199,7 @@ impl Group {
             drained: watch::Sender::new(false),
             timing: options.timing,
             transport: options.transport,
-            abstention,
+            holdoff,
             newest_leader,
             ceiling: options.level_ceiling,
             tasks: Mutex::new(JoinSet::new()),
@@ -217,7 +214,7 @@ impl Group {
         Ok(group)
     }
 
-    /// A sole voter need not wait until it misses a leader.
+    /// Starts an election immediately if this node is the only voter.
     async fn lead_if_alone(&self) {
         let alone = |metrics: &RaftMetrics<Types>| {
             let mut voters = metrics.membership_config.voter_ids();
@@ -228,23 +225,23 @@ impl Group {
             return;
         }
 
-        // The core shows its members a moment after it was started.
+        // openraft publishes its membership shortly after it starts.
         let shown =
             |metrics: &RaftMetrics<Types>| metrics.membership_config.voter_ids().next().is_some();
         let metrics =
-            self.inner.raft.wait(Some(caps::START_PATIENCE)).metrics(shown, "members").await;
+            self.inner.raft.wait(Some(caps::START_TIMEOUT)).metrics(shown, "members").await;
 
         if metrics.is_ok_and(|metrics| alone(&metrics)) {
-            // An error means that the core has stopped, which health tells.
+            // Fails only if the core has stopped, which the group's health reports.
             let _ = self.inner.raft.trigger().elect(false).await;
         }
     }
 
-    /// Forms the group of its first voters, this node among them. Once; repeating it with the same
-    /// voters does nothing. It is enough to do it on one node.
+    /// Bootstraps the group with its first voters, which must include this node. Needed on one node
+    /// only, and idempotent for the same voters.
     ///
     /// # Errors
-    /// [`FormError`] says why not.
+    /// See [`FormError`].
     pub async fn form(&self, voters: BTreeMap<NodeId, Address>) -> Result<(), FormError> {
         if !voters.contains_key(&self.node()) {
             return Err(FormError::NotAVoter);

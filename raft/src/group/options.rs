@@ -1,4 +1,4 @@
-//! What a group is opened with.
+//! Options for opening a group.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use ratequeue_storage::StateStore;
 use tokio::sync::watch;
 
 use crate::node::{Address, NodeId};
-use crate::replica::growth::CheckpointPolicy;
+use crate::replica::checkpoint_trigger::CheckpointPolicy;
 use crate::timing::Timing;
 use crate::transport::Transport;
 
@@ -15,34 +15,32 @@ use crate::transport::Transport;
 /// unknown. The last value stays in force when the sender is dropped.
 pub type LevelCeiling = watch::Receiver<Option<u32>>;
 
-/// What a group needs to be opened.
+/// Options for [`Group::open`](crate::Group::open).
 #[derive(Debug, Clone)]
 pub struct GroupOptions {
     /// The group's name: 1 to 64 letters, digits, `-` and `_`.
     pub name: String,
-    /// This node.
+    /// This node's id.
     pub node: NodeId,
-    /// The folder of the group's log.
+    /// The directory of the group's log.
     pub log_dir: PathBuf,
-    /// The node's checkpoints, of all its groups.
+    /// The checkpoint store, shared by the node's groups.
     pub store: StateStore,
-    /// How fast a dead leader is replaced.
+    /// Heartbeat and election timing.
     pub timing: Timing,
-    /// The highest feature level that it follows: 1 to
-    /// [`LEVEL_MAX`](ratequeue_limiter::LEVEL_MAX).
+    /// The highest feature level to support, from 1 to [`LEVEL_MAX`](ratequeue_limiter::LEVEL_MAX).
     pub level_max: u32,
     /// Limits raises of the feature level that this node proposes.
     pub level_ceiling: LevelCeiling,
-    /// When checkpoints are made.
+    /// The checkpoint schedule.
     pub checkpoint: CheckpointPolicy,
-    /// How the other nodes are reached.
+    /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// The other nodes that may be in the group: they are asked for its state, should this node
-    /// have lost its own.
+    /// Possible members, from which a lost state can be fetched.
     pub others: Vec<(NodeId, Address)>,
-    /// It may lead from the start; otherwise once [`Group::may_lead`](crate::Group::may_lead) says so.
+    /// If false, elections are disabled until [`Group::may_lead`](crate::Group::may_lead) is
+    /// called.
     pub may_lead: bool,
-    /// Each group of this node has other nodes: damaged checkpoints, which all groups share, may be
-    /// begun anew.
+    /// Every group on this node has other replicas, so a corrupt shared store may be replaced.
     pub is_store_replaceable: bool,
 }

@@ -14,7 +14,7 @@ use crate::consensus::state_machine::Raft;
 use crate::error::SubmitError;
 use crate::group::handle::Group;
 use crate::group::options::LevelCeiling;
-use crate::group::tick::{OwnCommands, wait_to_lead};
+use crate::group::tick::{TaskSubmitter, wait_to_lead};
 use crate::propose::level;
 use crate::propose::space::DiskPressure;
 use crate::replica::Replica;
@@ -40,7 +40,7 @@ pub(crate) async fn raise(
     replica: Arc<Replica>,
     transport: Arc<dyn Transport>,
     ceiling: LevelCeiling,
-    commands: OwnCommands,
+    commands: TaskSubmitter,
 ) {
     let mut roles = replica.roles.subscribe();
     while replica.level() < replica.level_max && wait_to_lead(&mut roles).await {

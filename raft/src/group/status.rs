@@ -1,4 +1,4 @@
-//! What a group shows of itself.
+//! The status and measurements of a group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,80 +11,78 @@ use crate::format::types::Types;
 use crate::histogram::HistogramCounts;
 use crate::node::{Address, NodeId};
 
-/// What a node is in its group.
+/// A node's role in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeRole {
-    /// It leads.
+    /// The leader.
     Leader,
-    /// It votes, and follows.
+    /// A voter that follows a leader.
     Follower,
-    /// It asks for votes.
+    /// A voter that is requesting votes.
     Candidate,
-    /// It has the log and no vote; also a node whose group is not formed.
+    /// A member without a vote, or a node before the bootstrap.
     Learner,
-    /// The group has stopped on it.
+    /// The group has stopped on this node.
     Stopped,
 }
 
-/// How far another node of the group is, as its leader knows.
+/// A member's replication progress, as known to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// The last entry that it is known to have.
+    /// The last entry known to be replicated.
     pub matched: Option<u64>,
-    /// Entries that it does not have.
+    /// The number of entries not yet replicated.
     pub lag: u64,
 }
 
 /// The newest checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointStatus {
-    /// Counts checkpoints, from 1.
+    /// The sequence number, from 1.
     pub sequence: u64,
-    /// The last entry in it.
+    /// The last entry included.
     pub applied: Option<u64>,
-    /// Its records.
+    /// The number of records.
     pub records: u64,
-    /// Bytes of its records.
+    /// The size of the records in bytes.
     pub bytes: u64,
-    /// How old it is, in log time: it grows while nothing happens.
+    /// The age in log time. It also grows while the group is idle.
     pub age: Duration,
 }
 
-/// What a group has measured on this node since it was opened.
+/// Measurements taken on this node since the group was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMeasures {
-    /// How long commands took from their submission to their outcome, where they were proposed, in
-    /// microseconds.
+    /// Latency from submission to outcome of the commands proposed here, in microseconds.
     pub decisions_us: HistogramCounts,
-    /// How many commands the entries had that were proposed here.
+    /// Commands per entry proposed here.
     pub entry_commands: HistogramCounts,
-    /// How long entries took from when the log was given them until they were durable, in
-    /// microseconds.
+    /// Latency from appending an entry until it is durable, in microseconds.
     pub durable_us: HistogramCounts,
     /// The fsyncs of the log.
     pub fsyncs: Fsyncs,
 }
 
-/// What a group shows of itself on one node.
+/// One node's view of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
-    /// Its name.
+    /// The group's name.
     pub name: String,
     /// This node.
     pub node: NodeId,
-    /// What this node is in it.
+    /// This node's role.
     pub role: NodeRole,
-    /// Who leads, as far as this node knows.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
     /// The term.
     pub term: u64,
-    /// The voters and where they are.
+    /// The voters and their addresses.
     pub voters: BTreeMap<NodeId, Address>,
-    /// A change of voters is half way: two sets of them vote. Whoever leads next has to finish it.
+    /// The group is in joint consensus. The current or next leader must complete the change.
     pub is_joint: bool,
-    /// Index of the entry that brought these members.
+    /// Index of the entry that introduced this membership.
     pub members_index: Option<u64>,
-    /// The learners and where they are.
+    /// The learners and their addresses.
     pub learners: BTreeMap<NodeId, Address>,
     /// Index of the last entry in this node's log.
     pub last_log_index: Option<u64>,
@@ -94,19 +92,18 @@ pub struct GroupStatus {
     pub applied: Option<u64>,
     /// Index of the last entry that this node has purged from its log.
     pub purged: Option<u64>,
-    /// The others' progress; only on the leader.
+    /// Replication progress of the other members. Empty unless this node leads.
     pub progress: BTreeMap<NodeId, Progress>,
     /// The newest checkpoint on this node.
     pub checkpoint: Option<CheckpointStatus>,
     /// Bytes of this node's log on disk.
     pub log_bytes: u64,
-    /// Bytes of entries that a restart would apply again, about.
+    /// Approximate bytes of entries that a restart would replay.
     pub replay_bytes: u64,
 }
 
 impl GroupStatus {
-    /// Whether these members are committed and applied here, and no change of the voters is half
-    /// way.
+    /// Returns true if the membership is applied here and is not joint.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         !self.is_joint && self.members_index.is_some() && self.applied >= self.members_index

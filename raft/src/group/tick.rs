@@ -1,5 +1,5 @@
-//! The tasks that let time pass: ticks when something is due, keepalives for the calls that wait
-//! here, and one for every place in the queue when a new leader begins.
+//! Timer tasks: ticks when something is due, keepalives for the requests waiting on this node, and
+//! keepalives for all waiters after an election.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,43 +10,43 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::caps;
 use crate::group::handle::WeakGroup;
-use crate::propose::proposal::{Answer, Submitted};
+use crate::propose::proposal::{Responder, Submitted};
 use crate::propose::space::DiskPressure;
 use crate::replica::Replica;
 use crate::replica::role::Role;
 
-/// A way to submit for the group's own tasks.
+/// Submits commands for the group's background tasks.
 #[derive(Clone)]
-pub(crate) struct OwnCommands {
+pub(crate) struct TaskSubmitter {
     pub queue: mpsc::WeakSender<Submitted>,
 }
 
-impl OwnCommands {
-    /// Whether it was applied. `None` when the group is gone.
+impl TaskSubmitter {
+    /// Returns whether the command was applied, or `None` if the group is gone.
     pub async fn submit(&self, command: Command) -> Option<bool> {
         let queue = self.queue.upgrade()?;
         let (answer, answered) = oneshot::channel();
-        let answer = Answer::Alone(answer);
+        let answer = Responder::Single(answer);
         queue.send(Submitted { command, answer, since: Instant::now() }).await.ok()?;
         drop(queue);
         Some(matches!(answered.await, Ok(Ok(_))))
     }
 }
 
-/// Submits a tick whenever the state says that something is due, or could be forgotten, while this
-/// node leads. Asleep otherwise.
+/// While this node leads, submits a tick whenever something is due, records can be evicted, or the
+/// clock needs recording.
 pub(crate) async fn tick(
     replica: Arc<Replica>,
     room: impl Fn() -> DiskPressure,
-    commands: OwnCommands,
+    commands: TaskSubmitter,
 ) {
     let mut roles = replica.roles.subscribe();
-    let mut forgets_from = LogTime::default();
+    let mut evict_from = LogTime::default();
     while wait_to_lead(&mut roles).await {
-        // What is due at the beginning of time is work that is left over.
+        // A due time of zero means work left over from an earlier entry.
         let due = replica.due.arm();
         let room = room();
-        let forgets = forgets_at(&replica, room).max(forgets_from);
+        let forgets = evict_at(&replica, room).max(evict_from);
         let now = replica.clock.now();
         let next =
             [due, clock_tick_at(&replica, room)].into_iter().flatten().fold(forgets, Ord::min);
@@ -59,7 +59,7 @@ pub(crate) async fn tick(
             continue;
         }
 
-        forgets_from = after(now, caps::FORGET_INTERVAL);
+        evict_from = after(now, caps::EVICTION_INTERVAL);
         match commands.submit(Command::Tick).await {
             None => return,
             Some(true) => {}
@@ -68,15 +68,14 @@ pub(crate) async fn tick(
     }
 }
 
-/// When a tick is to let the group forget, though nothing is due: some time later, so that those
-/// who call do it on the way; at once while there is no room for a checkpoint of all that it
-/// remembers, and the log cannot be purged for want of one. Where nothing is remembered, when to
-/// look again.
-fn forgets_at(replica: &Replica, room: DiskPressure) -> LogTime {
+/// Returns when to tick for eviction alone. Normally that is delayed, because client traffic evicts
+/// records too. Under disk pressure it is not, since a smaller state may let a checkpoint fit. With
+/// nothing retained, returns when to check again.
+fn evict_at(replica: &Replica, room: DiskPressure) -> LogTime {
     match replica.machine.read().state.next_forgotten() {
         Some(at) if room < DiskPressure::Enough => at,
-        Some(at) => after(at, caps::FORGET_PATIENCE),
-        None => after(replica.clock.now(), caps::FORGET_PATIENCE),
+        Some(at) => after(at, caps::EVICTION_DELAY),
+        None => after(replica.clock.now(), caps::EVICTION_DELAY),
     }
 }
 
@@ -93,8 +92,7 @@ fn after(at: LogTime, pause: Duration) -> LogTime {
     at.after_us(u64::try_from(pause.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// Says every few seconds, to whoever leads, that somebody still waits for the leases to which
-/// calls are attached here.
+/// Periodically sends the leader keepalives for the leases that requests wait for on this node.
 pub(crate) async fn keep_alive(replica: Arc<Replica>, group: WeakGroup) {
     loop {
         replica.attachments.any().await;
@@ -104,8 +102,7 @@ pub(crate) async fn keep_alive(replica: Arc<Replica>, group: WeakGroup) {
         let alive = replica.attachments.take_alive(is_detached);
         let chunks = alive.chunks(core_caps::KEEPALIVE_LEASES_MAX);
 
-        // Side by side: with many calls and a leader far away, one after the other would come too
-        // late for the last.
+        // Concurrently, or the last would arrive too late with many waiters and a distant leader.
         let said = futures::stream::iter(chunks).for_each_concurrent(
             caps::KEEPALIVES_AT_ONCE,
             |leases| async {
@@ -114,7 +111,7 @@ pub(crate) async fn keep_alive(replica: Arc<Replica>, group: WeakGroup) {
                 };
                 let leases: Vec<LeaseId> = replica.read(|state| waits(state));
                 if !leases.is_empty() {
-                    // What was not taken comes again next time; a place outlives two of them.
+                    // The next round retries. A waiter survives two missed keepalives.
                     let _ = group.submit(Command::Keepalive(Keepalive { leases })).await;
                 }
             },
@@ -126,10 +123,9 @@ pub(crate) async fn keep_alive(replica: Arc<Replica>, group: WeakGroup) {
     }
 }
 
-/// Keeps every place in the queue, soon after this node has become the leader. While there was no
-/// leader nobody could show that he is there, and the calls that were attached at the last one have
-/// to find another node: all of them have the whole time for it from then on.
-pub(crate) async fn keep_all(replica: Arc<Replica>, commands: OwnCommands) {
+/// Renews every waiting lease shortly after this node is elected. No keepalive could be logged
+/// without a leader, and the previous leader's clients need time to reconnect.
+pub(crate) async fn renew_after_election(replica: Arc<Replica>, commands: TaskSubmitter) {
     let mut roles = replica.roles.subscribe();
     let mut kept = None;
     loop {
@@ -138,22 +134,26 @@ pub(crate) async fn keep_all(replica: Arc<Replica>, commands: OwnCommands) {
         kept = leading;
 
         let since = tokio::time::Instant::now();
-        for after in caps::KEEP_ALL_AFTER {
-            // Callers come back at once, and have the node to themselves until then.
+        for after in caps::RENEW_WAITERS_AFTER {
+            // Wait first, so that this work does not compete with reconnecting clients.
             let deposed = roles.wait_for(|role| role.leading != leading);
             if tokio::time::timeout_at(since + after, deposed).await.is_ok() {
                 break;
             }
             let leads = || roles.borrow().leading == leading;
-            if !keep_each(&replica, &commands, leads).await {
+            if !renew_waiters(&replica, &commands, leads).await {
                 return;
             }
         }
     }
 }
 
-/// Keeps the places that there are, as long as this node leads. False when the group is gone.
-async fn keep_each(replica: &Replica, commands: &OwnCommands, leads: impl Fn() -> bool) -> bool {
+/// Renews all waiting leases while this node leads. Returns false if the group is gone.
+async fn renew_waiters(
+    replica: &Replica,
+    commands: &TaskSubmitter,
+    leads: impl Fn() -> bool,
+) -> bool {
     let mut from = Some(0);
     while let Some(start) = from
         && leads()
@@ -173,7 +173,7 @@ async fn keep_each(replica: &Replica, commands: &OwnCommands, leads: impl Fn() -
     true
 }
 
-/// False when the group is gone.
+/// Waits until this node leads. Returns false if the group is gone.
 pub(crate) async fn wait_to_lead(roles: &mut watch::Receiver<Role>) -> bool {
     roles.wait_for(|role| role.leading.is_some()).await.is_ok()
 }
@@ -193,14 +193,14 @@ mod tests {
     use crate::format::types::LeaderId;
     use crate::propose::proposal::Applied;
     use crate::replica::Machine;
+    use crate::replica::checkpoint_trigger::{CheckpointPolicy, CheckpointTrigger};
     use crate::replica::clock::{Clock, LogClock};
-    use crate::replica::growth::{CheckpointPolicy, CheckpointTrigger};
 
-    /// Time that passes by hand.
+    /// A manually advanced clock.
     #[derive(Default)]
-    struct Hand(AtomicU64);
+    struct ManualClock(AtomicU64);
 
-    impl Clock for Hand {
+    impl Clock for ManualClock {
         fn now(&self) -> Duration {
             Duration::from_millis(self.0.load(Ordering::Relaxed))
         }
@@ -218,12 +218,12 @@ mod tests {
         })
     }
 
-    /// How long after a resource was made, when nobody calls any more, a tick comes, and the next
-    /// one, in ms.
+    /// Returns the times of the first two ticks after a resource is created in an idle group, in
+    /// ms.
     async fn ticks_with(room: DiskPressure) -> [u64; 2] {
         let mut machine = Machine::default();
         machine.state.apply(1, LogTime(0), vec![put()]);
-        let hand = Arc::new(Hand::default());
+        let hand = Arc::new(ManualClock::default());
         let clock = Arc::new(LogClock::new(hand.clone(), LogTime(0)));
         let (checkpoints, _requests) = CheckpointTrigger::new(CheckpointPolicy::default());
         let replica = Replica::new("g".to_owned(), 1, machine, clock, checkpoints, 0, 1);
@@ -232,13 +232,13 @@ mod tests {
         let replica = Arc::new(replica);
 
         let (queue, mut submitted) = mpsc::channel(1);
-        let commands = OwnCommands { queue: queue.downgrade() };
+        let commands = TaskSubmitter { queue: queue.downgrade() };
         let ticking = tokio::spawn(tick(Arc::clone(&replica), move || room, commands));
         let mut at_ms = [0; 2];
         for at in &mut at_ms {
             let answer = loop {
                 replica.due.nudge();
-                // It looks around, and sleeps again or submits.
+                // Let the ticker run until it sleeps or submits.
                 for _ in 0..5 {
                     tokio::task::yield_now().await;
                 }

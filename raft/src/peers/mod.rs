@@ -1,18 +1,17 @@
-//! The groups of this node on its peer link: one [`Link`] carries them all, and calls that are for
-//! the node itself.
+//! Multiplexes a node's groups, and its node-level requests, over one [`Link`].
 //!
-//! A link knows calls only. A stream is a run of calls that carry its number, in order: the link
-//! keeps their order, and the answers come back with them.
+//! The link only has requests and responses, and keeps them in order. A stream is a sequence of
+//! requests that carry the same stream number.
 //!
 //! ```text
 //!  first byte of a request
-//!  0   a frame by itself
-//!  1   a frame of a stream     u64 number of the stream, then the frame
-//!  2   the end of a stream     u64 number of the stream
+//!  0   a single frame
+//!  1   a frame of a stream     u64 stream number, then the frame
+//!  2   the end of a stream     u64 stream number
 //! ```
-//! On the log lane each frame is answered by the group; on the bulk lane a frame is answered when
-//! it was taken, and the end with what the group says to it all. A new stream of a node ends its
-//! older ones on that lane of that group: it makes one when the last has failed.
+//! On the log lane the group responds to each frame. On the bulk lane each frame is only
+//! acknowledged, and the group's response comes with the end. A new stream replaces the sender's
+//! previous one for that lane and group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,40 +39,38 @@ const ALONE: u8 = 0;
 const ITEM: u8 = 1;
 const END: u8 = 2;
 
-/// The number of a stream holds the number of its process above this bit. Only streams of one
-/// process are older or newer.
+/// The bits above this one identify the sending process. Only streams of one process are ordered.
 const SESSION_SHIFT: u32 = 32;
 
-/// The groups of this node on its peer link. It is the [`Transport`] of each of them.
+/// The [`Transport`] of all groups on this node.
 #[derive(Clone)]
 pub struct Peers {
     shared: Arc<Shared>,
 }
 
-/// What a node answers to another beyond its groups: calls that are for whoever serves there.
+/// Handles peer requests that are addressed to the node rather than to a group.
 pub trait Calls: Send + Sync + 'static {
-    /// Answers a call, or says why not. The future is dropped when the caller has gone.
+    /// Handles a request. The future is dropped if the sender cancels it.
     fn handle(&self, from: NodeId, frame: Bytes) -> BoxFuture<'static, Result<Bytes, CallRefused>>;
 }
 
 struct Shared {
     link: OnceLock<Link>,
     calls: OnceLock<Weak<dyn Calls>>,
-    /// Where nodes are, whatever a group's membership says of them.
+    /// Node addresses that override those in the groups' memberships.
     addresses: RwLock<BTreeMap<NodeId, Address>>,
     groups: RwLock<BTreeMap<String, Group>>,
-    /// The number of the next stream that this node sends: a number of this process, made by
-    /// chance, and a count.
+    /// The next outgoing stream number: a random process id and a counter.
     streams_made: AtomicU64,
-    /// Of the streams that come in: one for each node, lane and group.
+    /// Incoming streams, one per node, lane and group.
     incoming: Mutex<BTreeMap<(NodeId, Lane, String), Incoming>>,
 }
 
 impl Peers {
-    /// Listens for the other nodes.
+    /// Starts listening for other nodes.
     ///
     /// # Errors
-    /// [`LinkError`] when the options are not valid or the address cannot be listened on.
+    /// If the options are invalid or the address cannot be bound.
     pub async fn start(options: LinkOptions) -> Result<Self, LinkError> {
         let shared = Arc::new(Shared {
             link: OnceLock::new(),
@@ -84,34 +81,32 @@ impl Peers {
             incoming: Mutex::default(),
         });
         let link = Link::start(options, Arc::new(Service(Arc::downgrade(&shared)))).await?;
-        // It was empty until now, and nobody else has it.
+        // Cannot fail: the cell is empty and not yet shared.
         let _ = shared.link.set(link);
         Ok(Self { shared })
     }
 
-    /// Lets the other nodes reach a group from now on.
+    /// Makes a group reachable by other nodes.
     pub fn open(&self, group: Group) {
         self.shared.groups.write().insert(group.name().to_owned(), group);
     }
 
-    /// Lets `calls` answer what other nodes [`Peers::call_node`], for as long as somebody else
-    /// keeps it. Once.
+    /// Sets the handler for [`Peers::call_node`] requests. Only the first call has an effect.
     pub fn serve(&self, calls: Weak<dyn Calls>) {
-        // A second one would be a mistake that changes nothing.
         let _ = self.shared.calls.set(calls);
     }
 
-    /// Says where nodes are. From then on that counts for every group: two groups may know a node
-    /// by different addresses, and a stream goes on with the one that it was begun with.
+    /// Sets the node addresses for all groups. The groups' memberships may disagree about an
+    /// address, and an open stream would keep using its old one.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeId, Address>) {
         *self.shared.addresses.write() = addresses;
     }
 
-    /// Calls another node itself, rather than one of its groups. Dropping the future cancels the
-    /// call there too.
+    /// Sends a request to another node rather than to one of its groups. Dropping the future
+    /// cancels it there too.
     ///
     /// # Errors
-    /// [`TransportError`] says whether the call may have arrived.
+    /// See [`TransportError`] for whether the request may have arrived.
     pub async fn call_node(
         &self,
         node: NodeId,
@@ -122,10 +117,10 @@ impl Peers {
         self.shared.call(&itself(node, address), Lane::Call, frame, limit).await
     }
 
-    /// How long a node takes to answer.
+    /// Measures the round-trip time to a node.
     ///
     /// # Errors
-    /// [`TransportError`] when it does not within `limit`.
+    /// If the node does not respond within `limit`.
     pub async fn ping(
         &self,
         node: NodeId,
@@ -137,11 +132,10 @@ impl Peers {
         Ok(since.elapsed())
     }
 
-    /// Looks whether a node answers at an address, whatever is known of where it is. What is open
-    /// to it is not touched.
+    /// Checks that a node responds at an address, without affecting existing connections.
     ///
     /// # Errors
-    /// [`ProbeError`] says who answered instead, or that nobody did.
+    /// If another node responds there, or none.
     pub async fn probe(&self, node: NodeId, address: &str) -> Result<(), ProbeError> {
         match self.shared.link.get() {
             Some(link) => link.probe(node, address).await,
@@ -149,7 +143,7 @@ impl Peers {
         }
     }
 
-    /// Ends all connections.
+    /// Closes all connections.
     pub async fn shutdown(&self) {
         self.shared.groups.write().clear();
         self.shared.incoming.lock().clear();
@@ -165,7 +159,7 @@ impl fmt::Debug for Peers {
     }
 }
 
-/// Stands where a group is named, for what concerns the node. No group can have this name.
+/// The group name of node-level requests. No real group can have it.
 const NODE: &str = "*";
 
 fn itself(node: NodeId, address: &Address) -> Target {
@@ -177,8 +171,7 @@ fn transport_error(error: CallError) -> TransportError {
         CallError::NotSent(NotSent::QueueFull) => TransportError::Overloaded,
         CallError::NotSent(_) => TransportError::Unreachable(error.to_string()),
         CallError::Lost(_) => TransportError::Broken(error.to_string()),
-        // A refusal comes before the group has seen the frame: whatever the group itself says is an
-        // answer.
+        // Refusals happen before the group sees the frame. The group's own errors are responses.
         CallError::Refused { reason } => TransportError::Unreachable(reason),
     }
 }
@@ -192,7 +185,7 @@ fn request(kind: u8, number: Option<u64>, frame: &Bytes) -> Bytes {
 }
 
 impl Shared {
-    /// The request is queued when this returns.
+    /// Sends a request. It is queued before this returns.
     fn call(
         &self,
         to: &Target,
@@ -204,8 +197,7 @@ impl Shared {
             let error = TransportError::Unreachable("the link has not started".to_owned());
             return std::future::ready(Err(error)).boxed();
         };
-        // The first word of an address is where the node talks to others; what follows is not for
-        // us.
+        // The first word of an address is the peer address.
         let addresses = self.addresses.read();
         let address = addresses.get(&to.node).unwrap_or(&to.address);
         link.set_peer(to.node, address.0.split(' ').next().unwrap_or_default());
@@ -251,16 +243,16 @@ impl Transport for Peers {
     }
 }
 
-type Call = BoxFuture<'static, Result<Bytes, TransportError>>;
+type PendingResponse = BoxFuture<'static, Result<Bytes, TransportError>>;
 
-/// Sends the frames as they come; the calls are handed over in order. Ends when nobody wants the
-/// answers any more.
+/// Sends frames as they arrive, and passes on their pending responses in order. Ends when the
+/// receiver of the responses is dropped.
 async fn send_log(
     shared: Arc<Shared>,
     to: Target,
     number: u64,
     mut frames: BoxStream<'static, Bytes>,
-    calls: mpsc::Sender<Call>,
+    calls: mpsc::Sender<PendingResponse>,
 ) {
     loop {
         let frame = tokio::select! {
@@ -277,13 +269,13 @@ async fn send_log(
         ));
     }
 
-    // The other side would notice by itself when the next stream comes.
+    // Best effort: the next stream would end this one too.
     let _ = shared
         .call(&to, Lane::Log, request(END, Some(number), &Bytes::new()), caps::PEER_CALL_TIMEOUT)
         .await;
 }
 
-/// Sends the frames, a few at a time, and gives the one answer to them all.
+/// Sends frames with bounded concurrency, and returns the single response.
 async fn send_bulk(
     shared: Arc<Shared>,
     to: Target,

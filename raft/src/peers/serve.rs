@@ -1,4 +1,4 @@
-//! The called side: hands requests and streams of other nodes to their groups.
+//! Dispatches incoming requests and streams to their groups.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -17,17 +17,17 @@ use crate::group::Group;
 use crate::node::NodeId;
 use crate::transport::Lane;
 
-/// A stream that comes in.
+/// An incoming stream.
 pub(super) struct Incoming {
     number: u64,
     frames: mpsc::Sender<(Bytes, Option<oneshot::Sender<Bytes>>)>,
-    answers: Answers,
+    answers: Responders,
 }
 
-/// Who waits for the group's answers, in the order of the frames; `None` once the stream has ended.
-type Answers = Arc<Mutex<Option<VecDeque<oneshot::Sender<Bytes>>>>>;
+/// The responders of a stream's frames, in order. `None` once the stream has ended.
+type Responders = Arc<Mutex<Option<VecDeque<oneshot::Sender<Bytes>>>>>;
 
-/// What other nodes may ask of this one. It does not keep the groups alive.
+/// The link's request handler. It does not keep the groups alive.
 pub(super) struct Service(pub Weak<Shared>);
 
 impl ratequeue_link::Service for Service {
@@ -45,7 +45,7 @@ impl ratequeue_link::Service for Service {
                 (Lane::Control, _) => std::future::ready(Ok(Bytes::new())).boxed(),
                 (Lane::Call, Some(calls)) => calls.handle(from, request),
                 (Lane::Call | Lane::Log | Lane::Bulk | Lane::Forward, _) => {
-                    refuse("this node takes no such calls")
+                    refuse("this node does not handle such requests")
                 }
             };
         }
@@ -54,7 +54,7 @@ impl ratequeue_link::Service for Service {
             return refuse(&format!("group {group} is not open here"));
         };
 
-        let Ok(kind) = request.try_get_u8() else { return refuse("an empty request") };
+        let Ok(kind) = request.try_get_u8() else { return refuse("empty request") };
         if kind == ALONE {
             return if lane == Lane::Forward {
                 async move { found.receive_forwarded(request).await }.boxed()
@@ -64,20 +64,20 @@ impl ratequeue_link::Service for Service {
         }
 
         let Ok(number) = request.try_get_u64_le() else {
-            return refuse("a stream without its number");
+            return refuse("missing stream number");
         };
 
         match kind {
             ITEM => shared.item(from, lane, &found, number, request),
             END => shared.end(from, lane, &found, number),
-            _ => refuse("a request of an unknown kind"),
+            _ => refuse("unknown request kind"),
         }
     }
 }
 
 impl Shared {
-    /// Takes a frame of a stream, the first of which opens it. What must be in order is done when
-    /// this returns.
+    /// Accepts a frame of a stream, and opens the stream if it is new. The frame is queued in order
+    /// before this returns.
     fn item(
         &self,
         from: NodeId,
@@ -94,7 +94,7 @@ impl Shared {
         if known.is_some_and(|known| {
             known > number && known >> SESSION_SHIFT == number >> SESSION_SHIFT
         }) {
-            return refuse("a newer stream has taken the place of this one");
+            return refuse("the stream was replaced by a newer one");
         }
 
         if known != Some(number) {
@@ -121,7 +121,7 @@ impl Shared {
         async move { answered.await.map_err(|_gone| CallRefused("the stream has ended".to_owned())) }.boxed()
     }
 
-    /// Ends a stream; on the bulk lane this is what the answer comes to.
+    /// Ends a stream. On the bulk lane, returns the group's response.
     fn end(
         &self,
         from: NodeId,
@@ -153,36 +153,35 @@ impl Shared {
             }
         }
 
-        async move { answered.await.map_err(|_gone| CallRefused("the stream was given up".to_owned())) }.boxed()
+        async move { answered.await.map_err(|_gone| CallRefused("the stream was abandoned".to_owned())) }.boxed()
     }
 }
 
-/// Gives a stream to its group; what the group answers goes to whoever waits, in order.
+/// Passes a stream to its group, and routes the responses back in order.
 fn open(group: &Group, lane: Lane, number: u64) -> Incoming {
     let (frames, coming) =
         mpsc::channel::<(Bytes, Option<oneshot::Sender<Bytes>>)>(caps::STREAM_FRAMES_MAX);
     let coming = stream::unfold(coming, |mut coming| async {
         let (frame, taken) = coming.recv().await?;
-        // The sender may have given up.
+        // The sender may have cancelled.
         taken.map(|taken| taken.send(Bytes::new()));
         Some((frame, coming))
     });
 
-    let mut said = group.receive_stream(lane, coming.boxed());
-    let answers: Answers = Arc::new(Mutex::new(Some(VecDeque::new())));
+    let mut responses = group.receive_stream(lane, coming.boxed());
+    let answers: Responders = Arc::new(Mutex::new(Some(VecDeque::new())));
     let waiting = Arc::clone(&answers);
 
     tokio::spawn(async move {
-        while let Some(frame) = said.next().await {
+        while let Some(frame) = responses.next().await {
             let next = waiting.lock().as_mut().and_then(VecDeque::pop_front);
             match next {
                 Some(next) => drop(next.send(frame)),
-                // On the bulk lane a refusal can come before the end: whoever asks next learns that
-                // it is over.
+                // A snapshot can be rejected before its end. The sender's next request then fails.
                 None => break,
             }
         }
-        // Drops whoever still waits, who are told that the stream has ended.
+        // Dropping the responders tells the senders that the stream has ended.
         *waiting.lock() = None;
     });
     Incoming { number, frames, answers }

@@ -1,4 +1,4 @@
-//! From commands to one entry, and from its outcomes to their callers.
+//! Batches commands into log entries, and returns their outcomes.
 
 pub(crate) mod level;
 pub(crate) mod proposal;

@@ -1,5 +1,4 @@
-//! One proposed entry and the callers that wait for it. Every caller is answered exactly once,
-//! whatever happens.
+//! A proposed entry and its responders. Every command gets exactly one result.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,68 +16,69 @@ use crate::node::NodeId;
 use crate::replica::Replica;
 use crate::replica::measures::Measures;
 
-/// A command that was applied.
+/// The result of an applied command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// The log index of its entry.
     pub index: u64,
-    /// What it came to.
+    /// The command's outcome.
     pub outcome: Outcome,
 }
 
-/// Where a command is answered.
-pub(crate) enum Answer {
-    Alone(oneshot::Sender<Result<Applied, SubmitError>>),
-    /// With others, and at this place among them.
-    Together(Arc<Together>, usize),
+/// The destination of a command's result.
+pub(crate) enum Responder {
+    Single(oneshot::Sender<Result<Applied, SubmitError>>),
+    /// A position in a batch of results.
+    Batch(Arc<BatchResults>, usize),
 }
 
-impl Answer {
+impl Responder {
     pub fn send(self, result: Result<Applied, SubmitError>) {
         match self {
-            // The caller may have gone.
-            Self::Alone(caller) => drop(caller.send(result)),
-            Self::Together(together, place) => {
-                if let Some(there) = together.results.lock().get_mut(place) {
-                    *there = result;
+            // The caller may be gone.
+            Self::Single(caller) => drop(caller.send(result)),
+            Self::Batch(batch, position) => {
+                if let Some(slot) = batch.results.lock().get_mut(position) {
+                    *slot = result;
                 }
             }
         }
     }
 }
 
-/// Commands of one caller, who is told when the last of them has its answer, or has lost it.
-pub(crate) struct Together {
+/// Collects the results of a batch, and sends them when its last responder is used or dropped.
+pub(crate) struct BatchResults {
     results: Mutex<Vec<Result<Applied, SubmitError>>>,
     caller: Option<oneshot::Sender<Vec<Result<Applied, SubmitError>>>>,
 }
 
-impl Together {
-    /// So many answers, and where they arrive.
+impl BatchResults {
+    /// Returns `count` responders and the receiver of their results.
     pub fn answers(
         count: usize,
-    ) -> (impl Iterator<Item = Answer>, oneshot::Receiver<Vec<Result<Applied, SubmitError>>>) {
-        let (caller, told) = oneshot::channel();
-        // What nobody answers is not known.
+    ) -> (impl Iterator<Item = Responder>, oneshot::Receiver<Vec<Result<Applied, SubmitError>>>)
+    {
+        let (caller, results_rx) = oneshot::channel();
+        // A responder that is dropped unused leaves its outcome unknown.
         let results = Mutex::new(vec![Err(SubmitError::UnknownOutcome); count]);
-        let together = Arc::new(Self { results, caller: Some(caller) });
-        ((0..count).map(move |place| Answer::Together(Arc::clone(&together), place)), told)
+        let batch = Arc::new(Self { results, caller: Some(caller) });
+        ((0..count).map(move |position| Responder::Batch(Arc::clone(&batch), position)), results_rx)
     }
 }
 
-impl Drop for Together {
+impl Drop for BatchResults {
     fn drop(&mut self) {
         let results = std::mem::take(self.results.get_mut());
-        // The caller may have gone.
+        // The caller may be gone.
         self.caller.take().map(|caller| caller.send(results));
     }
 }
 
-/// A command on its way to the proposer.
+/// A command queued for the proposer.
 pub(crate) struct Submitted {
     pub command: Command,
-    pub answer: Answer,
-    /// Since when it waits.
+    pub answer: Responder,
+    /// The time of submission.
     pub since: Instant,
 }
 
@@ -88,24 +88,24 @@ impl Submitted {
     }
 }
 
-/// Where a caller is answered, and since when it waits.
-type Caller = (Answer, Instant);
+/// A responder and the time of submission.
+type TimedResponder = (Responder, Instant);
 
-/// The callers of one entry, shared by the proposer and the completion. Whoever comes first
-/// answers.
+/// The responders of one entry, shared by the proposer's timeout and openraft's completion.
+/// Whichever comes first uses them.
 #[derive(Clone)]
-pub(crate) struct Callers {
-    answers: Arc<Mutex<Option<Vec<Caller>>>>,
-    /// When the entry was proposed.
+pub(crate) struct EntryResponders {
+    answers: Arc<Mutex<Option<Vec<TimedResponder>>>>,
+    /// The time of the proposal.
     pub since: Instant,
 }
 
-impl Callers {
-    pub fn new(answers: Vec<Caller>, since: Instant) -> Self {
+impl EntryResponders {
+    pub fn new(answers: Vec<TimedResponder>, since: Instant) -> Self {
         Self { answers: Arc::new(Mutex::new(Some(answers))), since }
     }
 
-    /// Whether all have their answers.
+    /// Returns true once the results were sent.
     pub fn answered(&self) -> bool {
         self.answers.lock().is_none()
     }
@@ -124,20 +124,20 @@ impl Callers {
             answer.send(Ok(Applied { index, outcome }));
         }
 
-        // One outcome for each command: nobody is left, unless the core broke its word.
+        // Unreachable unless the limiter returned fewer outcomes than commands.
         for (answer, _) in answers {
             answer.send(Err(SubmitError::UnknownOutcome));
         }
     }
 
-    fn take(&self) -> Vec<Caller> {
+    fn take(&self) -> Vec<TimedResponder> {
         self.answers.lock().take().unwrap_or_default()
     }
 }
 
-/// Ends a proposal; when dropped without a word, as unknown. The permit is given back at the end.
+/// An entry in flight. Dropping it reports an unknown outcome and releases its permit.
 struct Pending {
-    callers: Callers,
+    callers: EntryResponders,
     _in_flight: OwnedSemaphorePermit,
 }
 
@@ -147,9 +147,9 @@ impl Drop for Pending {
     }
 }
 
-/// What openraft calls when the entry was applied, or will not be known.
+/// Returns the callback that openraft invokes when the entry is applied or abandoned.
 pub(crate) fn completion(
-    callers: Callers,
+    callers: EntryResponders,
     in_flight: OwnedSemaphorePermit,
     replica: &Replica,
 ) -> Completion<ClientWriteResult<Types>> {
@@ -164,7 +164,7 @@ pub(crate) fn completion(
 fn submit_error(error: ClientWriteError<Types>, node: NodeId) -> SubmitError {
     match error {
         ClientWriteError::ForwardToLeader(forward) => not_leader(&forward, node),
-        // The entry was in a log once. Another node may have it, and commit it.
+        // The entry was appended, so another node may still commit it.
         ClientWriteError::LogEntryDiscarded(_)
         | ClientWriteError::ChangeMembershipError(_)
         | ClientWriteError::PreconditionFailed(_) => SubmitError::UnknownOutcome,

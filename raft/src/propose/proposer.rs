@@ -1,12 +1,12 @@
-//! The proposer: puts all commands that wait into one entry, and proposes it when few enough are in
-//! flight.
+//! Batches waiting commands into one entry, and proposes it when few enough are in flight.
 //!
 //! ```text
-//!  submit --> bounded queue --> waiting --[fewer than N in flight]--> stamp, encode, propose --> answered by apply
-//!                                  |                                         |
-//!                                  +-- too long: NoQuorum                    +-- too long: UnknownOutcome
+//!  submit --> bounded queue --> waiting --[< N in flight]--> timestamp, encode, propose --> apply
+//!                                  |                                |
+//!                                  +-- timeout: NoQuorum            +-- timeout: UnknownOutcome
 //! ```
-//! There is no timer that gathers: what comes while entries are in flight is the next batch.
+//! There is no batching delay: the commands that arrive while entries are in flight form the next
+//! batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use crate::format::batch;
 use crate::format::types::{Data, LeaderId};
 use crate::health::Health;
 use crate::propose::level;
-use crate::propose::proposal::{self, Callers, Submitted};
+use crate::propose::proposal::{self, EntryResponders, Submitted};
 use crate::propose::space::{DiskPressure, Space};
 use crate::replica::Replica;
 use crate::transport::Transport;
 
-/// What the proposer works with. [`Proposer::run`] runs it.
+/// The proposer's dependencies and settings. See [`Proposer::run`].
 pub(crate) struct Proposer {
     pub raft: Raft,
     pub replica: Arc<Replica>,
@@ -37,11 +37,11 @@ pub(crate) struct Proposer {
     pub health: watch::Receiver<Health>,
     pub space: Arc<Space>,
     pub transport: Arc<dyn Transport>,
-    /// After this long a caller is answered, one way or the other.
-    pub patience: Duration,
-    /// A leader that no majority has answered for this long does not decide.
+    /// The timeout of a command while no majority acknowledges heartbeats.
+    pub timeout: Duration,
+    /// A leader stops proposing when no majority has responded for this long.
     pub lease: Duration,
-    /// Entries proposed and not yet applied.
+    /// The maximum number of entries proposed but not yet applied.
     pub entries_in_flight: usize,
 }
 
@@ -51,11 +51,11 @@ struct Running {
     /// Taken from the queue, not yet proposed.
     waiting: VecDeque<Submitted>,
     /// Proposed, oldest first.
-    proposed: VecDeque<Callers>,
+    proposed: VecDeque<EntryResponders>,
 }
 
 impl Proposer {
-    /// Until `stop` becomes true, or all handles are gone.
+    /// Runs until `stop` becomes true or all handles are dropped.
     pub async fn run(self) {
         let mut running = Running {
             in_flight: Arc::new(Semaphore::new(self.entries_in_flight)),
@@ -70,7 +70,7 @@ impl Proposer {
 
 impl Running {
     async fn run(&mut self) {
-        let mut alarm = std::pin::pin!(tokio::time::sleep(self.proposer.patience));
+        let mut alarm = std::pin::pin!(tokio::time::sleep(self.proposer.timeout));
         let mut fresh = Vec::new();
 
         loop {
@@ -80,7 +80,7 @@ impl Running {
                 _ = self.proposer.stop.changed() => return,
                 () = alarm.as_mut(), if self.oldest().is_some() => {
                     self.give_up();
-                    alarm.as_mut().reset(self.next_look().into());
+                    alarm.as_mut().reset(self.next_check().into());
                 }
                 permit = Arc::clone(&self.in_flight).acquire_owned(), if !self.waiting.is_empty() => {
                     let Ok(permit) = permit else { return };
@@ -93,18 +93,18 @@ impl Running {
                     }
                     let idle = self.oldest().is_none();
                     self.waiting.extend(fresh.drain(..));
-                    self.refuse_without_quorum();
+                    self.reject_without_quorum();
                     if idle {
-                        alarm.as_mut().reset(self.next_look().into());
+                        alarm.as_mut().reset(self.next_check().into());
                     }
                 }
             }
         }
     }
 
-    /// When the oldest command or entry that is not answered came.
+    /// Returns the start time of the oldest pending command or entry.
     fn oldest(&mut self) -> Option<Instant> {
-        while self.proposed.front().is_some_and(Callers::answered) {
+        while self.proposed.front().is_some_and(EntryResponders::answered) {
             self.proposed.pop_front();
         }
         let proposed = self.proposed.front().map(|callers| callers.since);
@@ -112,9 +112,8 @@ impl Running {
         proposed.into_iter().chain(waiting).min()
     }
 
-    /// When to look again who has waited for too long: at the latest when the quorum may have been
-    /// lost meanwhile.
-    fn next_look(&mut self) -> Instant {
+    /// Returns when to check for timeouts next, at the latest when the quorum may have been lost.
+    fn next_check(&mut self) -> Instant {
         let now = Instant::now();
         let late = self.oldest().map_or(now, |oldest| oldest) + self.timeout();
         late.min(now + self.proposer.lease)
@@ -123,20 +122,20 @@ impl Running {
     /// Returns how long a command may wait. While a majority acknowledges heartbeats, a late commit
     /// means a slow disk and is worth waiting for: a retry would only queue behind it.
     fn timeout(&self) -> Duration {
-        let Proposer { raft, patience, lease, .. } = &self.proposer;
-        if quorum_silence(raft).is_some_and(|silence| silence <= *lease) {
-            caps::SLOW_COMMIT_TIMEOUT.max(*patience)
+        let Proposer { raft, timeout, lease, .. } = &self.proposer;
+        if time_since_quorum_ack(raft).is_some_and(|silence| silence <= *lease) {
+            caps::SLOW_COMMIT_TIMEOUT.max(*timeout)
         } else {
-            *patience
+            *timeout
         }
     }
 
-    /// Answers all who have waited for too long, and those who would wait in vain.
+    /// Fails the commands that have timed out or cannot get a quorum.
     fn give_up(&mut self) {
-        self.refuse_without_quorum();
+        self.reject_without_quorum();
         let now = Instant::now();
-        let patience = self.timeout();
-        let late = |since: Instant| now.saturating_duration_since(since) >= patience;
+        let timeout = self.timeout();
+        let late = |since: Instant| now.saturating_duration_since(since) >= timeout;
         for callers in self.proposed.iter().take_while(|callers| late(callers.since)) {
             callers.refuse(SubmitError::UnknownOutcome);
         }
@@ -147,24 +146,26 @@ impl Running {
         }
     }
 
-    /// A leader that has lost its majority decides nothing, and says so to those who would wait for
-    /// what is in flight.
-    fn refuse_without_quorum(&mut self) {
+    /// Fails the waiting commands immediately if this leader has lost its quorum.
+    fn reject_without_quorum(&mut self) {
         let lost = |silence| silence > self.proposer.lease;
         if self.proposer.replica.roles.leading()
-            && quorum_silence(&self.proposer.raft).is_some_and(lost)
+            && time_since_quorum_ack(&self.proposer.raft).is_some_and(lost)
         {
-            self.refuse_waiting(SubmitError::NoQuorum);
+            self.reject_waiting(SubmitError::NoQuorum);
         }
     }
 
-    /// Takes what has come meanwhile too, so that one entry carries all there is.
+    /// Drains the queue, so that the next entry is as full as possible.
     fn take_waiting(&mut self) {
         while self.waiting.len() < caps::ENTRY_COMMANDS_MAX {
             let Ok(submitted) = self.proposer.queue.try_recv() else { return };
             self.waiting.push_back(submitted);
         }
-        debug_assert!(self.waiting.len() <= caps::ENTRY_COMMANDS_MAX, "an entry has a bound");
+        debug_assert!(
+            self.waiting.len() <= caps::ENTRY_COMMANDS_MAX,
+            "too many commands for one entry"
+        );
     }
 
     async fn propose(&mut self, permit: OwnedSemaphorePermit) {
@@ -176,19 +177,19 @@ impl Running {
             } else {
                 SubmitError::ShuttingDown
             };
-            self.refuse_waiting(error);
+            self.reject_waiting(error);
             return;
         };
 
-        self.keep_within(self.proposer.space.room());
-        self.keep_to_level();
+        self.reject_for_disk_pressure(self.proposer.space.room());
+        self.reject_above_level();
         if self.waiting.is_empty() {
             return;
         }
 
-        if quorum_silence(&self.proposer.raft).is_none() {
-            // A new leader is asked to wait for the first answers of the others rather than to
-            // refuse its first callers.
+        if time_since_quorum_ack(&self.proposer.raft).is_none() {
+            // A new leader waits for its first acknowledgements instead of rejecting its first
+            // commands.
             tokio::time::sleep(caps::NEW_LEADER_POLL).await;
             return;
         }
@@ -198,8 +199,8 @@ impl Running {
         self.send(bytes, callers, permit, leadership).await;
     }
 
-    /// Makes one entry of the commands that wait, as many as may be in one.
-    fn encode(&mut self) -> Option<(Bytes, Callers)> {
+    /// Encodes as many waiting commands as fit into one entry.
+    fn encode(&mut self) -> Option<(Bytes, EntryResponders)> {
         let mut commands: Vec<Command> = Vec::with_capacity(self.waiting.len());
         let mut rest = Vec::with_capacity(self.waiting.len());
         for submitted in self.waiting.drain(..) {
@@ -225,7 +226,7 @@ impl Running {
             since,
         }));
 
-        let callers = Callers::new(rest, Instant::now());
+        let callers = EntryResponders::new(rest, Instant::now());
         match encoded {
             Ok(_) if count == 0 => None,
             Ok(bytes) => {
@@ -234,7 +235,7 @@ impl Running {
                 Some((bytes, callers))
             }
             Err(error) => {
-                tracing::error!(group = self.proposer.replica.group, %error, "a command cannot be put into the log");
+                tracing::error!(group = self.proposer.replica.group, %error, "cannot encode a command for the log");
                 callers.refuse(SubmitError::Overloaded);
                 None
             }
@@ -244,38 +245,37 @@ impl Running {
     async fn send(
         &self,
         bytes: Bytes,
-        callers: Callers,
+        callers: EntryResponders,
         permit: OwnedSemaphorePermit,
         leadership: LeaderId,
     ) {
         let data = Data { bytes, own: true };
         let completion = proposal::completion(callers, permit, &self.proposer.replica);
-        // Only under the leadership for which it was stamped: a later one may have to begin from
-        // another base.
+        // The timestamp is valid only in this term, since a later one may use another clock base.
         let write = self.proposer.raft.write(data).responder(completion).with_leader(leadership);
         if let Err(error) = write.await {
             tracing::debug!(group = self.proposer.replica.group, %error, "the core has stopped");
         }
     }
 
-    fn refuse_waiting(&mut self, error: SubmitError) {
+    fn reject_waiting(&mut self, error: SubmitError) {
         self.waiting.drain(..).for_each(|submitted| submitted.refuse(error));
     }
 
-    /// Refuses what the disk has no room for.
-    fn keep_within(&mut self, room: DiskPressure) {
+    /// Rejects the commands that the disk pressure does not admit.
+    fn reject_for_disk_pressure(&mut self, room: DiskPressure) {
         if room == DiskPressure::Enough {
             return;
         }
         let replica = Arc::clone(&self.proposer.replica);
-        self.refuse_if(SubmitError::StorageFull, |command| {
-            room < room_for(command)
+        self.reject_if(SubmitError::StorageFull, |command| {
+            room < required_space(command)
                 && (room < DiskPressure::Low || !replica.read(|state| is_retry(command, state)))
         });
     }
 
-    /// Refuses what some members of the group could not read.
-    fn keep_to_level(&mut self) {
+    /// Rejects the commands that need a higher feature level.
+    fn reject_above_level(&mut self) {
         let Proposer { raft, replica, transport, .. } = &self.proposer;
         let level = replica.level();
         if self.waiting.iter().all(|submitted| submitted.command.level() <= level) {
@@ -283,13 +283,13 @@ impl Running {
         }
         let behind =
             level::followed_by_all(raft, replica, &**transport).and_then(|(_, behind)| behind);
-        self.refuse_if(SubmitError::FeatureNotEnabled { behind }, |command| {
+        self.reject_if(SubmitError::FeatureNotEnabled { behind }, |command| {
             command.level() > level
         });
     }
 
-    /// Refuses those that wait to be proposed whose command is such a one.
-    fn refuse_if(&mut self, error: SubmitError, is_such: impl Fn(&Command) -> bool) {
+    /// Rejects the waiting commands that match a predicate.
+    fn reject_if(&mut self, error: SubmitError, is_such: impl Fn(&Command) -> bool) {
         for submitted in std::mem::take(&mut self.waiting) {
             if is_such(&submitted.command) {
                 submitted.refuse(error);
@@ -299,15 +299,15 @@ impl Running {
         }
     }
 
-    /// Refuses what was not proposed, and waits a while for what was.
+    /// Rejects the waiting commands, and waits briefly for the entries in flight.
     async fn finish(&mut self) {
         self.proposer.queue.close();
         while let Ok(submitted) = self.proposer.queue.try_recv() {
             submitted.refuse(SubmitError::ShuttingDown);
         }
-        self.refuse_waiting(SubmitError::ShuttingDown);
+        self.reject_waiting(SubmitError::ShuttingDown);
         let all = u32::try_from(self.proposer.entries_in_flight).unwrap_or(u32::MAX);
-        // What is not applied by then is answered as unknown when the core drops it.
+        // Entries that are still in flight get an unknown outcome when the core drops them.
         let _ = tokio::time::timeout(caps::SHUTDOWN_DRAIN, self.in_flight.acquire_many(all)).await;
     }
 }
@@ -321,8 +321,8 @@ fn is_retry(command: &Command, state: &State) -> bool {
     state.has_lease_for(&acquire.request)
 }
 
-/// How much room there must be for a command: least for what gives something back.
-fn room_for(command: &Command) -> DiskPressure {
+/// Returns the free space that a command needs. Commands that free something need the least.
+fn required_space(command: &Command) -> DiskPressure {
     match command {
         Command::PutResource(_)
         | Command::PatchResource(_)
@@ -351,9 +351,9 @@ fn room_for(command: &Command) -> DiskPressure {
     }
 }
 
-/// How long ago a majority answered this leader; `None` when none has yet. openraft refuses what a
-/// leader proposes that has lost its majority, but not what waits to be proposed.
-pub(crate) fn quorum_silence(raft: &Raft) -> Option<Duration> {
+/// Returns the time since a majority last acknowledged this leader, or `None` if none has. openraft
+/// rejects proposals without a quorum, but knows nothing of the commands that wait here.
+pub(crate) fn time_since_quorum_ack(raft: &Raft) -> Option<Duration> {
     use openraft::async_runtime::{Instant as _, WatchReceiver};
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();

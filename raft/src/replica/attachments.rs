@@ -1,4 +1,4 @@
-//! The calls that wait for a lease on this node: who is woken, and whose place is kept.
+//! The requests that wait for leases on this node, for wakeups and keepalives.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -10,24 +10,23 @@ use tokio::sync::Notify;
 use crate::caps;
 use crate::sync::{AtomicBool, AtomicUsize, Mutex};
 
-/// The calls that are attached on this node.
+/// The requests attached on this node.
 #[derive(Debug, Default)]
 pub(crate) struct Attachments {
-    /// As many as calls wait on this node, which the server bounds.
+    /// Bounded by the server's limit on waiting requests.
     waiting: Mutex<HashMap<LeaseId, Vec<Arc<Notify>>>>,
     /// Number of leases in `waiting`, so that apply need not lock when there are none.
     leases: AtomicUsize,
-    /// Leases whose last call has gone since the last keepalive. They get one more, so that a
-    /// place is kept for the whole of its time after the caller was there last. As many as
-    /// calls come and go between two keepalives; the oldest are let go.
+    /// Leases whose last request ended after the previous keepalive. They get one more, so that a
+    /// client has the full timeout to poll again. The oldest are dropped at the limit.
     departed: Mutex<VecDeque<LeaseId>>,
-    /// A lease came, or departed.
+    /// Signals the first attached lease.
     some: Notify,
     stopping: AtomicBool,
 }
 
 impl Attachments {
-    /// Notes a call, which is woken through what this returns.
+    /// Registers a request, and returns its wakeup signal.
     pub fn add(&self, lease: LeaseId) -> Arc<Notify> {
         let notify = Arc::new(Notify::new());
         let mut waiting = self.waiting.lock();
@@ -40,7 +39,7 @@ impl Attachments {
         notify
     }
 
-    /// The call has gone.
+    /// Unregisters a request.
     pub fn remove(&self, lease: LeaseId, notify: &Arc<Notify>) {
         let mut waiting = self.waiting.lock();
         if let Some(calls) = waiting.get_mut(&lease) {
@@ -57,8 +56,7 @@ impl Attachments {
         self.leases.store(waiting.len(), Ordering::SeqCst);
     }
 
-    /// Wakes the calls of every lease that these events took out of its line. To be called after
-    /// the state changed.
+    /// Wakes the requests whose leases these events affect. Call it after changing the state.
     pub fn wake(&self, events: &[Event]) {
         if events.is_empty() || self.leases.load(Ordering::SeqCst) == 0 {
             return;
@@ -78,23 +76,24 @@ impl Attachments {
         }
     }
 
-    /// Wakes all calls, to look around again.
+    /// Wakes all requests.
     pub fn wake_all(&self) {
         self.waiting.lock().values().flatten().for_each(|call| call.notify_one());
     }
 
-    /// Ends all waits, now and later.
+    /// Ends all current and future waits.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         self.wake_all();
     }
 
-    /// Whether all waits end.
+    /// Returns true after [`Attachments::stop`].
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::SeqCst)
     }
 
-    /// The leases for which a call waits here, or waited since this was asked last, in order.
+    /// Returns the sorted leases that need a keepalive: those with a request attached now or since
+    /// the previous call.
     pub fn take_alive(&self, is_detached: impl Fn(LeaseId) -> bool) -> Vec<LeaseId> {
         let mut leases: Vec<LeaseId> = self.waiting.lock().keys().copied().collect();
         let departed = std::mem::take(&mut *self.departed.lock());
@@ -105,7 +104,7 @@ impl Attachments {
         leases
     }
 
-    /// Returns when there is a lease, or was.
+    /// Waits until some lease needs a keepalive.
     pub async fn any(&self) {
         while self.leases.load(Ordering::SeqCst) == 0 && self.departed.lock().is_empty() {
             self.some.notified().await;

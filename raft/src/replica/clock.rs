@@ -1,15 +1,15 @@
-//! Log time: what a leader stamps on its entries.
+//! Log time: the clock with which a leader timestamps its entries.
 //!
 //! ```text
-//!   stamp = base.time + (now - base.mono)
-//!           base.time: stamp of the last entry in this node's log that another leader (or an earlier process) stamped
-//!           base.mono: when this node appended it (or started)
+//!   timestamp = base.time + (now - base.mono)
+//!   base.time   timestamp of the last entry that another leader or an earlier process proposed
+//!   base.mono   monotonic time at which this node appended that entry, or started
 //! ```
 //!
-//! An entry reaches a follower after it was stamped, so a new leader's clock is behind by that
-//! delay and never ahead: log time may stand still for a moment, and never runs faster than real
-//! time. A leader's own entries leave the base alone; moving it to each of them would lose the time
-//! between stamping and appending, again and again.
+//! An entry reaches a follower after it was timestamped, so a new leader's clock is behind by that
+//! delay and never ahead. Log time may pause, but never runs faster than real time. A leader's own
+//! entries do not move the base, because each would lose the time between timestamping and
+//! appending.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,9 +20,9 @@ use ratequeue_limiter::LogTime;
 
 use crate::format::batch;
 
-/// A clock that never goes back and knows nothing of calendars. A simulator puts its own in place.
+/// A monotonic clock. Tests substitute their own.
 pub trait Clock: Send + Sync + 'static {
-    /// Time since some fixed instant of this process.
+    /// Returns the time since a fixed instant in this process.
     fn now(&self) -> Duration;
 }
 
@@ -44,7 +44,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// The clock of one group on this node.
+/// The log clock of one group on this node.
 pub(crate) struct LogClock {
     clock: Arc<dyn Clock>,
     base: Mutex<Base>,
@@ -53,35 +53,35 @@ pub(crate) struct LogClock {
 struct Base {
     time: LogTime,
     mono: Duration,
-    /// A later entry whose stamp nobody has asked for yet.
+    /// A newer base entry whose timestamp is decoded lazily.
     unread: Option<(Bytes, Duration)>,
 }
 
 impl LogClock {
-    /// A clock that goes on from `time` now.
+    /// Creates a clock that resumes from `time`.
     pub fn new(clock: Arc<dyn Clock>, time: LogTime) -> Self {
         let mono = clock.now();
         Self { clock, base: Mutex::new(Base { time, mono, unread: None }) }
     }
 
-    /// Notes that an entry with this content, stamped elsewhere, was appended just now.
+    /// Records that an entry timestamped by another process was just appended.
     pub fn appended(&self, batch: Bytes) {
         let now = self.clock.now();
         self.base.lock().unread = Some((batch, now));
     }
 
-    /// Notes that the state was replaced by a snapshot that ends at `time`.
+    /// Resets the clock to the time of an installed snapshot.
     pub fn restart(&self, time: LogTime) {
         let mono = self.clock.now();
         *self.base.lock() = Base { time, mono, unread: None };
     }
 
-    /// Log time as this node would stamp it now; an estimate while another node leads.
+    /// Returns the current log time. It is an estimate unless this node leads.
     pub fn now(&self) -> LogTime {
         let now = self.clock.now();
         let mut base = self.base.lock();
         if let Some((bytes, mono)) = base.unread.take()
-            // What cannot be read stops this node when it is applied; here it only must not move the clock.
+            // An undecodable entry stops the node when it is applied. It must not move the clock.
             && let Ok(stamp) = batch::stamp(&bytes)
         {
             base.time = stamp;
@@ -100,15 +100,15 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Hand(AtomicU64);
+    struct ManualClock(AtomicU64);
 
-    impl Clock for Hand {
+    impl Clock for ManualClock {
         fn now(&self) -> Duration {
             Duration::from_micros(self.0.load(Ordering::Relaxed))
         }
     }
 
-    impl Hand {
+    impl ManualClock {
         fn pass(&self, us: u64) {
             self.0.fetch_add(us, Ordering::Relaxed);
         }
@@ -116,12 +116,12 @@ mod tests {
 
     #[test]
     fn runs_at_the_rate_of_real_time_from_the_last_foreign_stamp() {
-        let hand = Arc::new(Hand::default());
+        let hand = Arc::new(ManualClock::default());
         let clock = LogClock::new(hand.clone(), LogTime(1_000));
         hand.pass(50);
         assert_eq!(clock.now(), LogTime(1_050));
-        // A slower leader's entry moves it back: otherwise log time would jump between that entry
-        // and the next.
+        // A slower leader's entry sets the clock back. Otherwise log time would jump between that
+        // entry and the next.
         clock.appended(batch::encode(LogTime(1_020), &[]).unwrap());
         hand.pass(10);
         assert_eq!(clock.now(), LogTime(1_030));
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn an_unreadable_entry_does_not_move_it() {
-        let hand = Arc::new(Hand::default());
+        let hand = Arc::new(ManualClock::default());
         let clock = LogClock::new(hand.clone(), LogTime(5));
         clock.appended(Bytes::from_static(b"nonsense"));
         hand.pass(2);

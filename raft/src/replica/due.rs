@@ -1,5 +1,4 @@
-//! When time alone changes something next, told from apply to the ticker without waking it for
-//! every entry.
+//! Passes the state's next due time from apply to the ticker, without waking it for every entry.
 
 use std::sync::atomic::Ordering;
 
@@ -10,11 +9,11 @@ use crate::sync::AtomicU64;
 
 const NEVER: u64 = u64::MAX;
 
-/// The next due time of the state, and the time for which the ticker sleeps.
+/// The state's next due time, and the ticker's alarm.
 #[derive(Debug)]
 pub(crate) struct Due {
     next: AtomicU64,
-    /// Until when the ticker sleeps. Only an earlier due time wakes it.
+    /// The ticker's alarm. Only an earlier due time wakes it.
     armed: AtomicU64,
     earlier: Notify,
 }
@@ -26,7 +25,7 @@ impl Default for Due {
 }
 
 impl Due {
-    /// Apply says when something is due next.
+    /// Publishes the next due time.
     pub fn set(&self, due: Option<LogTime>) {
         let due = due.map_or(NEVER, |at| at.0);
         self.next.store(due, Ordering::SeqCst);
@@ -35,25 +34,24 @@ impl Due {
         }
     }
 
-    /// When something is due next; from now on, only what is due before that wakes
-    /// [`Due::earlier`].
+    /// Returns the next due time, and arms [`Due::earlier`] for anything before it.
     pub fn arm(&self) -> Option<LogTime> {
         loop {
             let next = self.next.load(Ordering::SeqCst);
             self.armed.store(next, Ordering::SeqCst);
-            // Whoever set an earlier time between the two saw the old alarm and woke nobody.
+            // A concurrent `set` may have seen the old alarm and skipped the wakeup.
             if self.next.load(Ordering::SeqCst) >= next {
                 return (next != NEVER).then_some(LogTime(next));
             }
         }
     }
 
-    /// Has the ticker look around again.
+    /// Wakes the ticker.
     pub fn nudge(&self) {
         self.earlier.notify_one();
     }
 
-    /// Returns when something became due before what was armed; now and then for no reason.
+    /// Waits until something is due before the alarm. May wake spuriously.
     pub async fn earlier(&self) {
         self.earlier.notified().await;
     }

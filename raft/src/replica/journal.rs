@@ -1,11 +1,8 @@
-//! The journal: what the last entries of the log did, in its order, for whoever watches the group.
+//! A bounded in-memory journal of recent events, for event streams.
 //!
-//! ```text
-//!   apply ──> record ──> [ batch ... batch ]  ──> after(index): a reader's place is a log index
-//!                          ^ the oldest go first
-//! ```
-//! It is filled from the log at every start, as far as the log is applied again. A reader keeps
-//! nothing here, so a slow one costs nothing: it finds a gap when it comes back.
+//! It is refilled by the log replay at startup. A reader's cursor is a log index, and the journal
+//! keeps no state per reader. A slow reader therefore costs nothing, and sees a gap when it
+//! returns.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
@@ -19,41 +16,40 @@ use crate::caps;
 use crate::node::NodeId;
 use crate::replica::Replica;
 
-/// What one applied entry did.
+/// The events of one applied entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventBatch {
     /// The entry's log index.
     pub index: u64,
-    /// About when it was made. It never falls from one batch to the next.
+    /// The approximate time of the entry. Never decreases between batches.
     pub at: Instant,
-    /// How this node came to know of it.
+    /// The way in which this node got the entry.
     pub witness: EntrySource,
-    /// What happened.
+    /// The content.
     pub what: JournalEntry,
-    /// Each event as text, for all readers: made by the first who tells of the batch.
+    /// The rendered events, created by the first reader and shared by all.
     pub texts: OnceLock<Box<[Arc<str>]>>,
 }
 
-/// How a node came to know of an entry.
+/// The way in which a node got an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntrySource {
-    /// It led the group when the entry was made. A new leader applies the last entries of the one
-    /// before it: for those it is none.
+    /// The node proposed it. A predecessor's entries that a new leader applies do not count.
     Leader,
-    /// Another node led.
+    /// Another node proposed it.
     Follower,
-    /// The entry was in its log when it started.
+    /// It was in the node's log at startup.
     Replay,
 }
 
-/// What an entry did.
+/// The effect of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JournalEntry {
-    /// Its commands, in order; at least one event.
+    /// The events of its commands, in order. Never empty.
     Events(Vec<Event>),
-    /// A new leader began.
+    /// A new leader took office.
     NewLeader {
-        /// Which node.
+        /// The leader.
         leader: NodeId,
         /// Its term.
         term: u64,
@@ -61,7 +57,7 @@ pub enum JournalEntry {
 }
 
 impl EventBatch {
-    /// Events in it: at least one, since what did nothing is not recorded.
+    /// Returns the number of events, which is at least one.
     fn events(&self) -> usize {
         match &self.what {
             JournalEntry::Events(events) => events.len(),
@@ -70,15 +66,15 @@ impl EventBatch {
     }
 }
 
-/// The entries before this one are not in the journal any more.
+/// The requested entries have been evicted from the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the journal begins at the log index {first_index}")]
 pub struct JournalGap {
-    /// The first index of which everything is there.
+    /// The first index that is still complete.
     pub first_index: u64,
 }
 
-/// Reads a group's journal from a place on.
+/// A cursor in a group's journal.
 #[derive(Debug)]
 pub struct EventReader {
     replica: Weak<Replica>,
@@ -87,43 +83,43 @@ pub struct EventReader {
     after: u64,
 }
 
-/// Why a reader has no batch.
+/// An error reading the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EventsError {
-    /// What comes next is not in the journal any more. The reader goes on at what is there.
+    /// The next entries were evicted. The reader continues with the oldest that remain.
     #[error(transparent)]
     Gap(#[from] JournalGap),
-    /// The group has ended.
+    /// The group has stopped.
     #[error("the group has ended")]
     Ended,
 }
 
 impl EventReader {
-    /// A reader of what comes after a log index.
+    /// Creates a reader that starts after a log index.
     pub(crate) fn new(replica: &Arc<Replica>, after: u64) -> Self {
         Self { replica: Arc::downgrade(replica), newest: replica.journal.newest.subscribe(), after }
     }
 
-    /// The log index up to which everything has been read.
+    /// Returns the log index up to which everything has been read.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.after
     }
 
-    /// Whether everything that there is has been read.
+    /// Returns true if there is nothing more to read now.
     #[must_use]
     pub fn is_at_end(&self) -> bool {
         *self.newest.borrow() <= self.after
     }
 
-    /// The batches that follow, oldest first: as many as have about `max` events, at least one.
-    /// Waits until there is one. Nothing is lost when it is dropped while it waits.
+    /// Waits for the next batches and returns at least one, with about `max` events in total.
+    /// Cancel safe.
     ///
     /// # Errors
-    /// [`EventsError::Gap`] once for each gap; [`EventsError::Ended`].
+    /// [`EventsError::Gap`] once per gap, or [`EventsError::Ended`].
     pub async fn next(&mut self, max: usize) -> Result<Vec<Arc<EventBatch>>, EventsError> {
         loop {
-            // Seen before the journal is read: what is recorded meanwhile wakes it.
+            // Mark the value as seen before reading, so that a concurrent batch wakes the reader.
             self.newest.borrow_and_update();
             let read = {
                 let replica = self.replica.upgrade().ok_or(EventsError::Ended)?;
@@ -147,11 +143,11 @@ impl EventReader {
     }
 }
 
-/// The last batches of events.
+/// The most recent event batches.
 #[derive(Debug)]
 pub(crate) struct Journal {
     kept: Mutex<Kept>,
-    /// The index of the newest batch, for those who wait for the next one.
+    /// The index of the newest batch.
     newest: watch::Sender<u64>,
 }
 
@@ -160,24 +156,24 @@ struct Kept {
     batches: VecDeque<Arc<EventBatch>>,
     /// Events in `batches`.
     events: usize,
-    /// Everything after this index is there.
+    /// The journal is complete after this index.
     after: u64,
-    /// What was in the log when the node started, up to this index.
+    /// The last index in the log at startup.
     replayed_to: u64,
-    /// When the newest entry was made.
+    /// The time of the newest batch.
     at: Option<Instant>,
 }
 
 impl Journal {
-    /// A journal of what is applied after `applied`; what the log has up to `replayed_to` was
-    /// there when the node started.
+    /// Creates a journal that starts after `applied`. Entries up to `replayed_to` count as
+    /// replayed.
     pub fn new(applied: u64, replayed_to: u64) -> Self {
         let batches = VecDeque::new();
         let kept = Kept { batches, events: 0, after: applied, replayed_to, at: None };
         Self { kept: Mutex::new(kept), newest: watch::Sender::new(applied) }
     }
 
-    /// Takes in what an entry did, which this node has made as the leader if it `is_own`.
+    /// Records an entry's effect. `is_own` means that this node proposed it.
     pub fn record(&self, index: u64, at: Instant, is_own: bool, what: JournalEntry) {
         let mut kept = self.kept.lock();
         let witness = match (index <= kept.replayed_to, is_own) {
@@ -200,7 +196,7 @@ impl Journal {
         self.newest.send_replace(index);
     }
 
-    /// The state was replaced by one that has everything up to this index.
+    /// Clears the journal after a snapshot at this index was installed.
     pub fn restart(&self, applied: u64) {
         let mut kept = self.kept.lock();
         kept.batches.clear();
@@ -210,8 +206,8 @@ impl Journal {
         self.newest.send_replace(applied);
     }
 
-    /// The batches after a log index, oldest first: as many as have about `max` events, and at
-    /// least one if there is any. O(log n) and what it gives.
+    /// Returns the batches after a log index with about `max` events in total, and at least one if
+    /// there is any. O(log n) plus the result.
     pub fn after(&self, index: u64, max: usize) -> Result<Vec<Arc<EventBatch>>, JournalGap> {
         let kept = self.kept.lock();
         if index < kept.after {

@@ -1,21 +1,20 @@
-//! What a group measures of its own work on this node: to be shown, never to be decided by.
+//! A group's histograms. They are only reported, and never affect decisions.
 
 use crate::caps;
 use crate::histogram::{AtomicHistogram, TIMES_US};
 
-/// Bounds of the numbers of commands in an entry: up to as many as there may be.
+/// Bucket bounds for commands per entry.
 const COMMANDS: &[u64] = &[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 2_048];
 const _: () = assert!(caps::ENTRY_COMMANDS_MAX == 2_048);
 
-/// What a group measures of its own work.
+/// A group's histograms on this node.
 #[derive(Debug)]
 pub(crate) struct Measures {
-    /// From the submission of a command to its outcome, where it was proposed, in microseconds.
+    /// Latency from submission to outcome of the commands proposed here, in microseconds.
     pub decisions: AtomicHistogram,
-    /// Commands of each entry that was proposed here.
+    /// Commands per entry proposed here.
     pub entry_commands: AtomicHistogram,
-    /// From the moment when entries were handed to the log until they were durable, in
-    /// microseconds.
+    /// Latency from appending an entry until it is durable, in microseconds.
     pub durable: AtomicHistogram,
 }
 

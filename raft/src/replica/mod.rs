@@ -1,10 +1,10 @@
-//! This node's copy of the group's state, and everybody who has to hear when it changes.
+//! This node's copy of a group's state, and the notifications for its changes.
 
 pub mod clock;
 
 pub(crate) mod attachments;
+pub(crate) mod checkpoint_trigger;
 pub(crate) mod due;
-pub(crate) mod growth;
 pub(crate) mod journal;
 pub(crate) mod measures;
 pub(crate) mod role;
@@ -21,15 +21,15 @@ use crate::format::batch::EntryBatch;
 use crate::format::types::StoredMembership;
 use crate::node::NodeId;
 use crate::replica::attachments::Attachments;
+use crate::replica::checkpoint_trigger::CheckpointTrigger;
 use crate::replica::clock::LogClock;
 use crate::replica::due::Due;
-use crate::replica::growth::CheckpointTrigger;
 use crate::replica::journal::{Journal, JournalEntry};
 use crate::replica::measures::Measures;
 use crate::replica::role::{LeaderContact, RoleWatch};
 use crate::sync::RwLock;
 
-/// The state, and how far it is.
+/// The state machine and its position in the log.
 #[derive(Debug)]
 pub(crate) struct Machine {
     pub state: State,
@@ -45,14 +45,14 @@ impl Machine {
         self.state.feature_level() == LEVEL_FIRST && self.state.now() == LogTime::default()
     }
 
-    /// Whether an entry comes after what was applied.
+    /// Returns true if an entry comes after the last applied one.
     fn is_next(&self, id: LogId) -> bool {
         self.applied.is_none_or(|last| last.index < id.index && last.term <= id.term)
     }
 }
 
 impl Default for Machine {
-    /// Before the first entry.
+    /// Returns the state before the first entry.
     fn default() -> Self {
         Self {
             state: State::seeded(rand::random()),
@@ -62,11 +62,11 @@ impl Default for Machine {
     }
 }
 
-/// What the parts of a group share on this node. It knows neither openraft nor the stores.
+/// The state shared by a group's components on this node. Independent of openraft and storage.
 pub(crate) struct Replica {
     pub group: String,
     pub node: NodeId,
-    /// Held for one entry, one read, or one step of a checkpoint, and never across an await.
+    /// Locked for one entry, read or checkpoint step, and never across an await.
     pub machine: RwLock<Machine>,
     pub clock: Arc<LogClock>,
     pub roles: RoleWatch,
@@ -76,9 +76,9 @@ pub(crate) struct Replica {
     pub journal: Journal,
     pub checkpoints: CheckpointTrigger,
     pub measures: Arc<Measures>,
-    /// The feature level of the state, without its lock.
+    /// The state's feature level, readable without the lock.
     level: AtomicU32,
-    /// The highest one that this node follows.
+    /// The highest feature level that this node supports.
     pub level_max: u32,
     /// True until the first command is applied.
     is_new: AtomicBool,
@@ -87,7 +87,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// This node's copy of a group; what its log has up to `replayed_to` was there before.
+    /// Creates a replica. `replayed_to` is the last index in the log at startup.
     pub fn new(
         group: String,
         node: NodeId,
@@ -121,7 +121,7 @@ impl Replica {
         }
     }
 
-    /// Applies an entry of commands.
+    /// Applies a command entry.
     pub fn apply(&self, id: LogId, batch: EntryBatch) -> Vec<Outcome> {
         let (applied, due) = {
             let mut machine = self.machine.write();
@@ -147,13 +147,13 @@ impl Replica {
         applied.outcomes
     }
 
-    /// About when an entry was made that has this stamp.
+    /// Estimates the instant of a log timestamp.
     fn made_at(&self, stamp: LogTime) -> Instant {
         let (now, age) = (Instant::now(), self.clock.now().since_us(stamp));
         now.checked_sub(Duration::from_micros(age)).unwrap_or(now)
     }
 
-    /// Applies an entry of the protocol's own. A leader begins with one.
+    /// Applies a blank or membership entry. Every term starts with one.
     pub fn apply_other(&self, id: LogId, membership: Option<StoredMembership>) {
         let before = {
             let mut machine = self.machine.write();
@@ -170,7 +170,7 @@ impl Replica {
         }
     }
 
-    /// Puts a whole state in place of this one, which is returned.
+    /// Replaces the state with a snapshot's, and returns the old state.
     pub fn replace(&self, machine: Machine) -> Machine {
         self.clock.restart(machine.state.now());
         let due = machine.state.next_tick();
@@ -194,7 +194,7 @@ impl Replica {
         read(&machine.state, now.max(machine.state.now()))
     }
 
-    /// The feature level of the group, as far as this node has applied.
+    /// Returns the feature level that this node has applied.
     pub fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }
@@ -232,8 +232,8 @@ mod races;
 
 #[cfg(test)]
 mod tests {
+    use super::checkpoint_trigger::CheckpointPolicy;
     use super::clock::SystemClock;
-    use super::growth::CheckpointPolicy;
     use super::journal::EntrySource;
     use super::role::Role;
     use super::*;
@@ -244,7 +244,7 @@ mod tests {
         let (checkpoints, _requests) = CheckpointTrigger::new(CheckpointPolicy::default());
         let clock = Arc::new(LogClock::new(Arc::new(SystemClock::default()), LogTime(0)));
         let replica = Replica::new("g".to_owned(), 2, Machine::default(), clock, checkpoints, 0, 1);
-        // It leads already when it applies the last entry of the leader before.
+        // The node already leads when it applies its predecessor's last entry.
         let leading = Some(LeaderId { term: 2, node_id: 2 });
         replica.roles.set(Role { leading, leader: Some(2) });
         replica.apply_other(LogId { term: 1, node: 1, index: 1 }, None);

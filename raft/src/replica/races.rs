@@ -12,8 +12,8 @@ use ratequeue_limiter::{
     WaitMs,
 };
 
+use super::checkpoint_trigger::CheckpointPolicy;
 use super::clock::SystemClock;
-use super::growth::CheckpointPolicy;
 use super::*;
 use crate::sync::modelled::{in_every_order, spawn};
 

@@ -1,4 +1,4 @@
-//! Who leads, as far as this node knows, and whether it still says so.
+//! This node's view of the leader.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -8,16 +8,16 @@ use tokio::sync::watch;
 use crate::format::types::LeaderId;
 use crate::node::NodeId;
 
-/// Whether this node leads, and who else may.
+/// This node's role and the known leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Role {
-    /// The leadership of this node, while it leads.
+    /// This node's leader id while it leads.
     pub leading: Option<LeaderId>,
     /// The leader, this node or another.
     pub leader: Option<NodeId>,
 }
 
-/// The role of this node in its group, for everybody who acts on it.
+/// Broadcasts changes of this node's role.
 #[derive(Debug)]
 pub(crate) struct RoleWatch(watch::Sender<Role>);
 
@@ -40,7 +40,7 @@ impl RoleWatch {
         self.0.subscribe()
     }
 
-    /// Sets it, and says what it was.
+    /// Sets the role and returns the previous one.
     pub fn set(&self, role: Role) -> Role {
         let mut before = role;
         self.0.send_if_modified(|current| {
@@ -51,14 +51,14 @@ impl RoleWatch {
     }
 }
 
-/// When a leader elsewhere was last heard from. openraft goes on naming one that is out of reach
-/// for as long as nobody else is elected.
+/// Tracks contact with a remote leader. openraft keeps reporting an unreachable leader until
+/// another is elected.
 #[derive(Debug)]
 pub(crate) struct LeaderContact {
     since: Instant,
-    /// Microseconds after `since`; 0 before the first time.
+    /// The last contact in microseconds after `since`, or 0 before the first.
     at_us: AtomicU64,
-    /// When a leader first said that it has no quorum; 0 when the last one that was asked had one.
+    /// When a leader first reported a lost quorum, or 0 if the last response showed a quorum.
     lost_us: AtomicU64,
 }
 
@@ -69,16 +69,16 @@ impl Default for LeaderContact {
 }
 
 impl LeaderContact {
-    /// The leader has just been heard from.
+    /// Records contact with the leader.
     pub fn record_contact(&self) {
         self.at_us.store(self.now_us(), Ordering::Relaxed);
     }
 
-    /// A leader has just decided something, or has just said that it cannot for want of a quorum.
+    /// Records whether a leader's response showed that it has a quorum.
     pub fn record_quorum(&self, has_one: bool) {
         let (old, new) =
             if has_one { (self.lost_us.load(Ordering::Relaxed), 0) } else { (0, self.now_us()) };
-        // Somebody else has noted the same meanwhile.
+        // A failure means that another thread has just recorded a response.
         let _ = self.lost_us.compare_exchange(old, new, Ordering::Relaxed, Ordering::Relaxed);
     }
 
@@ -86,17 +86,17 @@ impl LeaderContact {
         u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX).max(1)
     }
 
-    /// Whether it was heard from that recently.
+    /// Returns true if the last contact was within `age`.
     pub fn within(&self, age: Duration) -> bool {
         self.at_us.load(Ordering::Relaxed) > 0 && self.silence() <= age
     }
 
-    /// For how long it has not been heard from; since the start, before the first time.
+    /// Returns the time since the last contact, or since startup if there was none.
     pub fn silence(&self) -> Duration {
         self.ago(self.at_us.load(Ordering::Relaxed))
     }
 
-    /// For how long leaders have said that they have no quorum.
+    /// Returns how long leaders have been reporting a lost quorum.
     pub fn without_quorum(&self) -> Duration {
         let lost_us = self.lost_us.load(Ordering::Relaxed);
         if lost_us == 0 { Duration::ZERO } else { self.ago(lost_us) }

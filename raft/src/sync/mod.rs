@@ -1,5 +1,5 @@
-//! Locks and atomics of what threads share without a channel. In unit tests they are those of
-//! `modelled`, so that every order of two or three threads can be tried on the real code.
+//! Locks and atomics. Unit tests substitute those of `modelled`, to check the real code under every
+//! thread interleaving.
 
 #[cfg(test)]
 pub(crate) mod modelled;

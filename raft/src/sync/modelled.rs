@@ -1,8 +1,8 @@
-//! Locks and atomics at which [loom](https://docs.rs/loom) changes threads, if they were made within
-//! [`in_every_order`]. Elsewhere they are plain, so all unit tests share one build.
+//! Locks and atomics that are [loom](https://docs.rs/loom) preemption points if created within
+//! [`in_every_order`], and plain otherwise, so that all unit tests share one build.
 //!
-//! Loom's own atomics take `SeqCst` for `AcqRel`, and find faults that cannot be. These are locks
-//! inside, which is exact for `SeqCst`, and they refuse every weaker order.
+//! Loom's own atomics treat `SeqCst` as `AcqRel` and report false positives. These use locks, which
+//! models `SeqCst` exactly, and they reject weaker orderings.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::Cell;
@@ -16,11 +16,11 @@ use loom::thread::JoinHandle;
 const STACK_WORDS: usize = 128 * 1024;
 
 thread_local! {
-    /// All threads of a model share one of the system.
+    /// All threads of a model run on one OS thread.
     static IS_MODEL: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `model` once for every order of its threads in which they are interrupted at most so often.
+/// Runs `model` under every interleaving with at most `preemptions_max` preemptions.
 pub fn in_every_order(preemptions_max: usize, model: impl Fn() + Send + Sync + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(preemptions_max);
@@ -33,12 +33,12 @@ pub fn in_every_order(preemptions_max: usize, model: impl Fn() + Send + Sync + '
     IS_MODEL.set(false);
 }
 
-/// Another thread of a model.
+/// Spawns a thread in a model.
 pub fn spawn<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     loom::thread::Builder::new().stack_size(STACK_WORDS).spawn(run).unwrap()
 }
 
-/// In a model, readers too take turns.
+/// A lock that also serializes readers in a model.
 #[derive(Debug)]
 pub struct RwLock<T> {
     value: parking_lot::RwLock<T>,
@@ -65,7 +65,7 @@ impl<T> RwLock<T> {
         self.write()
     }
 
-    /// None after a failed assertion, which a second panic in a `drop` would hide.
+    /// Skips the model's lock while panicking, so that a second panic in `drop` hides no assertion.
     fn turn(&self) -> Option<loom::sync::MutexGuard<'_, ()>> {
         self.turn.as_ref().filter(|_| !std::thread::panicking()).map(|turn| turn.lock().unwrap())
     }
@@ -77,7 +77,7 @@ impl<T: Default> Default for RwLock<T> {
     }
 }
 
-/// Fields are dropped in this order: whoever has the next turn finds the value free.
+/// Field order matters: the value must be unlocked before the next thread gets its turn.
 pub struct Guard<'a, G> {
     value: G,
     _turn: Option<loom::sync::MutexGuard<'a, ()>>,
@@ -122,7 +122,7 @@ impl<T: Copy> Atomic<T> {
     }
 
     fn lock(&self, order: Ordering) -> MutexGuard<'_, T> {
-        assert_eq!(order, Ordering::SeqCst, "a model says nothing of weaker orders");
+        assert_eq!(order, Ordering::SeqCst, "the model supports only SeqCst");
         self.0.lock()
     }
 }

@@ -300,7 +300,7 @@ async fn a_log_that_does_not_reach_its_checkpoint_is_damage() {
     for _ in 0..2 {
         let refused = try_open(dir.path(), &Opening::default()).await;
         assert!(
-            matches!(&refused, Err(OpenError::Damaged { detail, .. }) if detail.contains("cut or removed")),
+            matches!(&refused, Err(OpenError::Damaged { detail, .. }) if detail.contains("truncated or removed")),
             "{refused:?}"
         );
     }

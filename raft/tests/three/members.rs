@@ -71,7 +71,7 @@ async fn leadership_without_a_choice_goes_to_one_that_answers() {
     tokio::time::sleep(Duration::from_millis(600)).await;
     let lost = cluster.group(leader).hand_over(Some(others[1])).await;
     assert!(
-        matches!(&lost, Err(ChangeError::Refused(why)) if why.contains("does not answer")),
+        matches!(&lost, Err(ChangeError::Refused(why)) if why.contains("is unreachable")),
         "{lost:?}"
     );
     assert_eq!(cluster.group(leader).hand_over(None).await, Ok(others[0]));

@@ -58,7 +58,7 @@ impl Cluster {
     pub fn replace(&mut self, old: NodeId, new: &NodeView) -> bool {
         let (book, report) = (self.book(), self.report(&new.region));
         let may = self.takes_requests(new.id) && self.alive.contains(&new.id) && old != new.id;
-        if !may || !checks::takes_place(&book, &report, old, new.id).is_ok_and(|done| !done) {
+        if !may || !checks::check_replacement(&book, &report, old, new.id).is_ok_and(|done| !done) {
             return false;
         }
         let has_names = self.names.contains(&new.region);
@@ -214,7 +214,7 @@ impl Cluster {
                     return false;
                 }
                 let rest = replaces.map_or_else(|| book.clone(), |old| book.without(old));
-                if !self.give_votes(&rest, replaces, false, may_die) {
+                if !self.update_voters(&rest, replaces, false, may_die) {
                     return false;
                 }
                 if let Some(old) = replaces {
@@ -231,7 +231,7 @@ impl Cluster {
                 if !gone && !self.region_has(entry, left) {
                     return false;
                 }
-                if !self.give_votes(&book.without(id), Some(id), shrink, may_die) {
+                if !self.update_voters(&book.without(id), Some(id), shrink, may_die) {
                     return false;
                 }
                 self.forget(id);
@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// True when nothing is left to do there.
-    fn give_votes(
+    fn update_voters(
         &mut self,
         book: &AddressBook,
         without: Option<NodeId>,

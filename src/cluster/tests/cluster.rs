@@ -10,7 +10,7 @@ use ratequeue_raft::{Address, NodeId, VoterChange, tolerated_losses};
 
 use super::super::book::{AddressBook, Entry};
 use super::super::global_voters;
-use super::super::region::Standing;
+use super::super::region::Membership;
 use super::super::survey::RegionReport;
 use crate::config::GLOBAL;
 use crate::node::peer_calls::PeerError;
@@ -39,8 +39,8 @@ impl Group {
         self.before.iter().flatten().chain(&self.voters).copied().collect()
     }
 
-    pub fn standing(&self) -> Standing {
-        Standing {
+    pub fn standing(&self) -> Membership {
+        Membership {
             name: self.name.clone(),
             voters: self.all_voters(),
             learners: self.learners.clone(),

@@ -1,10 +1,9 @@
-//! Chunk files without a descriptor for them.
+//! Keeps the log working while no file descriptor is available.
 //!
-//! raft-log adds a record to the open chunk before it looks whether that is full, and then opens
-//! the next one's file. When there is no descriptor for it the record is in the log all the same,
-//! and nothing else has happened: the full chunk goes on growing, and every further record tries
-//! again. Its thread that removes chunk files cannot try again, so nothing is purged while there
-//! are no descriptors.
+//! raft-log appends a record to the open chunk, and opens the next file afterwards if that chunk is
+//! full. If this fails, the record is still in the log: the full chunk keeps growing, and every
+//! further record retries. The thread that removes chunk files cannot retry, so purging is
+//! postponed.
 
 use std::io;
 use std::path::Path;
@@ -16,14 +15,14 @@ use super::record::WalTypes;
 use crate::caps;
 use crate::descriptors::{check, is_out_of_descriptors};
 
-/// Whether the next chunk is overdue.
+/// Tracks whether opening the next chunk file has failed.
 #[derive(Debug, Default)]
 pub(super) struct NextChunk {
     overdue: AtomicBool,
 }
 
 impl NextChunk {
-    /// Adds one record: `add` is a single call of raft-log.
+    /// Adds one record. `add` must be a single raft-log call.
     pub(super) fn add<T>(
         &self,
         log: &mut RaftLog<WalTypes>,
@@ -32,14 +31,14 @@ impl NextChunk {
         match add(log) {
             Err(error) if is_out_of_descriptors(&error) => {
                 if !self.overdue.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(%error, "no file descriptor for the next log file: the log goes on in the full one");
+                    tracing::warn!(%error, "no file descriptor for the next log file: continuing in the current one");
                 }
                 remove_unused(log)
             }
             Err(error) => Err(error),
             Ok(_) => {
                 if self.overdue.swap(false, Ordering::Relaxed) {
-                    tracing::info!("the log has its next file");
+                    tracing::info!("opened the next log file");
                 }
                 Ok(())
             }
@@ -47,9 +46,8 @@ impl NextChunk {
     }
 }
 
-/// Removes the file of the next chunk, which is there when only its folder could not be opened. It
-/// is empty, and would be in the way of another attempt. After a crash it is removed by opening the
-/// log.
+/// Removes the next chunk's file, which exists if only opening its directory failed. It is empty,
+/// and would block a retry. After a crash, opening the log removes it.
 fn remove_unused(log: &RaftLog<WalTypes>) -> io::Result<()> {
     let next = ChunkId(log.stat().open_chunk.global_end);
     match std::fs::remove_file(log.config().wal.chunk_path(next)) {
@@ -58,7 +56,7 @@ fn remove_unused(log: &RaftLog<WalTypes>) -> io::Result<()> {
     }
 }
 
-/// Whether chunk files can be removed. One that `has_to` be is waited for.
+/// Returns true if chunk files can be removed. Waits for descriptors if the purge is mandatory.
 pub(super) fn can_remove(wal: &Path, has_to: bool) -> bool {
     let attempts = if has_to { caps::DESCRIPTOR_ATTEMPTS_MAX } else { 1 };
     for attempt in 1..=attempts {
@@ -68,7 +66,7 @@ pub(super) fn can_remove(wal: &Path, has_to: bool) -> bool {
                     tracing::warn!(%error, "the log is not purged: there are no file descriptors");
                 }
             }
-            // What else is wrong shows when it is done.
+            // Other errors surface during the purge.
             Ok(()) | Err(_) => return true,
         }
         if attempt < attempts {

@@ -1,18 +1,16 @@
-//! Telling a caller that its record is durable, and remembering the first failure for everybody
-//! after it.
+//! Durability callbacks, and the log's permanent failure state.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
 
 use super::LogError;
 
-/// Called exactly once, when a record is durable or has failed. It runs on the log's flush thread
-/// (or, when the request is refused, on the caller's): it must not block, must not call the
-/// [`crate::LogStore`], and must not own the last handle of one (closing waits for the flush
-/// thread).
+/// Called exactly once, when a record is durable or has failed. It runs on the flush thread, or on
+/// the caller's if the request is rejected. It must not block, call the [`crate::LogStore`], or own
+/// the store's last handle, because closing waits for the flush thread.
 pub type OnDurable = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The first failure of the log, if there was one. Set once and for good.
+/// The log's first failure, if any. It is never cleared.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     failure: OnceLock<(io::ErrorKind, String)>,
@@ -21,7 +19,7 @@ pub(super) struct Health {
 impl Health {
     pub(super) fn fail(&self, kind: io::ErrorKind, detail: &str) {
         if self.failure.set((kind, detail.to_string())).is_ok() {
-            tracing::error!(error = detail, "writing the log failed; this process has to end");
+            tracing::error!(error = detail, "writing the log failed; the process must exit");
         }
     }
 
@@ -33,11 +31,11 @@ impl Health {
     }
 }
 
-/// What raft-log calls after the fsync. When its flush thread dies it drops the requests that are
-/// still queued without a word, so being dropped counts as failed.
+/// The callback that raft-log invokes after an fsync. A dying flush thread drops queued callbacks
+/// silently, so being dropped counts as a failure.
 pub(super) struct Ack {
     health: Arc<Health>,
-    /// `None` when nobody has to be told; the failure is remembered all the same.
+    /// `None` if no caller waits. A failure is recorded regardless.
     on_durable: Option<OnDurable>,
     answered: bool,
 }
@@ -47,18 +45,18 @@ impl Ack {
         Self { health: Arc::clone(health), on_durable, answered: false }
     }
 
-    /// Tells the caller that its request was not taken. The log's health is not touched.
+    /// Reports a rejected request, without failing the log.
     pub(super) fn refuse(mut self, error: &LogError) {
         self.answered = true;
-        self.tell(Err(error.clone().into()));
+        self.notify(Err(error.clone().into()));
     }
 
-    /// Nothing is flushed, so there is nothing to wait for.
+    /// Discards the callback of a change that is not flushed.
     pub(super) fn unneeded(mut self) {
         self.answered = true;
     }
 
-    fn tell(&mut self, result: io::Result<()>) {
+    fn notify(&mut self, result: io::Result<()>) {
         if let Some(on_durable) = self.on_durable.take() {
             on_durable(result);
         }
@@ -68,12 +66,11 @@ impl Ack {
 impl raft_log::Callback for Ack {
     fn send(mut self, result: io::Result<()>) {
         self.answered = true;
-        // Remembered before anybody is told, so that whoever hears of it finds the log closed for
-        // writing.
+        // Record the failure first, so that a notified caller finds the log unwritable.
         if let Err(error) = &result {
             self.health.fail(error.kind(), &error.to_string());
         }
-        self.tell(result);
+        self.notify(result);
     }
 }
 
@@ -81,7 +78,7 @@ impl Drop for Ack {
     fn drop(&mut self) {
         if !self.answered {
             self.health.fail(io::ErrorKind::BrokenPipe, "the log's flush thread has stopped");
-            self.tell(Err(io::Error::other("the log's flush thread has stopped")));
+            self.notify(Err(io::Error::other("the log's flush thread has stopped")));
         }
     }
 }

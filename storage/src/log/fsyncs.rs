@@ -1,4 +1,4 @@
-//! How long the disk takes for the fsyncs of the log, by the clock of its flush thread.
+//! Statistics of the log's fsyncs.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use super::LogStore;
 /// The fsyncs of a log since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Fsyncs {
-    /// How many there were. One serves all that was written before it.
+    /// The number of fsyncs. Each covers all earlier writes.
     pub count: u64,
-    /// How long they took together.
+    /// Their total duration.
     pub time: Duration,
 }
 
 impl LogStore {
-    /// The fsyncs since the log was opened; none once it is closed.
+    /// Returns the fsyncs since the log was opened, or zero once it is closed.
     pub fn fsyncs(&self) -> Fsyncs {
         let writer = self.inner.writer.read();
         let Some(log) = writer.as_ref() else { return Fsyncs::default() };

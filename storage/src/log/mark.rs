@@ -1,8 +1,8 @@
-//! The mark: what a log must at least hold.
+//! The mark: the minimum that a log must contain.
 //!
-//! A log whose end was cut away is a clean, shorter log. The mark, in a file of its own, tells the
-//! difference for all that was committed when it was last written. It only ever names what cannot
-//! be truncated any more.
+//! A log that has lost its tail looks like a valid shorter log. The mark, in a separate file,
+//! reveals the loss of anything committed before it was written. It never covers entries that can
+//! still be truncated.
 
 use std::fs;
 use std::io;
@@ -12,10 +12,10 @@ use ratequeue_codec::{self as codec, CodecError, schema};
 use serde::{Deserialize, Serialize};
 
 use super::{LogError, LogId, LogState};
-use crate::file::write_whole;
+use crate::file::write_atomic;
 use crate::keys;
 
-/// How a log differs from its mark.
+/// A mismatch between a log and its mark.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MarkError {
     #[error("its mark cannot be read: {0}")]
@@ -52,10 +52,10 @@ impl Mark {
         };
         let bytes =
             codec::encode(schema::LOG_MARK, self).map_err(|error| io(io::Error::other(error)))?;
-        write_whole(&dir.join(keys::FILE_MARK), &bytes).map_err(io)
+        write_atomic(&dir.join(keys::FILE_MARK), &bytes).map_err(io)
     }
 
-    /// Compares a log that was just opened with its mark, if it has one.
+    /// Checks a newly opened log against its mark, if it has one.
     pub(super) fn check(dir: &Path, state: &LogState) -> Result<(), MarkError> {
         let bytes = match fs::read(dir.join(keys::FILE_MARK)) {
             Ok(bytes) => bytes,

@@ -1,4 +1,4 @@
-//! The log of one group: votes and entries, durable before they are acknowledged.
+//! The write-ahead log of one group: votes and entries.
 //!
 //! ```text
 //!  append, vote, truncate, purge                 read
@@ -9,17 +9,14 @@
 //!                       write, fsync, then the callback
 //! ```
 //!
-//! # What holds
-//! - A callback says "durable" only after the fsync that covers its record, all records before it
-//!   and every earlier vote. Callbacks run in the order of their calls.
-//! - The first failed write or fsync ends the use of the log: everything after it fails too,
-//!   nothing is tried again. After a failed fsync nobody knows what is on the disk, so the process
-//!   has to end and to look at the disk anew.
-//! - A descriptor that is missing for the next chunk file ends nothing: the log goes on in the full
-//!   one (`chunk.rs`).
-//! - What [`LogStore::open`] returns has been fsynced, so what survived a crash of the process can
-//!   be counted on.
-//! - A cut last record was never acknowledged, and is dropped. Damage anywhere else is
+//! # Guarantees
+//! - A callback reports success only after an fsync that covers its record and all earlier ones.
+//!   Callbacks run in order.
+//! - The first failed write or fsync fails the log permanently. The content of the disk is then
+//!   unknown, so the process must exit and read it again.
+//! - Running out of file descriptors is not a failure (`chunk.rs`).
+//! - Everything that [`LogStore::open`] returns has been synced.
+//! - A torn last record was never acknowledged, and is dropped. Corruption anywhere else is
 //!   [`LogError::Damaged`].
 
 mod chunk;
@@ -44,45 +41,45 @@ pub use self::store::LogStore;
 use std::io;
 use std::path::PathBuf;
 
-/// Why the log did not do what was asked.
+/// An error of the log.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
-    /// The log on disk is damaged, or holds less than it acknowledged. The node must not vote.
+    /// The log is corrupt, or has lost acknowledged entries. The node must not vote.
     #[error(
         "the log in {path} is damaged: {detail}. This node must not vote any more: replace it with `ratequeue cluster replace-node`",
         path = path.display()
     )]
     Damaged {
-        /// The log's folder.
+        /// The log's directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem.
         detail: String,
     },
     /// Another process (or another store of this one) has the log open.
     #[error("the log in {path} is in use by another process. Stop that process first", path = path.display())]
     Locked {
-        /// The log's folder.
+        /// The log's directory.
         path: PathBuf,
     },
     /// The log could not be opened.
     #[error("the log in {path} cannot be opened: {detail}", path = path.display())]
     Io {
-        /// The log's folder.
+        /// The log's directory.
         path: PathBuf,
-        /// What kind of error the system reported.
+        /// The kind of the system's error.
         kind: io::ErrorKind,
-        /// What the system said.
+        /// The system's error message.
         detail: String,
     },
-    /// The request breaks a rule of Raft. Nothing was changed; the log can still be used.
+    /// The request violates a Raft invariant. The log is unchanged and still usable.
     #[error("refused by the log: {0}")]
     Refused(String),
-    /// A write or an fsync failed: nothing can be written any more. The process must end.
+    /// A write or an fsync failed. The log is unusable, and the process must exit.
     #[error("the log cannot be used any more: {detail}")]
     Failed {
-        /// What kind of error the system reported first.
+        /// The kind of the first error.
         kind: io::ErrorKind,
-        /// What it said.
+        /// Its message.
         detail: String,
     },
     /// The log was closed.
@@ -91,12 +88,12 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether starting again cannot help: the log is damaged or in use.
+    /// Returns true if a restart cannot help, because the log is corrupt or locked.
     pub fn needs_operator(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Locked { .. })
     }
 
-    /// Whether the process must end: the log can no longer be trusted.
+    /// Returns true if the log can no longer be trusted, so the process must exit.
     pub fn is_fatal(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Failed { .. })
     }

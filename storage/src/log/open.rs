@@ -1,4 +1,4 @@
-//! Opening a log: what raft-log finds, and what it does not look for.
+//! Opens a log, with the checks that raft-log omits.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use crate::caps;
 use crate::file::create_dir_durable;
 use crate::keys;
 
-/// The log in `dir`, and whether it is new.
+/// Opens the log in `dir`, and returns whether it was created.
 pub(super) fn open(
     dir: &Path,
     options: &LogOptions,
@@ -28,7 +28,7 @@ pub(super) fn open(
     let config = Arc::new(config(&wal, options).map_err(io)?);
 
     {
-        // Held while the file is looked at; `open` below takes it again.
+        // Held during the repair. `open` below takes the lock again.
         let _lock = ChunkedWal::<RaftWalTypes<WalTypes>>::acquire_lock(&config.wal)
             .map_err(|error| open_error(dir, &error))?;
         super::torn::cut_torn_record(&wal).map_err(io)?;
@@ -37,7 +37,7 @@ pub(super) fn open(
     let log = match catch_unwind(|| RaftLog::<WalTypes>::open(config)) {
         Ok(Ok(log)) => log,
         Ok(Err(error)) => return Err(open_error(dir, &error)),
-        Err(_panic) => return Err(damaged(dir, "its chunk files do not fit together")),
+        Err(_panic) => return Err(damaged(dir, "its chunk files are inconsistent")),
     };
 
     let state = LogState::of(&log, created);
@@ -46,7 +46,7 @@ pub(super) fn open(
     Ok((log, created))
 }
 
-/// What is missing at the beginning of a log.
+/// A defect at the start of a log.
 #[derive(Debug, thiserror::Error)]
 enum StartError {
     #[error("its first entry {index}: {error}")]
@@ -57,7 +57,7 @@ enum StartError {
     NoChunk(ChunkId),
 }
 
-/// raft-log sees a gap between two chunk files, but not that the oldest ones are gone.
+/// Checks that the oldest chunk files exist. raft-log only detects gaps between files.
 fn check_start(log: &RaftLog<WalTypes>, state: &LogState) -> Result<(), StartError> {
     let Some(last) = state.last.filter(|_| state.last != state.purged) else {
         return Ok(());
@@ -110,8 +110,7 @@ fn config(wal: &Path, options: &LogOptions) -> io::Result<Config> {
     })
 }
 
-/// raft-log has plain `io::Error`s; these kinds are the ones it makes itself when records do not
-/// fit.
+/// Classifies an error from raft-log, which uses the listed kinds for inconsistent records.
 fn open_error(dir: &Path, error: &io::Error) -> LogError {
     use io::ErrorKind::{InvalidData, InvalidInput, Other, UnexpectedEof, WouldBlock};
     let kind = error.kind();

@@ -1,5 +1,5 @@
-//! Reading entries: recent ones from memory, older ones from raft-log in small steps, so that a
-//! writer never waits long.
+//! Reads recent entries from memory, and older ones from raft-log in small steps so that writers
+//! are not blocked for long.
 
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
@@ -10,12 +10,12 @@ use super::record::{Entry, WalLogId, WalPayload};
 use super::store::LogStore;
 use crate::caps;
 
-/// How much one read may return. The first entry is always returned, however large it is.
+/// The limits of one read. The first entry is returned whatever its size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadLimit {
-    /// At most so many entries.
+    /// The maximum number of entries.
     pub entries_max: usize,
-    /// At most so many bytes of payload.
+    /// The maximum total payload in bytes.
     pub bytes_max: usize,
 }
 
@@ -24,15 +24,15 @@ impl ReadLimit {
 }
 
 impl LogStore {
-    /// All entries in `range` that the log holds, in order. The caller bounds the range.
+    /// Returns all entries in `range`, which the caller must keep small.
     ///
     /// # Errors
-    /// [`LogError::Damaged`] when an entry cannot be read back, [`LogError::Closed`].
+    /// [`LogError::Damaged`] if an entry cannot be read, or [`LogError::Closed`].
     pub fn read(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>, LogError> {
         self.read_bounded(range, ReadLimit::NONE)
     }
 
-    /// The first entries in `range`, as many as `limit` allows.
+    /// Returns the first entries in `range`, up to `limit`.
     ///
     /// # Errors
     /// As [`LogStore::read`].
@@ -70,10 +70,10 @@ impl LogStore {
         Ok(read.entries)
     }
 
-    /// Reads one step of entries that are no longer in the tail. Says where the next step begins;
-    /// `None` when the entries were purged or truncated meanwhile.
+    /// Reads one step of entries older than the tail. Returns the next index, or `None` if the
+    /// entries were purged or truncated concurrently.
     fn read_older(&self, range: Range<u64>, read: &mut Read) -> Result<Option<u64>, LogError> {
-        // While this is held nothing is appended, truncated or purged.
+        // This lock excludes appends, truncations and purges.
         let writer = self.inner.writer.read();
         let log = writer.as_ref().ok_or(LogError::Closed)?;
         let state = self.state();

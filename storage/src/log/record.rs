@@ -1,10 +1,10 @@
-//! What is in the log, and how it is laid out in the chunk files.
+//! The log's records and their encoding in chunk files.
 //!
-//! raft-log checks a record's checksum only after it has read as much as the record itself says. A
-//! damaged length or type could therefore make it read past the end of the file, which it takes for
-//! a cut last record and *removes*, acknowledged records included. So every part checks itself: the
-//! ids and the vote have the same length and a checksum of their own, and so has the length of a
-//! payload. A damaged part is then an error, never "the end of the file".
+//! raft-log verifies a record's checksum only after reading the length that the record claims. A
+//! corrupt length or type could make it read past the end of the file, assume a torn write, and
+//! *remove* acknowledged records. To prevent that, ids and votes have equal length and their own
+//! checksum, and so does a payload's length. Corruption is then always an error, never an end of
+//! file.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -14,14 +14,14 @@ use bytes::Bytes;
 use raft_log::codeq::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// Which entry of the log: its place, and the leader that put it there.
+/// Identifies a log entry by its leader and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogId {
     /// Term of the leader that proposed the entry.
     pub term: u64,
-    /// That leader, or 0 where the caller does not tell leaders of one term apart.
+    /// That leader's node id, or 0 if the caller does not distinguish leaders of one term.
     pub node: u64,
-    /// Place in the log.
+    /// Position in the log.
     pub index: u64,
 }
 
@@ -31,14 +31,14 @@ impl fmt::Display for LogId {
     }
 }
 
-/// What a node promised in an election.
+/// A node's vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
     /// The term.
     pub term: u64,
     /// The node voted for.
     pub node: u64,
-    /// Whether that node is known to have won.
+    /// True if that node is known to have won.
     pub committed: bool,
 }
 
@@ -47,11 +47,11 @@ pub struct Vote {
 pub struct Entry {
     /// Its id.
     pub id: LogId,
-    /// Its content, opaque here. At most [`ratequeue_codec::caps::LOG_PAYLOAD_BYTES_MAX`] bytes.
+    /// The opaque content, at most [`ratequeue_codec::caps::LOG_PAYLOAD_BYTES_MAX`] bytes.
     pub payload: Bytes,
 }
 
-/// The types that raft-log is used with.
+/// The type configuration for raft-log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct WalTypes;
 
@@ -71,21 +71,21 @@ impl raft_log::Types for WalTypes {
     }
 }
 
-/// Length of an id or a vote before its checksum. The same for both: see the module's text.
+/// Size of an id or a vote without its checksum. See the module documentation for why they are
+/// equal.
 const PART_BYTES: usize = 24;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WalLogId(pub LogId);
 
-/// Ordered by term alone: that a term never goes back is what every kind of Raft vote has in
-/// common. Which vote may follow another inside a term is the protocol's business.
+/// Ordered by term only. The order of votes within a term is left to the protocol.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WalVote(pub Vote);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct WalPayload(pub Bytes);
 
-/// raft-log can keep data of its user; we have none.
+/// raft-log's user data, which we do not use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct WalNothing;
 
@@ -214,8 +214,7 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The layout of the chunk files, as far as it is ours. It has no version of its own: a change
-    /// is a new folder format.
+    /// This encoding has no version of its own, so changing it needs a new data directory format.
     #[test]
     fn parts_have_their_golden_bytes() {
         assert_eq!(hex(&WalLogId(ID)), "0000000000000003000000000000000200000000000003e8d4490a22");

@@ -1,4 +1,4 @@
-//! How a log is kept, and what it holds.
+//! A log's options and state.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use raft_log::RaftLog;
 use super::record::{LogId, Vote, WalTypes};
 use crate::caps;
 
-/// How a log is kept. The defaults are right outside of tests.
+/// Log tuning. Only tests change the defaults.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
     /// How long the flush thread gathers more requests before it writes and syncs.
@@ -34,7 +34,7 @@ impl Default for LogOptions {
     }
 }
 
-/// What a log holds. The entries in it are those after `purged` up to and with `last`.
+/// A log's state. It holds the entries after `purged` up to and including `last`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogState {
     /// The last entry that was purged.
@@ -43,9 +43,9 @@ pub struct LogState {
     pub last: Option<LogId>,
     /// The last vote.
     pub vote: Option<Vote>,
-    /// The last entry known to be committed. Kept without fsync, so it may be older after a crash.
+    /// The last entry known to be committed. It is synced lazily, so it may be older after a crash.
     pub committed: Option<LogId>,
-    /// Whether opening made this log: there was nothing in its folder.
+    /// True if the log was created when it was opened.
     pub created: bool,
 }
 

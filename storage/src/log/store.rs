@@ -1,4 +1,4 @@
-//! [`LogStore`]: one group's log over raft-log.
+//! [`LogStore`]: one group's log, on top of raft-log.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,7 +19,7 @@ use super::tail::Tail;
 use super::{LogError, open};
 use crate::{caps, keys};
 
-/// One group's log. A cheap handle: clones share the log. The module's text says what holds.
+/// One group's log. Clones share it. See the module documentation for its guarantees.
 #[derive(Clone)]
 pub struct LogStore {
     pub(super) inner: Arc<Inner>,
@@ -30,13 +30,11 @@ pub(super) struct Inner {
     created: bool,
     health: Arc<Health>,
     next_chunk: NextChunk,
-    /// Taken for writing by every change, which makes them one ordered stream, and shared by
-    /// readers of old entries.
+    /// Locked exclusively by every change, which orders them, and shared by readers of old entries.
     pub(super) writer: RwLock<Option<RaftLog<WalTypes>>>,
-    /// What readers of recent entries need. Taken after `writer` where both are, and never held
-    /// over I/O.
+    /// The tail and state. Locked after `writer`, and never across I/O.
     pub(super) recent: Mutex<Recent>,
-    /// One mark at a time.
+    /// Serializes writes of the mark.
     mark: Mutex<()>,
 }
 
@@ -46,11 +44,11 @@ pub(super) struct Recent {
 }
 
 impl LogStore {
-    /// Opens the log in `dir`, makes it if it is missing, and syncs what it found.
+    /// Opens or creates the log in `dir`, and syncs it.
     ///
     /// # Errors
-    /// [`LogError::Damaged`], [`LogError::Locked`], [`LogError::Io`], or [`LogError::Failed`] when
-    /// the sync failed.
+    /// [`LogError::Damaged`], [`LogError::Locked`], [`LogError::Io`], or [`LogError::Failed`] if
+    /// the sync fails.
     pub fn open(dir: impl AsRef<Path>, options: LogOptions) -> Result<(Self, LogState), LogError> {
         let dir = dir.as_ref().to_path_buf();
         let (log, created) = open::open(&dir, &options)?;
@@ -71,41 +69,39 @@ impl LogStore {
             }),
         };
 
-        // After a crash of the process alone, records may be readable that never reached the disk.
+        // After a process crash, records may be readable from the page cache without being on disk.
         store.sync()?;
         Ok((store, state))
     }
 
-    /// What the log holds now, durable or not yet.
+    /// Returns the current state, including changes that are not durable yet.
     pub fn state(&self) -> LogState {
         self.inner.recent.lock().state
     }
 
-    /// Appends entries that follow the last one. They can be read when this returns; `on_durable`
-    /// is called, once, when they are durable or have failed, also when this returns an error.
-    /// With no entries it waits for all before.
+    /// Appends consecutive entries, which are readable on return. `on_durable` is called exactly
+    /// once, even if this returns an error. Without entries, it syncs all earlier changes.
     ///
     /// # Errors
-    /// [`LogError::Refused`] (gap, index used, too large; nothing was appended),
-    /// [`LogError::Failed`], [`LogError::Closed`].
+    /// [`LogError::Refused`] for a gap, a reused index or an oversized entry, with nothing
+    /// appended. Otherwise [`LogError::Failed`] or [`LogError::Closed`].
     pub fn append(&self, entries: Vec<Entry>, on_durable: OnDurable) -> Result<(), LogError> {
         let ack = Ack::new(&self.inner.health, Some(on_durable));
         self.change(ack, Flush::Sync, |store, log| {
             store.check_append(&entries)?;
             for entry in &entries {
                 let record = (WalLogId(entry.id), WalPayload(entry.payload.clone()));
-                // All was checked, so a refusal here would leave half of it: not something to go on
-                // with.
+                // The entries were validated, so a rejection here would leave a partial append.
                 store.add(log, |log| log.append([record])).map_err(|error| store.fatal(error))?;
             }
             Ok(Effect::Appended(entries))
         })
     }
 
-    /// Saves the vote and returns when it is durable.
+    /// Saves the vote and waits until it is durable.
     ///
     /// # Errors
-    /// [`LogError::Refused`] when its term is older than the saved one, [`LogError::Failed`],
+    /// [`LogError::Refused`] if its term is older than the saved one, [`LogError::Failed`] or
     /// [`LogError::Closed`].
     pub fn save_vote(&self, vote: Vote) -> Result<(), LogError> {
         let (tx, rx) = sync_channel(1);
@@ -114,8 +110,7 @@ impl LogStore {
         self.wait(&rx)
     }
 
-    /// Saves the vote; `on_durable` is called, once, when it is durable or has failed, also when
-    /// this returns an error.
+    /// Saves the vote. `on_durable` is called exactly once, even if this returns an error.
     ///
     /// # Errors
     /// As [`LogStore::save_vote`].
@@ -131,11 +126,11 @@ impl LogStore {
         })
     }
 
-    /// Remembers how far the log is committed. It is written with whatever comes next, since a
-    /// restart can do without; ignored when it is not news or lies beyond the last entry.
+    /// Records the commit index, to be written with the next change. Ignored unless it is newer
+    /// than the stored one and within the log.
     ///
     /// # Errors
-    /// [`LogError::Failed`], [`LogError::Closed`].
+    /// [`LogError::Failed`] or [`LogError::Closed`].
     pub fn save_committed(&self, id: LogId) -> Result<(), LogError> {
         let ack = Ack::new(&self.inner.health, None);
         self.change(ack, Flush::Later, |store, log| {
@@ -147,13 +142,12 @@ impl LogStore {
         })
     }
 
-    /// Removes all entries after `keep`; all that are left when it is `None`. Durable with the next
-    /// append at the latest, and in order with it: until then a crash may bring the entries
-    /// back, as if this had not been called.
+    /// Removes the entries after `keep`, or all if it is `None`. This becomes durable with the next
+    /// append at the latest, and a crash before that may undo it.
     ///
     /// # Errors
-    /// [`LogError::Refused`] when committed or purged entries would go, [`LogError::Failed`],
-    /// [`LogError::Closed`].
+    /// [`LogError::Refused`] if it would remove committed or purged entries, [`LogError::Failed`]
+    /// or [`LogError::Closed`].
     pub fn truncate_after(&self, keep: Option<u64>) -> Result<(), LogError> {
         let ack = Ack::new(&self.inner.health, None);
         self.change(ack, Flush::Write, |store, log| {
@@ -170,13 +164,12 @@ impl LogStore {
         })
     }
 
-    /// Removes all entries up to and with `upto`, which may lie beyond the last one (a snapshot
-    /// took their place): the log then goes on after it. Chunk files that hold nothing else are
-    /// removed once this is durable; it is not waited for. Without file descriptors nothing is
-    /// purged, and a later purge does it.
+    /// Removes the entries up to and including `upto`. After a snapshot, `upto` may be beyond the
+    /// last entry, and the log continues after it. Chunk files are deleted in the background once
+    /// this is durable. Without file descriptors the work is left to a later purge.
     ///
     /// # Errors
-    /// [`LogError::Refused`] when `upto` contradicts the log, [`LogError::Failed`],
+    /// [`LogError::Refused`] if `upto` contradicts the log, [`LogError::Failed`] or
     /// [`LogError::Closed`].
     pub fn purge(&self, upto: LogId) -> Result<(), LogError> {
         let ack = Ack::new(&self.inner.health, None);
@@ -195,23 +188,22 @@ impl LogStore {
         })
     }
 
-    /// Returns when everything so far is durable.
+    /// Waits until all changes so far are durable.
     ///
     /// # Errors
-    /// [`LogError::Failed`], [`LogError::Closed`].
+    /// [`LogError::Failed`] or [`LogError::Closed`].
     pub fn sync(&self) -> Result<(), LogError> {
         let (tx, rx) = sync_channel(1);
         self.append(Vec::new(), Box::new(move |result| drop(tx.send(result))))?;
         self.wait(&rx)
     }
 
-    /// Notes durably, beside the log, what it must at least hold from now on: its committed entries
-    /// and its term. Opening compares, so that a log that lost its end (which looks like a
-    /// clean, shorter log) is seen as damaged. To be called with every checkpoint;
-    /// [`LogStore::close`] does it too. Blocks for a few fsyncs.
+    /// Durably records the log's term and commit index in a separate file, so that opening detects
+    /// a lost tail. Call it with every checkpoint. [`LogStore::close`] calls it too. Blocks for a
+    /// few fsyncs.
     ///
     /// # Errors
-    /// [`LogError::Failed`], [`LogError::Closed`], [`LogError::Io`].
+    /// [`LogError::Failed`], [`LogError::Closed`] or [`LogError::Io`].
     pub fn write_mark(&self) -> Result<(), LogError> {
         let _one_at_a_time = self.inner.mark.lock();
         let state = self.state();
@@ -219,30 +211,29 @@ impl LogStore {
         Mark::of(&state).write(&self.inner.dir)
     }
 
-    /// Bytes of the log on disk.
+    /// Returns the log's size on disk.
     pub fn disk_bytes(&self) -> u64 {
         let writer = self.inner.writer.read();
         writer.as_ref().map_or(0, RaftLog::on_disk_size)
     }
 
-    /// Makes all durable, writes the mark and closes the files. Later calls of any handle fail with
-    /// [`LogError::Closed`]. Closing twice is fine.
+    /// Syncs, writes the mark and closes the files. Later calls on any handle fail with
+    /// [`LogError::Closed`]. Idempotent.
     ///
     /// # Errors
-    /// What [`LogStore::write_mark`] says; the files are closed all the same.
+    /// As [`LogStore::write_mark`]. The files are closed regardless.
     pub fn close(&self) -> Result<(), LogError> {
         let marked = match self.write_mark() {
             Err(LogError::Closed) => Ok(()),
             other => other,
         };
-        // Dropped outside of the lock: it waits for the flush thread, whose callbacks may take a
-        // while.
+        // Drop outside the lock, because it waits for the flush thread and its callbacks.
         let log = self.inner.writer.write().take();
         self.inner.release(log);
         marked
     }
 
-    /// One change: `write` hands records to raft-log, then they are flushed.
+    /// Makes one change: `write` passes records to raft-log, and then they are flushed.
     fn change(
         &self,
         ack: Ack,
@@ -313,7 +304,7 @@ impl LogStore {
         Ok(())
     }
 
-    /// Adds one record, as [`NextChunk::add`] does.
+    /// Adds one record through [`NextChunk::add`].
     fn add<T>(
         &self,
         log: &mut RaftLog<WalTypes>,
@@ -322,8 +313,8 @@ impl LogStore {
         self.guard(|| self.inner.next_chunk.add(log, add))
     }
 
-    /// Runs a call of raft-log. What it refuses has changed nothing; any other error is the end of
-    /// this log.
+    /// Runs a raft-log call. A rejected request has changed nothing, and any other error fails the
+    /// log.
     fn guard<T>(&self, call: impl FnOnce() -> io::Result<T>) -> Result<T, LogError> {
         match catch_unwind(AssertUnwindSafe(call)) {
             Ok(Ok(value)) => Ok(value),
@@ -352,7 +343,7 @@ impl LogStore {
         match rx.recv() {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(self.fail(error.kind(), &error.to_string())),
-            Err(_gone) => Err(self.fail(io::ErrorKind::BrokenPipe, "no answer from the log")),
+            Err(_gone) => Err(self.fail(io::ErrorKind::BrokenPipe, "the log dropped the request")),
         }
     }
 
@@ -362,9 +353,8 @@ impl LogStore {
 }
 
 impl Inner {
-    /// Closes the files. Those of a failed log are left to the end of the process, which has to
-    /// come anyway: closing would flush once more, and can wait for ever for a flush thread
-    /// that has died.
+    /// Closes the files. A failed log is leaked until the process exits, because closing it would
+    /// flush again and could wait forever for a dead flush thread.
     fn release(&self, log: Option<RaftLog<WalTypes>>) {
         if self.health.check().is_err() {
             std::mem::forget(log);
@@ -388,17 +378,17 @@ impl std::fmt::Debug for LogStore {
     }
 }
 
-/// When the records of a change are written.
+/// The moment at which a change is written.
 enum Flush {
     /// Now, with an fsync.
     Sync,
-    /// Now, without one.
+    /// Now, without an fsync.
     Write,
-    /// With the next change that is.
+    /// With the next written change.
     Later,
 }
 
-/// What a change did to the entries.
+/// The effect of a change on the entries.
 enum Effect {
     Appended(Vec<Entry>),
     Changed,

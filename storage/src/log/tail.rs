@@ -1,12 +1,11 @@
-//! The most recent entries, in memory, so that replication and apply read them without touching the
-//! disk.
+//! An in-memory cache of recent entries, so that replication and apply need no disk reads.
 
 use std::collections::VecDeque;
 
 use super::Entry;
 
-/// A run of entries without gaps that ends with the last entry of the log. Bounded by count and
-/// bytes; the oldest go first. It shares the payloads with whoever appended them.
+/// Consecutive entries up to the end of the log, bounded by count and size. Payloads are shared
+/// with the appender.
 #[derive(Debug)]
 pub(super) struct Tail {
     entries: VecDeque<Entry>,
@@ -33,7 +32,7 @@ impl Tail {
         }
     }
 
-    /// Forgets all after `index`.
+    /// Removes the entries after `index`.
     pub(super) fn keep_upto(&mut self, index: u64) {
         while self.entries.back().is_some_and(|last| last.id.index > index) {
             if let Some(entry) = self.entries.pop_back() {
@@ -42,7 +41,7 @@ impl Tail {
         }
     }
 
-    /// Forgets all up to and with `index`.
+    /// Removes the entries up to and including `index`.
     pub(super) fn drop_upto(&mut self, index: u64) {
         while self.entries.front().is_some_and(|first| first.id.index <= index) {
             if let Some(entry) = self.entries.pop_front() {
@@ -56,12 +55,12 @@ impl Tail {
         self.bytes = 0;
     }
 
-    /// Index of the oldest entry held here.
+    /// Returns the index of the oldest cached entry.
     pub(super) fn first_index(&self) -> Option<u64> {
         self.entries.front().map(|first| first.id.index)
     }
 
-    /// The entries from `index` on; nothing when `index` is older than the tail.
+    /// Returns the entries from `index` on, or none if `index` is older than the tail.
     pub(super) fn from(&self, index: u64) -> impl Iterator<Item = &Entry> {
         let skip = self
             .first_index()

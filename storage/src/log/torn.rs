@@ -1,10 +1,8 @@
-//! The one kind of torn write that raft-log takes for damage.
+//! Repairs the one kind of torn write that raft-log mistakes for corruption.
 //!
-//! A record that was being written when the power failed may be there in part, with zeros up to the
-//! new end of the file: a file system can make the length of a file durable before all of its
-//! blocks. raft-log drops a tail that is cut, or that is all zeros, but not a record whose
-//! beginning made it and whose end did not. Without an fsync that record was never acknowledged,
-//! and a node should not be lost over it.
+//! A file system can persist a file's length before its blocks, so a power failure may leave the
+//! start of a record followed by zeros. raft-log drops a truncated or all-zero tail, but not this.
+//! The record was never synced, so it was never acknowledged and can be dropped.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -15,13 +13,13 @@ use raft_log::{RaftWalTypes, WALRecord};
 
 use super::record::WalTypes;
 
-/// Blocks are written whole, so a torn write ends at a multiple of the smallest block.
+/// Blocks are written atomically, so a torn write ends at a multiple of the smallest block size.
 const BLOCK_BYTES: usize = 512;
 
-/// Fewer zeros than this at the end can be part of a whole record (its checksum).
+/// Fewer trailing zeros can belong to an intact record's checksum.
 const ZEROS_MIN: usize = 16;
 
-/// Cuts a torn record with zeros behind it off the newest chunk file, if there is one.
+/// Truncates a torn record followed by zeros from the newest chunk file.
 pub(super) fn cut_torn_record(wal: &Path) -> io::Result<()> {
     let Some(path) = newest_chunk(wal)? else { return Ok(()) };
     let bytes = fs::read(&path)?;
@@ -44,8 +42,8 @@ fn newest_chunk(wal: &Path) -> io::Result<Option<PathBuf>> {
     Ok(newest)
 }
 
-/// Where a torn record begins, when all before it is whole, it claims to go on behind the block in
-/// which its data ends, and nothing but zeros follows.
+/// Returns the offset of a torn record: one that follows intact records, extends beyond the last
+/// non-zero block, and is followed only by zeros.
 fn torn_at(bytes: &[u8]) -> Option<usize> {
     let data = bytes.iter().rposition(|byte| *byte != 0)? + 1;
     let data = data.checked_next_multiple_of(BLOCK_BYTES)?;
@@ -59,8 +57,7 @@ fn torn_at(bytes: &[u8]) -> Option<usize> {
         match WALRecord::<RaftWalTypes<WalTypes>>::decode(&mut rest) {
             Ok(_whole) if rest.is_empty() => return None,
             Ok(_whole) => {}
-            // The first record of a chunk is raft-log's own affair: a chunk without it was never in
-            // use.
+            // raft-log handles a torn first record itself, since that chunk was never used.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && begin > 0 => {
                 return Some(begin);
             }

@@ -1,4 +1,4 @@
-//! sled, opened, read and synced with the care it needs.
+//! A wrapper around sled that adds real durability and catches its panics.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,30 +11,30 @@ use crate::caps;
 use crate::descriptors::is_out_of_descriptors;
 use crate::file::{create_dir_durable, sync_dir, sync_parent};
 
-/// sled's log, where all records are.
+/// sled's main file, which holds the records.
 pub(super) const FILE_DB: &str = "db";
-/// Folder of pages that are too large for the log.
+/// sled's directory for pages that are too large for the main file.
 const DIR_BLOBS: &str = "blobs";
 
-/// One open sled, and what is needed to make it durable.
+/// An open sled database.
 pub(super) struct Db {
-    /// `None` only while this is dropped.
+    /// `None` only during `drop`.
     sled: Option<sled::Db>,
     dir: PathBuf,
-    /// A handle of our own on sled's file: an fsync through any handle covers the whole file.
+    /// Our own handle on sled's file. An fsync through any handle covers the whole file.
     file: File,
-    /// Blobs that were synced already; a blob is written once and never changed.
+    /// Blobs that are already synced. They are immutable.
     blobs: BTreeSet<std::ffi::OsString>,
 }
 
 impl Db {
     pub(super) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, StateError> {
-        create_dir_durable(dir).map_err(|error| io_error("making the folder", &error))?;
+        create_dir_durable(dir).map_err(|error| io_error("creating the directory", &error))?;
         let config = sled::Config::new()
             .path(dir)
             .cache_capacity(cache_bytes)
             .mode(sled::Mode::LowSpace)
-            // Flushed by us, at the end of a checkpoint; a timer would only add writes.
+            // We flush at the end of a checkpoint. A timer would only add writes.
             .flush_every_ms(None);
 
         let sled = open_sled(&config)?;
@@ -43,10 +43,9 @@ impl Db {
         let mut db =
             Self { sled: Some(sled), dir: dir.to_path_buf(), file, blobs: BTreeSet::new() };
 
-        // Opening makes files, and may cut sled's log: both must be on the disk before anything
-        // builds on them.
+        // Opening creates files and may truncate sled's log. Both must be durable before any write.
         db.sync()?;
-        sync_parent(dir).map_err(|error| io_error("syncing the data folder", &error))?;
+        sync_parent(dir).map_err(|error| io_error("syncing the data directory", &error))?;
         Ok(db)
     }
 
@@ -55,7 +54,7 @@ impl Db {
         guarded(|| sled.open_tree(name))
     }
 
-    /// The tree, if there is one. Does not make it.
+    /// Returns a tree if it exists, without creating it.
     pub(super) fn existing_tree(&self, name: &str) -> Result<Option<sled::Tree>, StateError> {
         let exists = self.sled()?.tree_names().iter().any(|tree| tree == name.as_bytes());
         if exists { self.tree(name).map(Some) } else { Ok(None) }
@@ -65,24 +64,24 @@ impl Db {
         self.sled.as_ref().is_some_and(|sled| sled.was_recovered())
     }
 
-    /// Returns when all that was written is on the disk.
+    /// Makes all writes durable.
     pub(super) fn sync(&mut self) -> Result<(), StateError> {
         self.flush()?;
         self.sync_files()
     }
 
-    /// Has sled write what it holds back. It only starts the writing (`sync_file_range`, no
-    /// barrier), and does not look at blobs and folders at all.
+    /// Flushes sled's buffers. This is not durable: sled only calls `sync_file_range`, and ignores
+    /// blobs and directories.
     pub(super) fn flush(&self) -> Result<(), StateError> {
         let sled = self.sled()?;
         guarded(|| sled.flush()).map(drop)
     }
 
-    /// Makes durable what was written.
+    /// Syncs all of sled's files.
     pub(super) fn sync_files(&mut self) -> Result<(), StateError> {
         self.sync_blobs().map_err(|error| io_error("syncing blobs", &error))?;
         self.file.sync_data().map_err(|error| io_error("syncing sled's file", &error))?;
-        self.sync_folder().map_err(|error| io_error("syncing the folder", &error))
+        self.sync_folder().map_err(|error| io_error("syncing the directory", &error))
     }
 
     fn sled(&self) -> Result<&sled::Db, StateError> {
@@ -97,7 +96,7 @@ impl Db {
             if !self.blobs.contains(&name) {
                 match File::open(dir.join(&name)) {
                     Ok(file) => file.sync_all()?,
-                    // sled's garbage collection was faster; nothing points to it any more.
+                    // sled has garbage collected it.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     Err(error) => return Err(error),
                 }
@@ -113,7 +112,7 @@ impl Db {
         Ok(())
     }
 
-    /// sled syncs its snapshot files, but not their names, and never its settings file.
+    /// sled syncs neither its directory nor its `conf` file.
     fn sync_folder(&self) -> io::Result<()> {
         match File::open(self.dir.join("conf")) {
             Ok(file) => file.sync_all()?,
@@ -125,7 +124,7 @@ impl Db {
 }
 
 impl Drop for Db {
-    /// sled flushes when it is dropped, and panics when that fails. What matters was synced before.
+    /// sled flushes on drop and panics if that fails. Everything important is already synced.
     fn drop(&mut self) {
         let sled = self.sled.take();
         if catch_unwind(AssertUnwindSafe(|| drop(sled))).is_err() {
@@ -134,8 +133,8 @@ impl Drop for Db {
     }
 }
 
-/// sled gives its file lock back some time after it was dropped, from a thread of its own. The data
-/// folder's lock is ours already, so a locked file only means: not yet.
+/// Opens sled, retrying while it is locked. We hold the data directory's lock, so the holder can
+/// only be a background thread of a dropped instance.
 fn open_sled(config: &sled::Config) -> Result<sled::Db, StateError> {
     let mut attempt = 0;
     loop {
@@ -152,12 +151,11 @@ fn open_sled(config: &sled::Config) -> Result<sled::Db, StateError> {
     }
 }
 
-/// Runs a call of sled, which panics on some kinds of damage.
+/// Runs a sled call, catching the panics that some corruption causes.
 pub(super) fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, StateError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
-        // An unreadable sector is damage, like any other: not something that a later start could
-        // get around.
+        // An unreadable sector is corruption, which a restart would not fix.
         Ok(Err(sled::Error::Io(error)))
             if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) =>
         {

@@ -1,24 +1,22 @@
-//! The checkpoint: what a restart begins with, so that the log need not be replayed from its start.
+//! The checkpoint store, which spares a restart from replaying the whole log.
 //!
 //! ```text
-//!  group "eu-west-1"        slot 0: whole, sequence 7        tree eu-west-1/0
+//!  group "eu-west-1"        slot 0: intact, sequence 7       tree eu-west-1/0
 //!                           slot 1: being written            tree eu-west-1/1
 //! ```
 //!
-//! sled keeps the records, and is not trusted with anything else: it loses what follows a damaged
-//! byte without a word, and its `flush` does not reach the disk. So:
+//! sled holds the records but is not trusted: it silently drops everything after a corrupt byte,
+//! and its `flush` is not durable. Therefore:
 //!
-//! - A group has two slots that are written in turn. One is whole at any time.
-//! - Writing begins with removing the slot's [`Header`], durably, and ends with putting it back, in
-//!   the last batch. A slot without a header does not count, and nothing is ever written on top of
-//!   one.
-//! - The writer counts. A header that promises another number of records than there are is refused.
-//! - A checkpoint counts when `flush` *and* an fsync of sled's files returned. A failed fsync ends
-//!   the use of the store. sled itself refuses everything after an error of its own, a full disk
-//!   among them; it is then opened again.
-//! - A slot is believed only after all of its records were read and their number and digest are
-//!   those of its header.
-//! - What does not verify is moved aside, never deleted.
+//! - A group has two slots that are written alternately, so one is always intact.
+//! - A write starts by durably removing the slot's [`Header`], and ends by writing the new one in
+//!   the last batch. A slot without a header is invalid, and is cleared before its next use.
+//! - The writer counts the records, and rejects a header with another count.
+//! - A checkpoint is valid once `flush` *and* an fsync of sled's files have returned. A failed
+//!   fsync fails the store. After any other error, such as a full disk, sled rejects everything and
+//!   is reopened.
+//! - A slot is used only after its record count and digest were verified against its header.
+//! - A corrupt store is quarantined, never deleted.
 
 mod db;
 mod read;
@@ -34,28 +32,29 @@ use std::io;
 
 use ratequeue_codec::CodecError;
 
-/// Why a slot could not be read as a whole.
+/// An error reading a slot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
     /// The slot holds no finished checkpoint.
     #[error("the slot holds no finished checkpoint")]
     Empty,
-    /// A key that is no record key.
+    /// An invalid key.
     #[error("unknown key {0:02x?}")]
     Key(Vec<u8>),
-    /// A value that is damaged.
+    /// A corrupt value.
     #[error("record {kind}/{id}: {error}")]
     Value {
         /// Kind of the record.
         kind: u8,
         /// Its id.
         id: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         error: CodecError,
     },
-    /// The records are not those that were written.
+    /// The records do not match the header.
     #[error(
-        "the records are not those that were written: {records} of {records_expected}, digest {digest:016x} instead of {digest_expected:016x}"
+        "the records do not match the header: {records} of {records_expected}, digest \
+         {digest:016x} instead of {digest_expected:016x}"
     )]
     Mismatch {
         /// Records found.
@@ -67,7 +66,7 @@ pub enum SlotError {
         /// Digest of the records written.
         digest_expected: u64,
     },
-    /// The receiver of the records refused one.
+    /// The sink rejected a record.
     #[error("{0}")]
     Sink(String),
     /// sled failed to read.
@@ -75,39 +74,39 @@ pub enum SlotError {
     Sled(String),
 }
 
-/// Why the checkpoint store did not do what was asked.
+/// An error of the checkpoint store.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StateError {
-    /// The system refused a file operation.
+    /// A file operation failed.
     #[error("checkpoint: {what}: {detail}")]
     Io {
-        /// What was being done.
+        /// The operation.
         what: &'static str,
-        /// What kind of error the system reported.
+        /// The kind of the system's error.
         kind: io::ErrorKind,
-        /// What it said.
+        /// Its message.
         detail: String,
     },
-    /// There was no file descriptor left.
+    /// No file descriptor was available.
     #[error("checkpoint: {what}: {detail}")]
     NoDescriptors {
-        /// What was being done.
+        /// The operation.
         what: &'static str,
-        /// What the system said.
+        /// The system's error message.
         detail: String,
     },
     /// sled failed.
     #[error("checkpoint: sled: {0}")]
     Sled(String),
-    /// What the slot holds cannot even be removed, although there is room.
+    /// The slot cannot even be cleared, although the disk has space.
     #[error("checkpoint: damaged: {detail}")]
     Damaged {
-        /// The store that it is about, for [`StateStore::move_aside`].
+        /// The store's generation, for [`StateStore::move_aside`].
         generation: u64,
-        /// What sled says.
+        /// The error from sled.
         detail: String,
     },
-    /// An fsync failed. Nothing can be written until the store is opened again, by another process.
+    /// An fsync failed. Nothing can be written until the process restarts.
     #[error("checkpoint: cannot be written any more, since an fsync failed: {0}")]
     Failed(String),
     /// The record cannot be stored.
@@ -117,33 +116,33 @@ pub enum StateError {
         kind: u8,
         /// Its id.
         id: u64,
-        /// Why.
+        /// The reason.
         detail: String,
     },
-    /// The slot is being written already.
-    #[error("checkpoint: {0} is being written already")]
+    /// The slot already has a writer.
+    #[error("checkpoint: {0} already has a writer")]
     Busy(String),
-    /// The state was moved aside, opened again, or closed, since the writer began.
+    /// The store was replaced, reopened or closed during the write.
     #[error("checkpoint: the store was closed or replaced meanwhile")]
     Gone,
-    /// There is too little room to go on.
+    /// The disk has too little free space.
     #[error("checkpoint: only {free} bytes are free")]
     NoSpace {
         /// Free bytes.
         free: u64,
     },
-    /// The records are not as many as the header says: whoever wrote them left something out.
+    /// The number of records written differs from the header.
     #[error("checkpoint: {records} records were written, and the header says {expected}")]
     Incomplete {
         /// Records in the slot.
         records: u64,
-        /// Records of the header.
+        /// Records according to the header.
         expected: u64,
     },
 }
 
 impl StateError {
-    /// Whether the disk is full, or nearly so.
+    /// Returns true if the disk is full or nearly full.
     pub fn is_storage_full(&self) -> bool {
         let full = matches!(
             self,
@@ -152,8 +151,8 @@ impl StateError {
         full || matches!(self, Self::NoSpace { .. })
     }
 
-    /// Whether nothing can be written any more in this process. After any other error a slot can be
-    /// written anew, from nothing.
+    /// Returns true if this process cannot write again. After any other error a slot can be
+    /// rewritten in full.
     pub fn is_final(&self) -> bool {
         matches!(self, Self::Failed(_))
     }

@@ -1,4 +1,4 @@
-//! Reading slots: their headers, whole, and page by page.
+//! Reads a slot's header, all its records, or a page of them.
 
 use ratequeue_codec::{self as codec, schema};
 
@@ -11,8 +11,7 @@ use crate::group::GroupName;
 use crate::keys;
 
 impl StateStore {
-    /// The headers of a group's slots, `None` where there is no finished checkpoint or its header
-    /// is damaged.
+    /// Returns the headers of a group's slots, with `None` for an unfinished or corrupt one.
     pub fn slots(&self, group: &GroupName) -> [Option<Header>; 2] {
         Slot::ALL.map(|slot| match self.header(group, slot) {
             Ok(header) => Some(header),
@@ -24,19 +23,19 @@ impl StateStore {
         })
     }
 
-    /// The header of one slot.
+    /// Returns a slot's header.
     ///
     /// # Errors
     /// [`SlotError::Empty`] without a finished checkpoint, [`SlotError::Value`] or
-    /// [`SlotError::Sled`] when damaged.
+    /// [`SlotError::Sled`] if it is corrupt.
     pub fn header(&self, group: &GroupName, slot: Slot) -> Result<Header, SlotError> {
         self.with_tree(group, slot, read_header)
     }
 
-    /// Reads all records of a slot into `sink` and compares what they add up to with the header.
+    /// Reads all records of a slot into `sink`, and verifies them against the header.
     ///
     /// # Errors
-    /// Any [`SlotError`]. What the sink got before is then worthless.
+    /// Any [`SlotError`]. The sink's content must then be discarded.
     pub fn read_slot(
         &self,
         group: &GroupName,
@@ -47,7 +46,7 @@ impl StateStore {
             let header = read_header(tree)?;
             let (mut records, mut bytes) = (0_u64, 0_u64);
             let mut items = tree.iter();
-            // With one too many it is damaged, and may have no end.
+            // Stop at one record too many: a corrupt tree may be endless.
             while records <= header.records
                 && let Some(item) = guarded(|| items.next().transpose()).map_err(sled_error)?
             {
@@ -79,20 +78,19 @@ impl StateStore {
         if !writing.contains(&name) {
             whole.insert(name, bytes);
         }
-        // A slot that was not read counts as large as the other one.
+        // Assume that the unread slot has the same size.
         if let Some(other) = other.filter(|other| !writing.contains(other)) {
             whole.entry(other).or_insert(bytes);
         }
         Ok(header)
     }
 
-    /// The next records after the key `after` (from the first one without it), at most
-    /// `records_max`, for whoever must not hold the store for long. Nothing is compared with
-    /// the header: the reader of all pages does that, and checks that [`Header::sequence`] is
-    /// still the same at the end.
+    /// Returns up to `records_max` records after the key `after`, locking the store only briefly.
+    /// The caller must verify all pages against the header, and check that [`Header::sequence`] has
+    /// not changed.
     ///
     /// # Errors
-    /// Any [`SlotError`] but a mismatch.
+    /// Any [`SlotError`] except a mismatch.
     pub fn page(
         &self,
         group: &GroupName,

@@ -1,4 +1,4 @@
-//! What a slot is, and what it holds.
+//! Checkpoint slots, headers and records.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::SlotError;
 use crate::log::LogId;
 
-/// One of the two places of a group's checkpoint.
+/// One of a group's two checkpoint slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Slot {
     /// Tree `<group>/0`.
@@ -17,10 +17,10 @@ pub enum Slot {
 }
 
 impl Slot {
-    /// Both, in order.
+    /// Both slots, in order.
     pub const ALL: [Self; 2] = [Self::Zero, Self::One];
 
-    /// The one that is not this one.
+    /// Returns the other slot.
     pub fn other(self) -> Self {
         match self {
             Self::Zero => Self::One,
@@ -38,28 +38,28 @@ impl fmt::Display for Slot {
     }
 }
 
-/// The checkpoint record: what the records of a slot add up to.
+/// The header of a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// The last log entry whose effect is in the records; `None` when none is.
+    /// The last log entry included, if any.
     pub applied: Option<LogId>,
-    /// The group's membership at that entry, opaque here. At most
-    /// [`ratequeue_codec::caps::MEMBERSHIP_BYTES_MAX`] bytes.
+    /// The opaque membership at that entry, at most [`ratequeue_codec::caps::MEMBERSHIP_BYTES_MAX`]
+    /// bytes.
     pub membership: Vec<u8>,
-    /// Number of records, without this one.
+    /// Number of records, excluding the header.
     pub records: u64,
     /// Digest of the records, as the caller computes it.
     pub digest: u64,
-    /// Counts the checkpoints of a group, from 1: the higher one is the newer.
+    /// The checkpoint's sequence number within its group, from 1.
     pub sequence: u64,
-    /// It came from another node, so this node's log need not reach to it.
+    /// True for a snapshot from another node, which this node's log need not reach.
     pub received: bool,
 }
 
 /// Kind and id of a record.
 pub type RecordKey = (u8, u64);
 
-/// A record as it is stored.
+/// A stored record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// Its kind, see [`crate::keys`].
@@ -70,16 +70,15 @@ pub struct Record {
     pub value: Vec<u8>,
 }
 
-/// Takes the records of a slot, and says what they add up to.
+/// Consumes the records of a slot and computes their digest.
 pub trait RecordSink {
-    /// Takes one record. They come in the order of their keys; the envelope of `value` has been
-    /// verified.
+    /// Accepts one record. Records arrive in key order, with verified envelopes.
     ///
     /// # Errors
-    /// When the record cannot be used; reading ends then. [`SlotError::Sink`] is meant for this.
+    /// [`SlotError::Sink`] if the record is unusable, which ends the read.
     fn record(&mut self, kind: u8, id: u64, value: &[u8]) -> Result<(), SlotError>;
 
-    /// The digest of all records taken.
+    /// Returns the digest of all records so far.
     fn digest(&mut self) -> u64;
 }
 

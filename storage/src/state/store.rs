@@ -22,14 +22,14 @@ use crate::group::GroupName;
 use crate::keys;
 use crate::space::SpaceProbe;
 
-/// How the store is kept. The defaults are right outside of tests.
+/// Store tuning. Only tests change the defaults.
 #[derive(Debug, Clone)]
 pub struct StateOptions {
     /// sled's page cache, in bytes.
     pub cache_bytes: u64,
-    /// Pause after each batch of a writer.
+    /// Delay after each batch of a writer.
     pub pause: Duration,
-    /// Tells how much room is left; a writer gives up before it is gone.
+    /// Measures free space, so that a writer stops before the disk is full.
     pub space: SpaceProbe,
 }
 
@@ -43,16 +43,16 @@ impl Default for StateOptions {
     }
 }
 
-/// What opening found.
+/// The result of opening the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opened {
-    /// Whether there was a state that could be opened. Whether it is whole is seen by reading it.
+    /// True if an existing store was opened. Its slots are verified only when they are read.
     pub recovered: bool,
-    /// Where a state was moved that could not be opened.
+    /// The new path of a corrupt store that was quarantined.
     pub moved_aside: Option<PathBuf>,
 }
 
-/// The checkpoints of all groups. A cheap handle: clones share the store.
+/// The checkpoints of all groups. Clones share the store.
 #[derive(Clone)]
 pub struct StateStore {
     pub(super) inner: Arc<Inner>,
@@ -61,22 +61,22 @@ pub struct StateStore {
 pub(super) struct Inner {
     pub(super) dir: PathBuf,
     pub(super) options: StateOptions,
-    /// Shared by everybody who uses sled, taken for writing to sync, replace or close it.
+    /// Shared by all users of sled, and locked exclusively to sync, replace or close it.
     pub(super) current: RwLock<Current>,
     /// Trees that are being written.
     pub(super) writing: Mutex<BTreeSet<String>>,
-    /// Bytes of the records, with their keys, of the trees that are known to be whole.
+    /// The record bytes, including keys, of each tree that is known to be intact.
     pub(super) whole: Mutex<BTreeMap<String, u64>>,
-    /// A write has failed: sled refuses everything until it is opened again.
+    /// A write has failed, so sled must be reopened.
     pub(super) broken: AtomicBool,
-    /// Counts the times that the state was begun anew.
+    /// The number of times that the store was replaced.
     replaced: AtomicU64,
 }
 
 pub(super) struct Current {
     /// `None` once closed.
     pub(super) db: Option<Db>,
-    /// Counts the times that sled was opened again, so that writers of an earlier one notice.
+    /// Incremented whenever sled is reopened, to invalidate earlier writers.
     pub(super) generation: u64,
     /// The first failed fsync.
     pub(super) failed: Option<String>,
@@ -91,15 +91,15 @@ impl Current {
         }
     }
 
-    /// Makes all durable. A failed fsync is remembered: what it did not report as written may be
-    /// lost, and a second one would not say so.
+    /// Syncs everything. A failed fsync is permanent, because data may be lost and a second fsync
+    /// would not report it.
     pub(super) fn sync(&mut self, generation: u64) -> Result<(), StateError> {
         self.usable(generation)?;
         let Some(db) = self.db.as_mut() else { return Err(StateError::Gone) };
         db.flush()?;
         db.sync_files().map_err(|error| {
             if matches!(error, StateError::NoDescriptors { .. }) {
-                // A file that could not be opened was not synced, and no fsync has failed.
+                // The file could not be opened, so no fsync has failed.
                 return error;
             }
             self.failed = Some(error.to_string());
@@ -109,16 +109,15 @@ impl Current {
 }
 
 impl Inner {
-    /// What sled's file takes on the disk.
+    /// Returns the disk usage of sled's file.
     pub(super) fn disk_bytes(&self) -> u64 {
         let file = fs::metadata(self.dir.join(FILE_DB));
-        // In units of 512 bytes, whatever the file system.
+        // `st_blocks` is in 512-byte units on every file system.
         file.map_or(0, |file| file.blocks().saturating_mul(512))
     }
 
-    /// Opens sled again if a write has failed. Whoever writes or reads another slot meanwhile has
-    /// to begin anew.
-    fn mend(&self) -> Result<(), StateError> {
+    /// Reopens sled after a failed write. Concurrent readers and writers must start over.
+    fn reopen_if_broken(&self) -> Result<(), StateError> {
         if !self.broken.load(Ordering::SeqCst) {
             return Ok(());
         }
@@ -130,17 +129,17 @@ impl Inner {
         current.db = None;
         current.db = Some(Db::open(&self.dir, self.options.cache_bytes)?);
         self.broken.store(false, Ordering::SeqCst);
-        tracing::info!("the checkpoints were opened again after a write had failed");
+        tracing::info!("reopened the checkpoint store after a failed write");
         Ok(())
     }
 }
 
 impl StateStore {
-    /// Opens the checkpoints in `dir`. When sled cannot open them, the folder is moved aside and a
-    /// new one begun: the log, or the other nodes, have it all.
+    /// Opens the checkpoints in `dir`. A store that sled cannot open is quarantined and replaced
+    /// with an empty one, since the state can be rebuilt from the log or another node.
     ///
     /// # Errors
-    /// [`StateError`] when not even a new one can be opened (no space, no permission).
+    /// If no new store can be created either, as without space or permission.
     pub fn open(
         dir: impl AsRef<Path>,
         options: StateOptions,
@@ -169,15 +168,14 @@ impl StateStore {
         Ok((Self { inner: Arc::new(inner) }, opened))
     }
 
-    /// Bytes of the records of a slot, with their keys, of one that was not read about; `None`
-    /// before the other was read, and while it is not whole.
+    /// Returns a slot's record bytes including keys, estimated from the other slot if it was never
+    /// read. `None` if unknown or not intact.
     pub fn slot_bytes(&self, group: &GroupName, slot: Slot) -> Option<u64> {
         self.inner.whole.lock().get(&keys::tree_name(group, slot)).copied()
     }
 
-    /// What the file of the checkpoints has on the disk and does not need, about: what slots held
-    /// that are not whole any more. It never becomes free space, but the next checkpoint is
-    /// written there.
+    /// Estimates the unused bytes in the checkpoint file. They are never returned to the file
+    /// system, but the next checkpoint reuses them.
     pub fn unused_bytes(&self) -> u64 {
         let records =
             self.inner.whole.lock().values().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
@@ -187,25 +185,23 @@ impl StateStore {
         self.inner.disk_bytes().saturating_sub(used)
     }
 
-    /// Begins to write a slot on top of the finished checkpoint that it holds, so that only those
-    /// records have to be put or deleted that have changed since. Its header is gone, durably,
-    /// when this returns. A slot without a finished checkpoint is emptied first.
+    /// Starts an incremental write on top of the slot's finished checkpoint, or clears the slot if
+    /// it has none. The header is durably removed before this returns.
     ///
     /// # Errors
-    /// [`StateError::Busy`] while another writer has the slot, else what sled or the system says.
+    /// [`StateError::Busy`] if the slot has a writer, or an error from sled or the system.
     pub fn begin(&self, group: &GroupName, slot: Slot) -> Result<SlotWriter, StateError> {
-        self.inner.mend()?;
+        self.inner.reopen_if_broken()?;
         SlotWriter::begin(self, keys::tree_name(group, slot), Base::Finished)
     }
 
-    /// Begins to write a slot from nothing: all that it holds is removed, in bounded steps, its
-    /// header first.
+    /// Starts a full write. Removes the slot's header, and then its records in bounded steps.
     ///
     /// # Errors
     /// As [`StateStore::begin`].
     pub fn begin_empty(&self, group: &GroupName, slot: Slot) -> Result<SlotWriter, StateError> {
         let begin = || {
-            self.inner.mend()?;
+            self.inner.reopen_if_broken()?;
             SlotWriter::begin(self, keys::tree_name(group, slot), Base::Nothing)
         };
         let begun = begin();
@@ -213,8 +209,8 @@ impl StateStore {
             return begun;
         }
 
-        // A write that failed before is behind this one. It is not behind a second, with sled
-        // opened anew and room on the disk: there is damage that sled does not get over.
+        // An earlier failed write may explain this error. If it recurs after reopening sled with
+        // enough space, the store is corrupt.
         self.inner.broken.store(true, Ordering::SeqCst);
         let generation = self.generation().saturating_add(1);
         begin().map_err(|error| {
@@ -226,18 +222,18 @@ impl StateStore {
         })
     }
 
-    /// Which store this is: it counts up whenever sled was opened again or replaced.
+    /// Returns a counter that rises whenever sled is reopened or replaced.
     pub fn generation(&self) -> u64 {
         self.inner.current.read().generation
     }
 
-    /// Whether there is a writer of one of the group's slots.
+    /// Returns true if one of the group's slots has a writer.
     pub fn is_written(&self, group: &GroupName) -> bool {
         let writing = self.inner.writing.lock();
         Slot::ALL.into_iter().any(|slot| writing.contains(&keys::tree_name(group, slot)))
     }
 
-    /// Removes all of a slot.
+    /// Clears a slot.
     ///
     /// # Errors
     /// As [`StateStore::begin`].
@@ -245,14 +241,13 @@ impl StateStore {
         self.begin_empty(group, slot).map(drop)
     }
 
-    /// Moves the whole state aside and begins a new one, for when a slot cannot be written any
-    /// more. Returns where it is now; nothing happens, and `None` is returned, when the store is
-    /// not that of this generation any more: somebody else was faster.
+    /// Quarantines a store that can no longer be written, and starts an empty one. Returns the new
+    /// path of the old store, or `None` if `generation` was already replaced.
     ///
-    /// The slots of all groups are empty then. [`StateStore::replaced`] tells the others.
+    /// This empties the slots of all groups, which notice through [`StateStore::replaced`].
     ///
     /// # Errors
-    /// When it cannot be renamed, or the new one not be opened; the store is then closed.
+    /// If the rename or the new store fails. The store is then closed.
     pub fn move_aside(&self, generation: u64, reason: &str) -> Result<Option<PathBuf>, StateError> {
         let mut current = self.inner.current.write();
         if current.generation != generation {
@@ -269,24 +264,23 @@ impl StateStore {
         Ok(Some(aside))
     }
 
-    /// How often the state was moved aside and begun anew: what was in a slot before is gone. Waits
-    /// for nothing.
+    /// Returns how often the store was replaced. Does not block.
     pub fn replaced(&self) -> u64 {
         self.inner.replaced.load(Ordering::SeqCst)
     }
 
-    /// Free bytes on the file system of the checkpoints.
+    /// Returns the free bytes on the checkpoints' file system.
     ///
     /// # Errors
-    /// When the system does not tell.
+    /// If `statvfs` fails.
     pub fn free_bytes(&self) -> io::Result<u64> {
         self.inner.options.space.free_bytes(&self.inner.dir)
     }
 
-    /// Free bytes on the file system of another folder of this node.
+    /// Returns the free bytes on another directory's file system.
     ///
     /// # Errors
-    /// When the system does not tell.
+    /// If `statvfs` fails.
     pub fn free_bytes_at(&self, dir: &Path) -> io::Result<u64> {
         self.inner.options.space.free_bytes(dir)
     }
@@ -303,12 +297,12 @@ impl fmt::Debug for StateStore {
     }
 }
 
-/// What a record with a value of so many bytes counts.
+/// Returns the size of a record with a value of this size.
 pub(super) fn record_bytes(value: usize) -> u64 {
     u64::try_from(value.saturating_add(keys::RECORD_KEY_BYTES)).unwrap_or(u64::MAX)
 }
 
-/// Whether a new folder could help: not when the system refuses us, or the disk is full.
+/// Returns true if replacing the store could help, unlike with a permission error or a full disk.
 fn is_damage(error: &StateError) -> bool {
     match error {
         StateError::Sled(_) | StateError::Damaged { .. } => true,
@@ -341,7 +335,8 @@ fn rename_aside(dir: &Path, reason: &str) -> Result<PathBuf, StateError> {
         tracing::error!(
             reason,
             moved_to = %aside.display(),
-            "the checkpoint is damaged: moved aside, it will be rebuilt from the log or from another node"
+            "the checkpoint is damaged: moved aside; it will be rebuilt from the log or from \
+             another node"
         );
         return Ok(aside);
     }

@@ -1,4 +1,4 @@
-//! [`SlotWriter`]: writes one slot, in small steps, so that it counts whole or not at all.
+//! [`SlotWriter`]: writes a slot in small batches, and makes it valid atomically.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use crate::caps;
 use crate::keys::{self, RECORD_KEY_BYTES};
 use ratequeue_codec::{self as codec, schema};
 
-/// What is written on top of.
+/// The starting point of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Base {
     /// An empty slot.
     Nothing,
-    /// The finished checkpoint that the slot holds; an empty slot if it holds none.
+    /// The slot's finished checkpoint, or an empty slot if it has none.
     Finished,
 }
 
-/// Writes one slot. Dropped without [`SlotWriter::commit`], it leaves a slot that does not count.
+/// Writes one slot. The slot is invalid unless [`SlotWriter::commit`] succeeds.
 pub struct SlotWriter {
     inner: Arc<Inner>,
     name: String,
     generation: u64,
-    /// What the next batch does to which record.
+    /// Pending puts and deletes.
     batch: BTreeMap<[u8; RECORD_KEY_BYTES], Option<Vec<u8>>>,
-    /// Records in the slot, without those of the batch.
+    /// Records in the slot, excluding the pending batch.
     records: u64,
-    /// Bytes of those records, with their keys.
+    /// Size of those records, including keys.
     bytes: u64,
-    /// What the file took on the disk at the beginning.
+    /// The file's disk usage when the write began.
     begun_disk_bytes: u64,
-    /// Pause after each batch of [`caps::STATE_BATCH_RECORDS_MAX`] records.
+    /// Delay after each batch of [`caps::STATE_BATCH_RECORDS_MAX`] records.
     pub pause: Duration,
 }
 
@@ -58,8 +58,8 @@ impl SlotWriter {
         };
         writer.check_space()?;
 
-        // Gone for good before the first record changes: a crash from here on leaves a slot without
-        // a header.
+        // Durably remove the header before any record changes, so that a crash leaves the slot
+        // invalid.
         let bytes = writer.inner.whole.lock().remove(&writer.name);
         let removed = writer.sled(|tree| tree.remove(keys::checkpoint_key()))?;
         if removed.is_some() {
@@ -77,11 +77,11 @@ impl SlotWriter {
         Ok(writer)
     }
 
-    /// Puts a record, new or in place of an older one.
+    /// Inserts or replaces a record.
     ///
     /// # Errors
-    /// [`StateError::Refused`] for a value that could not be read again, [`StateError::NoSpace`]
-    /// when too little room is left, else what sled or the system says.
+    /// [`StateError::Refused`] for a value that could not be read back, [`StateError::NoSpace`], or
+    /// an error from sled or the system.
     pub fn put(&mut self, kind: u8, id: u64, value: &[u8]) -> Result<(), StateError> {
         let refused = |detail: String| StateError::Refused { kind, id, detail };
         if !keys::is_record_kind(kind) {
@@ -95,7 +95,7 @@ impl SlotWriter {
         self.change(keys::record_key(kind, id), Some(value.to_vec()))
     }
 
-    /// Deletes a record; fine when it is not there.
+    /// Deletes a record if it exists.
     ///
     /// # Errors
     /// As [`SlotWriter::put`].
@@ -103,12 +103,12 @@ impl SlotWriter {
         self.change(keys::record_key(kind, id), None)
     }
 
-    /// Ends the slot with its header. When this returns, the checkpoint is on the disk and counts.
+    /// Writes the header and syncs, which makes the checkpoint valid.
     ///
     /// # Errors
-    /// [`StateError::Incomplete`] when the slot has not as many records as the header says,
-    /// [`StateError::Refused`] for a header that is too large, else what sled or the system
-    /// says. The slot does not count then.
+    /// [`StateError::Incomplete`] if the record count differs from the header's,
+    /// [`StateError::Refused`] for an oversized header, or an error from sled or the system. The
+    /// slot is then invalid.
     pub fn commit(mut self, header: &Header) -> Result<(), StateError> {
         let refused =
             |detail: String| StateError::Refused { kind: keys::KIND_CHECKPOINT, id: 0, detail };
@@ -128,7 +128,7 @@ impl SlotWriter {
         Ok(())
     }
 
-    /// Deletes all records. That need not be durable: without a header they do not count.
+    /// Deletes all records. This needs no sync, because the slot has no header.
     fn clear(&mut self) -> Result<(), StateError> {
         let (mut cleared, mut again) = (None, 0_u32);
         loop {
@@ -139,10 +139,10 @@ impl SlotWriter {
             if first.is_empty() {
                 return Ok(());
             }
-            // In a damaged file sled may find records that it cannot remove.
+            // In a corrupt file, sled may list records that it cannot remove.
             again += u32::from(cleared.is_some() && first.first() <= cleared.as_ref());
             if again > caps::STATE_REMOVED_AGAIN_MAX {
-                return Err(StateError::Sled("records are there that were removed".to_owned()));
+                return Err(StateError::Sled("deleted records keep reappearing".to_owned()));
             }
             cleared = first.last().cloned();
             let mut batch = sled::Batch::default();
@@ -167,7 +167,7 @@ impl SlotWriter {
         Ok(())
     }
 
-    /// Writes the batch, the header with it if there is one, and counts what that does to the slot.
+    /// Writes the pending batch and the optional header, and updates the counts.
     fn apply(&mut self, header: Option<Vec<u8>>) -> Result<(), StateError> {
         let changes = std::mem::take(&mut self.batch);
         let (records, bytes) = self.sled(|tree| {
@@ -199,11 +199,11 @@ impl SlotWriter {
         Ok(())
     }
 
-    /// Gives up when little room is left and the writer takes of it. As long as it writes where the
-    /// file was before, it takes nothing. If free space cannot be read, the write is attempted.
+    /// Fails if space is low and this write is growing the file. If free space cannot be read, the
+    /// write is attempted.
     fn check_space(&self) -> Result<(), StateError> {
         let Ok(free) = self.inner.options.space.free_bytes(&self.inner.dir) else { return Ok(()) };
-        // sled adds a few segments before it uses old ones again.
+        // sled adds a few segments before it reuses old ones.
         let most = self.begun_disk_bytes.saturating_add(caps::STATE_EMPTY_BYTES);
         let has_grown = || self.inner.disk_bytes() > most;
 
@@ -214,7 +214,7 @@ impl SlotWriter {
 
     fn sled<T>(&self, call: impl FnOnce(&sled::Tree) -> sled::Result<T>) -> Result<T, StateError> {
         let current = self.inner.current.read();
-        // Looked up each time: a tree that is held would keep sled open after the store was closed.
+        // Look the tree up each time, because holding it would keep a closed store open.
         let done = current
             .usable(self.generation)?
             .tree(&self.name)

@@ -185,7 +185,7 @@ async fn a_node_comes_to_it_once_its_names_are_free(cluster: &mut Cluster, token
     failed(
         &cluster.cli(&["add-node", "--id", "5"]).await,
         1,
-        &["There was a region ap-south-1", "a new name"],
+        &["region ap-south-1 was removed", "a new name"],
     );
     cluster.at(1).put("/v1/resources/a", json!({"limits": concurrency(1)})).await.is(201);
     let next = cluster.at(2).granted("a", json!({})).await.u64("fencing_token");
@@ -242,10 +242,10 @@ async fn a_lost_region_is_taken_out_and_its_names_are_free() {
     cluster.describe_in(AP, 3);
     failed(&cluster.cli(&["status"]).await, 1, &[]);
     // A node that is only away does not take along what lives there, unless that is meant.
-    let words = ["node 3 is the last of region ap-south-1", "bring it back", "--shrink"];
+    let words = ["is the last node of region ap-south-1", "bring it back", "--shrink"];
     failed(&cluster.cli(&["remove-node", "--id", "3"]).await, 1, &words);
     let out = done(&cluster.cli(&["remove-node", "--id", "3", "--shrink"]).await);
-    assert!(out.contains("node 3 is no member of the cluster"), "{out}");
+    assert!(out.contains("node 3 is not a member of the cluster"), "{out}");
     for door in [1, 2] {
         global_is(&cluster, door, &[1, 2], &[]).await;
     }
@@ -274,7 +274,7 @@ async fn a_region_that_comes_back_has_left_out_the_node_that_was_removed_meanwhi
     done(&cluster.cli(&["remove-node", "--id", "4", "--shrink"]).await);
     // Another node cannot take its place before they are back, unless they are given up.
     cluster.describe_in(US, 6).start().await;
-    let words = ["bring them back", "lost for good", "`ratequeue cluster remove-node --id N`"];
+    let words = ["bring them back", "lost permanently", "`ratequeue cluster remove-node --id N`"];
     failed(&cluster.cli(&["add-node", "--id", "6"]).await, 1, &words);
     cluster.node_mut(6).kill().await;
     cluster.forget(6);

@@ -1,4 +1,4 @@
-//! A snapshot from another node, on its way into the spare slot.
+//! Writes a snapshot from another node to the spare slot.
 
 use std::sync::Arc;
 
@@ -7,20 +7,19 @@ use ratequeue_storage::{Header, RecordSink, SlotError};
 
 use super::{OpenSlot, SlotWriteGuard, Slots};
 use crate::checkpoint::error::CheckpointError;
-use crate::checkpoint::table::{Content, WholeSlot, index};
+use crate::checkpoint::table::{Content, IntactSlot, index};
 use crate::error::Outdated;
 use crate::format::record::StateSink;
 
 impl Slots {
-    /// Opens the spare slot for a snapshot from elsewhere.
+    /// Opens the spare slot for a snapshot.
     pub fn receive(self: &Arc<Self>) -> Result<Incoming, CheckpointError> {
         let (open, _) = self.open(Some(Extent::Full), 0)?;
         Ok(Incoming { open, sink: StateSink::default(), records: 0 })
     }
 }
 
-/// A snapshot that is being written into the spare slot. Nothing counts before
-/// [`Received::commit`]. Its methods block.
+/// A snapshot being written. It has no effect before [`Received::commit`]. Its methods block.
 pub(crate) struct Incoming {
     open: OpenSlot,
     sink: StateSink,
@@ -35,12 +34,12 @@ impl Incoming {
         Ok(())
     }
 
-    /// The digest of what came so far.
+    /// Returns the digest of the records so far.
     pub fn digest(&mut self) -> u64 {
         self.sink.digest()
     }
 
-    /// Compares what came with what was promised, and puts the state together.
+    /// Verifies the records against the sender's header, and builds the state.
     pub fn finish(mut self, promised: &Header) -> Result<Received, CheckpointError> {
         let digest = self.sink.digest();
         if (self.records, digest) != (promised.records, promised.digest) {
@@ -60,7 +59,7 @@ impl Incoming {
     }
 }
 
-/// A snapshot that has come whole.
+/// A complete and verified snapshot.
 pub(crate) struct Received {
     open: OpenSlot,
     header: Header,
@@ -68,14 +67,15 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    /// Makes it the newest checkpoint, durably, and hands out its state. Blocks for a few fsyncs.
-    /// The right to write is to be kept until the state is in use: a checkpoint of the old one
-    /// would take the place of the new.
+    /// Durably makes the snapshot the newest checkpoint, and returns its state. Blocks for a few
+    /// fsyncs. Keep the guard until the new state is in use, or a checkpoint of the old state could
+    /// supersede it.
     pub fn commit(self) -> Result<(Header, State, SlotWriteGuard), CheckpointError> {
         let slot = self.open.slot;
-        let guard = self.open.finish(WholeSlot::of(self.header.clone(), &self.state))?;
-        // What the other slot holds is no checkpoint of this state.
-        if let Some(Content::Whole(other)) = guard.0.table().contents.get_mut(index(slot.other())) {
+        let guard = self.open.finish(IntactSlot::of(self.header.clone(), &self.state))?;
+        // The other slot is no base for an incremental checkpoint of the new state.
+        if let Some(Content::Intact(other)) = guard.0.table().contents.get_mut(index(slot.other()))
+        {
             other.period = None;
         }
         Ok((self.header, self.state, guard))

@@ -52,10 +52,10 @@ fn frames() -> Vec<(&'static str, Bytes)> {
         ("hand over", Request::TransferLeader(hand_over).encode().unwrap()),
         (
             "snapshot begins",
-            Piece::Begin { vote: vote(true), header: Bytes::from_static(b"head") }.encode(),
+            SnapshotFrame::Begin { vote: vote(true), header: Bytes::from_static(b"head") }.encode(),
         ),
-        ("snapshot goes on", Piece::Chunk { number: 1, records }.encode()),
-        ("snapshot ends", Piece::End { chunks: 2 }.encode()),
+        ("snapshot goes on", SnapshotFrame::Chunk { number: 1, records }.encode()),
+        ("snapshot ends", SnapshotFrame::End { chunks: 2 }.encode()),
         ("vote answered", Response::Vote(answered).encode()),
         ("append done", Response::Append(Ok(Some(id(9)))).encode()),
         ("append conflicts", Response::Append(Err(StreamAppendError::Conflict(id(6)))).encode()),
@@ -70,7 +70,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
 fn read(frame: &Bytes) -> Result<String, WireError> {
     match frame[2] {
         1..=4 => Request::decode(frame.clone()).map(|request| format!("{request:?}")),
-        5..=7 => Piece::decode(frame.clone()).map(|piece| format!("{piece:?}")),
+        5..=7 => SnapshotFrame::decode(frame.clone()).map(|piece| format!("{piece:?}")),
         _ => Response::decode(frame.clone()).map(|response| format!("{response:?}")),
     }
 }
@@ -132,13 +132,13 @@ fn no_flipped_bit_and_no_cut_goes_unnoticed() {
 
 #[test]
 fn a_length_that_lies_is_cut_not_believed() {
-    let mut out = Out::new(3);
+    let mut out = FrameWriter::new(3);
     out.vote(&vote(true));
     out.option_id(None);
     out.option_id(None);
     out.u32(usize::MAX);
-    assert_eq!(Request::decode(out.finish()).unwrap_err(), WireError::Cut);
-    let mut out = Out::new(99);
+    assert_eq!(Request::decode(out.finish()).unwrap_err(), WireError::Truncated);
+    let mut out = FrameWriter::new(99);
     out.u8(0);
     assert_eq!(Request::decode(out.finish()).unwrap_err(), WireError::Kind(99));
 }

@@ -26,8 +26,8 @@ use crate::checkpoint::load;
 use crate::format::batch::{self, EntryBatch};
 use crate::format::membership;
 use crate::format::record::{self, StateSink};
+use crate::replica::checkpoint_trigger::{CheckpointPolicy, CheckpointTrigger};
 use crate::replica::clock::{LogClock, SystemClock};
-use crate::replica::growth::{CheckpointPolicy, CheckpointTrigger};
 use crate::replica::{Machine, Replica};
 use crate::sync::AtomicBool;
 
@@ -330,7 +330,7 @@ impl<'a> Node<'a> {
 
         drop(incoming);
         let opened = next.join().unwrap();
-        let refused = opened.as_ref().is_err_and(CheckpointError::is_no_room);
+        let refused = opened.as_ref().is_err_and(CheckpointError::is_disk_full);
         assert!(opened.is_ok() || (refused && self.is_full()), "{opened:?}");
     }
 

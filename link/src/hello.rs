@@ -1,13 +1,12 @@
-//! The messages of the handshake.
+//! The handshake messages.
 //!
 //! ```text
 //! 0     4        8        12     13
 //! | len | "RQPL" | crc32c | kind | fields (len - 9 bytes)
 //! ```
 //!
-//! All numbers are little endian. `len` counts what follows it, `crc32c` covers what follows it.
-//! This envelope and message 4 are the same in every version, so that versions which do not know
-//! each other can still say so.
+//! Numbers are little endian. `len` and `crc32c` each cover what follows them. The envelope and
+//! message 4 never change, so that incompatible versions can still report why.
 //!
 //! | kind | fields |
 //! |---|---|
@@ -15,8 +14,8 @@
 //! | 3 confirm | echo u64 |
 //! | 4 refusal | code u8, reason (UTF-8, to the end) |
 //!
-//! In a welcome both wire versions are the one that was chosen. What follows the known fields of a
-//! message is ignored: a later version may add some.
+//! In a welcome, both wire versions are the negotiated one. Trailing bytes are ignored, so that
+//! later versions can add fields.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -24,9 +23,9 @@ use super::caps;
 
 pub(crate) const MAGIC: [u8; 4] = *b"RQPL";
 
-/// The oldest wire version that this version speaks.
+/// The oldest supported wire version.
 pub(crate) const WIRE_MIN: u16 = 1;
-/// The newest wire version that this version speaks.
+/// The newest supported wire version.
 pub(crate) const WIRE_MAX: u16 = 1;
 
 const HELLO: u8 = 1;
@@ -34,39 +33,39 @@ const WELCOME: u8 = 2;
 const CONFIRM: u8 = 3;
 const REFUSAL: u8 = 4;
 
-/// Bytes of a hello or welcome up to the length of the cluster id, that included.
-const GREETING_BYTES: usize = 2 + 2 + 8 + 8 + 8 + 4 + 1 + 8 + 8 + 1;
+/// Size of a hello or welcome, up to and including the length of the cluster id.
+const HELLO_BYTES: usize = 2 + 2 + 8 + 8 + 8 + 4 + 1 + 8 + 8 + 1;
 
-/// What each side says about itself, and about whom it wants to talk to.
+/// The fields of a hello or welcome: the sender's identity and the intended peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Greeting {
+pub(crate) struct Hello {
     pub(crate) wire_min: u16,
     pub(crate) wire_max: u16,
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) incarnation: u64,
     pub(crate) feature_level: u32,
-    /// The number of the lane: not yet known to be one.
+    /// The lane's code, not yet validated.
     pub(crate) lane: u8,
     /// The random number that every frame to this side must carry.
     pub(crate) session: u64,
-    /// The other side's number; 0 in a hello.
+    /// The peer's session number, or 0 in a hello.
     pub(crate) echo: u64,
     pub(crate) cluster: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Message {
-    Hello(Greeting),
-    Welcome(Greeting),
-    /// The caller proves that it has read the welcome, which a recording cannot.
+    Hello(Hello),
+    Welcome(Hello),
+    /// Proves that the caller has read the welcome, which a replayed recording cannot.
     Confirm {
         echo: u64,
     },
     Refusal(Refusal),
 }
 
-/// Why a node does not want a connection. The number is the code on the wire and never reused.
+/// The reason for rejecting a connection. The discriminant is its wire code, and is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RefusalCode {
     Magic = 1,
@@ -78,7 +77,7 @@ pub(crate) enum RefusalCode {
     Busy = 7,
     Replaced = 8,
     Certificate = 9,
-    /// A code that a later version made up.
+    /// A code from a later version.
     Other = 255,
 }
 
@@ -117,12 +116,12 @@ impl RefusalCode {
     }
 }
 
-/// The message with its length in front.
+/// Encodes a message with its length prefix.
 pub(crate) fn encode(message: &Message) -> Bytes {
     let mut body = BytesMut::new();
     match message {
-        Message::Hello(greeting) => put_greeting(&mut body, HELLO, greeting),
-        Message::Welcome(greeting) => put_greeting(&mut body, WELCOME, greeting),
+        Message::Hello(greeting) => put_hello(&mut body, HELLO, greeting),
+        Message::Welcome(greeting) => put_hello(&mut body, WELCOME, greeting),
         Message::Confirm { echo } => {
             body.put_u8(CONFIRM);
             body.put_u64_le(*echo);
@@ -143,7 +142,7 @@ pub(crate) fn encode(message: &Message) -> Bytes {
     bytes.freeze()
 }
 
-fn put_greeting(body: &mut BytesMut, kind: u8, greeting: &Greeting) {
+fn put_hello(body: &mut BytesMut, kind: u8, greeting: &Hello) {
     body.put_u8(kind);
     body.put_u16_le(greeting.wire_min);
     body.put_u16_le(greeting.wire_max);
@@ -159,10 +158,10 @@ fn put_greeting(body: &mut BytesMut, kind: u8, greeting: &Greeting) {
     body.put_slice(cluster.as_bytes());
 }
 
-/// The message in `bytes`, which stood behind one length.
+/// Decodes a message without its length prefix.
 ///
 /// # Errors
-/// The refusal to answer with.
+/// The rejection to send back.
 pub(crate) fn decode(mut bytes: Bytes) -> Result<Message, Refusal> {
     if !bytes.starts_with(&MAGIC) {
         return Err(Refusal::new(
@@ -172,10 +171,10 @@ pub(crate) fn decode(mut bytes: Bytes) -> Result<Message, Refusal> {
     }
 
     bytes.advance(MAGIC.len());
-    let cut_off = || Refusal::malformed("a message of the handshake is cut off");
+    let cut_off = || Refusal::malformed("truncated handshake message");
     let stored = bytes.try_get_u32_le().map_err(|_| cut_off())?;
     if crc32c::crc32c(&bytes) != stored && !cfg!(fuzzing) {
-        return Err(Refusal::malformed("the checksum of a handshake message does not fit"));
+        return Err(Refusal::malformed("handshake checksum mismatch"));
     }
 
     match bytes.try_get_u8().map_err(|_| cut_off())? {
@@ -191,19 +190,21 @@ pub(crate) fn decode(mut bytes: Bytes) -> Result<Message, Refusal> {
     }
 }
 
-fn greeting(mut bytes: Bytes) -> Result<Greeting, Refusal> {
-    let cut_off = || Refusal::malformed("a greeting is cut off");
-    // The versions first: of another version only they are known to be where we look for them.
+fn greeting(mut bytes: Bytes) -> Result<Hello, Refusal> {
+    let cut_off = || Refusal::malformed("truncated hello message");
+    // Check the versions first, because another version may have changed the other fields.
     let wire_min = bytes.try_get_u16_le().map_err(|_| cut_off())?;
     let wire_max = bytes.try_get_u16_le().map_err(|_| cut_off())?;
 
     if wire_min > WIRE_MAX || wire_max < WIRE_MIN {
-        let reason =
-            format!("wire versions {wire_min} to {wire_max} are not {WIRE_MIN} to {WIRE_MAX}");
+        let reason = format!(
+            "wire versions {wire_min} to {wire_max} are incompatible with {WIRE_MIN} to \
+             {WIRE_MAX}"
+        );
         return Err(Refusal::new(RefusalCode::Version, reason));
     }
 
-    if bytes.len() < GREETING_BYTES - 4 {
+    if bytes.len() < HELLO_BYTES - 4 {
         return Err(cut_off());
     }
 
@@ -221,9 +222,9 @@ fn greeting(mut bytes: Bytes) -> Result<Greeting, Refusal> {
     }
 
     let cluster = std::str::from_utf8(&bytes.split_to(len))
-        .map_err(|_| Refusal::malformed("a cluster id is not text"))?
+        .map_err(|_| Refusal::malformed("the cluster id is not UTF-8"))?
         .to_owned();
-    Ok(Greeting {
+    Ok(Hello {
         wire_min,
         wire_max,
         from,
@@ -237,7 +238,7 @@ fn greeting(mut bytes: Bytes) -> Result<Greeting, Refusal> {
     })
 }
 
-/// The longest beginning of `text` that has at most `bytes_max` bytes.
+/// Truncates `text` to at most `bytes_max` bytes, at a character boundary.
 pub(crate) fn cut(text: &str, bytes_max: usize) -> &str {
     let end =
         (0..=bytes_max.min(text.len())).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);

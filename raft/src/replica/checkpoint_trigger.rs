@@ -1,5 +1,4 @@
-//! When a checkpoint is due: how much was applied since the last one, and the way to the thread
-//! that makes them.
+//! Tracks the log applied since the last checkpoint, and signals the checkpoint thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -10,45 +9,45 @@ use tokio::sync::oneshot;
 
 use crate::caps;
 
-/// When a checkpoint is made.
+/// The checkpoint schedule. Either condition triggers one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointPolicy {
-    /// After so many bytes of applied log entries.
+    /// Bytes of log entries applied since the last checkpoint.
     pub log_bytes: u64,
-    /// After this time, counted from the first entry that the last checkpoint does not have.
+    /// Time since the first entry after the last checkpoint.
     pub interval: Duration,
 }
 
 impl Default for CheckpointPolicy {
-    /// 128 MiB, five minutes. A lease is remembered for a minute: the longer the time between two
-    /// checkpoints, the fewer of them are ever written to one.
+    /// 128 MiB or five minutes. Ended leases are retained for a minute, so with a long interval
+    /// most never reach a checkpoint.
     fn default() -> Self {
         Self { log_bytes: 128 * 1024 * 1024, interval: Duration::from_secs(300) }
     }
 }
 
-/// What the checkpoint thread is told.
+/// A message to the checkpoint thread.
 pub(crate) enum CheckpointRequest {
-    /// Something was applied since the last checkpoint.
+    /// The first entry since the last checkpoint was applied.
     Dirty,
-    /// The log has grown by as much as the policy allows.
+    /// The log has reached the policy's size.
     Grown,
-    /// There is little room, and checkpoints would let the log be purged.
-    LittleRoom,
-    /// Somebody wants a checkpoint now, and to hear of it.
+    /// The disk is nearly full, and a checkpoint would let the log be purged.
+    DiskPressure,
+    /// Write a checkpoint now, and report the result.
     Now(oneshot::Sender<Result<Header, CheckpointSkipped>>),
     Stop,
 }
 
-/// Why there is no checkpoint.
+/// The reason why a requested checkpoint was not written.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
 pub struct CheckpointSkipped {
-    /// It is deferred, and may be asked for again.
+    /// The request can be retried.
     pub deferred: bool,
-    /// There is no room for it.
-    pub no_room: bool,
-    /// What the cause says.
+    /// The disk is too full.
+    pub is_disk_full: bool,
+    /// The error message.
     pub why: String,
 }
 
@@ -56,21 +55,17 @@ impl CheckpointSkipped {
     pub(crate) fn gone() -> Self {
         Self {
             deferred: false,
-            no_room: false,
+            is_disk_full: false,
             why: "the checkpoint thread has stopped".to_owned(),
         }
     }
 
     fn too_many() -> Self {
-        Self {
-            deferred: true,
-            no_room: false,
-            why: "too many checkpoints were asked for".to_owned(),
-        }
+        Self { deferred: true, is_disk_full: false, why: "too many checkpoint requests".to_owned() }
     }
 }
 
-/// How much was applied since the last checkpoint, and the way to the thread.
+/// Counts the bytes applied since the last checkpoint, and signals the thread.
 pub(crate) struct CheckpointTrigger {
     pub policy: CheckpointPolicy,
     bytes: AtomicU64,
@@ -79,7 +74,7 @@ pub(crate) struct CheckpointTrigger {
     wake: SyncSender<CheckpointRequest>,
 }
 
-/// The thread's end of [`CheckpointTrigger`].
+/// The receiving end of a [`CheckpointTrigger`].
 pub(crate) struct CheckpointRequests(pub Receiver<CheckpointRequest>);
 
 impl CheckpointTrigger {
@@ -95,12 +90,12 @@ impl CheckpointTrigger {
         (trigger, CheckpointRequests(requests))
     }
 
-    /// An entry of so many bytes was applied.
+    /// Records an applied entry of this size.
     pub fn record(&self, bytes: usize) {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let total = self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         if !self.dirty.load(Ordering::Relaxed) && !self.dirty.swap(true, Ordering::SeqCst) {
-            // A full channel means that the thread has other reasons to wake up already.
+            // If the channel is full, the thread is about to wake anyway.
             let _ = self.wake.try_send(CheckpointRequest::Dirty);
         }
         if total >= self.policy.log_bytes
@@ -111,32 +106,31 @@ impl CheckpointTrigger {
         }
     }
 
-    /// Bytes of entries that a restart would apply again.
+    /// Returns the bytes of entries that a restart would replay.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// A checkpoint was cut, or is not needed: what was applied so far is in it. To be called while
-    /// nothing can be applied.
+    /// Resets the count when a checkpoint is cut or unnecessary. Call it with the state locked.
     pub fn reset(&self) {
         self.bytes.store(0, Ordering::Relaxed);
         self.grown.store(false, Ordering::SeqCst);
         self.dirty.store(false, Ordering::SeqCst);
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub fn stop(&self) {
-        // A full channel means that the thread is about to look whether it is to stop.
+        // If the channel is full, the thread is about to check its stop flag.
         let _ = self.wake.try_send(CheckpointRequest::Stop);
     }
 
-    /// Has the log purged soon: there is little room.
+    /// Requests an early checkpoint because of disk pressure.
     pub fn hurry(&self) {
-        // A full channel means that the thread has other reasons to wake up already.
-        let _ = self.wake.try_send(CheckpointRequest::LittleRoom);
+        // If the channel is full, the thread is about to wake anyway.
+        let _ = self.wake.try_send(CheckpointRequest::DiskPressure);
     }
 
-    /// Asks for a checkpoint now.
+    /// Requests a checkpoint and waits for it.
     pub async fn request(&self) -> Result<Header, CheckpointSkipped> {
         let (tx, rx) = oneshot::channel();
         self.wake.try_send(CheckpointRequest::Now(tx)).map_err(|error| match error {
@@ -146,12 +140,12 @@ impl CheckpointTrigger {
         rx.await.unwrap_or_else(|_gone| Err(CheckpointSkipped::gone()))
     }
 
-    /// The same, tried again for a while when something stands in its way that is about to end.
-    pub async fn request_patiently(&self) -> Result<Header, CheckpointSkipped> {
+    /// Like [`Self::request`], with a few retries if the checkpoint is deferred.
+    pub async fn request_with_retries(&self) -> Result<Header, CheckpointSkipped> {
         let mut attempts = 1;
         loop {
             match self.request().await {
-                Err(CheckpointSkipped { deferred: true, no_room: false, .. })
+                Err(CheckpointSkipped { deferred: true, is_disk_full: false, .. })
                     if attempts < caps::CHECKPOINT_ATTEMPTS =>
                 {
                     attempts += 1;
@@ -162,11 +156,11 @@ impl CheckpointTrigger {
         }
     }
 
-    /// The same at a clean stop. Nothing is wrong with a full disk then: without the checkpoint a
-    /// restart has more of the log to apply, and that is all.
+    /// Requests the final checkpoint at shutdown. A full disk is not an error, because a restart
+    /// only has to replay more of the log.
     pub async fn request_last(&self) -> Result<(), CheckpointSkipped> {
-        match self.request_patiently().await {
-            Err(CheckpointSkipped { no_room: true, .. }) => Ok(()),
+        match self.request_with_retries().await {
+            Err(CheckpointSkipped { is_disk_full: true, .. }) => Ok(()),
             other => other.map(drop),
         }
     }
