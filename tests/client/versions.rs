@@ -125,19 +125,21 @@ async fn sends_single_requests_when_there_is_no_batch_route() {
 
 #[tokio::test]
 async fn releases_without_feedback_when_the_server_rejects_it() {
-    for rejection in [problem(400, "bad-request"), problem(503, "feature-not-enabled")] {
-        let (url, log) = serve(move |request| {
-            if request.body.contains_key("outcome") { rejection.clone() } else { (200, released()) }
-        });
-        let report = Report::default().used(Load::One(3)).throttled(Some(9)).observed("tpm", 7);
-        client(&url).release_with("g.1", &report).await.unwrap();
+    let (url, log) = serve(|request| {
+        if request.body.contains_key("outcome") {
+            problem(400, "bad-request")
+        } else {
+            (200, released())
+        }
+    });
+    let report = Report::default().used(Load::One(3)).throttled(Some(9)).observed("tpm", 7);
+    client(&url).release_with("g.1", &report).await.unwrap();
 
-        let sent: Vec<Value> = log.lock().iter().map(|request| json!(request.body)).collect();
-        let observed = json!({"tpm": {"remaining": 7}});
-        let full =
-            json!({"used": 3, "outcome": "throttled", "retry_after_ms": 9, "observed": observed});
-        assert_eq!(sent, [full, json!({"used": 3})]);
-    }
+    let sent: Vec<Value> = log.lock().iter().map(|request| json!(request.body)).collect();
+    let observed = json!({"tpm": {"remaining": 7}});
+    let full =
+        json!({"used": 3, "outcome": "throttled", "retry_after_ms": 9, "observed": observed});
+    assert_eq!(sent, [full, json!({"used": 3})]);
 }
 
 #[tokio::test]
@@ -172,4 +174,6 @@ async fn waits_for_the_delay_of_too_many_requests() {
     let (url, log) = serve(move |_| busy(u64::MAX));
     let error = client(&url).lease("g.1").await.unwrap_err();
     assert_eq!((error.code(), log.lock().len()), (Some(ErrorCode::TooManyRequests), 1));
+    let error = client(&url).events(&EventsRequest::default()).next().await.unwrap_err();
+    assert_eq!((error.code(), log.lock().len()), (Some(ErrorCode::TooManyRequests), 2));
 }

@@ -103,6 +103,7 @@ impl ClientError {
             LimitExceeded, LoadExceedsCapacity, QueueFull, ResourceNotFound, WaitTimeout,
         };
         self.is_end_of_lease()
+            || matches!(self, Self::Problem(problem) if problem.code_name() == Problem::PAUSED)
             || matches!(
                 self.code(),
                 Some(

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::attempt::Cause;
 use super::error::Unavailable;
+use super::retry::required_delay;
 use super::stream::unavailable;
 use super::{Client, ClientError};
 use crate::detail::EventDetail;
@@ -197,13 +198,14 @@ impl EventReader {
             Ok(Err((_, error))) => error,
             Err(_elapsed) => unavailable("request timed out", &url),
         };
-        if left.is_zero() {
+        let delay = required_delay(&failed);
+        if left <= delay {
             let all = self.client.nodes.all();
             return Err(ClientError::Unavailable(Unavailable::new(true, &failed, all)));
         }
 
         self.client.nodes.try_next(None, &url);
-        sleep((*pause).min(left)).await;
+        sleep((delay + *pause).min(left)).await;
         *pause = (*pause * 2).min(BACKOFF.1);
         Ok(None)
     }

@@ -104,13 +104,8 @@ impl Client {
         let deadline = Instant::now() + budget;
         let usage = Report { used: report.used.clone(), ..Report::default() };
         if *report != usage {
-            match self.send_release(lease, report, Retries::new(deadline).fail_if_too_new()).await {
-                Err(ClientError::Problem(problem))
-                    if matches!(
-                        problem.code,
-                        ErrorCode::BadRequest | ErrorCode::FeatureNotEnabled
-                    ) =>
-                {
+            match self.send_release(lease, report, Retries::new(deadline)).await {
+                Err(ClientError::Problem(problem)) if problem.code == ErrorCode::BadRequest => {
                     self.warnings.emit(&format!("provider feedback was dropped: {problem}"));
                 }
                 result => return result,

@@ -72,7 +72,7 @@ fn try_timeout(share: TimeShare, hold: Duration, left: Duration) -> Duration {
 }
 
 /// Returns the delay that a `too-many-requests` response asks for.
-fn required_delay(error: &ClientError) -> Duration {
+pub(super) fn required_delay(error: &ClientError) -> Duration {
     if let ClientError::Problem(problem) = error
         && problem.code == ErrorCode::TooManyRequests
     {
@@ -106,7 +106,6 @@ pub(super) struct Retries {
     /// True until a connection succeeds.
     never_connected: bool,
     failover: Option<Failover>,
-    fail_if_too_new: bool,
 }
 
 /// Limits on the time spent on dead nodes.
@@ -130,13 +129,7 @@ impl Retries {
             why: None,
             never_connected: true,
             failover: None,
-            fail_if_too_new: false,
         }
-    }
-
-    /// Treats `feature-not-enabled` as final, for a request that has a fallback.
-    pub fn fail_if_too_new(self) -> Self {
-        Self { fail_if_too_new: true, ..self }
     }
 
     /// Applies a failover timeout for a list of `nodes` nodes.
@@ -180,9 +173,6 @@ impl Retries {
         let Some(node) = retry_target(failure.cause, failure.elapsed, call.is_queued) else {
             return Err(failure.error);
         };
-        if self.fail_if_too_new && failure.error.code() == Some(ErrorCode::FeatureNotEnabled) {
-            return Err(failure.error);
-        }
         let delay = required_delay(&failure.error);
         self.no_effect &= failure.cause.no_effect();
         self.never_connected &= failure.cause == Cause::NotConnected;
@@ -258,7 +248,7 @@ mod tests {
         let (same, other, silent) =
             (Some(RetryTarget::Same), Some(RetryTarget::Other), Some(RetryTarget::Silent));
 
-        // cause, after; for anything, for a call in the queue
+        // Cause, elapsed time, target for most requests, target for a queued acquire.
         let mut table = vec![
             (Cause::NotConnected, short, silent, silent),
             (Cause::NotConnected, long, silent, silent),
