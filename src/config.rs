@@ -1,4 +1,4 @@
-//! The file that describes a cluster.
+//! The cluster file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,36 +8,31 @@ use ratequeue_api::cluster::{Founding, NodeView};
 use ratequeue_link::{HostPort, InvalidHost};
 use serde::Deserialize;
 
-/// The group across regions, and the placement of resources whose limits hold over all of them. No
-/// region has this name.
+/// The name of the group that spans all regions, and the placement of its resources. No region may
+/// have this name.
 pub const GLOBAL: &str = "global";
 
-/// Regions of a cluster.
 const REGIONS_MAX: usize = 64;
-/// Nodes of a region.
 const NODES_PER_REGION_MAX: usize = 16;
-/// Nodes of a cluster: all are members of the global group.
+/// Every node is a member of the global group.
 const NODES_MAX: usize = ratequeue_raft::caps::MEMBERS_MAX;
-/// Nodes of a region that vote in the global group.
+/// Maximum number of a region's voters in the global group.
 const VOTERS_PER_REGION_MAX: u32 = 3;
-/// The longest round trip between regions, in milliseconds.
 const ROUND_TRIP_MS_MAX: u64 = 500;
-/// The longest round trip between regions unless the file says otherwise, in milliseconds: between
-/// most of them it is less.
+/// Default round-trip time between regions, which is enough for most pairs.
 const ROUND_TRIP_MS_DEFAULT: u64 = 150;
 
-/// Why a file does not describe a cluster.
+/// An invalid or unreadable cluster file.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {why}", .path.display())]
 pub struct FileError {
     path: PathBuf,
     #[source]
-    why: FileDefect,
+    why: FileProblem,
 }
 
-/// What is wrong with a file.
 #[derive(Debug, thiserror::Error)]
-pub enum FileDefect {
+pub enum FileProblem {
     #[error("cannot be read: {0}")]
     Unreadable(#[from] std::io::Error),
     #[error(transparent)]
@@ -46,80 +41,56 @@ pub enum FileDefect {
     Cluster(#[from] InvalidCluster),
 }
 
-/// What cannot be in a cluster, and what is allowed there.
+/// A violated rule of the cluster file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCluster {
-    /// Its name.
     #[error("name is {0:?}: it must be 1 to 63 characters of a-z 0-9 -")]
     Name(String),
-    /// The number of its regions.
     #[error("there must be 1 to {REGIONS_MAX} regions")]
     Regions,
-    /// The voters of the global group.
     #[error("global.voters_per_region must be 1 to {VOTERS_PER_REGION_MAX}")]
     VotersPerRegion,
-    /// The round trip between regions.
     #[error("global.round_trip_ms must be 0 to {ROUND_TRIP_MS_MAX}")]
     RoundTrip,
-    /// The name of a region.
-    #[error("region {0:?}: a name is 1 to 63 characters of a-z 0-9 -, and not global")]
+    #[error("region {0:?}: the name must be 1 to 63 characters of a-z 0-9 -, and not global")]
     RegionName(String),
-    /// The number of nodes of a region.
     #[error("region {0}: there must be 1 to {NODES_PER_REGION_MAX} nodes")]
     NodesOfRegion(String),
-    /// The id of a node.
-    #[error("region {region}: the id {id} is 0 or is there twice")]
-    NodeId {
-        /// Its region.
-        region: String,
-        /// The id.
-        id: u64,
-    },
-    /// The number of nodes.
+    #[error("region {region}: node id {id} is 0 or is used twice")]
+    NodeId { region: String, id: u64 },
     #[error("a cluster has at most {NODES_MAX} nodes")]
     Nodes,
-    /// Two nodes at one address.
-    #[error("region {region}: the address {address} is there twice")]
-    Address {
-        /// The region of the second one.
-        region: String,
-        /// The address.
-        address: HostPort,
-    },
+    #[error("region {region}: address {address} is used twice")]
+    Address { region: String, address: HostPort },
 }
 
-/// Why a node cannot be as somebody else describes it.
+/// An invalid node description in a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidNode {
-    /// Its URL.
-    #[error("http is {0:?}: it must be like http://node-1.example:7600")]
+    #[error("http is {0:?}: expected a URL such as http://node-1.example:7600")]
     Url(String),
-    /// One of its addresses.
     #[error("{field}: {why}")]
     Address {
-        /// Which one.
         field: &'static str,
-        /// What is wrong with it.
         #[source]
         why: InvalidHost,
     },
-    /// Its region.
-    #[error("region is {0:?}: it must be the name of one")]
+    #[error("region is {0:?}: expected a region name")]
     Region(String),
 }
 
-/// How nodes are called: all of a cluster in the same way.
+/// The URL scheme, which is the same for all nodes of a cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Scheme {
-    /// In plain text.
+    /// Plain text.
     #[default]
     Http,
-    /// Over TLS.
+    /// TLS.
     Https,
 }
 
 impl Scheme {
-    /// The URL of who is called so at an address.
+    /// Returns the URL of an address.
     pub fn url(self, at: &HostPort) -> String {
         match self {
             Self::Http => format!("http://{at}"),
@@ -128,77 +99,68 @@ impl Scheme {
     }
 }
 
-/// A cluster: its name, its regions, and the group that spans them.
+/// A cluster's name, regions and global group.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterFile {
-    /// Its name. A data folder of another cluster is refused.
+    /// The cluster's name. A data directory of another cluster is rejected.
     pub name: String,
-    /// Its regions by name.
     pub regions: BTreeMap<String, RegionConfig>,
-    /// The group across regions.
     #[serde(default)]
     pub global: GlobalConfig,
-    /// Commands call its nodes over TLS, also when they are given no CA of their own.
+    /// Makes commands use TLS even without `--ca`.
     #[serde(default)]
     pub https: bool,
-    /// How its nodes are called. What a node tells of itself follows from its certificates.
+    /// The scheme in use. A node advertises `https` if it has a certificate.
     #[serde(skip)]
     pub scheme: Scheme,
 }
 
-/// A region.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegionConfig {
-    /// Its nodes.
     pub nodes: Vec<NodeConfig>,
 }
 
-/// A node.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// Its id, from 1 on; never used twice in the life of a cluster.
+    /// A positive id that is never reused within a cluster.
     pub id: u64,
-    /// Where others reach it over HTTP.
+    /// The advertised HTTP address.
     pub http: HostPort,
-    /// Where other nodes reach it.
+    /// The advertised peer address.
     pub peer: HostPort,
 }
 
-/// The group across regions.
+/// Settings of the global group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GlobalConfig {
-    /// How many nodes of each region vote in it, 1 to 3; fewer where one region would have half of
-    /// all votes otherwise. By default 1 with three or more regions, 2 with two, all nodes (at
-    /// most 3) with one.
+    /// Voters per region, 1 to 3, reduced where one region would otherwise have half of all votes.
+    /// The default is 1 with three or more regions, 2 with two, and up to 3 with one.
     pub voters_per_region: Option<u32>,
-    /// The longest round trip between two regions in milliseconds, 0 to 500: it says how soon a
-    /// leader counts as lost. By default 150, or 0 with one region.
+    /// The longest round-trip time between regions, 0 to 500 ms, which determines election
+    /// timeouts. The default is 150, or 0 with one region.
     pub round_trip_ms: Option<u64>,
 }
 
 impl ClusterFile {
-    /// Reads and checks a file.
-    ///
-    /// # Errors
-    /// What is wrong, where, and what is allowed there.
+    /// Reads and validates a cluster file.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        let text = std::fs::read_to_string(path).map_err(FileDefect::from);
+        let text = std::fs::read_to_string(path).map_err(FileProblem::from);
         let file = text.and_then(|text| Self::parse(&text));
         file.map_err(|why| FileError { path: path.to_owned(), why })
     }
 
-    /// Reads and checks the text of a file.
-    pub fn parse(text: &str) -> Result<Self, FileDefect> {
+    /// Parses and validates the text of a cluster file.
+    pub fn parse(text: &str) -> Result<Self, FileProblem> {
         let file: Self = toml::from_str(text)?;
         file.check()?;
         Ok(file)
     }
 
-    /// A cluster of one node, which listens for no other.
+    /// Returns a single-node cluster, which has no peer listener.
     pub fn alone(name: &str, region: &str, http: &HostPort) -> Self {
         let node = NodeConfig { id: 1, http: http.clone(), peer: http.clone() };
         let region_config = RegionConfig { nodes: vec![node] };
@@ -207,7 +169,7 @@ impl ClusterFile {
         Self { name, regions, global, https: false, scheme: Scheme::default() }
     }
 
-    /// The same cluster, whose nodes are called so.
+    /// Sets the URL scheme.
     #[must_use]
     pub fn at(self, scheme: Scheme) -> Self {
         Self { scheme, ..self }
@@ -261,7 +223,7 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// The region and the settings of a node.
+    /// Returns the region and settings of a node.
     pub fn node(&self, id: u64) -> Option<(&str, &NodeConfig)> {
         let nodes = self
             .regions
@@ -270,20 +232,20 @@ impl ClusterFile {
         nodes.map(|(region, node)| (region.as_str(), node)).find(|(_, node)| node.id == id)
     }
 
-    /// All nodes as the API shows them.
+    /// Returns all nodes in their API form.
     pub fn views(&self) -> impl Iterator<Item = NodeView> {
         self.regions.iter().flat_map(|(region, config)| {
             config.nodes.iter().map(|node| self.view(node.id, region, &node.http, &node.peer))
         })
     }
 
-    /// A node of this cluster that is found at these addresses, as the API shows it.
+    /// Returns the API form of a node with these addresses.
     pub fn view(&self, id: u64, region: &str, http: &HostPort, peer: &HostPort) -> NodeView {
         let (region, http) = (region.to_owned(), self.scheme.url(http));
         NodeView { id, region, http, peer: peer.to_string() }
     }
 
-    /// What its nodes have to agree on to form it.
+    /// Returns the settings that all nodes must agree on to bootstrap.
     pub fn founding(&self) -> Founding {
         let mut nodes: Vec<NodeView> = self.views().collect();
         nodes.sort_by_key(|node| node.id);
@@ -292,23 +254,20 @@ impl ClusterFile {
         Founding { nodes, voters_per_region, round_trip_ms, restored: None }
     }
 
-    /// The longest round trip between two regions.
+    /// Returns the longest round-trip time between regions.
     pub fn round_trip(&self) -> Duration {
         let default = if self.regions.len() > 1 { ROUND_TRIP_MS_DEFAULT } else { 0 };
         Duration::from_millis(self.global.round_trip_ms.unwrap_or(default))
     }
 
-    /// The ids of all nodes, in order.
+    /// Returns all node ids in ascending order.
     pub fn ids(&self) -> Vec<u64> {
         let ids = self.regions.values().flat_map(|config| config.nodes.iter().map(|node| node.id));
         ids.collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 
-/// Checks a node as somebody else describes it.
-///
-/// # Errors
-/// What is wrong, and what is allowed there.
+/// Validates a node description from a request.
 pub fn check_view(node: &NodeView) -> Result<(), InvalidNode> {
     let http = node.http.strip_prefix("http://").or_else(|| node.http.strip_prefix("https://"));
     let http = http.ok_or_else(|| InvalidNode::Url(node.http.clone()))?;
@@ -322,7 +281,7 @@ pub fn check_view(node: &NodeView) -> Result<(), InvalidNode> {
     Ok(())
 }
 
-/// The grammar of the names of clusters and regions.
+/// Returns true for a valid cluster or region name.
 fn is_name(text: &str) -> bool {
     let allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
     (1..=63).contains(&text.len())

@@ -1,63 +1,63 @@
-//! How the process ends: the exit codes, and the table of them that `--help` shows.
+//! Exit codes, and their tables for `--help`.
 
 use std::process::ExitCode;
 
 use crate::config::FileError;
 
-/// How the process ends. 0 also after SIGTERM.
+/// The result of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// It did what it was told to.
+    /// Success, including a clean stop after SIGTERM.
     Done,
-    /// It failed.
+    /// A failure without a more specific code.
     Failed,
-    /// It was used or configured wrongly.
+    /// Invalid usage or configuration.
     Usage,
-    /// A node refused what was asked for.
+    /// The server rejected the request.
     Refused,
-    /// No node decided it.
+    /// No node completed the request.
     Unavailable,
-    /// The API key is missing, unknown, or does not allow it.
+    /// The API key is missing, invalid or lacks permission.
     NotAllowed,
-    /// The wait ran out.
+    /// The lease was not granted in time.
     WaitRanOut,
-    /// The lease was lost while the command ran under it.
+    /// The lease was lost.
     LeaseLost,
-    /// The data folder is damaged, foreign or locked.
+    /// The data directory is corrupt, locked or belongs to another node.
     Data,
-    /// The exit code of a command that was run, or one in its place.
+    /// A literal code, such as that of a child process.
     Code(u8),
 }
 
-/// The exit code of `ratequeue acquire` for a command that cannot be run, as shells say it.
+/// The shell's exit code for a command that cannot be run.
 pub const CANNOT_RUN: Exit = Exit::Code(126);
-/// The exit code of `ratequeue acquire` for a command that is not found, as shells say it.
+/// The shell's exit code for a command that is not found.
 pub const NOT_FOUND: Exit = Exit::Code(127);
 
-/// The exit codes of all commands but `acquire`.
+/// The exit codes of all commands except `acquire`.
 const CODES: [(&str, &str); 4] = [
-    ("0", "done; also after SIGTERM and Ctrl-C"),
-    ("1", "failed: refused, or nobody answered, or part of it failed"),
-    ("2", "used or configured wrongly"),
-    ("78", "the data folder is damaged, foreign, locked or too new: starting again does not help"),
+    ("0", "success, also after SIGTERM or Ctrl-C"),
+    ("1", "failure: rejected, unreachable, or partly failed"),
+    ("2", "invalid usage or configuration"),
+    (
+        "78",
+        "the data directory is corrupt, locked, too new or another node's; a restart will not help",
+    ),
 ];
 
-/// The exit codes of `acquire`, which must not be taken for those of the command that it runs.
-/// Those from 64 to 77 have the numbers and meanings of sysexits.h, as far as it has them.
+/// The exit codes of `acquire`, chosen not to collide with those of its command. 64 to 77 follow
+/// sysexits.h where possible.
 const ACQUIRE_CODES: [(&str, &str); 11] = [
-    ("64", "used or configured wrongly"),
-    ("65", "a node refused it: there is no such resource, or the load is too large"),
-    ("69", "no node decided it: none answers, or none has a quorum"),
-    ("70", "failed for another reason"),
-    ("75", "the wait ran out, or nothing was free and it did not want to wait"),
-    ("76", "the lease was lost, and the command was ended for that, or not run"),
-    ("77", "the API key is missing, unknown, or does not allow it"),
+    ("64", "invalid usage or configuration"),
+    ("65", "rejected: the resource does not exist, or the load is too large"),
+    ("69", "unavailable: no node is reachable, or there is no quorum"),
+    ("70", "other failure"),
+    ("75", "not granted within --wait"),
+    ("76", "the lease was lost, and the command was stopped or not started"),
+    ("77", "the API key is missing, invalid or lacks permission"),
     ("126", "the command cannot be run"),
-    ("127", "the command is not found"),
-    (
-        "128+N",
-        "signal N ended the command, or came before it ran: 129 SIGHUP, 130 Ctrl-C, 143 SIGTERM",
-    ),
+    ("127", "the command was not found"),
+    ("128+N", "terminated by signal N: 129 SIGHUP, 130 Ctrl-C, 143 SIGTERM"),
     ("others", "the exit code of the command"),
 ];
 
@@ -74,7 +74,7 @@ impl Exit {
         }
     }
 
-    /// The same end, with a code of its own beside those of the command that `acquire` runs.
+    /// Converts to the codes of `acquire`.
     pub fn beside_a_command(self) -> Self {
         match self {
             Self::Usage => Self::Code(64),
@@ -93,12 +93,12 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// The exit codes, as `ratequeue --help` shows them.
+/// Returns the table for `ratequeue --help`.
 pub fn help() -> String {
-    section(&CODES) + "\n`ratequeue acquire --help` shows its own."
+    section(&CODES) + "\n`ratequeue acquire` has its own exit codes; see its --help."
 }
 
-/// The exit codes of `acquire`, as its `--help` shows them.
+/// Returns the table for `ratequeue acquire --help`.
 pub fn acquire_help() -> String {
     section(&ACQUIRE_CODES)
 }
@@ -108,7 +108,7 @@ fn section(codes: &[(&str, &str)]) -> String {
     format!("Exit codes:{}", lines.collect::<String>())
 }
 
-/// A failure with its exit code and what to tell the user.
+/// An error message with its exit code.
 #[derive(Debug)]
 pub struct Failed {
     pub exit: Exit,
@@ -120,7 +120,7 @@ impl Failed {
         Self { exit, text: text.into() }
     }
 
-    /// The same failure, with another exit code beside those of the command that `acquire` runs.
+    /// Converts to the exit codes of `acquire`.
     pub fn beside_a_command(self) -> Self {
         Self { exit: self.exit.beside_a_command(), ..self }
     }

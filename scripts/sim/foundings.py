@@ -20,7 +20,7 @@ _WITHIN_S = 60.0
 # So many calls change the files of every node in a founding.
 _FOUNDING_STEPS = 20
 # What `cluster init` advises when a node may have voted before it lost its data.
-_BEGIN_ANEW = "stop all nodes, empty their data folders"
+_BEGIN_ANEW = "stop all nodes, empty their data directories"
 
 
 def other_file(stage: Stage) -> None:

@@ -1,7 +1,6 @@
 //! `ratequeue acquire`: runs a command while holding a lease.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
@@ -12,67 +11,67 @@ use ratequeue_api::{AcquireRequest, Lease, Load, ReleaseRequest, Released};
 use tokio::process::{Child, Command};
 
 use super::completions::resource_names;
+use super::exec::{self, FailurePipe};
 use super::{Server, duration, failed, resource_name};
 use crate::exit::{self, Exit, Failed};
 use crate::server::signals::{Ending, Signals};
 
-/// A time to live that is shorter than asked for by more than this was lowered, and did not only
-/// pass on the way.
+/// A TTL that is this much shorter than requested was capped, not just partly used.
 const SHORTENED_BY_MS: u64 = 5_000;
 
-/// Acquires, runs a command while holding the lease, and releases.
+/// Run a command while holding a lease
 ///
-/// The command finds RATEQUEUE_LEASE_ID and RATEQUEUE_FENCING_TOKEN in its environment. When the
-/// lease is lost it is ended: with SIGTERM, and SIGKILL if it goes on for longer than --grace.
-/// SIGTERM and SIGHUP are passed on to it; before it runs, they and Ctrl-C give up the place in the
-/// queue.
+/// The lease is renewed while the command runs and released when it exits. The command gets
+/// RATEQUEUE_LEASE_ID and RATEQUEUE_FENCING_TOKEN in its environment.
+///
+/// If the lease is lost, the command gets SIGTERM, and SIGKILL after --grace. If ratequeue itself
+/// is killed, the command gets SIGKILL; this needs Linux and does not reach the command's own
+/// children. SIGTERM and SIGHUP are forwarded to the command. Before it starts, they and Ctrl-C
+/// cancel the request.
 #[derive(Debug, Args)]
 #[command(after_help = exit::acquire_help())]
 pub struct Acquire {
-    /// The resource
+    /// Resource name
     #[arg(value_parser = resource_name, add = resource_names())]
     resource: String,
-    /// How much: a number, or one for each dimension: input=1200,output=800
+    /// Load to acquire: a number, or dimensions such as input=1200,output=800
     #[arg(long, default_value = "1", value_parser = parse_load, value_name = "N")]
     load: Load,
-    /// How long to wait in the queue: 250ms, 5s, 2m, 1h
+    /// Maximum time to wait in the queue, such as 250ms, 5s, 2m or 1h
     #[arg(long, default_value = "0", value_parser = duration::parse, value_name = "TIME")]
     wait: Duration,
-    /// 0 (first) to 9 (last)
+    /// Queue priority, from 0 (first) to 9 (last)
     #[arg(long, default_value = "5", value_parser = clap::value_parser!(u64).range(0..=9))]
     priority: u64,
-    /// Time to live of the lease; it is extended while the command runs
+    /// Lease TTL [default: the resource's default]
     #[arg(long, value_parser = duration::parse, value_name = "TIME")]
     ttl: Option<Duration>,
-    /// What happens to the command when the lease is lost, and somebody else may work under the
-    /// next one
-    #[arg(long, value_enum, default_value_t = OnLost::Stop, value_name = "WHAT")]
+    /// Action when the lease is lost and another client may get its slot
+    #[arg(long, value_enum, default_value_t = OnLost::Stop, value_name = "ACTION")]
     on_lost: OnLost,
-    /// How long a command may take to end after SIGTERM, when the lease is lost
+    /// Time between SIGTERM and SIGKILL when the lease is lost
     #[arg(long, default_value = "10s", value_parser = duration::parse, value_name = "TIME")]
     grace: Duration,
-    /// Says nothing while it waits, only why it fails
+    /// Print only errors
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
     server: Server,
-    /// The command and its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<String>,
 }
 
-/// What happens to a command whose lease is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OnLost {
-    /// It is ended
+    /// Stop the command
     Stop,
-    /// It runs on
+    /// Let the command keep running
     Run,
 }
 
-/// A text that is no load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("give a whole number, or dimensions like input=1200,output=800")]
+#[error("expected an integer, or dimensions such as input=1200,output=800")]
 pub struct InvalidLoad;
 
 pub fn parse_load(text: &str) -> Result<Load, InvalidLoad> {
@@ -89,12 +88,12 @@ pub fn parse_load(text: &str) -> Result<Load, InvalidLoad> {
 
 impl Acquire {
     pub async fn run(self) -> Result<Exit, Failed> {
-        // Before the first call: nobody is to be left in the queue by a signal.
+        // Install handlers first, so that a signal cannot leave a waiter in the queue.
         let mut signals = Signals::install()?;
         let client = self.server.client()?;
         let mut held = match self.wait_in_queue(&client, &mut signals).await? {
-            Turn::Held(held) => held,
-            Turn::GivenUp(ending) => return Ok(ending.exit()),
+            WaitResult::Held(held) => held,
+            WaitResult::Interrupted(ending) => return Ok(ending.exit()),
         };
 
         if let Some(ending) = signals.pending().await {
@@ -105,12 +104,12 @@ impl Acquire {
             report_release(held.release_unused().await);
             return Err(Failed::new(
                 Exit::LeaseLost,
-                "the lease was lost before the command could be run",
+                "the lease was lost before the command started",
             ));
         }
-        self.say_if_shortened(held.lease());
-        let child = match self.spawn(&held) {
-            Ok(child) => child,
+        self.warn_if_ttl_capped(held.lease());
+        let (child, failure_pipe) = match self.spawn(&held) {
+            Ok(spawned) => spawned,
             Err(error) => {
                 report_release(held.release_unused().await);
                 return Err(error);
@@ -119,7 +118,11 @@ impl Acquire {
 
         let outcome = self.run_holding(child, &mut held, &mut signals).await;
         let is_lost = held.is_lost();
-        let released = held.release(&ReleaseRequest::default()).await;
+        let released = if outcome.is_ok() && failure_pipe.is_some_and(FailurePipe::never_ran) {
+            held.release_unused().await
+        } else {
+            held.release(&ReleaseRequest::default()).await
+        };
         if !is_lost {
             report_release(released);
         }
@@ -136,36 +139,39 @@ impl Acquire {
         }
     }
 
-    /// Acquires, until the lease is held or a signal comes. Nothing is left behind when it is not
-    /// held.
-    async fn wait_in_queue(&self, client: &Client, signals: &mut Signals) -> Result<Turn, Failed> {
+    /// Waits for a grant or a signal. Without a grant, nothing is left on the server.
+    async fn wait_in_queue(
+        &self,
+        client: &Client,
+        signals: &mut Signals,
+    ) -> Result<WaitResult, Failed> {
         let mut acquisition =
             client.acquisition(&self.resource, &self.request(), &Client::new_key());
-        let mut is_told = false;
+        let mut announced = false;
         let on_wait = |lease: &Lease| {
-            if !is_told && !self.quiet {
-                is_told = true;
+            if !announced && !self.quiet {
+                announced = true;
                 let position = lease.position.unwrap_or_default();
                 eprintln!(
-                    "ratequeue: waiting for {}, number {position} in the queue",
+                    "ratequeue: waiting for {} (position {position} in the queue)",
                     self.resource
                 );
             }
         };
 
         let outcome = tokio::select! {
-            // A signal that comes in the same moment as the grant counts.
+            // A signal wins over a simultaneous grant.
             biased;
-            ending = signals.next() => Ok(Turn::GivenUp(ending)),
-            held = acquisition.hold(on_wait) => held.map(|held| Turn::Held(Box::new(held))),
+            ending = signals.next() => Ok(WaitResult::Interrupted(ending)),
+            held = acquisition.hold(on_wait) => held.map(|held| WaitResult::Held(Box::new(held))),
         };
-        if !matches!(outcome, Ok(Turn::Held(_))) {
+        if !matches!(outcome, Ok(WaitResult::Held(_))) {
             give_up(&mut acquisition).await;
         }
         outcome.map_err(failed)
     }
 
-    /// Waits for the command to end, and ends it when the lease is lost.
+    /// Waits for the command to exit, and stops it if the lease is lost.
     async fn run_holding(
         &self,
         mut child: Child,
@@ -184,11 +190,11 @@ impl Acquire {
                 () = held.lost(), if !is_lost => {
                     is_lost = true;
                     if self.on_lost == OnLost::Stop {
-                        eprintln!("ratequeue: the lease is lost, the command is ended");
+                        eprintln!("ratequeue: lease lost, stopping the command");
                         Ending::Terminate.pass_on(&child);
                         kill_at = Some(Instant::now() + self.grace);
                     } else {
-                        eprintln!("ratequeue: the lease is lost while the command still runs");
+                        eprintln!("ratequeue: lease lost, the command keeps running");
                     }
                 }
                 () = until(kill_at) => {
@@ -198,17 +204,20 @@ impl Acquire {
                 }
                 ending = signals.next() => match ending {
                     Ending::Terminate | Ending::Hangup => ending.pass_on(&child),
-                    // The terminal sends it to the command too.
+                    // The terminal sends SIGINT to the command too.
                     Ending::Interrupt => {}
                 }
             }
         }
     }
 
-    fn spawn(&self, held: &Held) -> Result<Child, Failed> {
+    fn spawn(&self, held: &Held) -> Result<(Child, Option<FailurePipe>), Failed> {
         let (program, arguments) =
             self.command.split_first().ok_or_else(|| Failed::new(Exit::Usage, "no command"))?;
-        Command::new(program)
+        let bound = (self.on_lost == OnLost::Stop).then(|| exec::bound_to_parent(program));
+        let (command, failure_pipe) = bound.flatten().unzip();
+        let child = command
+            .unwrap_or_else(|| Command::new(program))
             .args(arguments)
             .env("RATEQUEUE_LEASE_ID", &held.lease().id)
             .env(
@@ -216,56 +225,45 @@ impl Acquire {
                 held.lease().fencing_token.unwrap_or_default().to_string(),
             )
             .spawn()
-            .map_err(|error| {
-                let exit = if error.kind() == ErrorKind::NotFound {
-                    exit::NOT_FOUND
-                } else {
-                    exit::CANNOT_RUN
-                };
-                Failed::new(exit, format!("{program} cannot be run: {error}"))
-            })
+            .map_err(|error| exec::cannot_run(program, &error))?;
+        Ok((child, failure_pipe))
     }
 
-    /// The server lowers a time to live to the resource's maximum.
-    fn say_if_shortened(&self, lease: &Lease) {
-        let (Some(asked), Some(got)) = (self.ttl.map(duration::ms), lease.expires_in_ms) else {
+    /// Warns if the server capped the TTL at the resource's maximum.
+    fn warn_if_ttl_capped(&self, lease: &Lease) {
+        let (Some(requested), Some(granted)) = (self.ttl.map(duration::ms), lease.expires_in_ms)
+        else {
             return;
         };
-        if !self.quiet && got.saturating_add(SHORTENED_BY_MS) < asked {
-            let (got, asked) = (got.div_ceil(1_000), duration::show(asked));
+        if !self.quiet && granted.saturating_add(SHORTENED_BY_MS) < requested {
+            let (granted, requested) = (granted.div_ceil(1_000), duration::show(requested));
             eprintln!(
-                "ratequeue: the lease has a time to live of {got} s, not {asked}: {} allows no more. It is extended while the \
-                 command runs",
+                "ratequeue: the lease TTL is {granted} s, not {requested}, which is the maximum for {}. It is renewed while the command runs",
                 self.resource
             );
         }
     }
 }
 
-/// How the wait in the queue ended.
 #[derive(Debug)]
-enum Turn {
+enum WaitResult {
     Held(Box<Held>),
-    GivenUp(Ending),
+    Interrupted(Ending),
 }
 
 async fn give_up(acquisition: &mut Acquisition) {
     if let Err(error) = acquisition.give_up().await {
-        eprintln!(
-            "ratequeue: the place in the queue could not be given up, it ends by itself: {error}"
-        );
+        eprintln!("ratequeue: cannot leave the queue; the position will expire: {error}");
     }
 }
 
 fn report_release(released: Result<Released, ClientError>) {
     if let Err(error) = released {
-        eprintln!(
-            "ratequeue: the lease could not be released, it ends when its time runs out: {error}"
-        );
+        eprintln!("ratequeue: cannot release the lease; it will expire: {error}");
     }
 }
 
-/// Returns at this instant, if there is one.
+/// Sleeps until `at`, or forever.
 async fn until(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at.into()).await,
@@ -273,8 +271,7 @@ async fn until(at: Option<Instant>) {
     }
 }
 
-/// The exit code of a command; 128 and the signal's number for one that a signal ended, as shells
-/// say it.
+/// Returns the command's exit code, or 128 plus the signal number, as shells do.
 fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1);
     u8::try_from(code & 255).unwrap_or(1)

@@ -8,39 +8,40 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::StreamExt;
 use ratequeue_api::cluster::Role;
+use ratequeue_limiter::ApiKey;
 use ratequeue_raft::CopyPiece;
 use ratequeue_storage::{DataDir, WholeFile};
 use serde::Serialize;
 
-use super::cluster::{NodeReport, Place, refuse_without_key};
-use super::failed;
-use super::output::{PRIVATE, json, print};
+use super::cluster::{NodeReport, Target, check_authenticated};
+use super::output::{PRIVATE, cell, json, print, table};
 use super::this_node::{Described, ThisNode};
+use super::{duration, failed};
 use crate::auth::keyring::unix_ms;
-use crate::backup::{BackupFile, Manifest, Splitter, read};
+use crate::backup::{BackupFile, Manifest, Splitter, read, valid_keys};
 use crate::config::{ClusterFile, GLOBAL};
 use crate::exit::{Exit, Failed};
 
-/// How often the progress is shown.
-const SHOWN_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Copies all that a running cluster has into a file: limits, leases, places in the queue, API keys
+/// Back up a running cluster to a file
 ///
-/// Each group is copied as of one moment, with everything that was acknowledged before. The cluster
-/// goes on meanwhile. `ratequeue restore` makes a new cluster of the file.
+/// The backup has all resources, leases, queue positions and API keys. Each group is copied at one
+/// point in time, with everything acknowledged before it. The cluster keeps serving requests. Use
+/// `ratequeue restore` to create a new cluster from the file.
 #[derive(Debug, Args)]
 pub struct Backup {
-    /// The file to write. One that is there is replaced once the new one is whole
+    /// Output file; an existing file is replaced only when the backup is complete
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// Says as JSON what was written
+    /// Print the summary as JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    place: Place,
+    target: Target,
 }
 
-/// What was written.
+/// The summary of a backup.
 #[derive(Debug, Serialize)]
 struct Written {
     file: PathBuf,
@@ -53,28 +54,28 @@ struct Written {
 
 impl Backup {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let nodes = self.place.nodes().await?;
-        let asked = nodes.ask().await?;
-        refuse_without_key(&asked)?;
-        let view = asked.iter().filter_map(|asked| asked.view.as_ref().ok());
+        let nodes = self.target.nodes().await?;
+        let polled = nodes.poll().await?;
+        check_authenticated(&polled)?;
+        let view = polled.iter().filter_map(|polled| polled.view.as_ref().ok());
         let view = view.max_by_key(|view| view.cluster_id.is_some());
         let Some((view, cluster_id)) =
             view.and_then(|view| Some((view, view.cluster_id.as_ref()?)))
         else {
-            let text = "there is no formed cluster to back up: no node that is part of one answers";
+            let text = "no cluster to back up: no bootstrapped node is reachable";
             return Err(Failed::new(Exit::Unavailable, text.to_owned()));
         };
 
         let known = nodes.regions();
         if let Some(missing) = view.regions.keys().find(|region| !known.contains(region.as_str())) {
             let text = format!(
-                "the cluster has the region {missing}, and the file has not: give --url, or the file as it is now"
+                "region {missing} is missing from the cluster file: update the file, or use --url"
             );
             return Err(Failed::new(Exit::Usage, text));
         }
 
-        // What is global last: then it knows of each resource in the copies whether it is still
-        // there.
+        // Copy the global group last, so that its catalog says which of the copied resources still
+        // exist.
         let groups: Vec<String> = known.into_iter().chain([GLOBAL]).map(str::to_owned).collect();
         let manifest = Manifest::new(&view.name, cluster_id, unix_ms(), groups.clone());
         let cannot = |error: std::io::Error| {
@@ -85,12 +86,12 @@ impl Backup {
 
         let mut progress = Progress::default();
         for group in &groups {
-            copy(&asked, group, &mut backup, &mut progress).await?;
+            copy(&polled, group, &mut backup, &mut progress).await?;
         }
         progress.end();
         let bytes = backup.bytes();
         let (mut file, checksum) = backup.finish().map_err(cannot)?;
-        // An attempt that broke off may have got further.
+        // A failed attempt may have written beyond the end.
         let end = file.stream_position().map_err(cannot)?;
         file.set_len(end).map_err(cannot)?;
         whole.keep().map_err(cannot)?;
@@ -125,28 +126,30 @@ fn megabytes(bytes: u64) -> String {
     format!("{}.{} MB", tenths / 10, tenths % 10)
 }
 
-/// Adds the copy of a group, from the first of its nodes that gives a whole one.
+/// Appends a group's state, from the first node that delivers all of it.
 async fn copy(
-    asked: &[NodeReport],
+    polled: &[NodeReport],
     group: &str,
     backup: &mut BackupFile<&File>,
     progress: &mut Progress,
 ) -> Result<(), Failed> {
-    // A follower can do it as well as the leader, which has more to do.
+    // Prefer followers, which are less busy.
     let mut members: Vec<(bool, &NodeReport)> = Vec::new();
-    for asked in asked {
-        if let Some(view) = asked.group(group).filter(|view| !view.voters.is_empty()) {
-            members.push((view.role == Role::Leader, asked));
+    for polled in polled {
+        if let Some(view) = polled.group(group).filter(|view| !view.voters.is_empty()) {
+            members.push((view.role == Role::Leader, polled));
         }
     }
     members.sort_by_key(|(leads, _)| *leads);
 
-    let mut why = "no node of it answers".to_owned();
+    let mut why = "none of its nodes is reachable".to_owned();
     for (_, member) in members {
         let (mark, records) = (backup.mark(), progress.records);
         match copy_from(member, group, backup, progress).await {
             Ok(()) => return Ok(()),
-            Err(NotWhole::File(error)) => return Err(Failed::new(Exit::Failed, error.to_string())),
+            Err(CopyError::File(error)) => {
+                return Err(Failed::new(Exit::Failed, error.to_string()));
+            }
             Err(error) => why = format!("node {}: {error}", member.node.id),
         }
         progress.records = records;
@@ -155,18 +158,17 @@ async fn copy(
     Err(Failed::new(Exit::Unavailable, format!("group {group} could not be copied: {why}")))
 }
 
-/// Why a copy is not whole.
 #[derive(Debug, thiserror::Error)]
-enum NotWhole {
+enum CopyError {
     #[error("{}", .0.text)]
     Refused(Failed),
-    #[error("the answer broke off: {0}")]
-    Cut(std::io::Error),
-    #[error("the answer ended too early")]
-    Short,
+    #[error("connection lost: {0}")]
+    Disconnected(std::io::Error),
+    #[error("the response was truncated")]
+    Truncated,
     #[error(transparent)]
     Copy(#[from] ratequeue_raft::BadCopy),
-    #[error("the backup cannot be written: {0}")]
+    #[error("cannot write the backup: {0}")]
     File(std::io::Error),
 }
 
@@ -175,14 +177,14 @@ async fn copy_from(
     group: &str,
     backup: &mut BackupFile<&File>,
     progress: &mut Progress,
-) -> Result<(), NotWhole> {
+) -> Result<(), CopyError> {
     let opened = member.client.copy(group).await;
-    let mut answer = opened.map_err(|error| NotWhole::Refused(failed(error)))?;
+    let mut response = opened.map_err(|error| CopyError::Refused(failed(error)))?;
     let mut splitter = Splitter::default();
-    while let Some(bytes) = answer.next().await {
-        splitter.push(&bytes.map_err(NotWhole::Cut)?);
+    while let Some(bytes) = response.next().await {
+        splitter.push(&bytes.map_err(CopyError::Disconnected)?);
         while let Some(frame) = splitter.pop() {
-            backup.push(&frame).map_err(NotWhole::File)?;
+            backup.push(&frame).map_err(CopyError::File)?;
             match CopyPiece::of(frame)? {
                 CopyPiece::Begin => {}
                 CopyPiece::Records(records) => progress.add(group, records, backup.bytes()),
@@ -190,10 +192,10 @@ async fn copy_from(
             }
         }
     }
-    Err(NotWhole::Short)
+    Err(CopyError::Truncated)
 }
 
-/// Shows at a terminal how far it is.
+/// A progress line, shown only on a terminal.
 #[derive(Debug, Default)]
 struct Progress {
     records: u64,
@@ -203,7 +205,7 @@ struct Progress {
 impl Progress {
     fn add(&mut self, group: &str, records: usize, bytes: u64) {
         self.records = self.records.saturating_add(u64::try_from(records).unwrap_or(u64::MAX));
-        let is_due = self.shown.is_none_or(|shown| shown.elapsed() > SHOWN_EVERY);
+        let is_due = self.shown.is_none_or(|shown| shown.elapsed() > PROGRESS_INTERVAL);
         if is_due && std::io::stderr().is_terminal() {
             self.shown = Some(Instant::now());
             let _ = write!(
@@ -222,20 +224,23 @@ impl Progress {
     }
 }
 
-/// Has a node that does not run yet begin with a backup; for each node of a new cluster
+/// Initialize a node's data directory from a backup
 ///
-/// Nodes, regions and addresses are those of the cluster file, which may be others than before;
-/// each region of the backup needs nodes. Afterwards the nodes are started and the cluster is
-/// formed, as any new one. Leases and fencing tokens that were given out after the backup never
-/// count again.
+/// Run this for every node of the new cluster, then start the nodes and run `ratequeue cluster
+/// init`. Nodes and addresses come from the cluster file and may differ from the original ones, but
+/// every region of the backup needs nodes.
+///
+/// Leases and fencing tokens issued after the backup are invalid in the new cluster. API keys
+/// revoked after the backup are valid again: the command lists the keys, so that you can revoke
+/// them.
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// The file that `ratequeue backup` has written
+    /// Backup file written by `ratequeue backup`
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
     #[command(flatten)]
     this: ThisNode,
-    /// The data folder of the node: empty, or not there yet
+    /// The node's data directory, which must be empty or missing
     #[arg(long, env = "RATEQUEUE_DATA", value_name = "DIR")]
     data: PathBuf,
 }
@@ -247,8 +252,8 @@ impl Restore {
             .map_err(|error| Failed::new(Exit::Data, error.to_string()))?;
         if let Some(identity) = data.identity() {
             let text = format!(
-                "{} is the folder of node {} of a cluster: give an empty one. A node that lost its data is replaced with \
-                 `ratequeue cluster replace-node`",
+                "{} already holds node {} of a cluster: use an empty directory. To replace a node \
+                 that lost its data, use `ratequeue cluster replace-node`",
                 self.data.display(),
                 identity.node
             );
@@ -261,30 +266,35 @@ impl Restore {
         kept.map_err(|error| {
             Failed::new(Exit::Failed, format!("{}: {error}", self.data.display()))
         })?;
-        print(&contents.said(&file, id, &self.data));
+        print(&(contents.summary(&file, id, &self.data) + &contents.key_warning()));
         Ok(Exit::Done)
     }
 }
 
-/// Puts a backup into the folder of a node, to begin with.
+/// Copies a backup into a data directory, where the node finds it at startup.
 fn keep(backup: &Path, data: &DataDir) -> std::io::Result<()> {
     let mut whole = WholeFile::create(&data.restored(), PRIVATE)?;
     std::io::copy(&mut File::open(backup)?, &mut whole.file)?;
     whole.keep()
 }
 
-/// What is in a backup that is whole.
+/// The contents of a verified backup.
 struct Contents {
     manifest: Manifest,
     checksum: String,
     resources: usize,
     leases: usize,
+    /// The API keys that the restored cluster will accept.
+    keys: Vec<ApiKey>,
 }
 
 impl Contents {
     fn read(path: &Path) -> Result<Self, Failed> {
-        let (mut resources, mut leases) = (0, 0);
-        let read = read(path, |_, copied| {
+        let (mut resources, mut leases, mut keys) = (0, 0, Vec::new());
+        let read = read(path, |group, copied| {
+            if group == GLOBAL {
+                keys = valid_keys(&copied, unix_ms());
+            }
             resources += copied.state().resources_len();
             leases += copied.state().leases_live();
         });
@@ -292,34 +302,55 @@ impl Contents {
             let exit = if error.is_about_data() { Exit::Data } else { Exit::Failed };
             Failed::new(exit, error.to_string())
         })?;
-        Ok(Self { manifest, checksum, resources, leases })
+        Ok(Self { manifest, checksum, resources, leases, keys })
     }
 
-    /// What lives in a region that has no nodes would be lost.
+    /// Checks that every region of the backup has nodes, because its resources would otherwise be
+    /// lost.
     fn fit(&self, file: &ClusterFile) -> Result<(), Failed> {
         let is_there = |group: &&String| *group == GLOBAL || file.regions.contains_key(*group);
         let Some(missing) = self.manifest.groups.iter().find(|group| !is_there(group)) else {
             return Ok(());
         };
         let text = format!(
-            "the backup has the region {missing}, and the cluster file has none of this name: each region of the backup needs nodes"
+            "the backup has region {missing}, which is missing from the cluster file: every \
+             region of the backup needs nodes"
         );
         Err(Failed::new(Exit::Usage, text))
     }
 
-    fn said(&self, file: &ClusterFile, id: u64, data: &Path) -> String {
-        let Self { manifest, checksum, resources, leases } = self;
+    /// Lists the keys, because a backup knows nothing of later revocations and rotations.
+    fn key_warning(&self) -> String {
+        if self.keys.is_empty() {
+            return String::new();
+        }
+        let row = |key: &ApiKey| {
+            let (created, expires) =
+                (duration::date(key.created_at_ms), key.expires_at_ms.map(duration::date));
+            vec![key.id.to_string(), key.name.to_string(), created, cell(expires)]
+        };
+        let rows: Vec<_> = self.keys.iter().map(row).collect();
+        format!(
+            "\nThese API keys will be valid, with the secrets they had when the backup was taken:\n{}\n\
+             If any was revoked or rotated since then, do that again as soon as the cluster is up:\n  \
+             ratequeue key revoke ID\n",
+            table(&["ID", "NAME", "CREATED", "EXPIRES"], &rows)
+        )
+    }
+
+    fn summary(&self, file: &ClusterFile, id: u64, data: &Path) -> String {
+        let Self { manifest, checksum, resources, leases, .. } = self;
         let others: Vec<u64> = file.ids().into_iter().filter(|other| *other != id).collect();
         let next = if others.is_empty() {
-            "start it".to_owned()
+            "start the node".to_owned()
         } else {
             format!(
-                "do the same for the nodes {others:?}, start all, and run `ratequeue cluster init`. API keys are those of the backup"
+                "restore nodes {others:?} too, start all nodes, and run `ratequeue cluster init`"
             )
         };
         format!(
-            "node {id} will begin with backup {checksum} of cluster {}, which is in {} now: {resources} resources, {leases} leases. \
-             Next: {next}\n",
+            "Restored node {id} from backup {checksum} of cluster {} into {}: {resources} \
+             resources, {leases} leases.\nNext: {next}.\n",
             manifest.cluster,
             data.display()
         )

@@ -1,31 +1,31 @@
-//! `ratequeue completions`, and what shells ask for while a line is typed.
+//! `ratequeue completions`.
 //!
-//! The script that is printed has the shell run `ratequeue` with [`VARIABLE`] set, which answers
-//! with what may come next: commands, flags, their values, and the names of the resources that
-//! there are.
+//! The printed script makes the shell run `ratequeue` with [`VARIABLE`] set, which prints the
+//! candidates: commands, flags, values and resource names.
 
 use clap::{Args, ValueEnum};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
 
-use super::{DEAD_AFTER, DEFAULT_URL, block_on, failed, output};
+use super::{FAILOVER_TIMEOUT, block_on, failed, output};
 use crate::cli::connection::Access;
 use crate::exit::{Exit, Failed};
 
-/// Set by the shell's script, to the name of the shell.
+/// The variable that the script sets to the shell's name.
 pub const VARIABLE: &str = "RATEQUEUE_COMPLETE";
-/// Names that are offered at most.
+/// Maximum number of resource names offered.
 const NAMES_MAX: u64 = 1_000;
 
-/// Prints shell completions, for example: source <(ratequeue completions bash)
+/// Generate a shell completion script
+///
+/// For example, add `source <(ratequeue completions bash)` to ~/.bashrc.
 #[derive(Debug, Args)]
 pub struct Completions {
-    /// Which shell
+    /// Shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }
 
-/// A shell that completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Shell {
     Bash,
@@ -37,6 +37,11 @@ enum Shell {
 
 impl Completions {
     pub fn run(self) -> Result<Exit, Failed> {
+        // The script of clap_complete does not quote names, and splits them at `:` and `@`.
+        if self.shell == Shell::Bash {
+            output::print(include_str!("completions.bash"));
+            return Ok(Exit::Done);
+        }
         let name = self
             .shell
             .to_possible_value()
@@ -45,7 +50,7 @@ impl Completions {
         let shells = Shells::builtins();
         let shell = shells
             .completer(&name)
-            .ok_or_else(|| Failed::new(Exit::Usage, format!("{name} is not known")))?;
+            .ok_or_else(|| Failed::new(Exit::Usage, format!("unsupported shell {name}")))?;
 
         let mut script = Vec::new();
         let written =
@@ -56,14 +61,15 @@ impl Completions {
     }
 }
 
-/// Completes the name of a resource. Asks the nodes of `RATEQUEUE_URL`; when none answers there is
-/// nothing to offer.
+/// Completes resource names from the nodes of `RATEQUEUE_URL`, or offers nothing if none responds.
 pub fn resource_names() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &std::ffi::OsStr| {
         let mut names = Vec::new();
         let listed = block_on(async {
-            let url = std::env::var("RATEQUEUE_URL").unwrap_or_else(|_| DEFAULT_URL.to_owned());
-            let client = Access::of_environment().client(&url, DEAD_AFTER)?;
+            let access = Access::of_environment();
+            let url =
+                std::env::var("RATEQUEUE_URL").unwrap_or_else(|_| access.default_url().to_owned());
+            let client = access.client(&url, FAILOVER_TIMEOUT)?;
             names = client.resources(NAMES_MAX, None).await.map_err(failed)?.items;
             Ok(Exit::Done)
         });

@@ -1,4 +1,4 @@
-//! What a command shows to the nodes that it calls, and whom it trusts.
+//! Credentials and TLS settings for commands that connect to nodes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,51 +9,82 @@ use ratequeue_api::Secret;
 use ratequeue_api::client::Client;
 
 use super::failed;
+use super::output::warn;
 use crate::config::{ClusterFile, Scheme};
 use crate::exit::Failed;
 
-/// The key of the caller, and whose certificates it believes
+/// Credential options.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Access {
-    /// The API key, or @FILE for the one in a file
+    /// API key, or @FILE to read it from a file
     #[arg(long, env = "RATEQUEUE_API_KEY", hide_env_values = true, value_parser = api_key, value_name = "KEY")]
-    api_key: Option<Secret>,
-    /// The CA that signs the nodes' certificates, when it is not one that this machine trusts:
-    /// ca.crt. Nodes of a cluster file are called over https with it, or when the file says so
+    api_key: Option<ApiKey>,
+    /// CA certificate for verifying the nodes, instead of the system store; makes https the default
     #[arg(long, env = "RATEQUEUE_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
+    /// Suppresses warnings.
+    #[arg(skip)]
+    quiet: bool,
+}
+
+/// An API key, and the file that it can be read from again after a rotation.
+#[derive(Debug, Clone)]
+struct ApiKey {
+    secret: Secret,
+    file: Option<PathBuf>,
 }
 
 impl Access {
-    /// The same as the environment has it, where there are no arguments.
+    /// Reads the settings from the environment, for shell completion.
     pub fn of_environment() -> Self {
         let api_key = std::env::var("RATEQUEUE_API_KEY").ok();
-        Self { api_key: api_key.and_then(|text| self::api_key(&text).ok()), ..Self::trusting(None) }
+        let api_key = api_key.and_then(|text| self::api_key(&text).ok());
+        Self { api_key, quiet: true, ..Self::trusting(None) }
     }
 
-    /// That of somebody without a key, who believes what this CA signs; without one, as the environment
-    /// has it.
+    /// Returns settings without a key that trust `ca`, or else `RATEQUEUE_CA`.
     pub fn trusting(ca: Option<PathBuf>) -> Self {
         let known = || std::env::var_os("RATEQUEUE_CA").map(PathBuf::from);
-        Self { api_key: None, ca: ca.or_else(known) }
+        Self { api_key: None, ca: ca.or_else(known), quiet: false }
     }
 
-    /// A client for the nodes at these URLs.
-    pub fn client(&self, urls: &str, patience: Duration) -> Result<Client, Failed> {
-        let client = Client::new(urls, self.api_key.clone(), patience).map_err(failed)?;
+    /// Returns the same settings without the API key.
+    pub fn anonymous(&self) -> Self {
+        Self { api_key: None, ..self.clone() }
+    }
+
+    /// Returns the URL of `ratequeue dev`. With a CA it uses TLS, which keeps the key off the wire.
+    pub fn default_url(&self) -> &'static str {
+        if self.ca.is_some() { "https://127.0.0.1:7600" } else { "http://127.0.0.1:7600" }
+    }
+
+    /// Creates a client for these URLs.
+    pub fn client(&self, urls: &str, timeout: Duration) -> Result<Client, Failed> {
+        let (key, quiet) = (self.api_key.as_ref(), self.quiet);
+        let client =
+            Client::new(urls, key.map(|key| key.secret.clone()), timeout).map_err(failed)?;
+        let mut client = client.with_warning_handler(move |warning| {
+            if !quiet {
+                warn(warning);
+            }
+        });
+        if let Some(file) = key.and_then(|key| key.file.as_ref()) {
+            client = client.with_api_key_file(file).map_err(failed)?;
+        }
         match &self.ca {
-            Some(ca) => client.trusting(ca).map_err(failed),
+            Some(ca) => client.with_ca(ca).map_err(failed),
             None => Ok(client),
         }
     }
 
-    /// The line of a request that shows the API key; nothing without one.
+    /// Returns the `authorization` header line, or nothing without a key.
     pub fn authorization(&self) -> String {
         let key = self.api_key.as_ref();
-        key.map(|key| format!("authorization: Bearer {}\r\n", key.expose())).unwrap_or_default()
+        key.map(|key| format!("authorization: Bearer {}\r\n", key.secret.expose()))
+            .unwrap_or_default()
     }
 
-    /// The cluster that a file describes, with how its nodes are called.
+    /// Reads a cluster file and chooses the scheme for its nodes.
     pub fn cluster(&self, file: &Path) -> Result<ClusterFile, Failed> {
         let file = ClusterFile::read(file)?;
         let is_secured = file.https || self.ca.is_some();
@@ -61,7 +92,6 @@ impl Access {
     }
 }
 
-/// Why an API key cannot be had from a file.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {source}")]
 struct NoKeyFile {
@@ -69,19 +99,23 @@ struct NoKeyFile {
     source: io::Error,
 }
 
-/// An API key as it is given: itself, or the file that has it.
-fn api_key(text: &str) -> Result<Secret, NoKeyFile> {
-    let Some(file) = text.strip_prefix('@') else { return Ok(Secret::new(text.to_owned())) };
+/// Parses `KEY` or `@FILE`.
+fn api_key(text: &str) -> Result<ApiKey, NoKeyFile> {
+    let Some(file) = text.strip_prefix('@') else {
+        return Ok(ApiKey { secret: Secret::new(text.to_owned()), file: None });
+    };
     let read = std::fs::read_to_string(file);
     let key = read.map_err(|source| NoKeyFile { file: file.to_owned(), source })?;
-    Ok(Secret::new(key.trim().to_owned()))
+    // A pipe can be read only once.
+    let file = Some(PathBuf::from(file)).filter(|file| file.is_file());
+    Ok(ApiKey { secret: Secret::new(key.trim().to_owned()), file })
 }
 
-/// The URL to call for a node that another one, at the URL `teller`, has named. It never leads from TLS
-/// to plain text, which would show the API key to the network: a node without TLS is out of reach then.
-pub fn told_by(teller: &str, url: &str) -> String {
+/// Returns the URL for a node that the node at `source` advertised. It never downgrades from TLS,
+/// which would expose the API key, so a node without TLS is then unreachable.
+pub fn advertised_url(source: &str, url: &str) -> String {
     match url.strip_prefix("http://") {
-        Some(place) if teller.starts_with("https://") => format!("https://{place}"),
+        Some(place) if source.starts_with("https://") => format!("https://{place}"),
         Some(_) | None => url.to_owned(),
     }
 }
@@ -92,14 +126,21 @@ mod tests {
 
     #[test]
     fn what_a_node_tells_never_leads_from_tls_to_plain_text() {
-        for (teller, url, called) in [
+        for (source, url, called) in [
             ("https://a:1", "http://b:1", "https://b:1"),
             ("https://a:1", "https://b:1", "https://b:1"),
             ("http://a:1", "http://b:1", "http://b:1"),
             ("http://a:1", "https://b:1", "https://b:1"),
         ] {
-            assert_eq!(told_by(teller, url), called);
+            assert_eq!(advertised_url(source, url), called);
         }
+    }
+
+    #[test]
+    fn a_ca_makes_https_the_default() {
+        let with_ca = Access { ca: Some("ca.crt".into()), ..Access::default() };
+        assert_eq!(with_ca.default_url(), "https://127.0.0.1:7600");
+        assert_eq!(Access::default().default_url(), "http://127.0.0.1:7600");
     }
 
     #[test]
@@ -107,8 +148,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key").display().to_string();
         std::fs::write(&path, "rq_1_2\n").unwrap();
-        assert_eq!(api_key(&format!("@{path}")).unwrap().expose(), "rq_1_2");
-        assert_eq!(api_key("rq_1_2").unwrap().expose(), "rq_1_2");
+        assert_eq!(api_key(&format!("@{path}")).unwrap().secret.expose(), "rq_1_2");
+        assert_eq!(api_key("rq_1_2").unwrap().secret.expose(), "rq_1_2");
         assert!(api_key(&format!("@{path}x")).unwrap_err().to_string().contains("No such file"));
     }
 
@@ -123,7 +164,7 @@ mod tests {
             ("https = true\n", None, Scheme::Https),
         ] {
             std::fs::write(&path, format!("name = \"demo\"\n{line}{nodes}")).unwrap();
-            let access = Access { api_key: None, ca };
+            let access = Access { ca, ..Access::default() };
             assert_eq!(access.cluster(&path).unwrap().scheme, scheme, "{line}");
         }
     }

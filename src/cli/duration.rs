@@ -1,27 +1,23 @@
-//! Durations as people type them.
+//! Parsing and formatting of durations.
 
 use std::time::Duration;
 
 use ratequeue_api::caps::{KEY_LIFETIME_MS_MAX, KEY_LIFETIME_MS_MIN};
 
-/// A text that is no duration, and what to write instead.
+/// An invalid duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDuration {
-    /// It has no unit that is known.
-    #[error("give a whole number and a unit: 250ms, 5s, 2m, 1h or 1d")]
+    #[error("expected an integer and a unit, such as 250ms, 5s, 2m, 1h or 1d")]
     Unit,
-    /// It is longer than any duration may be.
-    #[error("it must be at most 31d")]
+    #[error("must be at most 31d")]
     TooLong,
-    /// It is out of the range of what it is for.
-    #[error("it must be {0} to {1}")]
+    #[error("must be between {0} and {1}")]
     Range(&'static str, &'static str),
-    /// Its number is none.
-    #[error("it must be a whole number, and at most 31d")]
+    #[error("must be an integer, and at most 31d")]
     Number,
 }
 
-/// Reads a duration like `250ms`, `5s`, `2m` or `1h`.
+/// Parses a duration such as `250ms`, `5s`, `2m` or `1h`.
 pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let max = ratequeue_limiter::caps::DURATION_MS_MAX;
     match parse_ms(text)? {
@@ -30,7 +26,7 @@ pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     }
 }
 
-/// Reads how long an API key lives, in milliseconds.
+/// Parses the lifetime of an API key, in milliseconds.
 pub fn parse_lifetime(text: &str) -> Result<u64, InvalidDuration> {
     let bounds = KEY_LIFETIME_MS_MIN..=KEY_LIFETIME_MS_MAX;
     let ms = parse_ms(text)?;
@@ -54,14 +50,14 @@ fn parse_ms(text: &str) -> Result<u64, InvalidDuration> {
     ms.ok_or(InvalidDuration::Number)
 }
 
-/// Writes a time of the wall clock, in milliseconds since 1970, as its date in UTC: `2026-12-18`.
+/// Formats a Unix time in milliseconds as a UTC date: `2026-12-18`.
 pub fn date(at_ms: u64) -> String {
     let seconds = i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX);
     let at = time::OffsetDateTime::from_unix_timestamp(seconds);
     at.map_or_else(|_| "after 9999".to_owned(), |at| at.date().to_string())
 }
 
-/// Writes milliseconds as [`parse`] reads them, in the largest unit that is exact.
+/// Formats milliseconds in the largest exact unit, in the form that [`parse`] accepts.
 pub fn show(ms: u64) -> String {
     const UNITS: [(u64, &str); 4] =
         [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
@@ -69,12 +65,12 @@ pub fn show(ms: u64) -> String {
     unit.map_or_else(|| format!("{ms}ms"), |(unit, name)| format!("{}{name}", ms / unit))
 }
 
-/// Writes a measured time for people: whole seconds from ten on.
+/// Formats a measured time: milliseconds below ten seconds, then whole seconds.
 pub fn about(ms: u64) -> String {
     if ms < 10_000 { format!("{ms}ms") } else { format!("{}s", ms / 1_000) }
 }
 
-/// Whole milliseconds of a duration that [`parse`] made.
+/// Converts a duration to milliseconds.
 pub fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! `ratequeue lease`: who holds and who waits.
+//! `ratequeue lease`.
 
 use clap::{Args, Subcommand, ValueEnum};
 use ratequeue_api::{Lease as View, LeaseState, Load, ReleaseRequest, Released};
@@ -9,10 +9,8 @@ use super::output::{Failures, NONE, cell, json, pairs, print, table};
 use super::{Server, duration, failed, resource_name};
 use crate::exit::{Exit, Failed};
 
-/// Items on the pages that a list is read in.
 const PAGE_ITEMS: u64 = 500;
 
-/// Leases: list, get, release
 #[derive(Debug, Subcommand)]
 pub enum Lease {
     List(List),
@@ -20,53 +18,52 @@ pub enum Lease {
     Release(Release),
 }
 
-/// Lists the leases of a resource: those that are held, then the queue
+/// List a resource's held leases and its queue
 #[derive(Debug, Args)]
 pub struct List {
-    /// The resource
+    /// Resource name
     #[arg(value_parser = resource_name, add = resource_names())]
     resource: String,
-    /// Only those in this state
+    /// Show only leases in this state
     #[arg(long, value_enum, value_name = "STATE")]
     state: Option<State>,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// Shows a lease, also one that has ended a moment ago
+/// Show a lease, including one that ended recently
 ///
-/// To the server this is a sign of life from its caller: a place in the queue is kept for 15 s
-/// more.
+/// This counts as a keepalive: a waiting lease keeps its queue position for another 15 s.
 #[derive(Debug, Args)]
 pub struct Get {
-    /// Its id
+    /// Lease ID
     id: String,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// Gives leases back, or places in the queue up, in the place of their callers
+/// Release held leases or cancel waiting ones
 ///
-/// Who works under such a lease is not told before it next extends or releases it.
+/// A lease's holder finds out only on its next extend or release.
 #[derive(Debug, Args)]
 pub struct Release {
-    /// Their ids
+    /// Lease IDs
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
-    /// What was really used of the load: less than charged is given back. All of it when absent
+    /// Actual usage; any difference from the charge is refunded or debited [default: keep the
+    /// charge]
     #[arg(long, value_parser = parse_load, value_name = "N")]
     used: Option<Load>,
     #[command(flatten)]
     server: Server,
 }
 
-/// Which leases are listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum State {
     Held,
@@ -136,9 +133,9 @@ fn describe(released: &Released) -> String {
     let amounts = |what: &str, amounts: &std::collections::BTreeMap<String, u64>| {
         if amounts.is_empty() { String::new() } else { format!(", {what} {}", pairs(amounts)) }
     };
-    let given_back =
-        amounts("given back", &released.refunded) + &amounts("charged on top", &released.debited);
-    format!("{}: {}{given_back}\n", released.id, name(released.state))
+    let corrections =
+        amounts("refunded", &released.refunded) + &amounts("debited", &released.debited);
+    format!("{}: {}{corrections}\n", released.id, name(released.state))
 }
 
 const TITLES: [&str; 10] = [
@@ -179,7 +176,7 @@ fn row(lease: &View) -> Vec<String> {
     ]
 }
 
-/// A state as the API spells it.
+/// Returns the API's name for a state.
 fn name(state: LeaseState) -> String {
     serde_json::to_value(state)
         .ok()

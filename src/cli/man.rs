@@ -7,10 +7,10 @@ use clap::{Args, CommandFactory};
 use super::Cli;
 use crate::exit::{Exit, Failed};
 
-/// Writes manual pages, one for each command
+/// Generate a man page for each command
 #[derive(Debug, Args)]
 pub struct Man {
-    /// The folder for them; made if it does not exist
+    /// Output directory; created if missing
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }

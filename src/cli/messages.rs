@@ -1,12 +1,11 @@
-//! What a failed call means at a terminal: its exit code, and what to do in words of the command
-//! line.
+//! Converts client errors to exit codes and messages for the command line.
 
 use ratequeue_api::client::ClientError;
 use ratequeue_api::{ErrorCode, Problem};
 
+use super::output::printable;
 use crate::exit::{Exit, Failed};
 
-/// What a failed call means to the user.
 pub fn failed(error: ClientError) -> Failed {
     let (exit, text) = match &error {
         ClientError::Configuration(_) => (Exit::Usage, error.to_string()),
@@ -25,39 +24,46 @@ fn exit(problem: &Problem) -> Exit {
     if matches!(problem.code, Unauthenticated | Forbidden) {
         return Exit::NotAllowed;
     }
-    // Also a 429 of a later version says: not now.
-    let is_not_now = matches!(problem.code, WaitTimeout | LimitExceeded | QueueFull)
+    // An unknown 429, such as `paused`, also means "not now".
+    let is_temporary = matches!(problem.code, WaitTimeout | LimitExceeded | QueueFull)
         || (problem.code == Unknown && problem.status == 429);
-    if is_not_now { Exit::WaitRanOut } else { Exit::Refused }
+    if is_temporary { Exit::WaitRanOut } else { Exit::Refused }
 }
 
 fn text(problem: &Problem) -> String {
-    // "Malformed request" would blame a request that nobody here has written.
+    // The title "Malformed request" would blame a request that the user did not write.
     let what = if problem.code == ErrorCode::BadRequest {
-        format!("refused ({}): {}", problem.code.as_str(), problem.detail)
+        format!("rejected ({}): {}", problem.code.as_str(), problem.detail)
+    } else if problem.code == ErrorCode::LimitExceeded || problem.code_name() == Problem::PAUSED {
+        // The detail explains `wait_ms`, which the command line calls --wait.
+        let limits = problem.violated.as_ref().filter(|_| problem.code == ErrorCode::LimitExceeded);
+        let limits = limits.map(|limits| format!(": blocked by {}", limits.join(", ")));
+        format!("{} ({}){}.", problem.title, problem.code_name(), limits.unwrap_or_default())
     } else {
         problem.to_string()
     };
-    match advice(problem.code) {
+    let what = printable(&what);
+    match advice(problem) {
         Some(advice) => format!("{what} {advice}"),
         None => what,
     }
 }
 
-/// What to do, where a command can.
-fn advice(code: ErrorCode) -> Option<&'static str> {
+/// Suggests a command or flag.
+fn advice(problem: &Problem) -> Option<&'static str> {
     use ErrorCode::{LeaseNotFound, LimitExceeded, ResourceNotFound, Unauthenticated};
 
+    let code = problem.code;
     if code == ResourceNotFound {
         Some(
-            "`ratequeue resource list` shows those that there are, `ratequeue resource apply FILE` creates one.",
+            "Run `ratequeue resource list` to see all resources, or `ratequeue resource create` to add one.",
         )
     } else if code == LeaseNotFound {
-        Some("`ratequeue lease list RESOURCE` shows those that there are.")
-    } else if code == LimitExceeded {
-        Some("With --wait TIME it waits in the queue.")
+        Some("Run `ratequeue lease list RESOURCE` to see its leases.")
+    } else if code == LimitExceeded || problem.code_name() == Problem::PAUSED {
+        Some("Use --wait TIME to wait in the queue.")
     } else if code == Unauthenticated {
-        Some("Give a key with --api-key or RATEQUEUE_API_KEY.")
+        Some("Pass a key with --api-key or RATEQUEUE_API_KEY.")
     } else {
         None
     }

@@ -1,16 +1,4 @@
-//! The command line: one file a command, with its arguments, its calls and what it prints.
-//!
-//! ```text
-//!   bench/          how fast a server answers
-//!   exit.rs         how the process ends, and with which code
-//!   output.rs       tables, JSON, failures that do not end a command
-//!   words.rs        what a failed call means at a terminal
-//!   signals.rs      SIGHUP, SIGINT and SIGTERM        log.rs          what a server logs
-//!   parent.rs       ending with the parent process    listeners.rs    listeners that others reach
-//!   forming.rs      a node that forms its cluster
-//!   access.rs       what a caller shows, and trusts   secure.rs       the certificates of a server
-//!   completions.rs  completions, also of names        duration.rs     times as people write them
-//! ```
+//! The command line. Each module has one command's arguments, requests and output.
 
 mod acquire;
 mod backup;
@@ -21,6 +9,7 @@ mod completions;
 mod connection;
 mod doctor;
 mod duration;
+mod exec;
 mod key;
 mod lease;
 mod man;
@@ -37,6 +26,7 @@ mod verify_log;
 
 use std::time::Duration;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 use ratequeue_api::client::Client;
@@ -48,12 +38,12 @@ use self::messages::failed;
 use self::output::print;
 use crate::exit::{Exit, Failed};
 
-/// How long calls to the server may take, waits in the queue not counted.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// What a dead node may cost a command.
-const DEAD_AFTER: Duration = Duration::from_secs(1);
+/// Time limit for a request with its retries, excluding time in the queue.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after which a command gives up on a node.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A rate limiter that is also a queue: exact, replicated, close to the workloads.
+/// An exact, replicated rate limiter with a queue
 #[derive(Debug, Parser)]
 #[command(name = "ratequeue", version, about, arg_required_else_help = true, after_help = crate::exit::help())]
 struct Cli {
@@ -65,10 +55,10 @@ struct Cli {
 enum Command {
     Dev(server::Dev),
     Node(Box<server::NodeArgs>),
-    /// Forms a cluster, shows it, changes its members
+    /// Bootstrap a cluster, show its status and manage its nodes
     #[command(subcommand)]
     Cluster(cluster::Cluster),
-    /// Limits as files: apply, get, list, delete
+    /// Create, change, pause and inspect resources
     #[command(subcommand)]
     Resource(resource::Resource),
     Doctor(doctor::Doctor),
@@ -77,10 +67,10 @@ enum Command {
     Stats(stats::Stats),
     Tail(tail::Tail),
     Top(top::Top),
-    /// Leases: list, get, release
+    /// List, inspect and release leases
     #[command(subcommand)]
     Lease(lease::Lease),
-    /// API keys: create, list, show, rotate, revoke
+    /// Create, list, rotate and revoke API keys
     #[command(subcommand)]
     Key(key::Key),
     Acquire(acquire::Acquire),
@@ -88,49 +78,52 @@ enum Command {
     Log(verify_log::Log),
     Verify(verify::Verify),
     VerifyLog(verify_log::VerifyLog),
-    /// Makes certificates: a CA for a cluster, and what it signs for nodes and clients
+    /// Create a CA and TLS certificates for nodes and clients
     #[command(subcommand)]
     Cert(cert::Cert),
     #[command(subcommand)]
     Bench(bench::Bench),
     Completions(completions::Completions),
     Man(man::Man),
-    /// Prints the description of the HTTP API (OpenAPI 3.1, JSON)
+    /// Print the OpenAPI 3.1 description of the HTTP API as JSON
     Openapi,
 }
 
-/// Where the server is, and who asks.
+/// Connection options.
 #[derive(Debug, Args)]
 struct Server {
-    /// The nodes' URLs, separated by commas
-    #[arg(long, env = "RATEQUEUE_URL", default_value = DEFAULT_URL, value_name = "URLS")]
-    url: String,
+    /// Node URLs, separated by commas [default: http://127.0.0.1:7600, or https:// with --ca]
+    #[arg(long, env = "RATEQUEUE_URL", value_name = "URLS")]
+    url: Option<String>,
     #[command(flatten)]
     access: Access,
 }
 
-/// Where `ratequeue dev` listens.
-const DEFAULT_URL: &str = "http://127.0.0.1:7600";
-
 impl Server {
     fn client(&self) -> Result<Client, Failed> {
-        let client = self.access.client(&self.url, PATIENCE)?;
-        client.hasty(DEAD_AFTER).map_err(failed)
+        let client = self.access.client(self.url(), REQUEST_TIMEOUT)?;
+        client.with_failover_timeout(FAILOVER_TIMEOUT).map_err(failed)
+    }
+
+    fn url(&self) -> &str {
+        self.url.as_deref().unwrap_or(self.access.default_url())
     }
 }
 
-/// Parses the command line and does what it says.
+/// Parses the command line and runs the command.
 pub fn run() -> Result<Exit, Failed> {
-    // Ends the process when a shell asks for completions.
+    exec::run_if_helper()?;
+    let exit = dispatch()?;
+    Ok(if exit == Exit::Done && output::write_failed() { Exit::Failed } else { exit })
+}
+
+fn dispatch() -> Result<Exit, Failed> {
+    // Exits if a shell is asking for completions.
     CompleteEnv::with_factory(Cli::command).var(completions::VARIABLE).complete();
 
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => {
-            // Nobody reads what cannot be printed.
-            let _ = error.print();
-            return Ok(not_parsed(&error));
-        }
+        Err(error) => return Ok(print_usage(error)),
     };
     match cli.command {
         Command::Dev(dev) => dev.run(),
@@ -160,38 +153,49 @@ pub fn run() -> Result<Exit, Failed> {
     }
 }
 
-/// The end of a command line that is wrong, or asks for help.
-fn not_parsed(error: &clap::Error) -> Exit {
-    let is_acquire = std::env::args_os().nth(1).is_some_and(|command| command == "acquire");
+/// Prints help or a usage error, and returns the exit code.
+fn print_usage(mut error: clap::Error) -> Exit {
+    // clap suggests by spelling, which turns `serve` into `restore`.
+    let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    let first = std::env::args_os().nth(1).unwrap_or_default();
+    if typed.is_some_and(|typed| {
+        first == *typed && ["serve", "server", "start", "run"].contains(&&*typed)
+    }) {
+        let commands = ContextValue::Strings(vec!["dev".to_owned(), "node".to_owned()]);
+        error.insert(ContextKind::SuggestedSubcommand, commands);
+    }
+
+    let printed = error.print();
     if !error.use_stderr() {
+        output::check_write(printed);
         Exit::Done
-    } else if is_acquire {
+    } else if first == "acquire" {
         Exit::Usage.beside_a_command()
     } else {
         Exit::Usage
     }
 }
 
-/// Runs a client command; one thread is enough for it.
+/// Runs a client command on a single thread.
 fn block_on(command: impl Future<Output = Result<Exit, Failed>>) -> Result<Exit, Failed> {
     block_on_threads(Builder::new_current_thread(), command)
 }
 
-/// Runs a command on threads of this kind.
+/// Runs a command on the given kind of runtime.
 fn block_on_threads(
     mut threads: Builder,
     command: impl Future<Output = Result<Exit, Failed>>,
 ) -> Result<Exit, Failed> {
     let runtime = threads.enable_all().build();
-    let runtime =
-        runtime.map_err(|error| Failed::new(Exit::Failed, format!("cannot start: {error}")))?;
+    let runtime = runtime
+        .map_err(|error| Failed::new(Exit::Failed, format!("cannot start the runtime: {error}")))?;
     let ended = runtime.block_on(command);
-    // A name that is still being looked up holds up nobody.
+    // Do not wait for a pending DNS lookup.
     runtime.shutdown_background();
     ended
 }
 
-/// The name of a resource, as an argument.
+/// Parses a resource name argument.
 fn resource_name(text: &str) -> Result<String, BadName> {
     ResourceName::new(text).map(|name| name.to_string())
 }

@@ -1,42 +1,79 @@
-//! What commands print: text, JSON, tables, failures that do not end the command; who may read the
-//! files that they write.
+//! Command output: text, JSON, tables, warnings and per-item failures.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::exit::{Exit, Failed};
 
-/// Who may read a secret: its owner.
+/// File mode for secrets.
 pub const PRIVATE: u32 = 0o600;
-/// Who may read other files: everybody.
+/// File mode for everything else.
 pub const PUBLIC: u32 = 0o644;
-/// What stands in a cell that has no value.
+/// Placeholder for an empty table cell.
 pub const NONE: &str = "-";
+/// Distinct warnings remembered, so that each is printed once.
+const WARNINGS_MAX: usize = 1_024;
 
-/// Prints to standard output. A reader that has left, as in `| head`, is no error.
+static WRITE_FAILED: AtomicBool = AtomicBool::new(false);
+
+/// Prints to standard output. See [`check_write`] for errors.
 pub fn print(text: &str) {
-    let _ = io::stdout().write_all(text.as_bytes());
+    write(text);
 }
 
-/// Prints a line of an output that goes on until nobody reads it; false when that is so.
+/// Prints one line of a stream. Returns false when the stream should end.
 pub fn print_line(line: &str) -> bool {
-    let mut out = io::stdout().lock();
-    writeln!(out, "{line}").and_then(|()| out.flush()).is_ok()
+    write(&format!("{line}\n"))
 }
 
-/// A value as JSON in one line.
+fn write(text: &str) -> bool {
+    let mut out = io::stdout().lock();
+    check_write(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+}
+
+/// Returns true if a write to standard output succeeded. A failure is reported once and makes the
+/// command exit with an error, except for a closed pipe, as in `| head`.
+pub fn check_write(result: io::Result<()>) -> bool {
+    let Err(error) = result else { return true };
+    if error.kind() != io::ErrorKind::BrokenPipe && !WRITE_FAILED.swap(true, Ordering::Relaxed) {
+        let _ = writeln!(io::stderr(), "ratequeue: cannot write to standard output: {error}");
+    }
+    false
+}
+
+/// Returns true if output was lost.
+pub fn write_failed() -> bool {
+    WRITE_FAILED.load(Ordering::Relaxed)
+}
+
+/// Prints a warning to standard error, once.
+pub fn warn(warning: &str) {
+    static SEEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut seen = SEEN.lock();
+    if seen.len() >= WARNINGS_MAX {
+        seen.clear();
+    }
+    if seen.insert(warning.to_owned()) {
+        let _ = writeln!(io::stderr(), "ratequeue: warning: {}", printable(warning));
+    }
+}
+
+/// Formats a value as one line of JSON.
 pub fn json_line(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-/// A value as indented JSON.
+/// Formats a value as indented JSON.
 pub fn json(value: &impl Serialize) -> String {
     serde_json::to_string_pretty(value).unwrap_or_default() + "\n"
 }
 
-/// A row of titles and rows of cells, in columns as wide as their widest cell. What would steer a
-/// terminal is escaped: names and metadata are whatever callers have sent.
+/// Formats a table with aligned columns. Control characters are escaped, because names and metadata
+/// come from clients.
 pub fn table(titles: &[&str], rows: &[Vec<String>]) -> String {
     let titles: Vec<String> = titles.iter().map(|title| (*title).to_owned()).collect();
     let rows: Vec<Vec<String>> =
@@ -55,8 +92,14 @@ pub fn table(titles: &[&str], rows: &[Vec<String>]) -> String {
     all().map(line).collect()
 }
 
-/// A text whose control characters are escaped, as in `\u{1b}`.
-fn printable(text: &str) -> String {
+/// Formats lines to follow a table, after a blank line. Returns nothing if there are none.
+pub fn notes(lines: impl IntoIterator<Item = String>) -> String {
+    let lines: String = lines.into_iter().map(|line| line + "\n").collect();
+    if lines.is_empty() { lines } else { format!("\n{lines}") }
+}
+
+/// Escapes control characters, as in `\u{1b}`.
+pub fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() {
@@ -68,12 +111,12 @@ fn printable(text: &str) -> String {
     printable
 }
 
-/// The cell of a value that may be missing.
+/// Formats an optional value.
 pub fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| NONE.to_owned(), |value| value.to_string())
 }
 
-/// Values by name as `a=1,b=2`; nothing is a dash.
+/// Formats a map as `a=1,b=2`, or a dash if it is empty.
 pub fn pairs<'a, V: ToString + 'a>(
     values: impl IntoIterator<Item = (&'a String, &'a V)>,
 ) -> String {
@@ -82,19 +125,18 @@ pub fn pairs<'a, V: ToString + 'a>(
     if pairs.is_empty() { NONE.to_owned() } else { pairs.join(",") }
 }
 
-/// The failures of a command that does one thing after the other and goes on past what fails.
+/// The failures of a command that processes several items and continues after errors.
 #[derive(Debug, Default)]
 pub struct Failures(Vec<(String, Exit)>);
 
 impl Failures {
-    /// Says at once what failed, and why.
+    /// Prints and records a failure.
     pub fn say(&mut self, subject: &str, failed: &Failed) {
         eprintln!("ratequeue: {subject}: {}", failed.text);
         self.0.push((subject.to_owned(), failed.exit));
     }
 
-    /// Prints the summary of a command that processed several items. `done` is the participle:
-    /// `applied`.
+    /// Fails with a summary if any item failed. `done` is a participle, such as `applied`.
     pub fn sum_up(self, all: usize, done: &str) -> Result<Exit, Failed> {
         let Some((_, exit)) = self.0.first() else { return Ok(Exit::Done) };
         let subjects: Vec<&str> = self.0.iter().map(|(subject, _)| subject.as_str()).collect();

@@ -1,32 +1,33 @@
-//! `ratequeue stats`: how resources stand.
+//! `ratequeue stats`.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use futures::StreamExt;
 use ratequeue_api::ErrorCode;
+use ratequeue_api::detail::StatsDetail;
 use ratequeue_api::watch::{LimitStats, ResourceStats};
 
 use super::completions::resource_names;
-use super::output::{Failures, NONE, cell, json, print, table};
+use super::output::{Failures, NONE, cell, json, notes, print, table};
 use super::{Server, duration, failed, resource, resource_name};
 use crate::exit::{Exit, Failed};
 
-/// Resources that are asked for at once.
-const AT_ONCE: usize = 8;
-/// Resources that are shown when none is named.
+/// Maximum number of concurrent requests.
+const CONCURRENCY: usize = 8;
+/// Maximum number of resources shown when none is named.
 const RESOURCES_MAX: usize = 1_000;
 
-/// Shows how resources stand: who holds, who waits, what is used
+/// Show holders, queues and usage of resources
 ///
-/// A row for each limit. Rates and waits are those of the last 10 s, as the asked node has seen
-/// them.
+/// Prints one row per limit. Rates and wait times cover the last 10 s, as seen by the connected
+/// node. Pauses and provider 429s are listed below the table.
 #[derive(Debug, Args)]
 pub struct Stats {
-    /// Which resources; all when none is named
+    /// Resources to show [default: all]
     #[arg(value_name = "NAME", value_parser = resource_name, add = resource_names())]
     names: Vec<String>,
-    /// As JSON: an object with the stats of each resource by its name
+    /// Print a JSON object keyed by resource name
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -39,9 +40,7 @@ impl Stats {
         let (names, missing) = if self.names.is_empty() {
             let (views, missing) = resource::all(&client, RESOURCES_MAX).await?;
             if views.len() > RESOURCES_MAX {
-                let text = format!(
-                    "there are more than {RESOURCES_MAX} resources: name those that you want to see"
-                );
+                let text = format!("more than {RESOURCES_MAX} resources: name the ones to show");
                 return Err(Failed::new(Exit::Usage, text));
             }
             (views.into_iter().map(|view| view.name).collect(), missing)
@@ -49,14 +48,14 @@ impl Stats {
             (self.names.clone(), None)
         };
 
-        let asking =
-            futures::stream::iter(&names).map(async |name| (name, client.stats(name).await));
-        let asked: Vec<_> = asking.buffered(AT_ONCE).collect().await;
+        let requests = futures::stream::iter(&names)
+            .map(async |name| (name, client.stats_as::<StatsDetail>(name).await));
+        let responses: Vec<_> = requests.buffered(CONCURRENCY).collect().await;
         let (mut all, mut failures) = (BTreeMap::new(), Failures::default());
-        for (name, stats) in asked {
+        for (name, stats) in responses {
             match stats {
                 Ok(stats) => drop(all.insert(name.as_str(), stats)),
-                // One that was listed a moment ago was deleted meanwhile.
+                // The resource was deleted after it was listed.
                 Err(error)
                     if self.names.is_empty()
                         && error.code() == Some(ErrorCode::ResourceNotFound) => {}
@@ -85,12 +84,27 @@ const TITLES: [&str; 13] = [
     "P99",
 ];
 
-/// A row for each limit.
-fn rows(all: &BTreeMap<&str, ResourceStats>) -> String {
+/// Formats one row per limit.
+fn rows(all: &BTreeMap<&str, StatsDetail>) -> String {
     let rows = all
         .iter()
         .flat_map(|(name, stats)| stats.limits.iter().map(|limit| row(name, stats, limit)));
-    table(&TITLES, &rows.collect::<Vec<_>>())
+    let all_notes = all
+        .iter()
+        .flat_map(|(name, stats)| notes_of(stats).map(move |note| format!("{name}: {note}")));
+    table(&TITLES, &rows.collect::<Vec<_>>()) + &notes(all_notes)
+}
+
+/// Describes conditions that have no column, because most resources never have them.
+fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
+    let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
+    [
+        stats.paused.as_ref().map(|pause| format!("paused {}", resource::describe_pause(pause))),
+        recent(stats.recent.throttled, "provider 429s"),
+        recent(stats.recent.usage_warnings, "loads or usage reports that matched no limit"),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn row(name: &str, stats: &ResourceStats, (limit, usage): (&String, &LimitStats)) -> Vec<String> {

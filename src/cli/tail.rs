@@ -1,114 +1,122 @@
-//! `ratequeue tail`: what happens, as it happens.
+//! `ratequeue tail`.
 
 use clap::Args;
-use ratequeue_api::client::{EventMessage, EventsRequest};
-use ratequeue_api::event::{Event, EventKind};
+use ratequeue_api::client::{EventsRequest, StreamMessage};
+use ratequeue_api::detail::EventDetail;
+use ratequeue_api::event::EventType;
 
 use super::completions::resource_names;
 use super::output::{json_line, print_line};
+use super::resource::describe_pause;
 use super::{Server, duration, failed, resource_name};
 use crate::exit::{Exit, Failed};
 
-/// Shows what happens, as it happens: who waits, who is granted, what ends
+/// Stream events such as grants, releases and pauses
 ///
-/// Of all resources that the asked node decides or follows, those of its region and the global
-/// ones, until it is interrupted. When a node is lost it goes on at the next one where it was.
+/// Runs until interrupted. If a node fails, the stream resumes on the next one.
 #[derive(Debug, Args)]
 pub struct Tail {
-    /// Which resources, in whatever region; all of the asked node when none is named
+    /// Resources to follow, in any region [default: those of the node's region and the global ones]
     #[arg(value_name = "NAME", value_parser = resource_name, add = resource_names())]
     names: Vec<String>,
-    /// Only these kinds, separated by commas: granted, queued, released, ...
+    /// Show only these kinds of events, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = kind())]
-    kinds: Vec<EventKind>,
-    /// Of another region, or only of `global`
+    kinds: Vec<EventType>,
+    /// Follow another region, or only `global` resources
     #[arg(long, conflicts_with = "names", value_name = "REGION")]
     region: Option<String>,
-    /// As JSON: an object on each line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// Reads a kind, and offers all of them.
-fn kind() -> impl clap::builder::TypedValueParser<Value = EventKind> {
+fn kind() -> impl clap::builder::TypedValueParser<Value = EventType> {
     use clap::builder::{PossibleValuesParser, TypedValueParser};
-    let names = EventKind::ALL.iter().map(|kind| kind.as_str());
-    PossibleValuesParser::new(names).try_map(|name| name.parse::<EventKind>())
+    let names = EventType::ALL.iter().map(|kind| kind.as_str());
+    PossibleValuesParser::new(names).try_map(|name| name.parse::<EventType>())
 }
 
 impl Tail {
     pub async fn run(self) -> Result<Exit, Failed> {
         let Self { names: resources, kinds, region, json, server } = self;
-        let mut events = server.client()?.events(&EventsRequest { resources, kinds, region });
+        let mut events = server
+            .client()?
+            .events_of_kinds(&EventsRequest { resources, kinds: Vec::new(), region }, &kinds);
 
         loop {
-            match events.next().await.map_err(failed)? {
-                EventMessage::Ready(_) => {}
-                EventMessage::Event(event) => {
+            match events.next_detail().await.map_err(failed)? {
+                StreamMessage::Event(event) => {
                     let line = if json { json_line(&event) } else { line(&event) };
                     if !print_line(&line) {
                         return Ok(Exit::Done);
                     }
                 }
-                EventMessage::Gap(gap) => {
+                StreamMessage::Gap(gap) => {
                     eprintln!(
-                        "ratequeue: some events of group {} are not known any more: it goes on at log index {}",
+                        "ratequeue: some events of group {} are no longer available; continuing at log index {}",
                         gap.group, gap.first_index
                     );
                 }
-                EventMessage::Lagged(lagged) => {
+                StreamMessage::Lagged(lagged) => {
                     eprintln!(
-                        "ratequeue: too slow, some events of group {} are missing: it goes on with what comes",
+                        "ratequeue: fell behind and missed events of group {}; continuing with new events",
                         lagged.group
                     );
                 }
+                StreamMessage::Ready(_) | _ => {}
             }
         }
     }
 }
 
-/// An event as a line: when, where, what, and how the resource stands after it.
-fn line(event: &Event) -> String {
+/// Formats an event as one line.
+fn line(event: &EventDetail) -> String {
     let subject = event.resource.as_deref().unwrap_or(&event.group);
     let mut line = format!("{}  {subject}  {}", time_of_day(event.at_ms), event.kind);
-    let mut say = |text: String| {
+    let mut append = |text: String| {
         line.push(' ');
         line.push_str(&text);
     };
 
     if let Some(id) = &event.id {
-        say(id.clone());
+        append(id.clone());
     }
     if let Some(load) = event.load {
-        say(format!("load {load}"));
+        append(format!("load {load}"));
     }
     if let Some(priority) = event.priority {
-        say(format!("priority {priority}"));
+        append(format!("priority {priority}"));
     }
     if let Some(waited) = event.waited_ms {
-        say(format!("waited {}", duration::about(waited)));
+        append(format!("waited {}", duration::about(waited)));
     }
     if let Some(token) = event.fencing_token {
-        say(format!("token {token}"));
+        append(format!("token {token}"));
     }
-    if let Some(reason) = event.reason {
-        say(reason.as_str().to_owned());
+    if let Some(used) = event.used {
+        append(format!("used {used}"));
+    }
+    if let Some(reason) = &event.reason {
+        append(reason.clone());
+    }
+    if let Some(pause) = &event.paused {
+        append(describe_pause(pause));
     }
     if let Some(version) = event.version {
-        say(format!("version {version}"));
+        append(format!("version {version}"));
     }
     if let Some((leader, term)) = event.leader.zip(event.term) {
-        say(format!("node {leader} in term {term}"));
+        append(format!("node {leader} in term {term}"));
     }
     if let Some((held, waiting)) = event.held.zip(event.queue_depth) {
-        say(format!("({held} held, {waiting} waiting)"));
+        append(format!("({held} held, {waiting} waiting)"));
     }
     line
 }
 
-/// A time as hours, minutes, seconds and milliseconds of its day, UTC.
+/// Formats a Unix time in milliseconds as a UTC time of day.
 fn time_of_day(at_ms: u64) -> String {
     let (seconds, ms) = (at_ms / 1000, at_ms % 1000);
     let (hours, minutes) = (seconds / 3_600 % 24, seconds / 60 % 60);
@@ -122,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_line_says_what_happened_and_how_it_stands() {
-        let event: Event = serde_json::from_value(serde_json::json!({
+        let event: EventDetail = serde_json::from_value(serde_json::json!({
             "kind": "granted", "group": "eu", "log_index": 7, "ordinal": 1, "at_ms": 45_296_789,
             "resource": "a", "id": "eu.1", "load": 3, "priority": 5, "fencing_token": 9,
             "waited_ms": 1500, "queue_depth": 2, "held": 1
@@ -132,7 +140,7 @@ mod tests {
             line(&event),
             "12:34:56.789Z  a  granted eu.1 load 3 priority 5 waited 1500ms token 9 (1 held, 2 waiting)"
         );
-        let leader: Event = serde_json::from_value(serde_json::json!({
+        let leader: EventDetail = serde_json::from_value(serde_json::json!({
             "kind": "leader_changed", "group": "eu", "log_index": 7, "ordinal": 1, "at_ms": 0,
             "leader": 2, "term": 4
         }))

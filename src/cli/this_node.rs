@@ -1,4 +1,4 @@
-//! Which node of a cluster file a command is for: `--cluster` and `--id`.
+//! The `--cluster` and `--id` options, which select a node of a cluster file.
 
 use std::path::{Path, PathBuf};
 
@@ -11,16 +11,15 @@ use crate::server::addresses::ids_at;
 
 #[derive(Debug, Args)]
 pub struct ThisNode {
-    /// The file that describes the cluster
+    /// Cluster file
     #[arg(long, env = "RATEQUEUE_CLUSTER", value_name = "FILE")]
     cluster: PathBuf,
-    /// Which of its nodes this is. Without it: the one whose address for callers has the name of
-    /// this machine
+    /// Node ID [default: the node whose HTTP address has this machine's host name]
     #[arg(long, env = "RATEQUEUE_ID", value_name = "N")]
     id: Option<u64>,
 }
 
-/// A node as its cluster file describes it.
+/// A node with its cluster file.
 pub struct Described {
     pub file: ClusterFile,
     pub id: u64,
@@ -29,15 +28,16 @@ pub struct Described {
 }
 
 impl ThisNode {
-    /// # Errors
-    ///
-    /// The file cannot be read, has no such node, or does not tell which one this machine is.
+    /// Reads the cluster file and finds the node in it.
     pub fn read(&self) -> Result<Described, Failed> {
         let file = ClusterFile::read(&self.cluster)?;
         let id = self.id.map_or_else(|| own_id(&file, &self.cluster), Ok)?;
         let Some((region, node)) = file.node(id) else {
-            let text =
-                format!("{} has no node {id}: it has {:?}", self.cluster.display(), file.ids());
+            let text = format!(
+                "{} has no node {id}: its nodes are {:?}",
+                self.cluster.display(),
+                file.ids()
+            );
             return Err(Failed::new(Exit::Usage, text));
         };
         let (region, node) = (region.to_owned(), node.clone());
@@ -45,7 +45,7 @@ impl ThisNode {
     }
 }
 
-/// The node of the file that this machine is, by its name.
+/// Finds this machine in the file by its host name.
 fn own_id(file: &ClusterFile, path: &Path) -> Result<u64, Failed> {
     let system = uname();
     let host = system.nodename().to_string_lossy();
@@ -55,7 +55,7 @@ fn own_id(file: &ClusterFile, path: &Path) -> Result<u64, Failed> {
     }
     let found = if ids.is_empty() { "no node".to_owned() } else { format!("nodes {ids:?}") };
     let text = format!(
-        "{} has {found} at the name of this machine, {host}: say with --id which of {:?} it is",
+        "{} has {found} with this machine's host name, {host}: choose one of {:?} with --id",
         path.display(),
         file.ids()
     );

@@ -1,4 +1,4 @@
-//! `ratequeue verify`: whether the files of a stopped node, or a backup, are whole.
+//! `ratequeue verify`.
 
 use std::path::{Path, PathBuf};
 
@@ -13,25 +13,25 @@ use super::verify_log::Stopped;
 use crate::backup::read;
 use crate::exit::{Exit, Failed};
 
-/// Checks the files of a stopped node, or a backup: whether each is whole, and what is in it
+/// Check a stopped node's data directory or a backup for corruption
 ///
-/// Of a node, both checkpoints of each group are read, and the log is applied to the newest, as at
-/// a start. What a start repairs is repaired: the torn end of a log is cut off. Exit code 1 when
-/// something is damaged.
+/// For a node, this reads both checkpoints of each group and replays the log on the newer one. Like
+/// a normal start, it truncates a torn write at the end of the log. Exits with 1 if anything is
+/// corrupt.
 #[derive(Debug, Args)]
 pub struct Verify {
-    /// The data folder of a node that does not run
+    /// Data directory of a stopped node
     #[arg(long, env = "RATEQUEUE_DATA", value_name = "DIR", required_unless_present = "backup")]
     data: Option<PathBuf>,
-    /// A file that `ratequeue backup` has written
+    /// Backup file written by `ratequeue backup`
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// What was found in a part of the folder.
+/// The result for one file or component.
 #[derive(Debug, Serialize)]
 struct Part {
     group: String,
@@ -60,7 +60,7 @@ impl Verify {
 
 impl Part {
     fn row(&self) -> Vec<String> {
-        let state = if self.whole { "whole" } else { "damaged" };
+        let state = if self.whole { "ok" } else { "corrupt" };
         vec![self.group.clone(), self.part.to_owned(), state.to_owned(), self.detail.clone()]
     }
 }
@@ -83,8 +83,8 @@ fn of_backup(file: &Path) -> Vec<Part> {
 fn of_node(data: &Path) -> Result<Vec<Part>, Failed> {
     let stopped = Stopped::open(data)?;
     let mut parts = Vec::new();
-    if let Some(aside) = &stopped.moved_aside {
-        let detail = format!("could not be opened, and were moved to {}", aside.display());
+    if let Some(quarantine) = &stopped.moved_aside {
+        let detail = format!("could not be opened and were moved to {}", quarantine.display());
         parts.push(Part { group: "all".to_owned(), part: "checkpoints", whole: false, detail });
     }
     for group in &stopped.groups {
@@ -93,7 +93,7 @@ fn of_node(data: &Path) -> Result<Vec<Part>, Failed> {
     Ok(parts)
 }
 
-/// What is in a state; what contradicts itself in it otherwise.
+/// Checks a state's invariants, and returns its size or the violation.
 fn summary(state: &State) -> (bool, String) {
     match state.check() {
         Ok(()) => {
@@ -141,7 +141,7 @@ fn verify(stopped: &Stopped, group: &str) -> Result<Vec<Part>, Failed> {
     Ok(parts)
 }
 
-/// Whether a checkpoint is whole, and what it has. There may be none: the log is the truth.
+/// Describes a checkpoint slot. An empty slot is fine, because the log is authoritative.
 fn checkpoint(read: Result<Header, SlotError>) -> (bool, String) {
     match read {
         Ok(header) => {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::json;
+use tokio::io::AsyncReadExt;
 
 use super::harness::{Client, Node, eventually, program_at_terminal, run};
 use super::{against, ended, held, node, said, signal, text};
@@ -145,7 +146,7 @@ async fn acquire_waits_in_queue() {
     client.release(&first.id()).await.is(200);
     let output = waiting.await.unwrap();
     assert_eq!(ended(&output, 0), "mine\n");
-    assert!(text(&output.stderr).contains("number 1 in the queue"), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("position 1 in the queue"), "{}", text(&output.stderr));
     assert_eq!(held(client).await, 0);
 }
 
@@ -271,11 +272,11 @@ async fn acquire_says_why_it_fails_with_a_code_for_each_kind() {
             65,
             &["resource-not-found", "none", "ratequeue resource"][..],
         ),
-        (&["r", "--load", "{}", "--", "true"], 64, &["--load", "whole number"]),
+        (&["r", "--load", "{}", "--", "true"], 64, &["--load", "integer"]),
         (&["r"], 64, &["<CMD>"]),
         (&["r", "--url", "ftp://localhost:1", "--", "true"], 64, &["http://"]),
-        (&["r", "--", "/no/such/program"], 127, &["/no/such/program", "cannot be run"]),
-        (&["r", "--", &folder], 126, &[&folder, "cannot be run"]),
+        (&["r", "--", "/no/such/program"], 127, &["/no/such/program", "cannot run"]),
+        (&["r", "--", &folder], 126, &[&folder, "cannot run"]),
     ] {
         said(&against(client, &[&["acquire"], args].concat()).await, code, words);
     }
@@ -308,7 +309,39 @@ async fn a_quiet_acquire_says_nothing_while_it_waits() {
 async fn a_time_to_live_that_is_lowered_is_not_lowered_silently() {
     let node = node().await;
     let output = against(&node.client, &["acquire", "r", "--ttl", "2h", "--", "true"]).await;
-    said(&output, 0, &["900 s, not 2h", "r allows no more"]);
+    said(&output, 0, &["900 s, not 2h", "the maximum for r"]);
     let output = against(&node.client, &["acquire", "r", "--ttl", "14m", "--", "true"]).await;
     assert_eq!(said(&output, 0, &[]), "");
+}
+
+#[tokio::test]
+async fn the_command_dies_with_acquire_unless_it_may_outlive_its_lease() {
+    let node = Node::start().await;
+    node.client.create("r", super::harness::concurrency(2)).await;
+    for (on_lost, rest) in [("stop", ""), ("run", "survived\n")] {
+        let script = "trap '' TERM; echo started; read line; echo survived";
+        let mut command = super::program();
+        command.args(["acquire", "r", "--on-lost", on_lost, "--url", &node.url()]);
+        command.args(["--", "sh", "-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let (stdin, mut stdout) = (child.stdin.take(), child.stdout.take().unwrap());
+        stdout.read_exact(&mut [0; "started\n".len()]).await.unwrap();
+
+        child.kill().await.unwrap();
+        drop(stdin);
+        let mut printed = String::new();
+        stdout.read_to_string(&mut printed).await.unwrap();
+        assert_eq!(printed, rest, "--on-lost {on_lost}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_that_cannot_start_is_refunded() {
+    let node = Node::start().await;
+    let client = &node.client;
+    client.create("r", super::harness::rate(60, 3_600_000)).await;
+    ended(&against(client, &["acquire", "r", "--", "/no/such/program"]).await, 127);
+    assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 0);
+    ended(&against(client, &["acquire", "r", "--", "sh", "-c", "exit 127"]).await, 127);
+    assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 1);
 }

@@ -55,14 +55,14 @@ async fn a_server_that_costs_nothing_is_the_yardstick() {
 async fn a_server_that_refuses_or_is_not_there_ends_it() {
     let node = Node::start().await;
     let args = [&SHORT[..], &["--call", "null"]].concat();
-    said(&against(&node.client, &args).await, 1, &["answered 404", "resource-not-found"]);
+    said(&against(&node.client, &args).await, 1, &["status 404", "resource-not-found"]);
     let args = [&SHORT[..], &["--call", "redis", "--url", "redis://127.0.0.1:1"]].concat();
     said(&run(&args, &[]).await, 1, &["127.0.0.1:1", "refused"]);
     let args = [&SHORT[..], &["--url", "https://127.0.0.1:1"]].concat();
     said(&run(&args, &[]).await, 2, &["--ca"]);
     said(&run(&[&args[..], &["--ca", "missing.crt"]].concat(), &[]).await, 2, &["missing.crt"]);
-    said(&run(&[&args[..], &["--call", "etcd"]].concat(), &[]).await, 2, &["no TLS"]);
+    said(&run(&[&args[..], &["--call", "etcd"]].concat(), &[]).await, 2, &["does not support TLS"]);
     let args = [&SHORT[..], &["--call=redis", "--url=redis://:secret@127.0.0.1:1"]].concat();
-    let text = said(&run(&args, &[]).await, 2, &["without a name and a password"]);
+    let text = said(&run(&args, &[]).await, 2, &["user name or password"]);
     assert!(!text.contains("secret"), "{text}");
 }

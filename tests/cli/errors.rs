@@ -1,13 +1,14 @@
 //! What is said when it does not work: without a node, by what is no node, and in words of the
 //! command line.
 
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::harness::{Node, concurrency, run};
+use super::harness::{Node, concurrency, program, run};
 use super::resources::FILE;
 use super::{against, ended, node, said, text};
 
@@ -142,5 +143,41 @@ async fn what_is_said_speaks_of_commands_and_not_of_http() {
         for word in ["PUT", "POST", "/v1/", "wait_ms", "request is malformed", "HTTP"] {
             assert!(!said.contains(word), "{args:?} says {word}: {said}");
         }
+    }
+}
+
+#[tokio::test]
+async fn lost_output_is_an_error_unless_the_pipe_was_closed() {
+    let node = node().await;
+    let run_to = async |args: &[&str], stdout: Stdio| {
+        let mut command = program();
+        command.args(args).env("RATEQUEUE_URL", node.url());
+        let child = command.stdout(stdout).stderr(Stdio::piped()).spawn().unwrap();
+        child.wait_with_output().await.unwrap()
+    };
+    let create_key = ["key", "create", "w", "--scope", "acquire"];
+    for args in [&create_key[..], &["resource", "list"], &["openapi"], &["--help"]] {
+        let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
+        said(&run_to(args, full.into()).await, 1, &["cannot write to standard output"]);
+    }
+    let (_, closed) = std::io::pipe().unwrap();
+    assert_eq!(said(&run_to(&["openapi"], closed.into()).await, 0, &[]), "");
+}
+
+#[tokio::test]
+async fn serve_suggests_the_commands_that_start_a_server() {
+    let stderr = said(&run(&["serve"], &[]).await, 2, &["'dev'", "'node'"]);
+    assert!(!stderr.contains("restore"), "{stderr}");
+}
+
+#[tokio::test]
+async fn a_ca_with_a_plain_url_causes_one_warning() {
+    let node = node().await;
+    let directory = node.tree().path().join("certs").display().to_string();
+    ended(&run(&["cert", "ca", "--name", "dev", "--dir", &directory], &[]).await, 0);
+    let ca = format!("{directory}/ca.crt");
+    for command in [&["resource", "list"], &["cluster", "status"]] {
+        let output = against(&node.client, &[command, &["--ca", &ca][..]].concat()).await;
+        assert_eq!(said(&output, 0, &[&node.url()]).matches("plain text").count(), 1);
     }
 }

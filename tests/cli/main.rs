@@ -1,12 +1,4 @@
 //! The command line, against real nodes.
-//!
-//! ```text
-//!   acquire.rs     running a command under a lease         interrupted.rs  ... and 200 signals at random instants
-//!   resources.rs   limits as files                         look.rs         stats, leases, one resource
-//!   audit.rs       what a stopped node decided             cert.rs         certificates
-//!   errors.rs      no node, no such thing, wrong words     shell.rs        help, exit codes, completions
-//!   top.rs         the overview, in a terminal            bench.rs       how fast a server answers
-//! ```
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -22,8 +14,9 @@ mod cert;
 mod errors;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod inspect;
 mod interrupted;
-mod look;
+mod providers;
 mod resources;
 mod shell;
 mod top;

@@ -184,7 +184,7 @@ async fn what_get_and_list_print_as_json_applies_back() {
     assert_eq!(fields(&client.get("/v1/resources").await.body["items"]), fields(&before));
 
     let twice = format!("[{one},{one}]");
-    said(&fed(client, &["resource", "apply", "-"], &twice).await, 2, &["openai is there twice"]);
+    said(&fed(client, &["resource", "apply", "-"], &twice).await, 2, &["openai is defined twice"]);
     let wrong = one.replace("\"quota\": 20", "\"quota\": -1");
     said(&fed(client, &["resource", "apply", "-"], &wrong).await, 2, &["openai: ", "-1"]);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use super::harness::{Client, Node, Start, Tree, concurrency, run};
+use super::harness::{Client, Node, Start, Terminal, Tree, concurrency, run};
 use super::{ended, said, text};
 
 #[tokio::test]
@@ -14,6 +14,10 @@ async fn every_command_has_help() {
     let mut commands =
         vec![vec!["resource", "apply"], vec!["resource", "get"], vec!["resource", "list"]];
     commands.extend([
+        vec!["resource", "create"],
+        vec!["resource", "set"],
+        vec!["resource", "pause"],
+        vec!["resource", "resume"],
         vec!["resource", "delete"],
         vec!["lease", "list"],
         vec!["lease", "get"],
@@ -94,49 +98,44 @@ async fn exit_codes_are_in_the_help_and_in_the_documentation() {
     );
 }
 
-/// What bash offers after these words, of which the last is begun.
-async fn bash_completes(node: &Node, words: &[&str]) -> Vec<String> {
+/// Types into an interactive bash, because readline decides how a word is split and replaced.
+#[tokio::test]
+async fn bash_completes_commands_flags_and_resource_names() {
+    let mut node = Node::start().await;
+    for name in ["openai:gpt-4o", "other", "a[0]", "me@eu", "k=v1"] {
+        node.client.create(&ratequeue_api::path::segment(name), concurrency(1)).await;
+    }
     let program = Path::new(env!("CARGO_BIN_EXE_ratequeue"));
-    let (last, before) = (words.len() - 1, words[words.len() - 2]);
-    let script = format!(
-        "source <(ratequeue completions bash); COMP_WORDS=({}); COMP_CWORD={last}; COMP_TYPE=9; \
-         _clap_complete_ratequeue ratequeue '{}' '{before}'; printf '%s\\n' \"${{COMPREPLY[@]}}\"",
-        words.iter().map(|word| format!("'{word}'")).collect::<Vec<_>>().join(" "),
-        words[last]
-    );
-
     let path =
         format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let mut bash = Command::new("bash");
-    bash.args(["--norc", "-c", &script]).env("PATH", path).env("RATEQUEUE_URL", node.url());
-    let output = bash.output().await.unwrap();
-    assert_eq!(text(&output.stderr), "");
-    ended(&output, 0).lines().map(str::to_owned).collect()
-}
+    let startup = "source <(ratequeue completions bash); PS1='ready> '; show() { echo \"[$*]\"; }";
+    let startup = node.tree().file("bashrc", startup);
+    // An unquoted a[0] would expand to this file.
+    node.tree().file("a0", "");
+    let mut bash = Command::new("setsid");
+    bash.args(["--ctty", "bash", "--rcfile"]).arg(startup).current_dir(node.tree().path());
+    bash.env("PATH", path).env("RATEQUEUE_URL", node.url()).env("HISTFILE", "").kill_on_drop(true);
+    let mut terminal = Terminal::run(bash, 120, 60);
+    terminal.shows("ready>").await;
 
-#[tokio::test]
-async fn bash_completes_commands_flags_and_names_of_resources() {
-    let mut node = Node::start().await;
-    for name in ["openai", "openai-eu", "other"] {
-        node.client.create(name, concurrency(1)).await;
-    }
-    assert_eq!(bash_completes(&node, &["ratequeue", "reso"]).await, ["resource"]);
-    assert_eq!(bash_completes(&node, &["ratequeue", "resource", "get", "--js"]).await, ["--json"]);
-    for command in [
-        &["acquire"][..],
-        &["stats"],
-        &["resource", "get"],
-        &["resource", "delete"],
-        &["lease", "list"],
-    ] {
-        let words = [&["ratequeue"], command, &["ope"]].concat();
-        assert_eq!(bash_completes(&node, &words).await, ["openai", "openai-eu"], "{command:?}");
-    }
+    let mut completes = async |typed: &str, completed: &str| {
+        // Tab, then Ctrl-A to put `show` before the line.
+        terminal.press(&format!("ratequeue {typed}\t\x01show \r"));
+        terminal.shows(&format!("[ratequeue {completed}]")).await;
+    };
+    completes("reso", "resource").await;
+    completes("resource get --js", "resource get --json").await;
+    completes("acquire ope", "acquire openai:gpt-4o").await;
+    completes("stats openai:g", "stats openai:gpt-4o").await;
+    completes("lease list openai:", "lease list openai:gpt-4o").await;
+    completes("resource get a", "resource get a[0]").await;
+    completes("resource set a\\[", "resource set a[0]").await;
+    completes("resource pause 'a[", "resource pause a[0]").await;
+    completes("resource delete me@e", "resource delete me@eu").await;
+    completes("stats me@eu k=v", "stats me@eu k=v1").await;
 
-    // Without a node there is nothing to offer, and nothing to say.
     node.kill().await;
-    let none = bash_completes(&node, &["ratequeue", "acquire", "ope"]).await;
-    assert!(none.iter().all(String::is_empty), "{none:?}");
+    completes("acquire oth", "acquire oth").await;
 }
 
 #[tokio::test]

@@ -28,8 +28,8 @@ async fn a_queue_is_seen_to_grow_with_what_blocks_it() {
     let node = node_in_use().await;
     let client = &node.client;
     let mut terminal = top(client);
-    terminal.shows("as node 1 sees it").await;
-    terminal.shows("local: node 1 leads").await;
+    terminal.shows("via node 1").await;
+    terminal.shows("local: leader 1").await;
     terminal.shows(">r 0 1").await;
 
     let first = client.waiting("r", json!({"priority": 3})).await;
@@ -38,8 +38,8 @@ async fn a_queue_is_seen_to_grow_with_what_blocks_it() {
     terminal.shows(">r 2 1").await;
 
     terminal.press(KEY_ENTER);
-    terminal.shows("slots is full: 1 of 1 held; the next release lets the head through").await;
-    terminal.shows("slots 1 at once 1 of 1 100% ██████████").await;
+    terminal.shows("slots is full: 1 of 1 held; next grant on the next release").await;
+    terminal.shows("slots 1 concurrent 1 of 1 100% ██████████").await;
     let id = first.id();
     terminal.shows(&format!("1 …{} 1 3 -", &id[id.len() - 9..])).await;
     terminal.shows("job=42").await;
@@ -47,8 +47,8 @@ async fn a_queue_is_seen_to_grow_with_what_blocks_it() {
     // Another size, and back.
     terminal.resize(100, 30);
     terminal.press(KEY_ESCAPE);
-    terminal.shows("REFUSED").await;
-    assert!(terminal.lines()[29].contains("q end"), "{}", terminal.lines().join("\n"));
+    terminal.shows("REJECTED").await;
+    assert!(terminal.lines()[29].contains("q quit"), "{}", terminal.lines().join("\n"));
 
     terminal.press("q");
     assert_eq!(terminal.ended().await.code(), Some(0));
@@ -82,7 +82,7 @@ async fn whatever_ends_it_the_terminal_is_restored() {
     ];
     for (name, end) in ends {
         let mut terminal = top(&node.client);
-        terminal.shows("q end").await;
+        terminal.shows("q quit").await;
         end(&mut terminal);
         assert_eq!(terminal.ended().await.code(), Some(0), "{name}");
         terminal.is_restored().await;
@@ -95,7 +95,7 @@ async fn a_lost_node_is_said_in_the_picture() {
     let terminal = top(&node.client);
     terminal.shows(">r 0 1").await;
     node.kill().await;
-    terminal.shows("No answer for").await;
+    terminal.shows("No response for").await;
     terminal.shows(">r 0 1").await;
 }
 
@@ -117,7 +117,11 @@ async fn without_a_terminal_it_says_what_to_use() {
     let table = ended(&against(client, &["top", "--once"]).await, 0);
     let rows: Vec<Vec<&str>> =
         table.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[0].join(" "), "RESOURCE WAITING HELD GRANTED REFUSED USED WAIT P99", "{table}");
+    assert_eq!(
+        rows[0].join(" "),
+        "RESOURCE WAITING HELD GRANTED REJECTED USED WAIT P99 429S STATE",
+        "{table}"
+    );
     assert_eq!(rows[1][..3], ["r", "1", "1"], "{table}");
 
     let seen = ended(&against(client, &["top", "--json"]).await, 0);

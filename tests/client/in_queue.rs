@@ -377,8 +377,8 @@ async fn a_command_whose_lease_is_lost_is_ended() {
     let gentle = "trap 'echo gentle; exit 0' TERM; touch READY; while :; do sleep 0.05; done";
     let (code, output, _) = loses_its_lease(&[], gentle).await;
     assert_eq!(code, Some(76), "{output}");
-    assert!(output.contains("gentle") && output.contains("the lease is lost"), "{output}");
-    assert!(!output.contains("could not be released"), "{output}");
+    assert!(output.contains("gentle") && output.contains("lease lost"), "{output}");
+    assert!(!output.contains("cannot release"), "{output}");
 
     let deaf = "trap '' TERM; touch READY; i=0; while [ $i -lt 400 ]; do sleep 0.05; i=$((i+1)); done; echo ran-on";
     let (code, output, took) = loses_its_lease(&["--grace", "300ms"], deaf).await;
@@ -391,5 +391,5 @@ async fn a_command_whose_lease_is_lost_may_run_on() {
     let script = "touch READY; sleep 2; echo done; exit 7";
     let (code, output, _) = loses_its_lease(&["--on-lost", "run"], script).await;
     assert_eq!(code, Some(7), "{output}");
-    assert!(output.contains("done") && output.contains("the lease is lost"), "{output}");
+    assert!(output.contains("done") && output.contains("lease lost"), "{output}");
 }

@@ -118,7 +118,9 @@ async fn found_from(cluster: &mut Cluster, key: &str, file: &str) {
     let (last, others) = ids.split_last().unwrap();
     for id in others {
         let said = done(&restore(cluster, *id, file).await);
-        assert!(said.contains("cluster init"), "{said}");
+        for words in ["cluster init", "administrator", "ratequeue key revoke"] {
+            assert!(said.contains(words), "{said}");
+        }
     }
     cluster.start().await;
     let refused = cli(cluster, key, &["cluster", "init"]).await;
@@ -137,7 +139,7 @@ async fn start_again(cluster: &mut Cluster) {
         member.kill().await;
         let data = member.data.to_str().unwrap();
         let said = done(&run(&["verify", "--data", data], &[]).await);
-        assert_eq!(said.matches("whole").count(), 8, "{said}");
+        assert_eq!(said.matches("  ok  ").count(), 8, "{said}");
     }
     cluster.start().await;
     for member in cluster.members.values() {
@@ -221,7 +223,7 @@ async fn a_node_of_a_formed_cluster_is_not_restored() {
     assert!(cluster.at(2).get("/v1/cluster").await.is(200).body["cluster_id"].is_null());
 
     let said = done(&run(&["verify", "--backup", file], &[]).await);
-    assert_eq!(said.matches("whole").count(), 3, "{said}");
+    assert_eq!(said.matches("  ok  ").count(), 3, "{said}");
     let mut bytes = fs::read(file).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

@@ -96,7 +96,7 @@ async fn a_cluster_is_formed_only_when_all_its_nodes_run() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::described(3);
     cluster.node_mut(1).start().await;
-    failed(&cluster.cli(&["init"]).await, 1, &["[2, 3]", "do not answer", "start them first"]);
+    failed(&cluster.cli(&["init"]).await, 1, &["[2, 3]", "are unreachable", "start them first"]);
     assert_eq!(cluster_ids(&cluster).await, [Value::Null]);
     cluster.node_mut(2).start().await;
     cluster.node_mut(3).start().await;
@@ -295,7 +295,7 @@ async fn what_is_wrong_in_a_cluster_file_is_said_with_its_place() {
             vec!["line 1", "unknown field `nmae`", "`name`", "`regions`"],
         ),
         (good.clone() + "[globl]\n", vec!["line 8", "unknown field `globl`", "`global`"]),
-        (good.replace("id = 2", "id = 1"), vec!["the id 1", "twice"]),
+        (good.replace("id = 2", "id = 1"), vec!["node id 1", "twice"]),
         (good.replace("id = 2", "id = \"2\""), vec!["line 5", "invalid type", "u64"]),
     ] {
         let file = cluster.tree().file("wrong.toml", &wrong);
@@ -374,4 +374,19 @@ async fn all_nodes_may_stop_at_once_and_come_back() {
             .then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn repeating_init_with_a_key_creates_no_further_key() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let key = cluster.start_with_keys().await;
+    for target in [["--cluster", cluster.file.to_str().unwrap()], ["--url", &cluster.node(2).url()]]
+    {
+        let args = [&["cluster", "init"], &target[..]].concat();
+        let output = done(&run(&args, &[("RATEQUEUE_API_KEY", &key)]).await);
+        assert_eq!(output.lines().count(), 1, "{output}");
+    }
+    let keys = cluster.at(1).with_key(&key).get("/v1/keys").await;
+    assert_eq!(keys.is(200).body["items"].as_array().unwrap().len(), 1);
 }

@@ -26,7 +26,7 @@ async fn nodes_form_their_cluster_once_all_are_there() {
         cluster.node_mut(id).start().await;
     }
     eventually("node 1 misses one", || async {
-        cluster.node(1).log().contains("nodes [3] do not answer").then_some(())
+        cluster.node(1).log().contains("nodes [3] are unreachable").then_some(())
     })
     .await;
     cluster.node_mut(3).start().await;

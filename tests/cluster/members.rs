@@ -79,7 +79,10 @@ async fn a_fourth_node_joins_and_another_leaves() {
     let leader = busy.cluster.leader().await;
     let rest: Vec<u64> = (1..=4).filter(|id| *id != leader).collect();
     let said = done(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
-    assert!(said.contains("is not a member of the cluster") && said.contains("Stop it"), "{said}");
+    assert!(
+        said.contains("is not a member of the cluster") && said.contains("Stop the node"),
+        "{said}"
+    );
     voters_are(&busy.cluster, &rest, &rest).await;
     busy.cluster.node_mut(leader).stop().await;
     let said = done(&busy.cluster.cli(&["remove-node", "--id", &leader.to_string()]).await);
@@ -138,7 +141,7 @@ async fn a_change_that_would_cost_the_majority_is_refused() {
     // The file still has it. It is no member, and nothing is wrong with the others.
     let table = done(&cluster.cli(&["status"]).await);
     let row = table.lines().find(|line| line.starts_with(&format!("{dead} "))).unwrap();
-    assert!(row.contains("no member") && !table.contains("down"), "{table}");
+    assert!(row.contains("not a member") && !table.contains("down"), "{table}");
 }
 
 #[tokio::test]
@@ -153,7 +156,7 @@ async fn an_id_that_is_taken_is_refused() {
     failed(
         &cluster.cli(&["add-node", "--id", "4"]).await,
         1,
-        &["node 4 does not answer: start it first"],
+        &["node 4 is unreachable: start it first"],
     );
 
     let mut stranger = other;
@@ -170,7 +173,7 @@ async fn an_id_that_is_taken_is_refused() {
     cluster.node_mut(taken).start().await;
     let output = cluster.cli(&["add-node", "--id", &taken.to_string()]).await;
 
-    failed(&output, 1, &["is a member already", "replace-node"]);
+    failed(&output, 1, &["is already a member", "replace-node"]);
     assert!(cluster.at(taken).get("/v1/cluster").await.body["cluster_id"].is_null());
 }
 
@@ -180,16 +183,20 @@ async fn leadership_goes_where_it_is_sent() {
     let busy = busy().await;
     for to in [1, 2, 3, 1] {
         let said = done(&busy.cluster.cli(&["transfer-leader", "--to", &to.to_string()]).await);
-        assert!(said.contains(&format!("node {to} leads group {REGION}")), "{said}");
+        assert!(
+            said.contains(&format!("node {to} "))
+                && said.contains(&format!("leads group {REGION}")),
+            "{said}"
+        );
         assert_eq!(busy.cluster.leader().await, to);
     }
 
     let said = done(&busy.cluster.cli(&["drain", "--id", "1"]).await);
-    assert!(said.contains("node 1 leads nothing now"), "{said}");
+    assert!(said.contains("node 1 is drained"), "{said}");
     let leader = busy.cluster.leader().await;
     assert_ne!(leader, 1);
     let said = done(&busy.cluster.cli(&["drain", "--id", "1"]).await);
-    assert!(said.contains("node 1 leads nothing"), "repeating it does nothing: {said}");
+    assert!(said.contains("node 1 leads no group"), "repeating it does nothing: {said}");
 
     failed(
         &busy.cluster.cli(&["transfer-leader", "--to", "9"]).await,

@@ -71,7 +71,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     assert_eq!(column(row, "down"), column(titles, "HEALTH"), "{table}");
     assert!(table.lines().all(|line| line.len() < 160), "a cell is wide: {table}");
     assert!(table.contains(&format!(
-        "node {down} does not answer at {}: Connection refused",
+        "node {down} is unreachable at {}: Connection refused",
         cluster.node(down).url()
     )));
     assert!(table.contains(&format!("cluster replace-node --id {down}")), "{table}");
@@ -81,7 +81,7 @@ async fn status_shows_every_node_and_fails_when_one_is_down() {
     failed(
         &run(&["cluster", "status", "--url", &cluster.node(down).url()], &[]).await,
         1,
-        &["no node answers", "refused"],
+        &["cannot connect to any node", "refused"],
     );
     // It may have led the global group.
     cluster.leader_of(GLOBAL).await;
@@ -110,7 +110,7 @@ async fn a_lost_node_is_found_by_the_doctor() {
         let told = run(&doctor, &[]).await;
         let text = String::from_utf8_lossy(&told.stdout).into_owned();
         let is_well = told.status.success() && !text.contains("BAD");
-        is_well.then(|| assert!(text.contains("ok      nodes         all answer: 3"), "{text}"))
+        is_well.then(|| assert!(text.contains("ok      nodes         3 of 3 reachable"), "{text}"))
     })
     .await;
 
@@ -120,5 +120,5 @@ async fn a_lost_node_is_found_by_the_doctor() {
     let text = String::from_utf8_lossy(&told.stdout);
     assert_eq!(told.status.code(), Some(1), "{text}");
     assert!(text.contains(&format!("replace-node --id {lost}")), "{text}");
-    assert!(text.contains("2 of 3 voters answer"), "{text}");
+    assert!(text.contains("2 of 3 voters reachable"), "{text}");
 }

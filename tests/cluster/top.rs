@@ -16,14 +16,14 @@ async fn when_the_only_named_node_dies_others_are_asked() {
     let mut command = program_in_session();
     command.arg("top").env("RATEQUEUE_URL", cluster.node(3).url());
     let mut terminal = Terminal::run(command, 80, 24);
-    terminal.shows("3 nodes as node 3 sees it").await;
+    terminal.shows("3 nodes via node 3").await;
     terminal.shows(">r 0 1").await;
 
     cluster.node_mut(3).kill().await;
-    terminal.shows("3 nodes, node 3 does not answer").await;
+    terminal.shows("3 nodes, node 3 unreachable").await;
     cluster.at(1).waiting("r", json!({})).await;
     terminal.shows(">r 1 1").await;
-    assert!(!terminal.lines().join("\n").contains("No answer"), "{:?}", terminal.lines());
+    assert!(!terminal.lines().join("\n").contains("No response"), "{:?}", terminal.lines());
 
     terminal.press("q");
     assert_eq!(terminal.ended().await.code(), Some(0));

@@ -86,7 +86,7 @@ async fn up_names_the_port_that_is_taken_and_starts_nothing() {
         &output,
         1,
         &[
-            "node 2 cannot listen at its http address",
+            "node 2 cannot listen on its http address",
             address,
             "in use",
             "ratequeue cluster status",

@@ -194,9 +194,5 @@ async fn a_node_outlives_a_lack_of_descriptors() {
 
     prlimit(pid, Resource::Nofile, before).unwrap();
     assert_eq!(timeout(PROMPT, waiting).await.expect("it is accepted").unwrap(), 200);
-    assert_eq!(
-        node.stderr().matches("cannot accept connections").count(),
-        1,
-        "it is said once"
-    );
+    assert_eq!(node.stderr().matches("cannot accept connections").count(), 1, "it is said once");
 }

@@ -23,7 +23,7 @@ async fn every_file_parses() {
         let output = run(&["node", "--cluster", file, "--id", "999999", "--data", data], &[]).await;
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{stderr}");
-        assert!(stderr.contains("has no node 999999: it has [1"), "{stderr}");
+        assert!(stderr.contains("has no node 999999: its nodes are [1"), "{stderr}");
     }
 }
 

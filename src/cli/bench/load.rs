@@ -1,8 +1,8 @@
-//! Many callers, and how long they waited for their answers.
+//! The load generator.
 //!
-//! At a steady rate a latency counts from the moment at which the call was due, also when all
-//! callers were busy then: a server that stands still for a second has kept all calls of that second
-//! waiting (Gil Tene, "How NOT to Measure Latency", calls the opposite coordinated omission).
+//! At a fixed rate, latency is measured from when a request was due, even if all connections were
+//! busy. This avoids coordinated omission: a server that stalls for a second delays every request
+//! of that second.
 
 use std::io;
 use std::sync::Arc;
@@ -17,56 +17,55 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
 use super::Call;
-use super::caller::{Caller, Target};
+use super::client::{BenchClient, Target};
 use crate::cli::output::{json, print};
 use crate::cli::{Server, duration, failed};
 use crate::exit::{Exit, Failed};
 use crate::server::signals::Signals;
 
-/// Calls that are due and that nobody is free for yet. The next ones are handed out late, and count
-/// from when they were due.
+/// Maximum backlog of due requests. Later ones still count from when they were due.
 const DUE_MAX: usize = 1_024;
-/// Significant digits of a latency.
+/// Significant digits of the histogram.
 const DIGITS: u8 = 3;
-/// More than are ever held at once.
+/// A quota that is never reached.
 const QUOTA: u64 = 1_000_000_000;
 
-/// Calls a server for a while, and tells how long its answers took
+/// Generate load and report throughput and latency
 ///
-/// Without --rate each caller calls again as soon as it is answered: that shows how much the server can
-/// take. With it calls come when they are due, as from users, and a latency counts from then: that
-/// shows what users see. What is due and not begun when the time is over is not made. It takes its
-/// share of the machine when it runs beside the server.
+/// Without --rate, each connection sends its next request as soon as it has a response, which
+/// measures maximum throughput. With --rate, requests follow a fixed schedule and latency counts
+/// from the scheduled time, which measures what clients would see. Requests still unsent at the end
+/// are dropped, so an overloaded server shows a lower rate than requested.
 #[derive(Debug, Args)]
 pub struct LoadArgs {
-    /// What is called
+    /// Request type
     #[arg(long, value_enum, default_value = "acquire")]
     call: Call,
-    /// Callers, each with a connection and one call at a time
+    /// Number of connections, each with one request in flight
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N")]
     connections: u32,
-    /// Calls a second, all callers together
+    /// Total requests per second [default: as many as possible]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000), value_name = "N")]
     rate: Option<u32>,
-    /// How long it measures
+    /// Measurement time
     #[arg(long, default_value = "5s", value_parser = duration::parse, value_name = "TIME")]
     time: Duration,
-    /// How long it calls before
+    /// Warm-up time
     #[arg(long, default_value = "1s", value_parser = duration::parse, value_name = "TIME")]
     warm_up: Duration,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// What the callers saw.
+/// The benchmark result.
 #[derive(Debug, Serialize)]
 struct Report {
     call: String,
     connections: u32,
-    /// Calls a second that were planned.
+    /// The requested rate.
     rate: Option<u32>,
     seconds: f64,
     calls: u64,
@@ -83,16 +82,16 @@ struct Latency {
     max: u64,
 }
 
-/// When calls are made.
+/// The request schedule.
 #[derive(Clone)]
 enum Pace {
-    /// As soon as the last one is answered.
+    /// Closed loop: send after each response.
     Closed,
-    /// When they are due.
+    /// Open loop: send at scheduled times.
     Open(Arc<Mutex<mpsc::Receiver<Instant>>>),
 }
 
-/// From when to when calls are measured.
+/// The measurement interval.
 #[derive(Debug, Clone, Copy)]
 struct Span {
     begin: Instant,
@@ -121,7 +120,7 @@ impl LoadArgs {
             return Err(Failed::new(Exit::Failed, "interrupted".to_owned()));
         };
         let (latencies, took) = measured.map_err(|error| {
-            Failed::new(Exit::Failed, format!("a call to {} failed: {error}", target.address))
+            Failed::new(Exit::Failed, format!("request to {} failed: {error}", target.address))
         })?;
         deleted.map_err(failed)?;
         let report = self.report(&latencies, took);
@@ -130,15 +129,15 @@ impl LoadArgs {
     }
 
     fn target(&self) -> Result<Target, Failed> {
-        let first = self.server.url.split(',').next().unwrap_or_default().trim();
+        let first = self.server.url().split(',').next().unwrap_or_default().trim();
         let (scheme, rest) = first.split_once("://").unwrap_or(("http", first));
         let tls = (scheme == "https").then(|| self.connector()).transpose()?;
         if rest.contains('@') {
-            let text = "bench does not log in: give a URL without a name and a password";
+            let text = "bench does not support a user name or password in the URL";
             return Err(Failed::new(Exit::Usage, text.to_owned()));
         }
         let address = rest.split('/').next().unwrap_or_default().to_owned();
-        // One of its own: others may measure the same cluster.
+        // Use a unique name, in case other benchmarks run against the same cluster.
         let resource = format!("ratequeue-bench-{:08x}", rand::random::<u32>());
         Ok(Target { address, resource, authorization: self.server.access.authorization(), tls })
     }
@@ -146,14 +145,14 @@ impl LoadArgs {
     fn connector(&self) -> Result<Connector, Failed> {
         let usage = |text: &str| Failed::new(Exit::Usage, text);
         if matches!(self.call, Call::Redis | Call::Etcd) {
-            return Err(usage("bench speaks no TLS with Redis and etcd: give a plain port"));
+            return Err(usage("bench does not support TLS for Redis or etcd"));
         }
         let ca = self.server.access.ca.as_deref();
-        let ca = ca.ok_or_else(|| usage("bench needs the CA that signs the node: give --ca"))?;
+        let ca = ca.ok_or_else(|| usage("bench needs --ca for an https URL"))?;
         Connector::trusting(ca).map_err(|error| usage(&error.to_string()))
     }
 
-    /// The resource of these calls.
+    /// Returns the resource definition for this request type.
     fn resource(&self) -> Resource {
         let quota =
             if self.call == Call::Wait { u64::from(self.connections).div_ceil(4) } else { QUOTA };
@@ -170,11 +169,11 @@ impl LoadArgs {
         Resource { placement: None, limits, queue: Default::default(), lease: Default::default() }
     }
 
-    /// Gives the latencies, and how long the calls took in all.
+    /// Returns the latencies and the elapsed time.
     async fn measure(&self, target: &Target) -> io::Result<(Histogram<u64>, Duration)> {
-        let mut callers = Vec::new();
+        let mut clients = Vec::new();
         for _ in 0..self.connections {
-            callers.push(Caller::open(self.call, target).await?);
+            clients.push(BenchClient::open(self.call, target).await?);
         }
 
         let begin = Instant::now() + self.warm_up;
@@ -189,8 +188,8 @@ impl LoadArgs {
         };
 
         let mut calling = JoinSet::new();
-        for caller in callers {
-            calling.spawn(call(caller, pace.clone(), span));
+        for client in clients {
+            calling.spawn(call(client, pace.clone(), span));
         }
         let mut all = latencies()?;
         while let Some(seen) = calling.join_next().await {
@@ -202,7 +201,7 @@ impl LoadArgs {
     fn report(&self, latencies: &Histogram<u64>, took: Duration) -> Report {
         let at = |share| latencies.value_at_quantile(share);
         let (seconds, calls) = (took.as_secs_f64(), latencies.len());
-        // Far below where a float loses whole numbers.
+        // The counts are far below the point where floats lose precision.
         #[allow(clippy::cast_precision_loss)]
         let calls_per_s = calls as f64 / seconds;
         Report {
@@ -241,13 +240,13 @@ impl Report {
     }
 }
 
-/// Latencies in microseconds.
+/// Returns an empty histogram of microseconds.
 fn latencies() -> io::Result<Histogram<u64>> {
     Histogram::new(DIGITS).map_err(io::Error::other)
 }
 
-/// Tells when each call is due, until `end`. On a thread of its own, since the timers of the runtime
-/// are as coarse as a whole call.
+/// Emits the scheduled time of each request until `end`. It runs on its own thread, because the
+/// runtime's timers are as coarse as a whole request.
 fn plan(due: &mpsc::Sender<Instant>, rate: f64, end: Instant) {
     let begin = Instant::now();
     for number in 0_u32.. {
@@ -259,8 +258,8 @@ fn plan(due: &mpsc::Sender<Instant>, rate: f64, end: Instant) {
     }
 }
 
-/// Calls until the span is over; gives the latencies in it.
-async fn call(mut caller: Caller, pace: Pace, span: Span) -> io::Result<Histogram<u64>> {
+/// Sends requests until the interval ends, and returns the latencies within it.
+async fn call(mut client: BenchClient, pace: Pace, span: Span) -> io::Result<Histogram<u64>> {
     let mut seen = latencies()?;
     loop {
         let due = match &pace {
@@ -269,12 +268,12 @@ async fn call(mut caller: Caller, pace: Pace, span: Span) -> io::Result<Histogra
         };
         let Some(due) = due.filter(|_| Instant::now() < span.end) else { return Ok(seen) };
 
-        caller.call().await?;
-        let answered = Instant::now();
+        client.call().await?;
+        let success_body = Instant::now();
         if due >= span.begin {
-            let took = answered.saturating_duration_since(due).as_micros();
+            let took = success_body.saturating_duration_since(due).as_micros();
             seen.record(u64::try_from(took).unwrap_or(u64::MAX)).map_err(io::Error::other)?;
         }
-        caller.finish().await?;
+        client.finish().await?;
     }
 }

@@ -1,12 +1,6 @@
-//! `ratequeue bench`: how fast a server answers, as its callers see it.
-//!
-//! ```text
-//!   load.rs     many callers, as fast as they are answered or at a steady rate, and what they saw
-//!   caller.rs   one of them: http.rs, redis.rs (and gcra.lua), etcd.rs
-//!   null.rs     a server whose answers cost nothing
-//! ```
+//! `ratequeue bench`: load generators for RateQueue, Redis and etcd, and a baseline server.
 
-mod caller;
+mod client;
 mod etcd;
 mod http;
 mod load;
@@ -19,7 +13,7 @@ use tokio::runtime::Builder;
 use super::block_on_threads;
 use crate::exit::{Exit, Failed};
 
-/// Measures how fast a server answers
+/// Measure a server's throughput and latency
 #[derive(Debug, Subcommand)]
 pub enum Bench {
     Load(load::LoadArgs),
@@ -27,7 +21,7 @@ pub enum Bench {
 }
 
 impl Bench {
-    /// On all cores, as the servers that are measured.
+    /// Runs on all cores, like the servers under test.
     pub fn run(self) -> Result<Exit, Failed> {
         let threads = Builder::new_multi_thread();
         match self {
@@ -37,33 +31,33 @@ impl Bench {
     }
 }
 
-/// What is called.
+/// The request type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Call {
-    /// An acquire that is granted at once; its lease ends by itself
+    /// An immediately granted acquire whose lease expires
     Acquire,
-    /// An acquire that is granted at once, and the release of its lease
+    /// An immediately granted acquire and its release
     Release,
-    /// 64 acquires in one call, granted at once; their leases end by themselves
+    /// A batch of 64 immediately granted acquires whose leases expire
     Batch,
-    /// An acquire that waits for its turn: there is room for a quarter of the callers
+    /// A queued acquire, with slots for a quarter of the connections
     Wait,
-    /// The same as acquire, at a server that knows no resources: ratequeue bench null
+    /// An acquire against `ratequeue bench null`
     Null,
-    /// A rate limit as a script, in Redis
+    /// A rate limit script in Redis
     Redis,
-    /// A put of some bytes, in etcd
+    /// A small put in etcd
     Etcd,
 }
 
 impl Call {
-    /// Its name on the command line.
+    /// Returns the name used on the command line.
     fn name(self) -> String {
         let value = self.to_possible_value();
         value.map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// Whether RateQueue answers it.
+    /// Returns true if the target is RateQueue.
     fn is_ours(self) -> bool {
         match self {
             Self::Acquire | Self::Release | Self::Batch | Self::Wait => true,

@@ -1,4 +1,4 @@
-//! A server whose answers cost nothing: how fast any server of this kind could be here.
+//! A server that does no work, as an upper bound for this machine.
 
 use axum::Router;
 use axum::body::Bytes;
@@ -10,10 +10,10 @@ use tokio::net::TcpListener;
 use crate::cli::output::print_line;
 use crate::exit::{Exit, Failed};
 
-/// Serves an answer that costs nothing, whatever is asked: the yardstick of the others
+/// Run a baseline server that returns a fixed response
 #[derive(Debug, Args)]
 pub struct Null {
-    /// Where to listen
+    /// Listen address
     #[arg(long, default_value = "127.0.0.1:0", value_name = "ADDRESS")]
     http: String,
 }
@@ -25,17 +25,17 @@ impl Null {
         let listener = TcpListener::bind(&self.http).await.map_err(cannot)?;
         let address = listener.local_addr().map_err(cannot)?;
         let listener = listener.tap_io(|stream| {
-            // Slower without it, and no worse.
+            // A failure only makes the server slower.
             let _ = stream.set_nodelay(true);
         });
 
-        print_line(&format!("It answers at http://{address}. Ctrl-C ends it."));
-        let router = Router::new().fallback(answer);
+        print_line(&format!("Listening on http://{address}. Press Ctrl-C to stop."));
+        let router = Router::new().fallback(response);
         axum::serve(listener, router).await.map_err(cannot)?;
         Ok(Exit::Done)
     }
 }
 
-async fn answer(_body: Bytes) -> ([(header::HeaderName, &'static str); 1], &'static str) {
+async fn response(_body: Bytes) -> ([(header::HeaderName, &'static str); 1], &'static str) {
     ([(header::CONTENT_TYPE, "application/json")], "{}\n")
 }

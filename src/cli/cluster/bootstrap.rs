@@ -1,9 +1,7 @@
-//! `ratequeue node --form`: forms the cluster without a person; and `cluster init --url`, which has one
-//! node do it.
+//! Bootstrap from inside a node, for `ratequeue node --form` and `cluster init --url`.
 //!
-//! The node with the lowest id does what `ratequeue cluster init` does, until the cluster is formed.
-//! It may stop in between, and somebody may run the command meanwhile: the nodes take the first
-//! cluster that they are offered.
+//! The node repeats the steps of `ratequeue cluster init` until they succeed. It may restart
+//! meanwhile, or race with the command, because nodes keep the first cluster id they are offered.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,14 +15,13 @@ use crate::cli::output::PRIVATE;
 use crate::config::ClusterFile;
 use crate::server::run::{FirstKey, Founder};
 
-/// How long the nodes are given to agree on leaders.
-const READY_WITHIN: Duration = Duration::from_secs(30);
-/// Pause between two tries.
-const PAUSE: Duration = Duration::from_secs(1);
-/// The file for the first API key, in the data folder.
+/// Time allowed for electing leaders.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The file in the data directory that receives the first API key.
 const KEY_FILE: &str = "admin-key";
 
-/// What a node needs to form its cluster.
+/// The settings that a node needs to bootstrap its cluster.
 #[derive(Debug)]
 pub struct Forming {
     file: ClusterFile,
@@ -33,15 +30,14 @@ pub struct Forming {
 }
 
 impl Forming {
-    /// The cluster that a file describes. `ca` signs what its nodes show to their callers; without it
-    /// they are believed as by every command.
+    /// `ca` verifies the nodes' HTTP certificates. Without it, the defaults of all commands apply.
     pub fn new(file: ClusterFile, ca: Option<PathBuf>, data: &Path) -> Self {
         let nodes = Nodes::new(file.views(), Access::trusting(ca), FILE);
         Self { file, nodes, key_file: data.join(KEY_FILE) }
     }
 
-    /// Forms the cluster unless it is formed, and keeps its first API key: `made` by a node that is
-    /// alone, or made now, unless there is one.
+    /// Bootstraps the cluster if necessary, and saves its first API key: `made`, which a single
+    /// node creates at startup, or a new one if the cluster has none.
     pub async fn run(self, founder: Founder, made: Option<Secret>) {
         if let Some(key) = made {
             return self.keep(&key);
@@ -55,34 +51,34 @@ impl Forming {
             FirstKey::Made(key) => self.keep(&key),
             FirstKey::Exists if self.key_file.exists() => {}
             FirstKey::Exists => tracing::info!(
-                "the cluster has API keys. Who has none of them starts this node once with --new-admin-key"
+                "the cluster already has API keys; if they are lost, start this node once with --new-admin-key"
             ),
         }
     }
 
-    /// Forms the cluster when somebody asks this node to, who makes its first API key himself.
+    /// Bootstraps the cluster on request. The requester creates the first API key.
     pub async fn run_when_asked(self, founder: Founder) {
         founder.asked().await;
         self.form(&founder).await;
     }
 
     async fn form(&self, founder: &Founder) {
-        let mut told = String::new();
+        let mut reported = String::new();
         loop {
             let tried = tokio::select! {
-                tried = init(&self.nodes, &self.file, READY_WITHIN) => tried,
-                // Whatever some node still waits for: until there is a first key, anybody may make it.
+                tried = init(&self.nodes, &self.file, READY_TIMEOUT) => tried,
+                // Do not wait for slow nodes: until the first key exists, any client can create it.
                 () = founder.formed() => return,
             };
             if let Err(failed) = tried
-                && failed.text != told
+                && failed.text != reported
             {
                 tracing::warn!("the cluster is not formed yet: {}", failed.text);
                 founder.waits_for(&failed.text);
-                told = failed.text;
+                reported = failed.text;
             }
             tokio::select! {
-                () = tokio::time::sleep(PAUSE) => {}
+                () = tokio::time::sleep(RETRY_INTERVAL) => {}
                 () = founder.formed() => return,
             }
         }
@@ -92,10 +88,10 @@ impl Forming {
         let (path, text) = (self.key_file.display(), format!("{}\n", key.expose()));
         match write_whole_as(&self.key_file, text.as_bytes(), PRIVATE) {
             Ok(()) => tracing::info!(
-                %path, "the first API key, which allows everything, is in this file: make others with it, then revoke it"
+                %path, "saved the first admin API key; use it to create other keys, then revoke it"
             ),
             Err(error) => tracing::error!(
-                %path, %error, "the first API key is lost: start this node once with --new-admin-key"
+                %path, %error, "cannot save the first API key; start this node once with --new-admin-key"
             ),
         }
     }

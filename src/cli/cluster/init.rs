@@ -1,9 +1,9 @@
 //! `ratequeue cluster init`.
 //!
-//! Gives every node of the file the cluster's id and what is to be founded; the nodes form the
-//! groups by themselves once all of them agree. The node with the lowest id decides which cluster
-//! it is: it takes the first id that it is offered, and tells every later comer. So two runs at
-//! once, and a run after one that broke off, end with the same cluster.
+//! Sends the cluster id and the initial configuration to every node. The nodes create their groups
+//! once all of them agree. The node with the lowest id picks the cluster id: it keeps the first one
+//! offered and returns it to later requests. Concurrent and repeated runs therefore produce the
+//! same cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use ratequeue_api::cluster::{AdoptRequest, Founding, NodeView, Restored, Unreach
 use ratequeue_api::key::{CreateKeyRequest, KeyAction, KeyScope};
 
 use super::nodes::client_of;
-use super::{FILE, LOOK_PAUSE, NodeReport, Nodes, Silence, is_formed};
+use super::{FILE, NodeReport, Nodes, POLL_INTERVAL, PollError, is_formed};
 use crate::cli::connection::Access;
 use crate::cli::{failed, print};
 use crate::config::{ClusterFile, GLOBAL};
@@ -25,16 +25,19 @@ use crate::exit::{Exit, Failed};
 use crate::node::restored::first_number;
 use crate::server::auth::administrator_key;
 
-/// How long the nodes are given to agree on leaders.
-const READY_WITHIN: Duration = Duration::from_secs(15);
+/// Time allowed for electing leaders.
+const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Forms the cluster that a file describes, once; repeating it does nothing
+/// Bootstrap a new cluster
+///
+/// Start all nodes first. If they require API keys and the cluster has none, this creates and
+/// prints an admin key. Running it again changes nothing.
 #[derive(Debug, Args)]
 pub struct Init {
-    /// The file that describes the cluster
+    /// Cluster file
     #[arg(long, env = "RATEQUEUE_CLUSTER", value_name = "FILE", required_unless_present = "url")]
     cluster: Option<PathBuf>,
-    /// Instead, the URL of one of its nodes, which then forms it: for who reaches only that one
+    /// Ask the node at this URL to bootstrap the cluster, when only that node is reachable
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
@@ -44,54 +47,55 @@ pub struct Init {
 impl Init {
     pub async fn run(self) -> Result<Exit, Failed> {
         let formed = match (&self.url, &self.cluster) {
-            (Some(url), _) => form_by(url, &self.access).await?,
+            (Some(url), _) => bootstrap_via(url, &self.access).await?,
             (None, Some(file)) => {
                 let file = self.access.cluster(file)?;
                 let nodes = Nodes::new(file.views(), self.access.clone(), FILE);
-                init(&nodes, &file, READY_WITHIN).await?
+                init(&nodes, &file, READY_TIMEOUT).await?
             }
             (None, None) => return Ok(Exit::Usage),
         };
-        formed.tell().await?;
+        formed.report(&self.access).await?;
         Ok(Exit::Done)
     }
 }
 
-/// A cluster that is formed.
+/// A bootstrapped cluster.
 #[derive(Debug)]
-pub struct Formed {
+pub struct Bootstrapped {
     name: String,
     id: String,
-    /// How many nodes it has.
+    /// The number of nodes.
     count: usize,
-    /// Those that were asked.
+    /// The nodes that were contacted.
     nodes: Vec<NodeReport>,
 }
 
-impl Formed {
-    /// Prints that it is, and its first API key if there was none.
-    pub async fn tell(&self) -> Result<(), Failed> {
+impl Bootstrapped {
+    /// Prints the result, and the first API key if there was none.
+    pub async fn report(&self, access: &Access) -> Result<(), Failed> {
         let Self { name, id, count, nodes } = self;
         print(&format!("cluster {name} ({id}) is formed: {count} nodes\n"));
-        tell_first_key(nodes).await
+        create_first_key(nodes, access).await
     }
 }
 
-/// Has one node form the cluster of its own file.
-async fn form_by(url: &str, access: &Access) -> Result<Formed, Failed> {
+/// Asks one node to bootstrap the cluster from its own cluster file.
+async fn bootstrap_via(url: &str, access: &Access) -> Result<Bootstrapped, Failed> {
     let client = client_of(url, access)?;
-    let until = Instant::now() + READY_WITHIN;
+    let until = Instant::now() + READY_TIMEOUT;
     loop {
-        let answer = client.form().await.map_err(failed)?;
-        if answer.formed {
+        let response = client.form().await.map_err(failed)?;
+        if response.formed {
             break;
         }
         if Instant::now() > until {
-            let why = answer.waits_for.unwrap_or_else(|| "it has just begun".to_owned());
-            let text = format!("the cluster is not formed yet, and the node goes on trying: {why}");
+            let why = response.waits_for.unwrap_or_else(|| "it has just started".to_owned());
+            let text =
+                format!("the cluster is not bootstrapped yet, and the node keeps trying: {why}");
             return Err(Failed::new(Exit::Failed, text));
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     let view = client.cluster().await.map_err(failed)?;
@@ -100,53 +104,59 @@ async fn form_by(url: &str, access: &Access) -> Result<Formed, Failed> {
     let own = all.iter().find(|node| node.id == view.node).cloned();
     let (name, id) = (view.name.clone(), view.cluster_id.clone().unwrap_or_default());
     let report = own.map(|node| NodeReport { node, client, view: Ok(view) });
-    Ok(Formed { name, id, count: all.len(), nodes: report.into_iter().collect() })
+    Ok(Bootstrapped { name, id, count: all.len(), nodes: report.into_iter().collect() })
 }
 
-/// Has the nodes form the cluster, and waits for so long until every group has a leader.
-pub async fn init(nodes: &Nodes, file: &ClusterFile, within: Duration) -> Result<Formed, Failed> {
-    let asked = nodes.ask().await?;
-    let silent: Vec<_> = asked
+/// Bootstraps the cluster, and waits up to `within` for every group to have a leader.
+pub async fn init(
+    nodes: &Nodes,
+    file: &ClusterFile,
+    within: Duration,
+) -> Result<Bootstrapped, Failed> {
+    let polled = nodes.poll().await?;
+    let unreachable: Vec<_> = polled
         .iter()
-        .filter_map(|asked| asked.view.as_ref().err().map(|why| (asked, why)))
+        .filter_map(|polled| polled.view.as_ref().err().map(|why| (polled, why)))
         .collect();
-    if let Some((asked, _)) = silent.iter().find(|(_, why)| why.asks_for_key()) {
-        let id = asked.node.id;
+    if let Some((polled, _)) = unreachable.iter().find(|(_, why)| why.needs_key()) {
+        let id = polled.node.id;
         let text = format!(
-            "node {id} is in a cluster that is formed and asks for an API key: give one (--api-key) to look at it. A node of this \
-             file that lost its data cannot come back under its old id: give the new one another id and run `ratequeue cluster \
-             replace-node`; one that is new is added with `ratequeue cluster add-node`"
+            "node {id} belongs to a bootstrapped cluster and requires an API key: pass one with \
+             --api-key. To replace a node that lost its data, give it a new id and run `ratequeue \
+             cluster replace-node`. To add a node, run `ratequeue cluster add-node`"
         );
         return Err(Failed::new(Exit::Failed, text));
     }
-    if let Some((first, why)) = silent.first() {
-        let ids: Vec<_> = silent.iter().map(|(asked, _)| asked.node.id).collect();
-        let text =
-            format!("nodes {ids:?} do not answer: start them first. Node {}: {why}", first.node.id);
+    if let Some((first, why)) = unreachable.first() {
+        let ids: Vec<_> = unreachable.iter().map(|(polled, _)| polled.node.id).collect();
+        let text = format!(
+            "nodes {ids:?} are unreachable: start them first. Node {}: {why}",
+            first.node.id
+        );
         return Err(Failed::new(Exit::Failed, text));
     }
 
-    let restored = restored(&asked)?;
+    let restored = restored(&polled)?;
     if restored.is_none() {
-        refuse_empty(&asked)?;
-        refuse_new_regions(nodes, &asked).await?;
+        check_not_empty(&polled)?;
+        check_no_new_regions(nodes, &polled).await?;
     }
     let founding = Founding { restored, ..file.founding() };
-    let (cluster_id, founding) = adopt_all(file, founding, &asked).await?;
+    let (cluster_id, founding) = adopt_all(file, founding, &polled).await?;
     let is_restored = founding.restored.is_some();
     if !is_restored {
-        // A cluster that begins with a backup waits by itself until all reach each other.
-        refuse_unreached(file, &founding, &asked, &cluster_id).await?;
+        // Restored nodes wait on their own until they all reach each other.
+        check_peers_reachable(file, &founding, &polled, &cluster_id).await?;
     }
     let nodes = wait_ready(nodes, within, is_restored).await?;
-    Ok(Formed { name: file.name.clone(), id: cluster_id, count: nodes.len(), nodes })
+    Ok(Bootstrapped { name: file.name.clone(), id: cluster_id, count: nodes.len(), nodes })
 }
 
-/// Makes and prints the first API key, if the nodes ask for keys and there is none.
-async fn tell_first_key(asked: &[NodeReport]) -> Result<(), Failed> {
+/// Creates and prints the first API key, if the nodes require keys and there is none.
+async fn create_first_key(polled: &[NodeReport], access: &Access) -> Result<(), Failed> {
     let requires_keys =
-        |asked: &&NodeReport| asked.view.as_ref().is_ok_and(|view| view.requires_keys);
-    let Some(node) = asked.iter().find(requires_keys) else { return Ok(()) };
+        |polled: &&NodeReport| polled.view.as_ref().is_ok_and(|view| view.requires_keys);
+    let Some(node) = polled.iter().find(requires_keys) else { return Ok(()) };
     let scopes = KeyAction::ALL.map(KeyScope::on_all).to_vec();
     let request = CreateKeyRequest {
         name: "administrator".to_owned(),
@@ -154,7 +164,10 @@ async fn tell_first_key(asked: &[NodeReport]) -> Result<(), Failed> {
         expires_in_ms: None,
         requests_per_s: None,
     };
-    match node.client.create_key(&request).await {
+    // Without a key, the server creates one only if the cluster has none. With the user's key, every
+    // run would create another.
+    let client = client_of(&node.client.urls().join(","), &access.anonymous())?;
+    match client.create_key(&request).await {
         Ok(made) => print(&administrator_key(&made.key)),
         Err(error) if error.code() == Some(ErrorCode::Unauthenticated) => {}
         Err(error) => return Err(failed(error)),
@@ -162,72 +175,76 @@ async fn tell_first_key(asked: &[NodeReport]) -> Result<(), Failed> {
     Ok(())
 }
 
-/// The backup that the cluster begins with, if it does: all of its nodes have to have the same. One
-/// that comes when the cluster is formed would have forgotten what it has acknowledged.
-fn restored(asked: &[NodeReport]) -> Result<Option<Restored>, Failed> {
-    let is_new = |asked: &&NodeReport| asked.cluster_id().is_none();
-    let of_new = asked.iter().filter(is_new).find_map(|asked| Some((asked, asked.restored()?)));
+/// Returns the backup that the cluster starts from, which must be the same on all nodes. A restored
+/// node cannot join a running cluster, because it would have lost acknowledged writes.
+fn restored(polled: &[NodeReport]) -> Result<Option<Restored>, Failed> {
+    let is_new = |polled: &&NodeReport| polled.cluster_id().is_none();
+    let of_new = polled.iter().filter(is_new).find_map(|polled| Some((polled, polled.restored()?)));
     let Some((new, backup)) = of_new else {
-        return Ok(asked.iter().find_map(NodeReport::restored).cloned());
+        return Ok(polled.iter().find_map(NodeReport::restored).cloned());
     };
 
     let id = new.node.id;
-    let is_formed = |asked: &&NodeReport| !is_new(asked) && asked.restored().is_none();
-    if asked.iter().any(|asked| is_formed(&asked)) {
+    let is_formed = |polled: &&NodeReport| !is_new(polled) && polled.restored().is_none();
+    if polled.iter().any(|polled| is_formed(&polled)) {
         let text = format!(
-            "the cluster is formed already, and node {id} was restored from a backup: it would have forgotten what it has \
-             acknowledged. Give it an empty data folder and another id, and run `ratequeue cluster replace-node --id {id} --with NEW`"
+            "the cluster is already bootstrapped, but node {id} was restored from a backup and \
+             would lack acknowledged writes. Give it an empty data directory and a new id, and \
+             run `ratequeue cluster replace-node --id {id} --with NEW`"
         );
         return Err(Failed::new(Exit::Failed, text));
     }
-    let has_same = |asked: &&NodeReport| {
-        asked.restored().is_some_and(|restored| restored.checksum == backup.checksum)
+    let has_same = |polled: &&NodeReport| {
+        polled.restored().is_some_and(|restored| restored.checksum == backup.checksum)
     };
     let others: Vec<u64> =
-        asked.iter().filter(|asked| !has_same(asked)).map(|asked| asked.node.id).collect();
+        polled.iter().filter(|polled| !has_same(polled)).map(|polled| polled.node.id).collect();
     if !others.is_empty() {
         let text = format!(
-            "node {id} was restored from backup {}, and nodes {others:?} were not: run `ratequeue restore` with the same backup for \
-             each node, before it is started",
+            "node {id} was restored from backup {}, but nodes {others:?} were not: run `ratequeue \
+             restore` with the same backup for every node before starting it",
             backup.checksum
         );
         return Err(Failed::new(Exit::Failed, text));
     }
-    // One that a node was told before counts: it may have begun with it.
-    let told = asked.iter().filter_map(|asked| Some(asked.restored()?.first_number)).max();
-    let first_number = told.filter(|number| *number > 0).unwrap_or_else(first_number);
+    // Keep a number that a node already has, because it may have started from it.
+    let reported = polled.iter().filter_map(|polled| Some(polled.restored()?.first_number)).max();
+    let first_number = reported.filter(|number| *number > 0).unwrap_or_else(first_number);
     Ok(Some(Restored { first_number, ..backup.clone() }))
 }
 
-/// A node without data beside a formed cluster has lost it, or the formed one came from elsewhere:
-/// both are for people. While the cluster is being formed a node may start anew, unless it has
-/// voted.
-fn refuse_empty(asked: &[NodeReport]) -> Result<(), Failed> {
-    let empty: Vec<u64> = asked
+/// Rejects empty nodes next to a bootstrapped one: either they lost their data or it belongs to
+/// another cluster, and an operator must decide. During bootstrap a node may start over unless it
+/// has voted.
+fn check_not_empty(polled: &[NodeReport]) -> Result<(), Failed> {
+    let empty: Vec<u64> = polled
         .iter()
-        .filter(|asked| asked.cluster_id().is_none())
-        .map(|asked| asked.node.id)
+        .filter(|polled| polled.cluster_id().is_none())
+        .map(|polled| polled.node.id)
         .collect();
 
     let Some(id) = empty.first() else { return Ok(()) };
-    let formed = asked.iter().find(|asked| asked.has_voters(GLOBAL));
-    let voted = empty.iter().find(|id| asked.iter().any(|asked| asked.knows(**id)));
+    let formed = polled.iter().find(|polled| polled.has_voters(GLOBAL));
+    let voted = empty.iter().find(|id| polled.iter().any(|polled| polled.knows(**id)));
 
     let text = match (formed, voted) {
-        (Some(formed), _) if empty.len() * 2 > asked.len() => format!(
-            "node {} belongs to another cluster ({}), and nodes {empty:?} are empty: nothing was formed. Give it an empty data \
-             folder, or, if this is that cluster, bring back the data of the others",
+        (Some(formed), _) if empty.len() * 2 > polled.len() => format!(
+            "node {} belongs to another cluster ({}), and nodes {empty:?} are empty: nothing was \
+             formed. Give it an empty data directory or, if this is that cluster, recover \
+             the data of the other nodes",
             formed.node.id,
             formed.cluster_id().unwrap_or_default()
         ),
         (Some(_), _) => format!(
-            "the cluster is formed already, but node {id} is empty. A node that lost its data cannot come back under its old \
-             id: give the new one another id and run `ratequeue cluster replace-node --id {id} --with NEW`, or, if it is a \
-             new node, `ratequeue cluster add-node --id {id}`"
+            "the cluster is already bootstrapped, but node {id} is empty. A node that lost its \
+             data cannot rejoin under its old id: give it a new id and run `ratequeue cluster \
+             replace-node --id {id} --with NEW`. If it is a new node, run `ratequeue cluster \
+             add-node --id {id}`"
         ),
         (None, Some(id)) => format!(
-            "node {id} has lost its data while the cluster was being formed, and it may have voted. Nothing can have been \
-             created yet: stop all nodes, empty their data folders, start them, and repeat `ratequeue cluster init`"
+            "node {id} lost its data during bootstrap and may have voted. The cluster has no data \
+             yet: stop all nodes, empty their data directories, start them, and run `ratequeue \
+             cluster init` again"
         ),
         (None, None) => return Ok(()),
     };
@@ -235,56 +252,59 @@ fn refuse_empty(asked: &[NodeReport]) -> Result<(), Failed> {
     Err(Failed::new(Exit::Failed, text))
 }
 
-/// The global group is formed last. So once it is, a region without a group is a new one, or one
-/// whose nodes are not in this file: a second group of it would grant everything once more.
-async fn refuse_new_regions(nodes: &Nodes, asked: &[NodeReport]) -> Result<(), Failed> {
-    if !is_formed(asked, GLOBAL) {
+/// Rejects a region without a group once the global group, which is created last, exists. The
+/// region is new or its real nodes are missing from the file, and a second group would grant
+/// everything twice.
+async fn check_no_new_regions(nodes: &Nodes, polled: &[NodeReport]) -> Result<(), Failed> {
+    if !is_formed(polled, GLOBAL) {
         return Ok(());
     }
-    // NodeReport once more, for another run may have formed both meanwhile.
-    let asked = nodes.ask().await?;
-    let Some(region) = nodes.regions().into_iter().find(|region| !is_formed(&asked, region)) else {
+    // Poll again, because a concurrent run may have created both meanwhile.
+    let polled = nodes.poll().await?;
+    let Some(region) = nodes.regions().into_iter().find(|region| !is_formed(&polled, region))
+    else {
         return Ok(());
     };
     let text = format!(
-        "the cluster is formed already, and region {region} is no part of it as this file has it: run `ratequeue cluster add-node \
-         --id N` for each node of a new region, and keep the nodes of a region that is there in the file"
+        "the cluster is already bootstrapped, and the nodes that this file lists for region \
+         {region} are not part of it: run `ratequeue cluster add-node --id N` for each node of a \
+         new region, and keep the nodes of existing regions in the file"
     );
     Err(Failed::new(Exit::Failed, text))
 }
 
-/// Makes every node part of one cluster, to found it; says of which.
+/// Makes every node adopt the same cluster id, and returns it with the agreed configuration.
 async fn adopt_all(
     file: &ClusterFile,
     mut founding: Founding,
-    asked: &[NodeReport],
+    polled: &[NodeReport],
 ) -> Result<(String, Founding), Failed> {
-    let known = asked.iter().find_map(NodeReport::cluster_id);
+    let known = polled.iter().find_map(NodeReport::cluster_id);
     let mut cluster_id =
         known.map_or_else(|| format!("{:032x}", rand::random::<u128>()), str::to_owned);
-    for (nth, asked) in asked.iter().enumerate() {
+    for (nth, polled) in polled.iter().enumerate() {
         let (id, request) =
-            (asked.node.id, adoption(file, &founding, &asked.node, &cluster_id, Vec::new()));
-        let answer = asked.client.adopt(&request).await.map_err(|error| {
+            (polled.node.id, adoption(file, &founding, &polled.node, &cluster_id, Vec::new()));
+        let response = polled.client.adopt(&request).await.map_err(|error| {
             let what = if nth == 0 { "nothing was changed" } else { "nothing was formed" };
             let text = format!(
-                "node {id}: {error}. {what}: mend that, and repeat `ratequeue cluster init`"
+                "node {id}: {error}; {what}. Fix the problem and run `ratequeue cluster init` again"
             );
             Failed::new(Exit::Failed, text)
         })?;
 
         if nth == 0 && founding.restored.is_some() {
-            // What it was told first counts, as for the id.
-            let view = asked.client.cluster().await.map_err(failed)?;
+            // The first node keeps the first values it received, as for the id.
+            let view = polled.client.cluster().await.map_err(failed)?;
             founding.restored = view.founding.and_then(|founding| founding.restored);
         }
         if nth == 0 && known.is_none() {
-            cluster_id = answer.cluster_id;
-        } else if answer.cluster_id != cluster_id {
+            cluster_id = response.cluster_id;
+        } else if response.cluster_id != cluster_id {
             let text = format!(
-                "node {id} belongs to another cluster ({}): nothing was formed. Give it an empty data folder, or take it out of \
-                 the file",
-                answer.cluster_id
+                "node {id} belongs to another cluster ({}): nothing was formed. Give it an \
+                 empty data directory, or remove it from the cluster file",
+                response.cluster_id
             );
             return Err(Failed::new(Exit::Failed, text));
         }
@@ -309,24 +329,23 @@ fn adoption(
     }
 }
 
-/// A group that is formed with an address at which a node does not answer may never find a leader,
-/// and keeps the address. So every node looks for every other one first: nodes listen for each
-/// other from the moment they are adopted.
-async fn refuse_unreached(
+/// Checks that every node reaches every other, which works as soon as they are adopted. A group
+/// keeps the addresses it was created with, and might never elect a leader with a wrong one.
+async fn check_peers_reachable(
     file: &ClusterFile,
     founding: &Founding,
-    asked: &[NodeReport],
+    polled: &[NodeReport],
     cluster_id: &str,
 ) -> Result<(), Failed> {
-    let nodes: Vec<NodeView> = asked.iter().map(|asked| asked.node.clone()).collect();
-    let looks = asked.iter().map(async |from| {
+    let nodes: Vec<NodeView> = polled.iter().map(|polled| polled.node.clone()).collect();
+    let probes = polled.iter().map(async |from| {
         let request = adoption(file, founding, &from.node, cluster_id, nodes.clone());
-        from.client.adopt(&request).await.map(|answer| (from.node.id, answer.unreached))
+        from.client.adopt(&request).await.map(|response| (from.node.id, response.unreached))
     });
-    let looks = try_join_all(looks).await.map_err(failed)?;
+    let probes = try_join_all(probes).await.map_err(failed)?;
 
     let mut missed: BTreeMap<(u64, String), Vec<(u64, String)>> = BTreeMap::new();
-    for (from, unreached) in looks {
+    for (from, unreached) in probes {
         for UnreachedNode { id, peer, reason } in unreached {
             missed.entry((id, peer)).or_default().push((from, reason));
         }
@@ -335,23 +354,24 @@ async fn refuse_unreached(
         return Ok(());
     }
 
-    let what = if is_formed(asked, GLOBAL) { "nothing was changed" } else { "nothing was formed" };
+    let what = if is_formed(polled, GLOBAL) { "nothing was changed" } else { "nothing was formed" };
     let text = format!(
-        "{}: {what}. Correct the peer address in the cluster file, open the port between the machines, restart the nodes that \
-         run with a wrong file, and repeat `ratequeue cluster init`",
+        "{}: {what}. Correct the peer address in the cluster file or open the port between the \
+         machines, restart any node that runs with the wrong file, and run `ratequeue cluster \
+         init` again",
         missed.iter().map(describe_missed).collect::<Vec<_>>().join("; ")
     );
     Err(Failed::new(Exit::Failed, text))
 }
 
-/// A node that was not reached at an address, by whom, and why.
+/// Describes an unreachable peer address.
 fn describe_missed(((id, peer), from): (&(u64, String), &Vec<(u64, String)>)) -> String {
     let ids: Vec<u64> = from.iter().map(|(from, _)| *from).collect();
     let reason = from.first().map(|(_, reason)| reason.as_str()).unwrap_or_default();
-    format!("node {id} does not answer nodes {ids:?} at its peer address {peer} ({reason})")
+    format!("nodes {ids:?} cannot reach node {id} at its peer address {peer} ({reason})")
 }
 
-/// Waits for so long until every node is ready.
+/// Waits up to `within` for all nodes to be ready.
 async fn wait_ready(
     nodes: &Nodes,
     within: Duration,
@@ -359,37 +379,39 @@ async fn wait_ready(
 ) -> Result<Vec<NodeReport>, Failed> {
     let deadline = Instant::now() + within;
     loop {
-        let asked = nodes.ask().await?;
-        // The API keys of a backup count as soon as the cluster is formed, and not before.
-        let asks_for_key = |asked: &NodeReport| {
-            is_restored && asked.view.as_ref().is_err_and(Silence::asks_for_key)
+        let polled = nodes.poll().await?;
+        // A restored node requires the backup's keys exactly when the bootstrap is complete.
+        let needs_key = |polled: &NodeReport| {
+            is_restored && polled.view.as_ref().is_err_and(PollError::needs_key)
         };
-        let is_waiting = |asked: &&NodeReport| !is_ready(asked) && !asks_for_key(asked);
-        let waiting: Vec<_> = asked.iter().filter(is_waiting).map(|asked| asked.node.id).collect();
+        let is_waiting = |polled: &&NodeReport| !is_ready(polled) && !needs_key(polled);
+        let waiting: Vec<_> =
+            polled.iter().filter(is_waiting).map(|polled| polled.node.id).collect();
         if waiting.is_empty() {
-            return Ok(asked);
+            return Ok(polled);
         }
         if Instant::now() > deadline {
-            let views = asked.iter().filter_map(|asked| asked.view.as_ref().ok());
+            let views = polled.iter().filter_map(|polled| polled.view.as_ref().ok());
             let progress =
                 views.flat_map(|view| &view.changes).find_map(|change| change.progress.clone());
             let text = format!(
-                "nodes {waiting:?} have found no leader yet, or do not reach all regions{}. It goes on by itself: look at \
-                 `ratequeue cluster status`",
+                "nodes {waiting:?} have no leader yet, or cannot reach all regions{}. The \
+                 bootstrap continues in the background: check `ratequeue cluster status`",
                 progress.map(|progress| format!(": {progress}")).unwrap_or_default()
             );
             return Err(Failed::new(Exit::Failed, text));
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Both its groups have a leader, it is a member of both, and it reaches all regions.
-fn is_ready(asked: &NodeReport) -> bool {
+/// Returns true if the node is a member of both its groups, knows their leaders, and reaches all
+/// regions.
+fn is_ready(polled: &NodeReport) -> bool {
     let reaches_all =
-        asked.view.as_ref().is_ok_and(|view| view.regions.values().all(|region| region.reachable));
-    let leads_known = [asked.own_group(), asked.group(GLOBAL)]
+        polled.view.as_ref().is_ok_and(|view| view.regions.values().all(|region| region.reachable));
+    let leads_known = [polled.own_group(), polled.group(GLOBAL)]
         .into_iter()
         .all(|group| group.is_some_and(|group| group.leader.is_some() && !group.voters.is_empty()));
-    reaches_all && leads_known && !asked.is_founding()
+    reaches_all && leads_known && !polled.is_founding()
 }

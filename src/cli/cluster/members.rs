@@ -1,8 +1,8 @@
 //! `ratequeue cluster add-node`, `remove-node`, `replace-node` and `rebalance`.
 //!
-//! The leader of the global group checks what is asked for and records it; the leaders of the
-//! groups carry it out by themselves. These commands ask, and then watch until it is done: a
-//! command that breaks off leaves nothing half done, and repeating it goes on watching.
+//! The leader of the global group validates and records a change, and the group leaders carry it
+//! out. These commands only request it and poll its progress, so they are safe to interrupt and
+//! repeat.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -10,58 +10,56 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, NodeView};
 
-use super::{ClusterArgs, Nodes, Place};
+use super::{ClusterArgs, Nodes, Target};
 use crate::cli::{failed, print};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
-/// Pause between two questions how far a change is.
-const WATCH_PAUSE: Duration = Duration::from_millis(200);
-/// How long a change may stand still before it is watched no longer.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// Time without progress after which the command stops waiting.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
-/// Adds a node: it catches up first, then votes
+/// Add a node, which becomes a voter once it has caught up
 #[derive(Debug, Args)]
 pub struct AddNode {
-    /// The new node; it is in the file, and running
+    /// ID of the new node, which must be running and listed in the cluster file
     #[arg(long, value_name = "N")]
     id: u64,
     #[command(flatten)]
     file: ClusterArgs,
 }
 
-/// Removes a node
+/// Remove a node
 #[derive(Debug, Args)]
 pub struct RemoveNode {
-    /// Which node
+    /// Node ID
     #[arg(long, value_name = "N")]
     id: u64,
-    /// Also when a group then tolerates the loss of fewer nodes, or a lost region is given up with
-    /// all that lives there
+    /// Allow reducing fault tolerance, or removing a lost region together with its resources
     #[arg(long)]
     shrink: bool,
     #[command(flatten)]
-    place: Place,
+    target: Target,
 }
 
-/// Puts a new node in the place of one that is lost
+/// Replace a lost node with a new one
 #[derive(Debug, Args)]
 pub struct ReplaceNode {
-    /// The node that is lost
+    /// ID of the lost node
     #[arg(long, value_name = "OLD")]
     id: u64,
-    /// The new node; it is in the file, and running
+    /// ID of the new node, which must be running and listed in the cluster file
     #[arg(long, value_name = "NEW")]
     with: u64,
     #[command(flatten)]
     file: ClusterArgs,
 }
 
-/// Gives the votes of the global group to the members that should have them
+/// Redistribute the global group's voters across regions
 #[derive(Debug, Args)]
 pub struct Rebalance {
     #[command(flatten)]
-    place: Place,
+    target: Target,
 }
 
 impl AddNode {
@@ -75,11 +73,11 @@ impl AddNode {
 
 impl RemoveNode {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let nodes = self.place.nodes().await?;
+        let nodes = self.target.nodes().await?;
         nodes.region_of(self.id)?;
         let exit =
             change(&nodes, &ChangeRequest::Remove { node: self.id, shrink: self.shrink }).await?;
-        print("Stop it, and take it out of the file.\n");
+        print("Stop the node and remove it from the cluster file.\n");
         Ok(exit)
     }
 }
@@ -90,7 +88,7 @@ impl ReplaceNode {
         let nodes = self.file.nodes(&file);
         nodes.region_of(self.with)?;
         if self.id == self.with {
-            let text = "a node id is never used twice: give the new node another id, and put it into the file";
+            let text = "node ids cannot be reused: give the new node a new id and add it to the cluster file";
             return Err(Failed::new(Exit::Usage, text));
         }
         let new = adopt(&nodes, &file.name, self.with).await?;
@@ -100,24 +98,24 @@ impl ReplaceNode {
 
 impl Rebalance {
     pub async fn run(self) -> Result<Exit, Failed> {
-        change(&self.place.nodes().await?, &ChangeRequest::Rebalance {}).await
+        change(&self.target.nodes().await?, &ChangeRequest::Rebalance {}).await
     }
 }
 
-/// Asks for a change, and watches it until it is done.
+/// Requests a change and waits for it to complete.
 async fn change(nodes: &Nodes, request: &ChangeRequest) -> Result<Exit, Failed> {
     let (mut shown, mut moved) = (String::new(), Instant::now());
     loop {
-        let answer = nodes
+        let response = nodes
             .at_leader(GLOBAL, async |leader| leader.client.change_members(request).await)
             .await?;
-        if answer.done {
-            print(&format!("{}\n", answer.progress));
+        if response.done {
+            print(&format!("{}\n", response.progress));
             return Ok(Exit::Done);
         }
 
-        if answer.progress != shown {
-            (shown, moved) = (answer.progress, Instant::now());
+        if response.progress != shown {
+            (shown, moved) = (response.progress, Instant::now());
             if std::io::stderr().is_terminal() {
                 eprintln!("ratequeue: {shown}");
             }
@@ -126,36 +124,36 @@ async fn change(nodes: &Nodes, request: &ChangeRequest) -> Result<Exit, Failed> 
             return Err(Failed::new(
                 Exit::Failed,
                 format!(
-                    "it stands still: {shown}. It goes on by itself once that is mended; repeat this to watch it, or give it \
-                     up (`remove-node` of a node that joins, `add-node` of one that leaves)"
+                    "the change is stalled: {shown}. It continues once the cause is fixed. Repeat \
+                     this command to keep waiting, or cancel the change with `remove-node` for a \
+                     joining node or `add-node` for a leaving one"
                 ),
             ));
         }
-        tokio::time::sleep(WATCH_PAUSE).await;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
-/// Makes a node part of the cluster, to join it: it never forms a group on its own account.
+/// Gives a new node the cluster id, so that it can join. It never bootstraps a group itself.
 async fn adopt(nodes: &Nodes, cluster: &str, id: u64) -> Result<NodeView, Failed> {
     nodes.region_of(id)?;
     let fail = |text: String| Failed::new(Exit::Failed, text);
-    let all = nodes.ask().await?;
-    let Some(new) = all.iter().find(|asked| asked.node.id == id) else {
+    let all = nodes.poll().await?;
+    let Some(new) = all.iter().find(|polled| polled.node.id == id) else {
         return Err(fail(format!("the file has no node {id}")));
     };
     if let Err(why) = &new.view {
-        return Err(fail(format!("node {id} does not answer: start it first. {why}")));
+        return Err(fail(format!("node {id} is unreachable: start it first. {why}")));
     }
-    let others = || all.iter().filter(|asked| asked.node.id != id);
-    let Some(formed) = others().find(|asked| asked.has_voters(GLOBAL)) else {
-        return Err(fail(
-            "there is no cluster to add it to: run `ratequeue cluster init`".to_owned(),
-        ));
+    let others = || all.iter().filter(|polled| polled.node.id != id);
+    let Some(formed) = others().find(|polled| polled.has_voters(GLOBAL)) else {
+        return Err(fail("there is no cluster to join: run `ratequeue cluster init`".to_owned()));
     };
-    if new.cluster_id().is_none() && others().any(|asked| asked.knows(id)) {
+    if new.cluster_id().is_none() && others().any(|polled| polled.knows(id)) {
         return Err(fail(format!(
-            "node {id} is a member already, but the node that answers under this id is empty. A node that lost its data cannot \
-             come back: give the new one another id and run `ratequeue cluster replace-node --id {id} --with NEW`"
+            "node {id} is already a member, but its data directory is empty. A node that lost its \
+             data cannot rejoin under its old id: give it a new id and run `ratequeue cluster \
+             replace-node --id {id} --with NEW`"
         )));
     }
 
@@ -168,16 +166,16 @@ async fn adopt(nodes: &Nodes, cluster: &str, id: u64) -> Result<NodeView, Failed
         founding: None,
         reach: Vec::new(),
     };
-    let answer = new.client.adopt(&request).await.map_err(failed)?;
-    if answer.cluster_id != cluster_id {
+    let response = new.client.adopt(&request).await.map_err(failed)?;
+    if response.cluster_id != cluster_id {
         let text = format!(
-            "node {id} belongs to another cluster ({}): give it an empty folder",
-            answer.cluster_id
+            "node {id} belongs to another cluster ({}): give it an empty data directory",
+            response.cluster_id
         );
         return Err(fail(text));
     }
-    // What the node tells of itself counts, as for every member.
-    let told =
+    // Use the addresses that the node advertises, as for every member.
+    let reported =
         new.view.iter().flat_map(|view| view.regions.values()).flat_map(|region| &region.nodes);
-    Ok(told.into_iter().find(|node| node.id == id).unwrap_or(&new.node).clone())
+    Ok(reported.into_iter().find(|node| node.id == id).unwrap_or(&new.node).clone())
 }

@@ -1,19 +1,12 @@
-//! `ratequeue cluster`: forms a cluster, shows it, changes its members.
-//!
-//! ```text
-//!   place.rs    which cluster is meant: a file, or the URL of a node      nodes.rs    its nodes, asked all at once
-//!   init.rs     forms it                                                  up.rs       runs it on this machine
-//!   status.rs   shows it                                                  members.rs  changes its members
-//!   leader.rs   hands leadership over
-//! ```
+//! `ratequeue cluster`.
 
 pub mod bootstrap;
 mod init;
 mod leader;
 mod members;
 mod nodes;
-mod place;
 mod status;
+mod target;
 mod up;
 
 use std::time::Duration;
@@ -22,19 +15,17 @@ use clap::Subcommand;
 
 pub use self::init::init;
 use self::nodes::is_formed;
-pub use self::nodes::{FILE, NodeReport, Nodes, Silence, refuse_without_key};
-use self::place::ClusterArgs;
-pub use self::place::Place;
+pub use self::nodes::{FILE, NodeReport, Nodes, PollError, check_authenticated};
+use self::target::ClusterArgs;
+pub use self::target::Target;
 use crate::exit::{Exit, Failed};
 
-/// How long one node is given to do what it is asked for.
-const NODE_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a leader is looked for.
-const LEADER_WITHIN: Duration = Duration::from_secs(10);
-/// Pause between two looks at something that takes its time.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// Time limit for a request to one node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Forms a cluster, shows it, changes its members
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
     Init(init::Init),

@@ -1,6 +1,6 @@
-//! `ratequeue cluster up`: every node of a file as a process on this machine.
+//! `ratequeue cluster up`.
 //!
-//! The nodes end with it, however it ends: they ask the kernel for a signal at its death.
+//! The nodes use a parent-death signal, so they exit with this process however it ends.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -11,26 +11,27 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::process::{Child, Command};
 
-use super::{ClusterArgs, LOOK_PAUSE, Nodes, init};
+use super::{ClusterArgs, Nodes, POLL_INTERVAL, init};
 use crate::cli::output::print;
 use crate::config::ClusterFile;
 use crate::exit::{Exit, Failed};
 use crate::server::signals::{Ending, Signals};
 
-/// How long the processes are given to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// How long they are given to find leaders: all of them share one machine, and end when this fails.
-const FORM_WITHIN: Duration = Duration::from_secs(60);
-/// How long the processes are given to stop.
-const STOP_WITHIN: Duration = Duration::from_secs(15);
+/// Time allowed for the nodes to start.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time allowed for electing leaders. It is generous, because all nodes share one machine and stop
+/// if this fails.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time allowed for a clean shutdown.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Runs every node of a file on this machine, until Ctrl-C; for trying out
+/// Run all nodes of a cluster file on this machine, for testing
 #[derive(Debug, Args)]
 pub struct Up {
-    /// The folder for the nodes' state and logs
+    /// Directory for the nodes' data and logs
     #[arg(long, default_value = "ratequeue-cluster", value_name = "DIR")]
     data: PathBuf,
-    /// A folder with the certificates of all nodes, as `ratequeue cert` makes it
+    /// Directory with certificates for all nodes, as created by `ratequeue cert`
     #[arg(long, env = "RATEQUEUE_CERTS", value_name = "DIR")]
     certs: Option<PathBuf>,
     #[command(flatten)]
@@ -43,13 +44,13 @@ impl Up {
         self.file.access.ca = self.file.access.ca.take().or(ca);
         let file = self.file.read()?;
         let nodes = self.file.nodes(&file);
-        refuse_taken(&file)?;
+        check_ports_free(&file)?;
         let mut signals = Signals::install()?;
         let mut children = self.start(&file)?;
 
         let running = async {
-            self.wait_answering(&nodes).await?;
-            init(&nodes, &file, FORM_WITHIN).await?.tell().await?;
+            self.wait_started(&nodes).await?;
+            init(&nodes, &file, BOOTSTRAP_TIMEOUT).await?.report(&self.file.access).await?;
             print(&self.describe(&file));
             std::future::pending().await
         };
@@ -57,7 +58,7 @@ impl Up {
         let ended: Result<Exit, Failed> = tokio::select! {
             failed = running => failed,
             _ = signals.next() => Ok(Exit::Done),
-            failed = self.all_end(&mut children) => Err(failed),
+            failed = self.watch_exits(&mut children) => Err(failed),
         };
 
         stop(children).await;
@@ -70,7 +71,7 @@ impl Up {
         };
 
         let program = std::env::current_exe()
-            .map_err(|error| cannot("this program is not found".to_owned(), error))?;
+            .map_err(|error| cannot("cannot find the ratequeue binary".to_owned(), error))?;
         let mut children = Vec::new();
 
         for id in file.ids() {
@@ -87,27 +88,27 @@ impl Up {
                 .args(["--id", &id.to_string()])
                 .arg("--data")
                 .arg(&data)
-                // Nobody looks whether it is ready before it stops.
+                // No load balancer needs time to notice the shutdown.
                 .args(["--drain", "0"])
                 .args(["--parent", &std::process::id().to_string()])
                 .args(self.certs.iter().flat_map(|certs| ["--certs".as_ref(), certs.as_os_str()]))
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .stderr(errors)
-                // Ctrl-C is for this process alone; it stops the nodes in its own time.
+                // Only this process gets Ctrl-C, and it then stops the nodes.
                 .process_group(0)
                 .kill_on_drop(true)
                 .spawn();
             children.push((
                 id,
-                child.map_err(|error| cannot(format!("node {id} cannot be started"), error))?,
+                child.map_err(|error| cannot(format!("cannot start node {id}"), error))?,
             ));
         }
 
         Ok(children)
     }
 
-    /// The command line of a node.
+    /// Returns the command that starts a node.
     fn line(&self, id: u64) -> String {
         let data = self.data.join(format!("node-{id}"));
         let certs = self.certs.as_ref().map(|certs| format!(" --certs {}", certs.display()));
@@ -123,20 +124,20 @@ impl Up {
         self.data.join(format!("node-{id}.log"))
     }
 
-    async fn wait_answering(&self, nodes: &Nodes) -> Result<(), Failed> {
-        let deadline = Instant::now() + ANSWER_WITHIN;
+    async fn wait_started(&self, nodes: &Nodes) -> Result<(), Failed> {
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            let asked = nodes.ask().await?;
-            let Some(silent) = asked.iter().find(|asked| asked.view.is_err()) else {
+            let polled = nodes.poll().await?;
+            let Some(unreachable) = polled.iter().find(|polled| polled.view.is_err()) else {
                 return Ok(());
             };
             if Instant::now() > deadline {
-                let log = self.log_of(silent.node.id);
+                let log = self.log_of(unreachable.node.id);
                 let text =
-                    format!("node {} does not answer: see {}", silent.node.id, log.display());
+                    format!("node {} is unreachable: see {}", unreachable.node.id, log.display());
                 return Err(Failed::new(Exit::Failed, text));
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -150,14 +151,15 @@ impl Up {
         }
         let status = format!("ratequeue cluster status --cluster {}", self.file.cluster.display());
         format!(
-            "RateQueue runs {} nodes, their state and logs are in {}:\n{text}See {status}. Ctrl-C stops them.\n",
+            "RateQueue is running {} nodes, with data and logs in {}:\n{text}See {status}. \
+             Ctrl-C stops them.\n",
             file.ids().len(),
             self.data.display()
         )
     }
 
-    /// Says when a node ends by itself, why, and how to start it again; resolves when none is left.
-    async fn all_end(&self, children: &mut [(u64, Child)]) -> Failed {
+    /// Reports each node that exits, with the command to restart it. Resolves when none is left.
+    async fn watch_exits(&self, children: &mut [(u64, Child)]) -> Failed {
         let mut ends: FuturesUnordered<_> = children
             .iter_mut()
             .map(|(id, child)| async move { (*id, child.wait().await) })
@@ -167,23 +169,24 @@ impl Up {
             let said =
                 last_line(&self.log_of(id)).map(|line| format!(": {line}")).unwrap_or_default();
             eprintln!(
-                "ratequeue: node {id} has ended ({how}){said}. Start it again with: {}",
+                "ratequeue: node {id} exited ({how}){said}. Restart it with: {}",
                 self.line(id)
             );
         }
-        Failed::new(Exit::Failed, "all nodes have ended")
+        Failed::new(Exit::Failed, "all nodes have exited")
     }
 }
 
-/// Refuses to start what could not listen, before anything is started.
-fn refuse_taken(file: &ClusterFile) -> Result<(), Failed> {
+/// Checks that all addresses are free before any node starts.
+fn check_ports_free(file: &ClusterFile) -> Result<(), Failed> {
     for node in file.views() {
-        let http = node.http.split_once("://").map_or(node.http.as_str(), |(_, place)| place);
+        let http = node.http.split_once("://").map_or(node.http.as_str(), |(_, target)| target);
         for (what, address) in [("http", http), ("peer", node.peer.as_str())] {
             let Err(error) = std::net::TcpListener::bind(address) else { continue };
             let text = format!(
-                "node {} cannot listen at its {what} address {address}: {error}. If the cluster runs already, `ratequeue cluster \
-                 status` shows it; otherwise end what has the port, or give the node another address in the file",
+                "node {} cannot listen on its {what} address {address}: {error}. Check with \
+                 `ratequeue cluster status` whether the cluster is already running. Otherwise \
+                 free the port, or change the address in the cluster file",
                 node.id
             );
             return Err(Failed::new(Exit::Failed, text));
@@ -192,22 +195,22 @@ fn refuse_taken(file: &ClusterFile) -> Result<(), Failed> {
     Ok(())
 }
 
-/// What a node said last: why it ended, if it ended by itself. One that was killed says nothing.
+/// Returns the error that a node exited with. A killed node has none.
 fn last_line(log: &Path) -> Option<String> {
     let text = std::fs::read_to_string(log).ok()?;
     let line = text.lines().last()?.strip_prefix("ratequeue: ")?;
     Some(line.to_owned())
 }
 
-/// Asks all to stop, and ends those that do not.
+/// Stops all nodes, and kills those that time out.
 async fn stop(children: Vec<(u64, Child)>) {
     for (_, child) in &children {
         Ending::Terminate.pass_on(child);
     }
     for (id, mut child) in children {
-        if tokio::time::timeout(STOP_WITHIN, child.wait()).await.is_err() {
-            eprintln!("ratequeue: node {id} did not stop in time and is ended");
-            // It is gone already, or this is the last we can do.
+        if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
+            eprintln!("ratequeue: node {id} did not stop in time, killing it");
+            // If this fails, there is nothing more to try.
             let _ = child.kill().await;
         }
     }

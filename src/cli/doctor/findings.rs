@@ -1,51 +1,50 @@
-//! Judging what nodes say of themselves and of each other.
+//! The checks of `ratequeue doctor`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_api::cluster::{ClusterView, GroupView, NodeReport, NodeView, NodesView, RoomView};
 use serde::Serialize;
 
-use crate::cli::cluster::Silence;
+use crate::cli::cluster::PollError;
 
-/// A slower disk than this is felt by every caller: an acquire waits for it.
+/// Every acquire waits for an fsync, so clients notice anything slower.
 const FSYNC_SLOW_US: u64 = 5_000;
-/// A member that lacks more entries than this has been away, or is too slow.
+/// A member that lags by more entries was down or is too slow.
 const LAG_MAX: u64 = 10_000;
-/// Clocks that differ by more are set by nobody.
+/// A larger clock skew suggests that NTP is not running.
 const CLOCKS_MS: u64 = 5_000;
-/// Certificates that end within this time have to be renewed.
+/// Certificates that expire within this time should be renewed.
 pub(super) const RENEW_MS: u64 = 30 * DAY_MS;
 pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// A node, as it was found.
+/// Everything collected about one node.
 #[derive(Debug)]
-pub struct Patient {
+pub struct NodeProbe {
     pub node: NodeView,
-    /// What it says of the cluster; why it does not otherwise.
-    pub view: Result<ClusterView, Silence>,
-    /// What it has heard of the others, and what it says of itself.
+    /// Its view of the cluster, or why it did not respond.
+    pub view: Result<ClusterView, PollError>,
+    /// Its own report, and its view of its peers.
     pub seen: Option<NodesView>,
-    /// When it had answered, by the clock here, in milliseconds since 1970.
-    pub asked_ms: u64,
+    /// When it responded, in Unix milliseconds on the local clock.
+    pub polled_at_ms: u64,
 }
 
-/// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     Ok,
-    /// It works, and may not for long.
+    /// The cluster works, but is at risk.
     Warning,
     Bad,
 }
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub verdict: Verdict,
     pub about: &'static str,
     pub found: String,
-    /// What mends it.
+    /// The suggested fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub advice: Option<String>,
 }
@@ -63,7 +62,7 @@ impl Finding {
         Self { verdict: Verdict::Bad, about, found, advice: Some(advice.into()) }
     }
 
-    /// As a terminal shows it.
+    /// Formats the finding for the terminal.
     pub fn lines(&self) -> String {
         let verdict = match self.verdict {
             Verdict::Ok => "ok",
@@ -76,63 +75,64 @@ impl Finding {
     }
 }
 
-impl Patient {
-    /// What it says of itself.
+impl NodeProbe {
+    /// Returns the node's own report.
     fn report(&self) -> Option<&NodeReport> {
         let items = &self.seen.as_ref()?.items;
         items.iter().find(|standing| standing.node == self.node.id)?.report.as_ref()
     }
 }
 
-/// All that was looked at: what is wrong, else one line for what is well.
-pub fn findings(patients: &[Patient]) -> Vec<Finding> {
+/// Runs all checks. Each yields its problems, or one passing result.
+pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
     let views: Vec<&ClusterView> =
-        patients.iter().filter_map(|patient| patient.view.as_ref().ok()).collect();
-    let mut found = nodes(patients);
+        probes.iter().filter_map(|probe| probe.view.as_ref().ok()).collect();
+    let mut found = nodes(probes);
     if !views.is_empty() && views.iter().all(|view| view.cluster_id.is_none()) {
         let advice = "run `ratequeue cluster init --cluster FILE`, or start the nodes with --form";
-        found.push(Finding::bad("cluster", "it is not formed".to_owned(), advice));
+        found.push(Finding::bad("cluster", "the cluster is not bootstrapped".to_owned(), advice));
         return found;
     }
 
     found.extend(groups(&views));
-    let reports: Vec<(u64, &NodeReport)> = patients
+    let reports: Vec<(u64, &NodeReport)> = probes
         .iter()
-        .filter_map(|patient| patient.report().map(|report| (patient.node.id, report)))
+        .filter_map(|probe| probe.report().map(|report| (probe.node.id, report)))
         .collect();
-    for (about, of, well) in [
-        ("links", links(patients), "all nodes that answer reach each other"),
-        ("versions", versions(&reports), "all nodes run the same"),
-        ("disks", disks(&reports), "fast, and with room"),
-        ("open files", files(&reports), "far from their limits"),
-        ("clocks", clocks(patients), "they agree"),
-        ("certificates", certificates(&views, &reports), "none ends soon"),
+    for (about, of, healthy) in [
+        ("links", links(probes), "all running nodes reach each other"),
+        ("versions", versions(&reports), "all nodes run the same version"),
+        ("disks", disks(&reports), "fast, with enough free space"),
+        ("open files", files(&reports), "well below the limit"),
+        ("clocks", clocks(probes), "in sync"),
+        ("certificates", certificates(&views, &reports), "none expires soon"),
     ] {
         if of.is_empty() && !reports.is_empty() {
-            found.push(Finding::ok(about, well.to_owned()));
+            found.push(Finding::ok(about, healthy.to_owned()));
         }
         found.extend(of);
     }
     found
 }
 
-fn nodes(patients: &[Patient]) -> Vec<Finding> {
-    let silent = |patient: &Patient| {
-        let (id, why) = (patient.node.id, patient.view.as_ref().err()?);
-        let found = format!("node {id} does not answer at {}: {why}", patient.node.http);
+fn nodes(probes: &[NodeProbe]) -> Vec<Finding> {
+    let unreachable = |probe: &NodeProbe| {
+        let (id, why) = (probe.node.id, probe.view.as_ref().err()?);
+        let found = format!("node {id} is unreachable at {}: {why}", probe.node.http);
         let advice = format!(
-            "start it, or look at its log. If its data is lost: `ratequeue cluster replace-node --id {id} --with NEW`"
+            "start the node or check its log. If its data is lost, run `ratequeue cluster \
+             replace-node --id {id} --with NEW`"
         );
         Some(Finding::bad("nodes", found, advice))
     };
-    let silent: Vec<Finding> = patients.iter().filter_map(silent).collect();
-    if !silent.is_empty() {
-        return silent;
+    let unreachable: Vec<Finding> = probes.iter().filter_map(unreachable).collect();
+    if !unreachable.is_empty() {
+        return unreachable;
     }
-    vec![Finding::ok("nodes", format!("all answer: {}", patients.len()))]
+    vec![Finding::ok("nodes", format!("{0} of {0} reachable", probes.len()))]
 }
 
-/// The groups, as those see them who have heard of the latest leader.
+/// Checks each group, using the view with the latest term.
 fn groups(views: &[&ClusterView]) -> Vec<Finding> {
     let answering: BTreeSet<u64> = views.iter().map(|view| view.node).collect();
     let mut latest: BTreeMap<&str, &GroupView> = BTreeMap::new();
@@ -147,54 +147,54 @@ fn groups(views: &[&ClusterView]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (name, group) in latest {
         let about = "groups";
-        let there = group.voters.iter().filter(|voter| answering.contains(voter)).count();
+        let reachable = group.voters.iter().filter(|voter| answering.contains(voter)).count();
         let (voters, majority) = (group.voters.len(), group.voters.len() / 2 + 1);
-        let spare = there.saturating_sub(majority);
+        let spare = reachable.saturating_sub(majority);
         found.push(match group.leader {
             None => Finding::bad(
                 about,
-                format!("{name} decides nothing: {there} of its {voters} voters answer"),
-                format!("it needs {majority}: bring nodes back"),
+                format!("{name} has no leader: {reachable} of {voters} voters are reachable"),
+                format!("restart nodes: a quorum needs {majority}"),
             ),
-            Some(leader) if there < voters => Finding::warning(
+            Some(leader) if reachable < voters => Finding::warning(
                 about,
-                format!("{name}: node {leader} leads, and {there} of {voters} voters answer; it goes on after the loss of {spare} more"),
-                "bring the others back, or replace them",
+                format!("{name}: leader {leader}, {reachable} of {voters} voters reachable, tolerates {spare} more down"),
+                "restart or replace the missing nodes",
             ),
             Some(leader) if voters == 1 => {
-                Finding::ok(about, format!("{name}: node {leader} decides alone"))
+                Finding::ok(about, format!("{name}: leader {leader}, the only voter"))
             }
             Some(leader) => Finding::ok(
                 about,
-                format!("{name}: node {leader} leads {voters} voters; it goes on after the loss of {spare}"),
+                format!("{name}: leader {leader}, {voters} voters, tolerates {spare} down"),
             ),
         });
         let behind = group.followers.iter().filter(|(_, follower)| follower.lag > LAG_MAX);
         found.extend(behind.map(|(id, follower)| {
-            let text = format!("{name}: node {id} lacks {} entries", follower.lag);
+            let text = format!("{name}: node {id} is {} entries behind", follower.lag);
             Finding::warning(
                 about,
                 text,
-                "it catches up by itself, unless its disk or network is too slow",
+                "it catches up automatically unless its disk or network is too slow",
             )
         }));
     }
     found
 }
 
-/// Who gets no answer from whom, though both answer here.
-fn links(patients: &[Patient]) -> Vec<Finding> {
-    let answers = |id: u64| patients.iter().any(|other| other.node.id == id && other.view.is_ok());
+/// Finds nodes that respond to this command but cannot reach each other.
+fn links(probes: &[NodeProbe]) -> Vec<Finding> {
+    let answers = |id: u64| probes.iter().any(|other| other.node.id == id && other.view.is_ok());
     let mut found = Vec::new();
-    for patient in patients {
-        let standings = patient.seen.iter().flat_map(|seen| &seen.items);
+    for probe in probes {
+        let standings = probe.seen.iter().flat_map(|seen| &seen.items);
         for other in standings.filter(|other| !other.reachable && answers(other.node)) {
-            let why = other.error.as_deref().unwrap_or("no answer");
+            let why = other.error.as_deref().unwrap_or("no response");
             let text = format!(
-                "node {} does not reach node {} at {}: {why}",
-                patient.node.id, other.node, other.peer
+                "node {} cannot reach node {} at {}: {why}",
+                probe.node.id, other.node, other.peer
             );
-            let advice = "open the peer port between the machines, and compare the addresses in the cluster file";
+            let advice = "open the peer port between the machines, and check the addresses in the cluster file";
             found.push(Finding::bad("links", text, advice));
         }
     }
@@ -211,7 +211,7 @@ fn versions(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
     }
     let text: Vec<String> =
         running.iter().map(|(version, ids)| format!("{version} on {ids:?}")).collect();
-    let advice = "finish the upgrade: new features wait for the last node";
+    let advice = "finish the upgrade: new features stay off until all nodes are upgraded";
     vec![Finding::warning("versions", text.join(", "), advice)]
 }
 
@@ -221,10 +221,11 @@ fn disks(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
         if let Some(disk) = &report.disk {
             let free = disk.free_bytes >> 20;
             let text = format!(
-                "node {id} has {free} MiB free, and keeps {} MiB for itself",
+                "node {id} has {free} MiB free, with a reserve of {} MiB",
                 disk.reserve_bytes >> 20
             );
-            let advice = "make room, or give it a larger disk: below its reserve a node takes on nothing new";
+            let advice =
+                "free up space or enlarge the disk: below its reserve a node rejects new work";
             if disk.room != RoomView::Enough {
                 found.push(Finding::bad("disks", text, advice));
             } else if disk.free_bytes < disk.reserve_bytes.saturating_mul(2) {
@@ -234,8 +235,9 @@ fn disks(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
 
         let slowest = report.groups.values().filter_map(|group| group.fsync_us).max();
         if let Some(us) = slowest.filter(|us| *us > FSYNC_SLOW_US) {
-            let text = format!("node {id} takes {} ms to make its log durable", us / 1000);
-            let advice = "each acquire waits for a majority of the disks: use local SSDs, and share them with nobody";
+            let text = format!("node {id} takes {} ms to fsync its log", us / 1000);
+            let advice =
+                "every acquire waits for a majority of the disks: use dedicated local SSDs";
             found.push(Finding::warning("disks", text, advice));
         }
     }
@@ -246,18 +248,19 @@ fn files(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
     let full = reports.iter().filter_map(|(id, report)| {
         let files = report.files.filter(|files| files.open > files.max / 5 * 4)?;
         let text = format!("node {id} has {} of {} files open", files.open, files.max);
-        let advice = "raise the limit (LimitNOFILE, ulimit -n), or look for callers that keep connections they do not use";
+        let advice =
+            "raise the limit (LimitNOFILE, ulimit -n), or look for clients that leak connections";
         Some(Finding::warning("open files", text, advice))
     });
     full.collect()
 }
 
-fn clocks(patients: &[Patient]) -> Vec<Finding> {
-    let ahead = |patient: &Patient| {
-        let now_ms = i64::try_from(patient.report()?.now_ms?).ok()?;
-        Some((now_ms.saturating_sub_unsigned(patient.asked_ms), patient.node.id))
+fn clocks(probes: &[NodeProbe]) -> Vec<Finding> {
+    let ahead = |probe: &NodeProbe| {
+        let now_ms = i64::try_from(probe.report()?.now_ms?).ok()?;
+        Some((now_ms.saturating_sub_unsigned(probe.polled_at_ms), probe.node.id))
     };
-    let clocks: BTreeSet<(i64, u64)> = patients.iter().filter_map(ahead).collect();
+    let clocks: BTreeSet<(i64, u64)> = probes.iter().filter_map(ahead).collect();
     let (Some((slow, behind)), Some((fast, first))) = (clocks.first(), clocks.last()) else {
         return Vec::new();
     };
@@ -267,7 +270,7 @@ fn clocks(patients: &[Patient]) -> Vec<Finding> {
     }
     let text = format!("node {first} is {} s ahead of node {behind}", apart_ms / 1000);
     let advice =
-        "set them (NTP): API keys and certificates end by them. Limits do not depend on them";
+        "enable NTP: API keys and certificates expire by the wall clock (limits do not use it)";
     vec![Finding::warning("clocks", text, advice)]
 }
 
@@ -278,12 +281,15 @@ fn certificates(views: &[&ClusterView], reports: &[(u64, &NodeReport)]) -> Vec<F
             continue;
         };
         let advice =
-            "`ratequeue cert node --force` makes new ones, which the nodes take without a restart";
+            "renew with `ratequeue cert node --force`; nodes reload certificates without a restart";
         if ends_ms <= now_ms {
-            let text = format!("that of node {id} has expired");
+            let text = format!("the certificate of node {id} has expired");
             found.push(Finding::bad("certificates", text, advice));
         } else if ends_ms - now_ms < RENEW_MS {
-            let text = format!("that of node {id} ends in {} days", (ends_ms - now_ms) / DAY_MS);
+            let text = format!(
+                "the certificate of node {id} expires in {} days",
+                (ends_ms - now_ms) / DAY_MS
+            );
             found.push(Finding::warning("certificates", text, advice));
         }
     }
@@ -291,8 +297,8 @@ fn certificates(views: &[&ClusterView], reports: &[(u64, &NodeReport)]) -> Vec<F
     let open = views.iter().filter(|view| !view.insecure.is_empty()).map(|view| view.node);
     let open: Vec<u64> = open.collect();
     if !open.is_empty() {
-        let text = format!("nodes {open:?} take plain text from other machines");
-        let advice = "give them certificates (--certs), then take --insecure away";
+        let text = format!("nodes {open:?} accept plain text from other machines");
+        let advice = "configure certificates with --certs, then remove --insecure";
         found.push(Finding::warning("certificates", text, advice));
     }
     found

@@ -7,8 +7,8 @@ use ratequeue_api::cluster::{
 };
 use serde_json::json;
 
-use super::findings::{DAY_MS, Finding, Patient, RENEW_MS, Verdict, findings};
-use crate::cli::cluster::Silence;
+use super::findings::{DAY_MS, Finding, NodeProbe, RENEW_MS, Verdict, findings};
+use crate::cli::cluster::PollError;
 
 fn report() -> NodeReport {
     let disk = DiskView { free_bytes: 9 << 30, reserve_bytes: 1 << 26, room: RoomView::Enough };
@@ -26,7 +26,7 @@ fn report() -> NodeReport {
 }
 
 /// Three nodes that are well, led by the first.
-fn healthy() -> Vec<Patient> {
+fn healthy() -> Vec<NodeProbe> {
     let group = json!({
         "role": "follower", "leader": 1, "term": 4, "settled": true, "followers": {}, "voters": [1, 2, 3],
         "learners": [], "last_log_index": 9, "applied_index": 9, "lag": 0, "feature_level": 3, "digest": "0"
@@ -43,31 +43,31 @@ fn healthy() -> Vec<Patient> {
         let report = Some(report());
         NodeStanding { node: id, region, http, peer, reachable: true, error: None, report }
     };
-    let patient = |id| {
-        Patient {
+    let probe = |id| {
+        NodeProbe {
         node: node(id),
         view: Ok(serde_json::from_value(json!({
             "name": "demo", "cluster_id": "c", "node": id, "regions": {}, "groups": {"eu": group.clone()}
         }))
         .unwrap()),
         seen: Some(NodesView { items: [1, 2, 3].map(standing).into() }),
-        asked_ms: 1_000_000,
+        polled_at_ms: 1_000_000,
     }
     };
-    [1, 2, 3].map(patient).into()
+    [1, 2, 3].map(probe).into()
 }
 
 /// What is not well after `harm`, as it is told.
-fn told(harm: impl FnOnce(&mut [Patient])) -> String {
-    let mut patients = healthy();
-    harm(&mut patients);
-    let found = findings(&patients);
+fn reported(harm: impl FnOnce(&mut [NodeProbe])) -> String {
+    let mut probes = healthy();
+    harm(&mut probes);
+    let found = findings(&probes);
     found.iter().filter(|found| found.verdict != Verdict::Ok).map(Finding::lines).collect()
 }
 
-fn own(patient: &mut Patient) -> &mut NodeReport {
-    let id = patient.node.id;
-    let items = patient.seen.as_mut().unwrap().items.iter_mut();
+fn own(probe: &mut NodeProbe) -> &mut NodeReport {
+    let id = probe.node.id;
+    let items = probe.seen.as_mut().unwrap().items.iter_mut();
     items.into_iter().find(|item| item.node == id).unwrap().report.as_mut().unwrap()
 }
 
@@ -76,21 +76,21 @@ fn a_healthy_cluster_has_a_line_for_all_that_is_well() {
     let found = findings(&healthy());
     assert!(found.iter().all(|found| found.verdict == Verdict::Ok), "{found:?}");
     assert_eq!(found.len(), 8);
-    assert!(found[1].found.contains("node 1 leads 3 voters; it goes on after the loss of 1"));
+    assert!(found[1].found.contains("leader 1, 3 voters, tolerates 1 down"));
 }
 
 #[test]
 fn what_is_wrong_is_said_with_what_mends_it() {
     let dead =
-        told(|nodes| nodes[1].view = Err(Silence::NoClient("connection refused".to_owned())));
-    assert!(dead.contains("node 2 does not answer at http://n2:1: connection refused"));
-    assert!(dead.contains("replace-node --id 2") && dead.contains("after the loss of 0 more"));
+        reported(|nodes| nodes[1].view = Err(PollError::Setup("connection refused".to_owned())));
+    assert!(dead.contains("node 2 is unreachable at http://n2:1: connection refused"));
+    assert!(dead.contains("replace-node --id 2") && dead.contains("tolerates 0 more down"));
 
-    let cut = told(|nodes| {
+    let cut = reported(|nodes| {
         let seen = nodes[2].seen.as_mut().unwrap();
         (seen.items[0].reachable, seen.items[0].error) = (false, Some("timed out".to_owned()));
     });
-    assert!(cut.contains("BAD     links") && cut.contains("node 3 does not reach node 1 at n1:2"));
+    assert!(cut.contains("BAD     links") && cut.contains("node 3 cannot reach node 1 at n1:2"));
 
     type Harm = fn(&mut NodeReport);
     let harms: [(Harm, &str); 7] = [
@@ -99,29 +99,29 @@ fn what_is_wrong_is_said_with_what_mends_it() {
         (|report| report.disk.as_mut().unwrap().free_bytes = 1 << 26, "warning disks"),
         (|report| report.files.as_mut().unwrap().open = 801, "801 of 1000 files open"),
         (|report| report.now_ms = Some(1_009_000), "node 1 is 9 s ahead of node 2"),
-        (|report| report.certificate_ends_ms = Some(1), "that of node 1 has expired"),
-        (|report| report.certificate_ends_ms = Some(1_000_000 + DAY_MS), "ends in 1 days"),
+        (|report| report.certificate_ends_ms = Some(1), "the certificate of node 1 has expired"),
+        (|report| report.certificate_ends_ms = Some(1_000_000 + DAY_MS), "expires in 1 days"),
     ];
     for (harm, words) in harms {
-        let told = told(|nodes| harm(own(&mut nodes[0])));
-        assert!(told.contains(words), "{words}: {told}");
+        let reported = reported(|nodes| harm(own(&mut nodes[0])));
+        assert!(reported.contains(words), "{words}: {reported}");
     }
 }
 
 #[test]
 fn a_group_without_a_leader_and_a_cluster_that_is_not_formed_are_bad() {
-    let view = |patient: &mut Patient, change: fn(&mut ClusterView)| {
-        patient.view.as_mut().map(change).unwrap();
+    let view = |probe: &mut NodeProbe, change: fn(&mut ClusterView)| {
+        probe.view.as_mut().map(change).unwrap();
     };
-    let leaderless = told(|nodes| {
-        nodes[1].view = Err(Silence::Late);
-        nodes[2].view = Err(Silence::Late);
+    let leaderless = reported(|nodes| {
+        nodes[1].view = Err(PollError::TimedOut);
+        nodes[2].view = Err(PollError::TimedOut);
         view(&mut nodes[0], |view| view.groups.values_mut().for_each(|group| group.leader = None));
     });
-    assert!(leaderless.contains("eu decides nothing: 1 of its 3 voters answer"), "{leaderless}");
+    assert!(leaderless.contains("eu has no leader: 1 of 3 voters are reachable"), "{leaderless}");
 
-    let new = told(|nodes| {
+    let new = reported(|nodes| {
         nodes.iter_mut().for_each(|node| view(node, |view| view.cluster_id = None));
     });
-    assert!(new.contains("it is not formed") && new.contains("cluster init"), "{new}");
+    assert!(new.contains("not bootstrapped") && new.contains("cluster init"), "{new}");
 }

@@ -3,39 +3,32 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use ratequeue_api::Resource;
 use ratequeue_api::client::{Client, ClientError};
+use ratequeue_api::{ResourceConfig, ResourceDetail};
 
-use super::differences::{as_written, differences};
-use super::files;
-use crate::cli::output::{Failures, print};
+use super::{diff, files, print_changes};
+use crate::cli::output::Failures;
 use crate::cli::{Server, failed};
 use crate::exit::{Exit, Failed};
 
-/// Creates and changes resources as files say
+/// Create or replace resources from files
 ///
-/// A file is TOML or JSON: `[resources.NAME.limits.LIMIT]`, or what `resource get --json` and
-/// `resource list --json` print. A resource that cannot be applied does not keep the others from
-/// it.
+/// Files are TOML or JSON, with a `[resources.NAME.limits.LIMIT]` table for each limit. The output
+/// of `resource get --json` and `resource list --json` is accepted too. If one resource fails, the
+/// others are still applied.
 #[derive(Debug, Args)]
 pub struct Apply {
-    /// Files, folders of .toml and .json files, or - for standard input
+    /// Files, directories of .toml and .json files, or - for standard input
     #[arg(value_name = "FILE|DIR|-", required_unless_present = "file")]
     paths: Vec<PathBuf>,
-    /// The same, as a flag
+    /// Same as the positional argument
     #[arg(short, long, value_name = "FILE|DIR|-")]
     file: Vec<PathBuf>,
-    /// Only shows what would change
+    /// Show the changes without making them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     server: Server,
-}
-
-/// What was done to one resource.
-struct Applied {
-    what: &'static str,
-    details: Vec<String>,
 }
 
 impl Apply {
@@ -47,13 +40,13 @@ impl Apply {
         let mut failures = Failures::default();
         for (nth, (name, wanted)) in resources.iter().enumerate() {
             match self.apply(&client, name, wanted).await {
-                Ok(applied) => self.show(name, applied),
-                Err(error) if is_nobody_there(&error) => {
+                Ok(()) => {}
+                Err(error) if is_unreachable(&error) => {
                     let left = resources.len() - nth;
                     let Failed { exit, text } = failed(error);
                     return Err(Failed::new(
                         exit,
-                        format!("{text} {left} of {} were not applied", resources.len()),
+                        format!("{text}; {left} of {} resources were not applied", resources.len()),
                     ));
                 }
                 Err(error) => failures.say(name, &failed(error)),
@@ -66,34 +59,30 @@ impl Apply {
         &self,
         client: &Client,
         name: &str,
-        wanted: &Resource,
-    ) -> Result<Applied, ClientError> {
-        let now = client.resource(name).await?;
-        let (what, details) = match &now {
-            Some(now) => ("changed", differences(now, wanted)),
-            None => ("created", as_written(wanted)),
+        wanted: &ResourceConfig,
+    ) -> Result<(), ClientError> {
+        let (action, changes) = match client.resource_as(name).await? {
+            Some(current) => match diff::planned(&current, wanted) {
+                changes if changes.is_empty() => {
+                    print_changes(name, "unchanged", &[]);
+                    return Ok(());
+                }
+                changes => ("changed", changes),
+            },
+            None => ("created", diff::created(wanted)),
         };
-        if now.is_some() && details.is_empty() {
-            return Ok(Applied { what: "unchanged", details });
+        if self.dry_run {
+            print_changes(name, &format!("would be {action}"), &changes);
+        } else {
+            client.put_resource_as::<ResourceDetail>(name, wanted).await?;
+            print_changes(name, action, &changes);
         }
-
-        if !self.dry_run {
-            client.put_resource(name, wanted).await?;
-        }
-        Ok(Applied { what, details })
-    }
-
-    fn show(&self, name: &str, applied: Applied) {
-        let would = if self.dry_run && applied.what != "unchanged" { "would be " } else { "" };
-        print(&format!("{name}: {would}{}\n", applied.what));
-        for detail in applied.details {
-            print(&format!("  {detail}\n"));
-        }
+        Ok(())
     }
 }
 
-/// No node answered at all, so none will answer for the next resource.
-fn is_nobody_there(error: &ClientError) -> bool {
+/// Returns true if no node responded, so that trying further resources is pointless.
+fn is_unreachable(error: &ClientError) -> bool {
     matches!(error, ClientError::Unavailable(_) if error.code().is_none())
         || matches!(error, ClientError::Foreign(..))
 }

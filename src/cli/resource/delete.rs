@@ -7,10 +7,10 @@ use crate::cli::output::{Failures, print};
 use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
 
-/// Deletes resources: waiting leases end, held ones are forgotten
+/// Delete resources, rejecting their waiters and dropping their held leases
 #[derive(Debug, Args)]
 pub struct Delete {
-    /// Their names
+    /// Resource names
     #[arg(required = true, value_parser = resource_name, add = resource_names())]
     names: Vec<String>,
     #[command(flatten)]

@@ -1,21 +1,19 @@
-//! Files of resources: TOML or JSON, written by people or printed by `ratequeue resource get` and
-//! `list`.
+//! Resource files: TOML or JSON, including the output of `resource get` and `resource list`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ratequeue_api::Resource;
+use ratequeue_api::ResourceConfig;
 use ratequeue_api::object::unique;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::differences::ADDED;
+use super::diff::READ_ONLY;
 use crate::exit::{Exit, Failed};
 
-/// Entries that one folder may hold, whatever they are.
+/// Maximum number of directory entries, of any type.
 const ENTRIES_MAX: usize = 10_000;
 
-/// Why a text is no file of resources.
 #[derive(Debug, thiserror::Error)]
 enum InvalidResources {
     #[error(transparent)]
@@ -26,23 +24,19 @@ enum InvalidResources {
     NoName,
     #[error("{name}: {why}")]
     Resource { name: String, why: serde_json::Error },
-    #[error("{0} is there twice")]
+    #[error("{0} is defined twice")]
     Twice(String),
 }
 
-/// A file of resources.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     #[serde(deserialize_with = "unique")]
-    resources: BTreeMap<String, Resource>,
+    resources: BTreeMap<String, ResourceConfig>,
 }
 
-/// Reads files, and the files in folders; `-` is standard input.
-///
-/// # Errors
-/// What is wrong in which file; a name that is there twice.
-pub fn read(paths: &[PathBuf]) -> Result<BTreeMap<String, Resource>, Failed> {
+/// Reads files and directories. `-` is standard input. A name may be defined only once.
+pub fn read(paths: &[PathBuf]) -> Result<BTreeMap<String, ResourceConfig>, Failed> {
     let mut resources = BTreeMap::new();
     for path in paths {
         for file in files_of(path)? {
@@ -58,7 +52,7 @@ pub fn read(paths: &[PathBuf]) -> Result<BTreeMap<String, Resource>, Failed> {
                 parse(&text, is_json(&file, &text)).map_err(|why| cannot(&file, why.to_string()))?
             {
                 if resources.insert(name.clone(), resource).is_some() {
-                    return Err(cannot(&file, format!("{name} is in another file too")));
+                    return Err(cannot(&file, format!("{name} is also defined in another file")));
                 }
             }
         }
@@ -75,7 +69,7 @@ fn cannot(path: &Path, why: String) -> Failed {
     Failed::new(Exit::Usage, format!("{name}: {why}"))
 }
 
-/// A file itself, or the files of a folder in the order of their names.
+/// Returns the file itself, or a directory's resource files in name order.
 fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failed> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -85,9 +79,8 @@ fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failed> {
     let entries = std::fs::read_dir(path).map_err(|error| cannot(path, error.to_string()))?;
     for (number, entry) in entries.enumerate() {
         if number >= ENTRIES_MAX {
-            let why = format!(
-                "there are more than {ENTRIES_MAX} entries in this folder: apply them in several"
-            );
+            let why =
+                format!("directory has more than {ENTRIES_MAX} entries: split it into several");
             return Err(cannot(path, why));
         }
         let file = entry.map_err(|error| cannot(path, error.to_string()))?.path();
@@ -97,13 +90,13 @@ fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failed> {
     }
     files.sort();
     if files.is_empty() {
-        return Err(cannot(path, "there is no .toml or .json file in this folder".to_owned()));
+        return Err(cannot(path, "directory has no .toml or .json files".to_owned()));
     }
     Ok(files)
 }
 
-/// By its name, or by how it begins: in TOML a `[` begins the name of a table, in JSON a list of
-/// objects.
+/// Detects JSON by the extension or else by the start of the text, where `[` opens a table name in
+/// TOML and a list of objects in JSON.
 fn is_json(file: &Path, text: &str) -> bool {
     if let Some(kind) = file.extension() {
         return kind == "json";
@@ -113,30 +106,30 @@ fn is_json(file: &Path, text: &str) -> bool {
     text.starts_with('{') || list.is_some_and(|list| list.starts_with(['{', ']']))
 }
 
-fn parse(text: &str, is_json: bool) -> Result<BTreeMap<String, Resource>, InvalidResources> {
+fn parse(text: &str, is_json: bool) -> Result<BTreeMap<String, ResourceConfig>, InvalidResources> {
     if !is_json {
         return Ok(toml::from_str::<File>(text)?.resources);
     }
     let is_printed = |value: &Value| value.is_array() || value.get("name").is_some();
     match serde_json::from_str::<Value>(text) {
         Ok(value) if is_printed(&value) => printed(value),
-        // With the line of what is wrong, and names that are there twice.
+        // Parse the text again, to report line numbers and duplicate names.
         Ok(_) | Err(_) => Ok(serde_json::from_str::<File>(text)?.resources),
     }
 }
 
-/// One resource or a list of them, as `--json` prints them.
-fn printed(value: Value) -> Result<BTreeMap<String, Resource>, InvalidResources> {
+/// Parses the `--json` output of one resource or a list.
+fn printed(value: Value) -> Result<BTreeMap<String, ResourceConfig>, InvalidResources> {
     let items = if let Value::Array(items) = value { items } else { vec![value] };
     let mut resources = BTreeMap::new();
     for mut item in items {
         let name =
             item.get("name").and_then(Value::as_str).ok_or(InvalidResources::NoName)?.to_owned();
         if let Some(fields) = item.as_object_mut() {
-            fields.retain(|field, _| !ADDED.contains(&field.as_str()));
+            fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
         }
 
-        let resource = Resource::deserialize(item);
+        let resource = ResourceConfig::deserialize(item);
         let resource =
             resource.map_err(|why| InvalidResources::Resource { name: name.clone(), why })?;
         if resources.insert(name.clone(), resource).is_some() {

@@ -1,22 +1,23 @@
 //! `ratequeue resource get`.
 
 use clap::Args;
+use ratequeue_api::ResourceDetail;
 use ratequeue_api::watch::ResourceStats;
-use ratequeue_api::{Limit, ResourceView};
 
-use super::{LIMIT_TITLES, limit_cells};
+use super::{LIMIT_TITLES, describe_pause, fetch, limit_cells};
 use crate::cli::completions::resource_names;
+use crate::cli::duration::show;
 use crate::cli::output::{cell, json, print, table};
-use crate::cli::{Server, duration, failed, resource_name};
+use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
 
-/// Shows all of a resource, and how it stands
+/// Show a resource's settings and current usage
 #[derive(Debug, Args)]
 pub struct Get {
-    /// Its name
+    /// Resource name
     #[arg(value_parser = resource_name, add = resource_names())]
     name: String,
-    /// As JSON, which `resource apply` takes
+    /// Print JSON that `resource apply` accepts
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -26,55 +27,44 @@ pub struct Get {
 impl Get {
     pub async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
-        let Some(view) = client.resource(&self.name).await.map_err(failed)? else {
-            let text = format!(
-                "no resource is named {}. `ratequeue resource list` shows those that there are",
-                self.name
-            );
-            return Err(Failed::new(Exit::Refused, text));
-        };
+        let resource = fetch(&client, &self.name).await?;
         if self.json {
-            print(&json(&view));
-            return Ok(Exit::Done);
+            print(&json(&resource));
+        } else {
+            let stats = client.stats(&self.name).await.map_err(failed)?;
+            print(&(fields(&resource, &stats) + "\n" + &limits(&resource, &stats)));
         }
-
-        let stats = client.stats(&self.name).await.map_err(failed)?;
-        print(&(fields(&view, &stats) + "\n" + &limits(&view, &stats)));
         Ok(Exit::Done)
     }
 }
 
-fn fields(view: &ResourceView, stats: &ResourceStats) -> String {
-    let (queue, lease) = (&view.queue, &view.lease);
-    [
-        ("name", view.name.clone()),
-        ("placement", view.placement.clone()),
-        ("version", format!("{}, in effect from log index {}", view.version, view.effective_index)),
+fn fields(resource: &ResourceDetail, stats: &ResourceStats) -> String {
+    let ResourceDetail { queue, lease, version, effective_index, .. } = resource;
+    let ttl = format!("{} (max {})", show(lease.default_ttl_ms), show(lease.max_ttl_ms));
+    let mut fields = vec![
+        ("name", resource.name.clone()),
+        ("placement", resource.placement.clone()),
+        ("version", format!("{version} (since log index {effective_index})")),
         ("held", stats.held.to_string()),
-        ("waiting", format!("{} of at most {}", stats.queue_depth, queue.max_waiting)),
-        ("longest wait", duration::show(queue.max_wait_ms)),
-        ("time to claim", duration::show(queue.claim_ms)),
-        (
-            "time to live",
-            format!(
-                "{}, at most {}",
-                duration::show(lease.default_ttl_ms),
-                duration::show(lease.max_ttl_ms)
-            ),
-        ),
-    ]
-    .into_iter()
-    .map(|(name, value)| format!("{name:<13}  {value}\n"))
-    .collect()
+        ("waiting", format!("{} (max {})", stats.queue_depth, queue.max_waiting)),
+        ("max wait", show(queue.max_wait_ms)),
+        ("claim timeout", show(queue.claim_ms)),
+        ("lease TTL", ttl),
+    ];
+    fields.extend(resource.feedback.map(|feedback| {
+        let (pause, headroom) = (show(feedback.max_pause_ms), feedback.headroom_percent);
+        ("feedback", format!("max pause {pause}, headroom {headroom}%"))
+    }));
+    fields.extend(resource.paused.as_ref().map(|pause| ("paused", describe_pause(pause))));
+    fields.into_iter().map(|(name, value)| format!("{name:<13}  {value}\n")).collect()
 }
 
-fn limits(view: &ResourceView, stats: &ResourceStats) -> String {
-    let row = |(name, limit): (&String, &Limit)| {
+fn limits(resource: &ResourceDetail, stats: &ResourceStats) -> String {
+    let rows = resource.limits.iter().map(|(name, limit)| {
         let usage = stats.limits.get(name);
         let mut row = limit_cells(name, limit).to_vec();
         row.extend([cell(usage.map(|usage| usage.used)), cell(usage.map(|usage| usage.remaining))]);
         row
-    };
-    let rows: Vec<_> = view.limits.iter().map(row).collect();
-    table(&[&LIMIT_TITLES[..], &["USED", "REMAINING"]].concat(), &rows)
+    });
+    table(&[&LIMIT_TITLES[..], &["USED", "REMAINING"]].concat(), &rows.collect::<Vec<_>>())
 }

@@ -3,21 +3,20 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use ratequeue_api::ResourceView;
+use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::Client;
 
-use super::{LIMIT_TITLES, limit_cells};
-use crate::cli::output::{json, print, table};
+use super::{LIMIT_TITLES, describe_pause, limit_cells};
+use crate::cli::output::{json, notes, print, table};
 use crate::cli::{Server, failed};
 use crate::exit::{Exit, Failed};
 
-/// Items on the pages that a list is read in.
 const PAGE_ITEMS: u64 = 500;
 
-/// Lists resources
+/// List resources and their limits
 #[derive(Debug, Args)]
 pub struct List {
-    /// As JSON, which `resource apply` takes
+    /// Print JSON that `resource apply` accepts
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -32,15 +31,15 @@ impl List {
     }
 }
 
-/// The resources, or so many of them and up to a page more; and what to say when regions are
-/// missing.
+/// Reads pages until there are more than `enough` resources. Also returns an error to report if
+/// regions were unreachable.
 pub async fn all(
     client: &Client,
     enough: usize,
-) -> Result<(Vec<ResourceView>, Option<Failed>), Failed> {
+) -> Result<(Vec<ResourceDetail>, Option<Failed>), Failed> {
     let (mut views, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
     loop {
-        let page = client.resources(PAGE_ITEMS, cursor.as_deref()).await.map_err(failed)?;
+        let page = client.resources_as(PAGE_ITEMS, cursor.as_deref()).await.map_err(failed)?;
         views.extend(page.items);
         unreachable.extend(page.unreachable);
         cursor = page.next_cursor;
@@ -54,13 +53,13 @@ pub async fn all(
 
     let regions = unreachable.into_iter().collect::<Vec<_>>().join(", ");
     let text = format!(
-        "the list is not whole: the asked node cannot reach {regions}. Ask a node there (--url), or later"
+        "the list is incomplete: the node cannot reach {regions}. Use --url with a node there, or retry later"
     );
     Ok((views, Some(Failed::new(Exit::Failed, text))))
 }
 
-/// A row for each limit.
-fn rows(views: &[ResourceView]) -> String {
+/// Formats one row per limit.
+fn rows(views: &[ResourceDetail]) -> String {
     let mut rows = Vec::new();
     for view in views {
         for (name, limit) in &view.limits {
@@ -69,5 +68,9 @@ fn rows(views: &[ResourceView]) -> String {
             rows.push(row);
         }
     }
+    let paused = views.iter().filter_map(|view| {
+        Some(format!("{}: paused {}", view.name, describe_pause(view.paused.as_ref()?)))
+    });
     table(&[&["RESOURCE", "PLACEMENT", "VERSION"], &LIMIT_TITLES[..]].concat(), &rows)
+        + &notes(paused)
 }

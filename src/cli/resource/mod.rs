@@ -1,72 +1,82 @@
-//! `ratequeue resource`: limits as files.
+//! `ratequeue resource`.
 
 mod apply;
+mod create;
 mod delete;
-mod differences;
+mod diff;
 mod files;
 mod get;
 mod list;
+mod pause;
+mod presets;
+mod set;
 
 use clap::Subcommand;
-use ratequeue_api::Limit;
-use ratequeue_api::resource::{Algorithm, Kind, TrueUp};
+use ratequeue_api::ResourceDetail;
+use ratequeue_api::client::Client;
+use ratequeue_api::detail::LimitDetail;
 
-use super::duration;
-use super::output::{NONE, cell};
+pub use self::list::all;
+pub use self::pause::describe as describe_pause;
+use super::output::{cell, print};
+use super::{duration, failed};
 use crate::exit::{Exit, Failed};
 
-pub use list::all;
-
-/// Limits as files: apply, get, list, delete
 #[derive(Debug, Subcommand)]
 pub enum Resource {
+    Create(Box<create::Create>),
+    Set(set::Set),
     Apply(apply::Apply),
     Get(get::Get),
     List(list::List),
+    Pause(pause::Pause),
+    Resume(pause::Resume),
     Delete(delete::Delete),
 }
 
 impl Resource {
     pub async fn run(self) -> Result<Exit, Failed> {
         match self {
+            Self::Create(create) => create.run().await,
+            Self::Set(set) => set.run().await,
             Self::Apply(apply) => apply.run().await,
             Self::Get(get) => get.run().await,
             Self::List(list) => list.run().await,
+            Self::Pause(pause) => pause.run().await,
+            Self::Resume(resume) => resume.run().await,
             Self::Delete(delete) => delete.run().await,
         }
     }
 }
 
-/// The titles of [`limit_cells`].
+/// Reads a resource that must exist.
+async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
+    client.resource_as(name).await.map_err(failed)?.ok_or_else(|| {
+        let text = format!(
+            "resource {name} not found. Run `ratequeue resource list` to see all resources."
+        );
+        Failed::new(Exit::Refused, text)
+    })
+}
+
+fn print_changes(name: &str, action: &str, changes: &[String]) {
+    let changes: String = changes.iter().map(|change| format!("  {change}\n")).collect();
+    print(&format!("{name}: {action}\n{changes}"));
+}
+
+/// Column titles for [`limit_cells`].
 const LIMIT_TITLES: [&str; 8] =
     ["LIMIT", "KIND", "ALGORITHM", "QUOTA", "WINDOW", "BURST", "COST", "TRUE-UP"];
 
-/// A limit in the words of its file.
-fn limit_cells(name: &str, limit: &Limit) -> [String; 8] {
-    let kind = match limit.kind {
-        Kind::Concurrency => "concurrency",
-        Kind::Rate => "rate",
-    };
-
-    let algorithm = limit.algorithm.map_or(NONE, |algorithm| match algorithm {
-        Algorithm::SlidingWindow => "sliding_window",
-        Algorithm::TokenBucket => "token_bucket",
-    });
-
-    let true_up = limit.true_up.map_or(NONE, |true_up| match true_up {
-        TrueUp::Both => "both",
-        TrueUp::DebitOnly => "debit_only",
-        TrueUp::None => "none",
-    });
-
+fn limit_cells(name: &str, limit: &LimitDetail) -> [String; 8] {
     [
         name.to_owned(),
-        kind.to_owned(),
-        algorithm.to_owned(),
+        limit.kind.clone(),
+        cell(limit.algorithm.as_ref()),
         limit.quota.to_string(),
         cell(limit.window_ms.map(duration::show)),
-        cell(limit.burst),
+        cell(limit.burst) + if limit.overdraft { "+overdraft" } else { "" },
         cell(limit.cost.as_ref()),
-        true_up.to_owned(),
+        cell(limit.true_up.as_ref()),
     ]
 }

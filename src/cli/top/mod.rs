@@ -1,23 +1,19 @@
-//! `ratequeue top`: how all resources stand, in a picture that keeps itself up to date.
+//! `ratequeue top`: a live view of all resources.
 //!
-//! ```text
-//!   ask.rs      what is asked of the nodes, and how often
-//!   state.rs    what is seen, and what keys and answers make of it     rows.rs     one row a resource
-//!   picture.rs  a state as lines of text                               near.rs     ... of one resource
-//!   words.rs    what blocks, in words                                  figures.rs  numbers, times, bars
-//!   screen.rs   the terminal, and the loop between all these
-//! ```
+//! `poll` fetches data, `state` applies it and the user's keys, `draw` renders the state, and
+//! `terminal` runs the loop between them. Only `poll` and `terminal` do I/O.
 
-mod ask;
-mod figures;
-mod near;
-mod picture;
+mod detail;
+mod draw;
+mod explain;
+mod format;
+mod overview;
+mod poll;
 mod rows;
-mod screen;
 mod state;
+mod terminal;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -26,39 +22,39 @@ use clap::Args;
 use ratequeue_api::cluster::{ClusterView, RegionView};
 use serde::Serialize;
 
-use self::ask::{Overview, Source};
+use self::poll::{Overview, Source};
 use self::rows::{Column, Row};
-use super::output::{json, print, table};
+use super::output::{NONE, json, print, table};
 use super::{Server, failed};
 use crate::exit::{Exit, Failed};
 
-/// Shows how all resources stand, live in the terminal: who waits, who holds, and what blocks
+/// Show a live view of all resources in the terminal
 ///
-/// Of all resources that the asked node decides or follows, those of its region and the global
-/// ones. Rates are those of the last 10 s. Keys are shown at the bottom. NO_COLOR is honoured.
+/// Covers the resources of the connected node's region and the global ones. Rates are averages over
+/// the last 10 s. Keys are listed at the bottom of the screen. Set NO_COLOR to disable colors.
 #[derive(Debug, Args)]
 pub struct Top {
-    /// Of another region, or only of `global`
+    /// Show another region, or only `global` resources
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
-    /// Prints how they stand now as a table, and ends
+    /// Print one snapshot as a table and exit
     #[arg(long)]
     once: bool,
-    /// Prints how they stand now as JSON, and ends
+    /// Print one snapshot as JSON and exit
     #[arg(long, conflicts_with = "once")]
     json: bool,
     #[command(flatten)]
     server: Server,
 }
 
-/// What `--json` prints.
+/// The output of `--json`.
 #[derive(Debug, Serialize)]
-struct Standing<'a> {
+struct Snapshot<'a> {
     cluster: &'a str,
-    /// The asked node.
+    /// The node that the data comes from.
     node: u64,
     regions: &'a BTreeMap<String, RegionView>,
-    /// Who leads the groups of the asked node.
+    /// The leaders of that node's groups.
     leaders: BTreeMap<&'a str, Option<u64>>,
     total: Row,
     resources: BTreeMap<String, Row>,
@@ -69,42 +65,41 @@ impl Top {
         let Self { region, once, json: as_json, server } = self;
         let is_live = !once && !as_json;
         if is_live && !std::io::stdout().is_terminal() {
-            let text = "`top` needs a terminal. `ratequeue top --once` prints how resources stand, \
-                        `ratequeue stats` each limit of them, `ratequeue tail --json` what happens.";
+            let text = "`top` needs a terminal. For scripts, use `ratequeue top --once`, `ratequeue stats` or `ratequeue tail --json`.";
             return Err(Failed::new(Exit::Usage, text));
         }
 
         let source = Source { client: server.client()?, region };
-        // What is wrong from the start is said as every command says it.
+        // Report an initial failure like any other command, before taking over the terminal.
         let overview = source.overview().await.map_err(failed)?;
         if is_live {
-            return screen::show(server, source, overview).await;
+            return terminal::show(server, source, overview).await;
         }
-        let listed = source.surroundings().await.map_err(failed)?.resources;
+        let listed = source.inventory().await.map_err(failed)?.resources;
         let rows = rows::rows(&overview.series, &listed);
-        print(&if as_json { json(&standing(&overview, rows)) } else { plain(&rows) });
+        print(&if as_json { json(&snapshot(&overview, rows)) } else { plain(&rows) });
         Ok(Exit::Done)
     }
 }
 
-fn standing(overview: &Overview, resources: BTreeMap<String, Row>) -> Standing<'_> {
+fn snapshot(overview: &Overview, resources: BTreeMap<String, Row>) -> Snapshot<'_> {
     let ClusterView { name, node, regions, groups, .. } = &overview.cluster;
     let leaders = groups.iter().map(|(name, group)| (name.as_str(), group.leader));
     let total = Row::new(&overview.series.total, overview.series.end_ms);
-    Standing { cluster: name, node: *node, regions, leaders: leaders.collect(), total, resources }
+    Snapshot { cluster: name, node: *node, regions, leaders: leaders.collect(), total, resources }
 }
 
-/// The overview as a table, in the order of the names.
+/// Formats the overview as a table, sorted by name.
 fn plain(rows: &BTreeMap<String, Row>) -> String {
-    let columns = Column::shown(usize::MAX);
+    let columns = Column::fitting(u16::MAX);
     let columns = || columns.iter().filter(|column| **column != Column::Trend);
     let row = |(name, row): (&String, &Row)| {
         let cell = |column: &Column| {
             let is_name = *column == Column::Name;
-            if is_name { name.clone() } else { column.cell(row).trim().to_owned() }
+            if is_name { name.clone() } else { column.cell(row) }
         };
-        columns().map(cell).collect()
+        columns().map(cell).chain([row.pause_label().unwrap_or(NONE).to_owned()]).collect()
     };
-    let titles: Vec<&str> = columns().map(|column| column.title()).collect();
+    let titles: Vec<&str> = columns().map(|column| column.title()).chain(["STATE"]).collect();
     table(&titles, &rows.iter().map(row).collect::<Vec<_>>())
 }

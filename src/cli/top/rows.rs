@@ -1,40 +1,46 @@
-//! The rows of the overview: one a resource, made of its last minute, and the columns by which they
-//! are sorted. Everything here is pure.
+//! The rows and columns of the overview, computed from the last minute of statistics.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use ratequeue_api::series::{ResourceSeries, StatsSeries};
+use ratatui::layout::Constraint;
+use ratequeue_api::detail::{ResourceSeriesDetail, SeriesDetail};
+use ratequeue_api::{Pause, ResourceDetail};
 use serde::{Serialize, Serializer};
 
-use super::figures::{compact, count, duration, percent, rate, right, trend};
+use super::draw::TREND_WIDTH;
+use super::format::{compact, count, duration, percent, rate};
 use crate::cli::output::NONE;
 
-/// Rates are those of so many seconds.
+/// Rates are averaged over this many seconds.
 const RATE_S: usize = 10;
 
-/// How a resource stands. What the asked node does not know is none: it follows a resource from its
-/// first acquire on.
+/// The state of a resource. Values are `None` until the node has seen its first acquire.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Row {
     /// Leases in the queue.
     pub queue_depth: Option<u32>,
     /// Leases held.
     pub held: Option<u32>,
-    /// Leases granted, in tenths of one a second.
+    /// Grants, in tenths per second.
     #[serde(rename = "granted_per_s", serialize_with = "per_second")]
     pub granted: Option<u32>,
-    /// Acquires refused, timed out or rejected, likewise.
+    /// Rejections and timeouts, in tenths per second.
     #[serde(rename = "rejected_per_s", serialize_with = "per_second")]
     pub rejected: Option<u32>,
-    /// How full its fullest limit is.
+    /// Utilization of the fullest limit.
     pub utilization: Option<f64>,
-    /// The highest of the last seconds' 99th percentiles of the wait, in milliseconds.
+    /// The highest per-second 99th percentile of the wait, in milliseconds.
     pub wait_p99_ms: Option<u32>,
-    /// The depth of its queue in each second of the last minute.
+    /// Provider 429s reported, in tenths per second.
+    #[serde(rename = "throttled_per_s", serialize_with = "per_second")]
+    pub throttled: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Pause>,
+    /// Queue depth for each second of the last minute.
     #[serde(skip)]
     pub depths: Vec<Option<u32>>,
-    /// When the last of these seconds ended, in seconds since 1970.
+    /// The end of the last second, in Unix time.
     #[serde(skip)]
     pub end_s: u64,
 }
@@ -44,7 +50,7 @@ fn per_second<S: Serializer>(tenths: &Option<u32>, s: S) -> Result<S::Ok, S::Err
 }
 
 impl Row {
-    pub fn new(series: &ResourceSeries, end_ms: u64) -> Self {
+    pub fn new(series: &ResourceSeriesDetail, end_ms: u64) -> Self {
         let newest = |row: &[Option<u32>]| row.iter().rev().copied().flatten().next();
         let newest_used = series
             .utilization
@@ -59,13 +65,21 @@ impl Row {
             rejected: tenths_per_second(&series.rejected),
             utilization: newest_used.max_by(f64::total_cmp),
             wait_p99_ms: waits.copied().flatten().max(),
+            throttled: tenths_per_second(&series.throttled),
+            paused: series.paused.clone(),
             depths: series.queue_depth.clone(),
             end_s: end_ms / 1_000,
         }
     }
+
+    /// Returns a short label for a pause and its cause.
+    pub fn pause_label(&self) -> Option<&'static str> {
+        let by_provider = self.paused.as_ref()?.cause == "throttled";
+        Some(if by_provider { "paused:429" } else { "paused" })
+    }
 }
 
-/// The mean of the last seconds, as far as they are known.
+/// Returns the mean of the last seconds that have data.
 fn tenths_per_second(row: &[Option<u32>]) -> Option<u32> {
     let known: Vec<u32> = row.iter().rev().take(RATE_S).copied().flatten().collect();
     let seconds = u64::try_from(known.len()).ok().filter(|seconds| *seconds > 0)?;
@@ -73,12 +87,12 @@ fn tenths_per_second(row: &[Option<u32>]) -> Option<u32> {
     Some(u32::try_from(sum * 10 / seconds).unwrap_or(u32::MAX))
 }
 
-/// The rows of all resources: those with a last minute, and those of the list that live in the same
-/// groups.
-pub fn rows(series: &StatsSeries, listed: &BTreeMap<String, String>) -> BTreeMap<String, Row> {
-    let idle = listed.iter().filter(|(_, group)| series.index.contains_key(*group));
-    let mut rows: BTreeMap<String, Row> =
-        idle.map(|(name, _)| (name.clone(), Row::default())).collect();
+/// Returns a row for each resource with statistics, and for the idle resources of the same groups.
+pub fn rows(series: &SeriesDetail, listed: &[ResourceDetail]) -> BTreeMap<String, Row> {
+    let idle = listed.iter().filter(|resource| series.index.contains_key(&resource.placement));
+    let mut rows: BTreeMap<String, Row> = idle
+        .map(|idle| (idle.name.clone(), Row { paused: idle.paused.clone(), ..Row::default() }))
+        .collect();
     let known = series.resources.iter();
     rows.extend(known.map(|(name, series_of)| (name.clone(), Row::new(series_of, series.end_ms))));
     rows
@@ -92,19 +106,20 @@ pub enum Column {
     Held,
     Granted,
     Rejected,
+    Throttled,
     Used,
     Wait,
     Trend,
 }
 
 impl Column {
-    /// Those that fit beside a name of a fair length.
-    pub fn shown(width: usize) -> &'static [Self] {
-        use Column::{Granted, Held, Name, Rejected, Trend, Used, Wait, Waiting};
+    /// Returns the columns that leave enough space for names.
+    pub fn fitting(width: u16) -> &'static [Self] {
+        use Column::{Granted, Held, Name, Rejected, Throttled, Trend, Used, Wait, Waiting};
         match width {
             0..64 => &[Name, Waiting, Held, Used],
             64..96 => &[Name, Waiting, Held, Granted, Used, Wait, Trend],
-            _ => &[Name, Waiting, Held, Granted, Rejected, Used, Wait, Trend],
+            _ => &[Name, Waiting, Held, Granted, Rejected, Used, Wait, Throttled, Trend],
         }
     }
 
@@ -114,35 +129,37 @@ impl Column {
             Self::Waiting => "WAITING",
             Self::Held => "HELD",
             Self::Granted => "GRANTED",
-            Self::Rejected => "REFUSED",
+            Self::Rejected => "REJECTED",
+            Self::Throttled => "429S",
             Self::Used => "USED",
             Self::Wait => "WAIT P99",
             Self::Trend => "LAST MINUTE",
         }
     }
 
-    /// Columns on the screen, with the mark of the order; none for the name, which has the rest.
-    pub fn width(self) -> usize {
+    /// Returns the width, including the sort indicator.
+    pub fn width(self) -> Constraint {
         match self {
-            Self::Name => 0,
-            Self::Waiting | Self::Granted | Self::Rejected => 8,
-            Self::Held => 7,
-            Self::Used => 5,
-            Self::Wait => 10,
-            Self::Trend => 12,
+            Self::Name => Constraint::Fill(1),
+            Self::Waiting | Self::Granted => Constraint::Length(8),
+            Self::Held | Self::Throttled => Constraint::Length(7),
+            Self::Used => Constraint::Length(5),
+            Self::Rejected => Constraint::Length(9),
+            Self::Wait => Constraint::Length(10),
+            Self::Trend => Constraint::Length(TREND_WIDTH),
         }
     }
 
-    /// The next one by which rows can be sorted.
+    /// Returns the next or previous sortable column.
     pub fn next(self, back: bool) -> Self {
-        use Column::{Granted, Held, Name, Rejected, Used, Wait, Waiting};
-        const SORTED: [Column; 7] = [Name, Waiting, Held, Granted, Rejected, Used, Wait];
+        use Column::{Granted, Held, Name, Rejected, Throttled, Used, Wait, Waiting};
+        const SORTED: [Column; 8] = [Name, Waiting, Held, Granted, Rejected, Used, Wait, Throttled];
         let at = SORTED.iter().position(|column| *column == self).unwrap_or_default();
         let step = if back { SORTED.len() - 1 } else { 1 };
         SORTED.get((at + step) % SORTED.len()).copied().unwrap_or(Name)
     }
 
-    /// What comes first by this column: the highest, and of names the first.
+    /// Orders rows by descending value. Ties stay in name order.
     pub fn order(self, a: &Row, b: &Row) -> Ordering {
         match self {
             Self::Name | Self::Trend => Ordering::Equal,
@@ -150,36 +167,39 @@ impl Column {
             Self::Held => b.held.cmp(&a.held),
             Self::Granted => b.granted.cmp(&a.granted),
             Self::Rejected => b.rejected.cmp(&a.rejected),
+            Self::Throttled => b.throttled.cmp(&a.throttled),
             Self::Used => b.utilization.unwrap_or(-1.0).total_cmp(&a.utilization.unwrap_or(-1.0)),
             Self::Wait => b.wait_p99_ms.cmp(&a.wait_p99_ms),
         }
     }
 
-    /// What a row has in this column, in its width.
+    /// Formats a numeric cell.
     pub fn cell(self, row: &Row) -> String {
         let text = match self {
-            Self::Name => None,
+            Self::Name | Self::Trend => return String::new(),
+            Self::Throttled => row.throttled.map(rate),
             Self::Waiting => row.queue_depth.map(|n| compact(u64::from(n))),
             Self::Held => row.held.map(|n| compact(u64::from(n))),
             Self::Granted => row.granted.map(rate),
             Self::Rejected => row.rejected.map(rate),
             Self::Used => row.utilization.map(percent),
             Self::Wait => row.wait_p99_ms.map(|ms| duration(u64::from(ms))),
-            Self::Trend => return trend(&row.depths, row.end_s, self.width()),
         };
-        right(text.as_deref().unwrap_or(NONE), self.width())
+        text.unwrap_or_else(|| NONE.to_owned())
     }
 }
 
-/// What all resources together do: `12 waiting   3 held   1.2/s granted   0/s refused`.
+/// Formats the totals: `12 waiting   3 held   1.2/s granted   0/s rejected`.
 pub fn totals(total: &Row) -> String {
     let counted = |n: Option<u32>| n.map_or(NONE.to_owned(), |n| count(u64::from(n)));
     let rated = |n: Option<u32>| n.map_or(NONE.to_owned(), rate);
+    let throttled = total.throttled.filter(|n| *n > 0).map(|n| format!("   {} 429s", rate(n)));
     format!(
-        "{} waiting   {} held   {} granted   {} refused",
+        "{} waiting   {} held   {} granted   {} rejected{}",
         counted(total.queue_depth),
         counted(total.held),
         rated(total.granted),
-        rated(total.rejected)
+        rated(total.rejected),
+        throttled.unwrap_or_default()
     )
 }

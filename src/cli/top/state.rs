@@ -1,4 +1,4 @@
-//! What is seen, and what keys and answers make of it. Everything here is pure.
+//! UI state, and how keys and poll results change it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,61 +6,58 @@ use std::time::Duration;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use ratequeue_api::client::ClientError;
 
-use super::ask::{Answer, Closer, Overview, Surroundings};
+use super::poll::{Detail, Inventory, Overview, Update};
 use super::rows::{Column, Row, rows};
 
-/// Rows keep their places for so long, whatever happens: nothing can be read in rows that jump.
-const ORDER_FOR: Duration = Duration::from_secs(5);
-/// Without an answer for so long, what is seen is old.
-const OLD_AFTER: Duration = Duration::from_secs(4);
-/// Letters of a filter: no name is longer.
+/// Rows keep their order for this long, so that they stay readable.
+const RESORT_INTERVAL: Duration = Duration::from_secs(5);
+/// Data counts as stale after this long without an update.
+const STALE_AFTER: Duration = Duration::from_secs(4);
+/// Maximum length of the filter, which is that of a resource name.
 const FILTER_MAX: usize = 256;
-/// Rows that a page is when it is turned.
+/// Rows moved by Page Up and Page Down.
 const PAGE: usize = 15;
 
-/// What is seen.
 #[derive(Debug)]
 pub struct State {
-    /// Since it began.
+    /// Time since the start.
     pub now: Duration,
     pub overview: Overview,
-    pub surroundings: Surroundings,
-    /// When the last overview came.
-    seen: Duration,
-    /// Why no answer has come since.
-    why: Option<String>,
-    /// By which column rows are sorted, and whether the last comes first.
+    pub inventory: Inventory,
+    /// When the last overview arrived.
+    updated_at: Duration,
+    /// The last error since then.
+    error: Option<String>,
+    /// The sort column, and whether the order is reversed.
     pub sort: (Column, bool),
     rows: BTreeMap<String, Row>,
-    /// Names of the rows in their order, and when that was made.
+    /// Row names in display order, and when they were sorted.
     order: (Vec<String>, Duration),
     pub filter: String,
-    /// The filter is being typed.
-    pub types: bool,
-    chosen: Option<String>,
-    pub open: Option<Open>,
+    pub editing_filter: bool,
+    selected: Option<String>,
+    pub open: Option<DetailState>,
 }
 
-/// One resource, seen from near.
+/// The state of the detail screen.
 #[derive(Debug, Default)]
-pub struct Open {
+pub struct DetailState {
     pub name: String,
-    pub seen: Option<Closer>,
-    /// It was there, or never was, and is not there now.
-    pub is_gone: bool,
-    /// Leases above the first one that is shown.
-    pub above: usize,
+    pub detail: Option<Detail>,
+    pub deleted: bool,
+    /// Number of leases scrolled past.
+    pub scroll: usize,
 }
 
-/// What a key asks for beyond another picture.
+/// An effect of a key, beyond a redraw.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wish {
-    Nothing,
-    /// To see this resource from near.
+pub enum Action {
+    None,
+    /// Start polling this resource.
     Open(String),
-    /// To see the overview again.
+    /// Stop polling it.
     Close,
-    End,
+    Quit,
 }
 
 impl State {
@@ -68,54 +65,54 @@ impl State {
         let mut state = Self {
             now: Duration::ZERO,
             overview,
-            surroundings: Surroundings::default(),
-            seen: Duration::ZERO,
-            why: None,
+            inventory: Inventory::default(),
+            updated_at: Duration::ZERO,
+            error: None,
             sort: (Column::Waiting, false),
             rows: BTreeMap::new(),
             order: (Vec::new(), Duration::ZERO),
             filter: String::new(),
-            types: false,
-            chosen: None,
+            editing_filter: false,
+            selected: None,
             open: None,
         };
-        state.renew_rows(true);
+        state.refresh_rows(true);
         state
     }
 
-    /// Takes what came of a question.
-    pub fn take(&mut self, answer: Answer) {
-        match answer {
-            Answer::Overview(Ok(overview)) => {
-                (self.overview, self.seen, self.why) = (overview, self.now, None);
-                self.renew_rows(false);
+    /// Applies the result of a poll.
+    pub fn apply(&mut self, update: Update) {
+        match update {
+            Update::Overview(Ok(overview)) => {
+                (self.overview, self.updated_at, self.error) = (overview, self.now, None);
+                self.refresh_rows(false);
             }
-            Answer::Surroundings(Ok(surroundings)) => {
-                self.surroundings = surroundings;
-                self.renew_rows(false);
+            Update::Inventory(Ok(inventory)) => {
+                self.inventory = inventory;
+                self.refresh_rows(false);
             }
-            Answer::Closer(name, Ok(seen)) => {
+            Update::Detail(name, Ok(detail)) => {
                 if let Some(open) = self.open.as_mut().filter(|open| open.name == name) {
-                    open.is_gone = seen.is_none();
-                    open.seen = seen;
+                    open.deleted = detail.is_none();
+                    open.detail = detail;
                 }
             }
-            Answer::Overview(Err(error))
-            | Answer::Surroundings(Err(error))
-            | Answer::Closer(_, Err(error)) => self.why = Some(reason(&error)),
+            Update::Overview(Err(error))
+            | Update::Inventory(Err(error))
+            | Update::Detail(_, Err(error)) => self.error = Some(reason(&error)),
         }
     }
 
-    /// For how long no node has answered, and why, when that is so.
-    pub fn lost(&self) -> Option<(Duration, &str)> {
-        let age = self.now.saturating_sub(self.seen);
-        (age >= OLD_AFTER).then(|| (age, self.why.as_deref().unwrap_or("no answer in time")))
+    /// If the data is stale, returns its age and the last error.
+    pub fn stale(&self) -> Option<(Duration, &str)> {
+        let age = self.now.saturating_sub(self.updated_at);
+        (age >= STALE_AFTER).then(|| (age, self.error.as_deref().unwrap_or("request timed out")))
     }
 
-    fn renew_rows(&mut self, sort: bool) {
-        self.rows = rows(&self.overview.series, &self.surroundings.resources);
+    fn refresh_rows(&mut self, sort: bool) {
+        self.rows = rows(&self.overview.series, &self.inventory.resources);
         let (order, since) = &mut self.order;
-        if sort || self.now.saturating_sub(*since) >= ORDER_FOR {
+        if sort || self.now.saturating_sub(*since) >= RESORT_INTERVAL {
             let (column, reversed) = self.sort;
             let mut sorted: Vec<(&String, &Row)> = self.rows.iter().collect();
             sorted.sort_by(|(_, a), (_, b)| column.order(a, b));
@@ -127,7 +124,7 @@ impl State {
             return;
         }
 
-        // What is new stands at the end for now.
+        // New resources go last until the next sort.
         order.retain(|name| self.rows.contains_key(name));
         let known: std::collections::BTreeSet<&String> = order.iter().collect();
         let new: Vec<String> =
@@ -135,8 +132,8 @@ impl State {
         order.extend(new);
     }
 
-    /// The rows that pass the filter, in their order.
-    pub fn shown(&self) -> Vec<(&str, &Row)> {
+    /// Returns the rows that match the filter, in display order.
+    pub fn visible(&self) -> Vec<(&str, &Row)> {
         let wanted = self.filter.to_lowercase();
         let names = self.order.0.iter().filter(|name| name.to_lowercase().contains(&wanted));
         names.filter_map(|name| Some((name.as_str(), self.rows.get(name)?))).collect()
@@ -146,104 +143,107 @@ impl State {
         self.rows.get(name)
     }
 
-    /// How many rows there are, whatever the filter says.
+    /// Returns the number of rows, ignoring the filter.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// The place of the chosen row among those shown.
-    pub fn chosen(&self) -> usize {
-        let chosen = self.chosen.as_deref();
-        self.shown().iter().position(|(name, _)| Some(*name) == chosen).unwrap_or_default()
+    /// Returns the index of the selected row among the visible ones.
+    pub fn selected(&self) -> usize {
+        let selected = self.selected.as_deref();
+        self.visible().iter().position(|(name, _)| Some(*name) == selected).unwrap_or_default()
     }
 
-    /// Does what a key says.
-    pub fn press(&mut self, key: KeyEvent) -> Wish {
+    /// Handles a key.
+    pub fn press(&mut self, key: KeyEvent) -> Action {
         let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
         if is_control {
-            return if key.code == KeyCode::Char('c') { Wish::End } else { Wish::Nothing };
+            return if key.code == KeyCode::Char('c') { Action::Quit } else { Action::None };
         }
-        if self.types {
+        if self.editing_filter {
             return self.type_filter(key.code);
         }
         if key.code == KeyCode::Char('q') {
-            return Wish::End;
+            return Action::Quit;
         }
-        if self.open.is_some() { self.press_near(key.code) } else { self.press_far(key.code) }
+        if self.open.is_some() {
+            self.press_in_detail(key.code)
+        } else {
+            self.press_in_overview(key.code)
+        }
     }
 
-    fn type_filter(&mut self, key: KeyCode) -> Wish {
+    fn type_filter(&mut self, key: KeyCode) -> Action {
         if key == KeyCode::Enter {
-            self.types = false;
+            self.editing_filter = false;
         } else if key == KeyCode::Esc {
-            (self.types, self.filter) = (false, String::new());
+            (self.editing_filter, self.filter) = (false, String::new());
         } else if key == KeyCode::Backspace {
-            self.types = self.filter.pop().is_some();
+            self.editing_filter = self.filter.pop().is_some();
         } else if let KeyCode::Char(letter) = key
             && self.filter.chars().count() < FILTER_MAX
         {
             self.filter.push(letter);
         }
-        Wish::Nothing
+        Action::None
     }
 
-    /// A key while the overview is seen.
-    fn press_far(&mut self, key: KeyCode) -> Wish {
+    fn press_in_overview(&mut self, key: KeyCode) -> Action {
         let (column, reversed) = self.sort;
 
-        if let Some(to) = moved(key, self.chosen()) {
-            let shown = self.shown();
-            let chosen = shown.get(to.min(shown.len().saturating_sub(1)));
-            self.chosen = chosen.map(|(name, _)| (*name).to_owned());
+        if let Some(to) = navigate(key, self.selected()) {
+            let visible = self.visible();
+            let selected = visible.get(to.min(visible.len().saturating_sub(1)));
+            self.selected = selected.map(|(name, _)| (*name).to_owned());
         } else if key == KeyCode::Esc {
             if self.filter.is_empty() {
-                return Wish::End;
+                return Action::Quit;
             }
             self.filter.clear();
         } else if key == KeyCode::Char('/') {
-            self.types = true;
+            self.editing_filter = true;
         } else if matches!(key, KeyCode::Left | KeyCode::Right) {
             self.sort = (column.next(key == KeyCode::Left), false);
-            self.renew_rows(true);
+            self.refresh_rows(true);
         } else if key == KeyCode::Char('r') {
             self.sort = (column, !reversed);
-            self.renew_rows(true);
+            self.refresh_rows(true);
         } else if key == KeyCode::Enter {
-            return self.open_chosen();
+            return self.open_selected();
         }
-        Wish::Nothing
+        Action::None
     }
 
-    fn open_chosen(&mut self) -> Wish {
-        let Some(name) = self.shown().get(self.chosen()).map(|(name, _)| (*name).to_owned()) else {
-            return Wish::Nothing;
+    fn open_selected(&mut self) -> Action {
+        let Some(name) = self.visible().get(self.selected()).map(|(name, _)| (*name).to_owned())
+        else {
+            return Action::None;
         };
-        self.chosen = Some(name.clone());
-        self.open = Some(Open { name: name.clone(), ..Open::default() });
-        Wish::Open(name)
+        self.selected = Some(name.clone());
+        self.open = Some(DetailState { name: name.clone(), ..DetailState::default() });
+        Action::Open(name)
     }
 
-    /// A key while one resource is seen.
-    fn press_near(&mut self, key: KeyCode) -> Wish {
+    fn press_in_detail(&mut self, key: KeyCode) -> Action {
         if matches!(key, KeyCode::Esc | KeyCode::Backspace | KeyCode::Left) {
             self.open = None;
-            return Wish::Close;
+            return Action::Close;
         }
         if let Some(open) = &mut self.open
-            && let Some(to) = moved(key, open.above)
+            && let Some(to) = navigate(key, open.scroll)
         {
             let leases = open
-                .seen
+                .detail
                 .as_ref()
-                .map_or(0, |seen| seen.waiting.items.len().max(seen.held.items.len()));
-            open.above = to.min(leases.saturating_sub(1));
+                .map_or(0, |detail| detail.waiting.items.len().max(detail.held.items.len()));
+            open.scroll = to.min(leases.saturating_sub(1));
         }
-        Wish::Nothing
+        Action::None
     }
 }
 
-/// Where a key leads from a place in a list.
-fn moved(key: KeyCode, from: usize) -> Option<usize> {
+/// Returns the list index that a navigation key moves to.
+fn navigate(key: KeyCode, from: usize) -> Option<usize> {
     if matches!(key, KeyCode::Up | KeyCode::Char('k')) {
         Some(from.saturating_sub(1))
     } else if matches!(key, KeyCode::Down | KeyCode::Char('j')) {
@@ -261,7 +261,7 @@ fn moved(key: KeyCode, from: usize) -> Option<usize> {
     }
 }
 
-/// Why a call failed, without what is said to somebody who has just started a command.
+/// Returns the cause of an error without the list of URLs.
 fn reason(error: &ClientError) -> String {
     match error {
         ClientError::Unavailable(unavailable) => unavailable.why().to_owned(),

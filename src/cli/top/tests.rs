@@ -11,9 +11,9 @@ use ratatui::style::Color;
 use ratequeue_api::client::{Client, ClientError};
 use serde_json::{Value, json};
 
-use super::ask::{Answer, Closer, Overview, Surroundings};
-use super::picture::draw;
-use super::state::{State, Wish};
+use super::draw::draw;
+use super::poll::{Detail, Inventory, Overview, Update};
+use super::state::{Action, State};
 
 /// A resource whose queue has grown by one a second up to this depth.
 fn series(depth: u32, held: u32, granted: u32, used: f64) -> Value {
@@ -55,9 +55,9 @@ fn busy() -> State {
     })))
 }
 
-fn drawn(state: &State, colour: bool, columns: u16, lines: u16) -> Buffer {
+fn drawn(state: &State, color: bool, columns: u16, lines: u16) -> Buffer {
     let mut terminal = Terminal::new(TestBackend::new(columns, lines)).unwrap();
-    terminal.draw(|frame| draw(state, colour, frame)).unwrap();
+    terminal.draw(|frame| draw(state, color, frame)).unwrap();
     terminal.backend().buffer().clone()
 }
 
@@ -68,17 +68,17 @@ fn lines(state: &State) -> Vec<String> {
     text.chunks(80).map(|line| line.concat().trim_end().to_owned()).collect()
 }
 
-fn press(state: &mut State, keys: &[KeyCode]) -> Wish {
-    let mut wish = Wish::Nothing;
+fn press(state: &mut State, keys: &[KeyCode]) -> Action {
+    let mut action = Action::None;
     for key in keys {
-        wish = state.press(KeyEvent::new(*key, KeyModifiers::NONE));
+        action = state.press(KeyEvent::new(*key, KeyModifiers::NONE));
     }
-    wish
+    action
 }
 
 /// The first words of the rows.
 fn names(state: &State) -> Vec<String> {
-    state.shown().iter().map(|(name, _)| name.chars().take(6).collect()).collect()
+    state.visible().iter().map(|(name, _)| name.chars().take(6).collect()).collect()
 }
 
 #[test]
@@ -87,17 +87,17 @@ fn the_overview_has_a_row_for_each_resource() {
     assert_eq!(
         seen[..8],
         [
-            "prod  4 nodes                                                  as node 2 sees it",
-            "eu: node 1 leads   global: node 4 leads   us: 82 ms away",
-            "14 waiting   23 held   12/s granted   0/s refused                            ▃▆█",
+            "prod  4 nodes                                                         via node 2",
+            "eu: leader 1   global: leader 4   us: RTT 82 ms",
+            "14 waiting   23 held   12/s granted   0/s rejected                           ▂▅█",
             "",
-            " RESOURCE               ▼WAITING    HELD  GRANTED  USED   WAIT P99  LAST MINUTE",
-            ">openai/gpt-5                 12      20     10/s  100%      1.2 s           ▃▆█",
-            " pdf-render                    2       0      0/s   99%     200 ms             █",
-            " a-resource-with-a-nam…        0       3    2.0/s   15%       0 ms             ▁",
+            " RESOURCE                ▼WAITING    HELD  GRANTED  USED   WAIT P99  LAST MINUTE",
+            ">openai/gpt-5                  12      20     10/s  100%      1.2 s          ▁▄█",
+            " pdf-render                     2       0      0/s   99%     200 ms            █",
+            " a-resource-with-a-name-        0       3    2.0/s   15%       0 ms            ▁",
         ]
     );
-    assert!(seen[23].contains("/ filter") && seen[23].contains("q end"), "{}", seen[23]);
+    assert!(seen[23].contains("/ filter") && seen[23].contains("q quit"), "{}", seen[23]);
 }
 
 #[test]
@@ -108,11 +108,11 @@ fn what_is_wrong_with_the_cluster_comes_first() {
     cluster.regions.get_mut("us").unwrap().reachable = false;
     let silent = json!({"node": 3, "region": "eu", "http": "", "peer": "", "reachable": false,
         "error": "no answer", "report": null});
-    state.surroundings.nodes = vec![serde_json::from_value(silent).unwrap()];
+    state.inventory.nodes = vec![serde_json::from_value(silent).unwrap()];
 
     let seen = lines(&state);
-    assert!(seen[0].starts_with("prod  4 nodes, node 3 does not answer"), "{}", seen[0]);
-    assert_eq!(seen[1], "global: NO LEADER   us: OUT OF REACH   eu: node 1 leads");
+    assert!(seen[0].starts_with("prod  4 nodes, node 3 unreachable"), "{}", seen[0]);
+    assert_eq!(seen[1], "global: NO LEADER   us: UNREACHABLE   eu: leader 1");
 }
 
 #[test]
@@ -122,25 +122,25 @@ fn rows_keep_their_places_for_a_while_and_the_choice_its_resource() {
     press(&mut state, &[KeyCode::Down]);
 
     let later = || {
-        Answer::Overview(Ok(overview(json!({
+        Update::Overview(Ok(overview(json!({
             "openai/gpt-5": series(0, 0, 0, 0.0), "pdf-render": series(5, 0, 0, 1.0),
             "new": series(9, 0, 0, 1.0)
         }))))
     };
     state.now = Duration::from_secs(4);
-    state.take(later());
+    state.apply(later());
     assert_eq!(names(&state), ["openai", "pdf-re", "new"]);
     state.now = Duration::from_secs(5);
-    state.take(later());
+    state.apply(later());
     assert_eq!(names(&state), ["new", "pdf-re", "openai"]);
-    assert_eq!(state.chosen(), 1);
+    assert_eq!(state.selected(), 1);
 
     // A wish for another order is done at once.
     press(&mut state, &[KeyCode::Left]);
     assert_eq!(names(&state), ["new", "openai", "pdf-re"]);
     press(&mut state, &[KeyCode::Char('r')]);
     assert_eq!(names(&state), ["pdf-re", "openai", "new"]);
-    assert_eq!(press(&mut state, &[KeyCode::Enter]), Wish::Open("pdf-render".to_owned()));
+    assert_eq!(press(&mut state, &[KeyCode::Enter]), Action::Open("pdf-render".to_owned()));
 }
 
 #[test]
@@ -149,14 +149,14 @@ fn a_filter_is_typed_kept_and_taken_away() {
     // While it is typed, `q` is a letter.
     press(&mut state, &['/', 'q'].map(KeyCode::Char));
     assert_eq!(names(&state), Vec::<String>::new());
-    assert!(lines(&state)[5].contains("No resource has \"q\" in its name"));
+    assert!(lines(&state)[5].contains("No resource matches \"q\""));
     press(&mut state, &[KeyCode::Backspace, KeyCode::Char('P'), KeyCode::Char('D')]);
     assert!(lines(&state)[3].ends_with("1 of 3"), "{}", lines(&state)[3]);
     press(&mut state, &[KeyCode::Enter]);
     assert_eq!(names(&state), ["pdf-re"]);
-    assert_eq!(press(&mut state, &[KeyCode::Esc]), Wish::Nothing);
+    assert_eq!(press(&mut state, &[KeyCode::Esc]), Action::None);
     assert_eq!(names(&state).len(), 3);
-    assert_eq!(press(&mut state, &[KeyCode::Esc]), Wish::End);
+    assert_eq!(press(&mut state, &[KeyCode::Esc]), Action::Quit);
 }
 
 #[tokio::test]
@@ -164,14 +164,14 @@ async fn a_lost_connection_is_said_until_somebody_answers() {
     let nobody = Client::new("http://127.0.0.1:1", None, Duration::from_millis(50)).unwrap();
     let error: ClientError = nobody.cluster().await.unwrap_err();
     let mut state = busy();
-    state.take(Answer::Overview(Err(error)));
+    state.apply(Update::Overview(Err(error)));
     state.now = Duration::from_secs(3);
     assert_eq!(lines(&state)[3], "", "it may pass");
     state.now = Duration::from_secs(75);
     let said = lines(&state)[3].clone();
-    assert!(said.starts_with("No answer for 1 min 15 s, all this is old: "), "{said}");
+    assert!(said.starts_with("No response for 1 min 15 s, showing old data: "), "{said}");
 
-    state.take(Answer::Overview(Ok(overview(json!({})))));
+    state.apply(Update::Overview(Ok(overview(json!({})))));
     assert_eq!(lines(&state)[3], "");
 }
 
@@ -188,7 +188,7 @@ fn near() -> State {
             "remaining": capacity - used, "utilization": utilization})
     };
 
-    let closer = Closer {
+    let detail = Detail {
         resource: serde_json::from_value(json!({
             "name": "openai/gpt-5", "placement": "eu", "version": 1, "effective_index": 2,
             "limits": {"slots": {"kind": "concurrency", "quota": 20},
@@ -215,8 +215,8 @@ fn near() -> State {
 
     let mut state = busy();
     press(&mut state, &[KeyCode::Enter]);
-    state.take(Answer::Closer("another".to_owned(), Ok(None)));
-    state.take(Answer::Closer("openai/gpt-5".to_owned(), Ok(Some(closer))));
+    state.apply(Update::Detail("another".to_owned(), Ok(None)));
+    state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(Some(detail))));
     state
 }
 
@@ -227,33 +227,33 @@ fn a_resource_from_near_says_what_blocks_who_waits_and_who_holds() {
     assert_eq!(
         seen[..13],
         [
-            "openai/gpt-5  in eu                                            as node 2 sees it",
-            "112 waiting, the longest for 4.1 s   1 held   10/s granted                   ▃▆█",
+            "openai/gpt-5  in eu                                                   via node 2",
+            "112 waiting (oldest 4.1 s)   1 held   10/s granted                           ▁▄█",
             "",
-            "LIMIT                                                     USED",
-            "slots      20 at once                                  1 of 20    5%  █░░░░░░░░░",
-            "tpm        90,000 a minute                    89,400 of 90,000   99%  █████████░",
+            "LIMIT                                                      USED",
+            "slots      20 concurrent                                1 of 20    5% █░░░░░░░░░",
+            "tpm        90,000 per minute                   89,400 of 90,000   99% █████████░",
             "",
-            "tpm is full: 89,400 of 90,000 used, 2,000 needed by the head, fits in 4.1 s",
+            "tpm is full: 89,400 of 90,000 used, next waiter needs 2,000; next grant in 4.1 s",
             "",
             "",
-            "PLACE QUEUE        LOAD PRIO METADATA    HOLDER       LOAD  EXPIRES IN METADATA",
-            "    1 …001zemyqa  2,000    5 job=42      …000zemyqa  2,000        59 s job=42",
-            "    2 …002zemyqa  2,000    5 job=42",
+            "POS   WAITER     LOAD   PRIO METADATA    HOLDER     LOAD   EXPIRES IN  METADATA",
+            "1     …001zemyqa 2,000  5    job=42      …000zemyqa 2,000  59 s        job=42",
+            "2     …002zemyqa 2,000  5    job=42",
         ]
     );
     assert_eq!(seen[20], "and 103 more");
 
     press(&mut state, &[KeyCode::PageDown]);
-    assert!(lines(&state)[11].starts_with("    9 "), "{}", lines(&state)[11]);
-    assert_eq!(press(&mut state, &[KeyCode::Esc]), Wish::Close);
+    assert!(lines(&state)[11].starts_with("9 "), "{}", lines(&state)[11]);
+    assert_eq!(press(&mut state, &[KeyCode::Esc]), Action::Close);
 }
 
 #[test]
 fn a_resource_that_is_deleted_meanwhile_is_said_to_be_gone() {
     let mut state = near();
-    state.take(Answer::Closer("openai/gpt-5".to_owned(), Ok(None)));
-    assert_eq!(lines(&state)[1], "There is no such resource any more.");
+    state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(None)));
+    assert_eq!(lines(&state)[1], "This resource was deleted.");
 }
 
 #[test]
@@ -273,9 +273,9 @@ fn every_size_of_a_screen_will_do() {
 fn without_colour_the_same_is_said() {
     let text =
         |buffer: &Buffer| -> String { buffer.content.iter().map(|cell| cell.symbol()).collect() };
-    let (colour, none) = (drawn(&near(), true, 80, 24), drawn(&near(), false, 80, 24));
-    assert_eq!(text(&colour), text(&none));
-    assert!(colour.content.iter().any(|cell| cell.fg != Color::Reset));
+    let (color, none) = (drawn(&near(), true, 80, 24), drawn(&near(), false, 80, 24));
+    assert_eq!(text(&color), text(&none));
+    assert!(color.content.iter().any(|cell| cell.fg != Color::Reset));
     assert!(none.content.iter().all(|cell| cell.fg == Color::Reset && cell.bg == Color::Reset));
 }
 
@@ -283,8 +283,33 @@ fn without_colour_the_same_is_said() {
 fn resources_that_were_never_used_are_listed_where_they_live() {
     let mut state = busy();
     let listed = [("idle", "eu"), ("elsewhere", "us")];
-    let resources = listed.map(|(name, group)| (name.to_owned(), group.to_owned())).into();
-    state.take(Answer::Surroundings(Ok(Surroundings { nodes: Vec::new(), resources })));
+    let resources = Vec::from(listed.map(|(name, group)| {
+        let mut resource = ratequeue_api::ResourceDetail::default();
+        (resource.name, resource.placement) = (name.to_owned(), group.to_owned());
+        resource
+    }));
+    state.apply(Update::Inventory(Ok(Inventory { nodes: Vec::new(), resources })));
     assert_eq!(names(&state), ["openai", "pdf-re", "a-reso", "idle"]);
-    assert!(lines(&state)[8].starts_with(" idle                          -       -"));
+    assert!(lines(&state)[8].starts_with(" idle                           -       -"));
+}
+
+#[test]
+fn shows_a_pause_its_cause_and_provider_429s() {
+    let mut paused = series(1, 0, 0, 0.0);
+    paused["paused"] = json!({"remaining_ms": 12_000, "cause": "throttled"});
+    paused["throttled"] = json!(vec![3; 60]);
+    let mut state = State::new(overview(json!({"r": paused})));
+    state.overview.series.total.throttled = vec![Some(3); 60];
+    let screen = lines(&state);
+    assert!(screen[2].contains("3.0/s 429s"), "{}", screen[2]);
+    assert!(screen[5].starts_with(">[paused:429] r "), "{}", screen[5]);
+
+    let mut state = near();
+    let stats = &mut state.open.as_mut().unwrap().detail.as_mut().unwrap().stats;
+    stats.paused = serde_json::from_value(paused["paused"].take()).unwrap();
+    stats.recent.throttled = 30;
+    assert_eq!(
+        lines(&state)[7..9],
+        ["Paused for 12s (provider returned 429)", "Provider 429s in the last 10 s: 30"]
+    );
 }

@@ -117,7 +117,7 @@ fn failed_for_a_reason(story: &Story) {
     let reasons = [
         "no-quorum",
         "unknown-outcome",
-        "it is not known whether",
+        "outcome unknown",
         "outcome unknown",
         "lease-ended",
         "lease-expired",

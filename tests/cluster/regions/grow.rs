@@ -306,7 +306,7 @@ async fn a_lost_region_is_shown_and_drained_leaders_go_elsewhere() {
     let moved = done(
         &cluster.cli(&["transfer-leader", "--group", GLOBAL, "--to", &leader.to_string()]).await,
     );
-    assert!(moved.contains(&format!("node {leader} leads group global now")), "{moved}");
+    assert!(moved.contains(&format!("node {leader} now leads group global")), "{moved}");
     failed(&cluster.cli(&["transfer-leader"]).await, 2, &["--group must be one of", GLOBAL, AP]);
 
     for id in cluster.ids_in(AP) {

@@ -340,7 +340,7 @@ async fn the_list_has_the_resources_of_all_regions_in_name_order() {
         "{metrics}"
     );
     let listed = run(&["resource", "list", "--url", &cluster.node(1).url()], &[]).await;
-    let said = failed(&listed, 1, &["the list is not whole", AP]);
+    let said = failed(&listed, 1, &["the list is incomplete", AP]);
     assert!(
         stdout(&listed).contains("us-east-1") && !said.contains("us-east-1"),
         "{}",

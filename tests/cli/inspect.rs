@@ -100,7 +100,7 @@ async fn a_lease_is_released_with_what_was_used() {
         .await;
     let lease = client.granted("t", json!({"load": 30})).await.id();
     let released = ended(&against(client, &["lease", "release", &lease, "--used", "10"]).await, 0);
-    assert_eq!(released, format!("{lease}: released, given back tpm=20\n"));
+    assert_eq!(released, format!("{lease}: released, refunded tpm=20\n"));
 }
 
 #[tokio::test]
@@ -145,10 +145,10 @@ async fn get_shows_all_of_a_resource() {
         "name r",
         "placement local",
         "held 1",
-        "waiting 0 of at most 7",
-        "longest wait 90s",
-        "time to claim 2500ms",
-        "time to live 30s, at most 2h",
+        "waiting 0 (max 7)",
+        "max wait 90s",
+        "claim timeout 2500ms",
+        "lease TTL 30s (max 2h)",
         "slots concurrency - 4 - - one - 1 3",
     ] {
         assert!(lines.iter().any(|shown| shown == line), "{line:?} is missing:\n{shown}");

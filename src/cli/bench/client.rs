@@ -1,4 +1,4 @@
-//! Who calls: one call after the other on a connection of its own.
+//! A benchmark client that sends one request at a time on its own connection.
 
 use std::io;
 use std::time::Duration;
@@ -14,30 +14,28 @@ use tokio_util::either::Either;
 use super::{Call, etcd, http, redis};
 use crate::cli::output::json_line;
 
-/// How long a lease lives that nobody gives back.
+/// TTL of leases that are not released.
 const TTL_MS: u64 = 1_000;
-/// Acquires in a batch.
 const BATCH_ITEMS: usize = 64;
-/// How long a call waits for its turn.
 const WAIT_MS: u64 = 30_000;
-/// How long a call may take: one that waits, and some more.
-const ANSWER_WITHIN: Duration = Duration::from_secs(40);
+/// Request timeout: the wait plus a margin.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Where to call, and as whom.
+/// The server under test.
 #[derive(Debug, Clone)]
 pub struct Target {
     /// Host and port.
     pub address: String,
-    /// The resource, where there are any.
+    /// The resource name, for RateQueue.
     pub resource: String,
-    /// The header with the API key and its end of line; nothing without a key.
+    /// The `authorization` header line, or nothing without a key.
     pub authorization: String,
-    /// How connections are secured; `None` for plain text.
+    /// `None` for plain text.
     pub tls: Option<Connector>,
 }
 
 impl Target {
-    /// Shakes hands over a new connection, if the target takes TLS.
+    /// Performs the TLS handshake, if the target uses TLS.
     async fn secure(&self, tcp: TcpStream) -> io::Result<http::Stream> {
         let Some(tls) = &self.tls else { return Ok(Either::Left(tcp)) };
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
@@ -46,20 +44,19 @@ impl Target {
     }
 }
 
-/// A caller.
-pub enum Caller {
+pub enum BenchClient {
     RateQueue(Box<RateQueue>),
     Redis(redis::Connection),
     Etcd(etcd::Connection),
 }
 
-/// A caller of RateQueue, or of what stands in its place.
+/// A client of RateQueue or of the null server.
 pub struct RateQueue {
     connection: http::Connection,
     target: Target,
     acquire: Vec<u8>,
     call: Call,
-    /// The lease that it holds.
+    /// The lease currently held.
     held: Option<String>,
 }
 
@@ -73,9 +70,9 @@ struct Answered {
     status: u16,
 }
 
-impl Caller {
+impl BenchClient {
     pub async fn open(call: Call, target: &Target) -> io::Result<Self> {
-        timeout(ANSWER_WITHIN, Self::connect(call, target)).await?
+        timeout(REQUEST_TIMEOUT, Self::connect(call, target)).await?
     }
 
     async fn connect(call: Call, target: &Target) -> io::Result<Self> {
@@ -106,24 +103,24 @@ impl Caller {
         Ok(Self::RateQueue(Box::new(RateQueue { connection, target, acquire, call, held: None })))
     }
 
-    /// Makes the call that is measured.
+    /// Sends the measured request.
     pub async fn call(&mut self) -> io::Result<()> {
-        timeout(ANSWER_WITHIN, self.answered()).await?
+        timeout(REQUEST_TIMEOUT, self.success_body()).await?
     }
 
-    async fn answered(&mut self) -> io::Result<()> {
+    async fn success_body(&mut self) -> io::Result<()> {
         let is_granted = match self {
-            Self::RateQueue(caller) => return caller.acquire().await,
+            Self::RateQueue(client) => return client.acquire().await,
             Self::Redis(connection) => connection.call().await?,
             Self::Etcd(connection) => connection.call().await?,
         };
-        if is_granted { Ok(()) } else { Err(io::Error::other("it was refused")) }
+        if is_granted { Ok(()) } else { Err(io::Error::other("the request was rejected")) }
     }
 
-    /// Makes what belongs to the call and is not measured.
+    /// Does the cleanup that is not measured.
     pub async fn finish(&mut self) -> io::Result<()> {
         match self {
-            Self::RateQueue(caller) => timeout(ANSWER_WITHIN, caller.release()).await?,
+            Self::RateQueue(client) => timeout(REQUEST_TIMEOUT, client.release()).await?,
             Self::Redis(_) | Self::Etcd(_) => Ok(()),
         }
     }
@@ -131,7 +128,7 @@ impl Caller {
 
 impl RateQueue {
     async fn acquire(&mut self) -> io::Result<()> {
-        let body = answered(self.connection.call(&self.acquire).await?)?;
+        let body = success_body(self.connection.call(&self.acquire).await?)?;
         match self.call {
             Call::Release | Call::Wait => {
                 let granted: Granted = serde_json::from_slice(body)?;
@@ -140,7 +137,7 @@ impl RateQueue {
             Call::Batch => {
                 let Batch::<Answered> { items } = serde_json::from_slice(body)?;
                 if items.len() != BATCH_ITEMS || items.iter().any(|item| item.status != 200) {
-                    return Err(io::Error::other("an acquire of the batch was refused"));
+                    return Err(io::Error::other("an acquire in the batch was rejected"));
                 }
             }
             Call::Acquire | Call::Null | Call::Redis | Call::Etcd => {}
@@ -153,14 +150,14 @@ impl RateQueue {
         let path = format!("/v1/leases/{lease}/release");
         let body = json_line(&ReleaseRequest { used: Some(Load::One(1)) });
         let request = http::request(&path, &self.target.address, &self.target.authorization, &body);
-        answered(self.connection.call(&request).await?).map(|_released| ())
+        success_body(self.connection.call(&request).await?).map(|_released| ())
     }
 }
 
-/// The body of an answer that is no refusal.
-fn answered((status, body): (u16, &[u8])) -> io::Result<&[u8]> {
+/// Returns the body of a successful response.
+fn success_body((status, body): (u16, &[u8])) -> io::Result<&[u8]> {
     if status == 200 {
         return Ok(body);
     }
-    Err(io::Error::other(format!("it was answered {status}: {}", String::from_utf8_lossy(body))))
+    Err(io::Error::other(format!("status {status}: {}", String::from_utf8_lossy(body))))
 }

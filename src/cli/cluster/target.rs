@@ -1,4 +1,4 @@
-//! Which cluster is meant: the one that a file describes, or that of a running node.
+//! Options that select a cluster, by its file or by the URL of a node.
 
 use std::path::PathBuf;
 
@@ -6,33 +6,31 @@ use clap::Args;
 use futures::future::join_all;
 use ratequeue_api::cluster::{ClusterView, NodeView};
 
-use super::NODE_PATIENCE;
-use super::nodes::{FILE, Nodes, Silence, client_of, look};
-use crate::cli::DEFAULT_URL;
-use crate::cli::connection::{Access, told_by};
+use super::NODE_TIMEOUT;
+use super::nodes::{FILE, Nodes, PollError, client_of, poll};
+use crate::cli::connection::{Access, advertised_url};
 use crate::config::ClusterFile;
 use crate::exit::{Exit, Failed};
 
-/// The file of a cluster, for commands that need what only a file says.
+/// Options for commands that need a cluster file.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// The file that describes the cluster
+    /// Cluster file
     #[arg(long, env = "RATEQUEUE_CLUSTER", value_name = "FILE")]
     pub cluster: PathBuf,
     #[command(flatten)]
     pub access: Access,
 }
 
-/// A cluster, by its file or by its nodes.
-///
-/// What is typed goes before what is in the environment, and a file before a URL.
+/// Options that select a cluster. Flags take precedence over the environment, and a file over a
+/// URL.
 #[derive(Debug, Args)]
-pub struct Place {
-    /// The file that describes the cluster [env: RATEQUEUE_CLUSTER=]
+pub struct Target {
+    /// Cluster file [env: RATEQUEUE_CLUSTER=]
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     cluster: Option<PathBuf>,
-    /// Instead of the file, URLs of nodes, which say what others there are [env: RATEQUEUE_URL=]
-    /// [default: http://127.0.0.1:7600]
+    /// Discover the nodes from these URLs instead of a file [env: RATEQUEUE_URL=] [default:
+    /// http://127.0.0.1:7600]
     #[arg(long, value_name = "URLS")]
     url: Option<String>,
     #[command(flatten)]
@@ -44,14 +42,13 @@ impl ClusterArgs {
         self.access.cluster(&self.cluster)
     }
 
-    /// The nodes of the file.
     pub fn nodes(&self, file: &ClusterFile) -> Nodes {
         Nodes::new(file.views(), self.access.clone(), FILE)
     }
 }
 
-impl Place {
-    /// The nodes of the cluster.
+impl Target {
+    /// Returns the nodes of the selected cluster.
     pub async fn nodes(&self) -> Result<Nodes, Failed> {
         let in_environment = || std::env::var_os("RATEQUEUE_CLUSTER").map(PathBuf::from);
         let file = self
@@ -64,32 +61,32 @@ impl Place {
         }
 
         let url = self.url.clone().or_else(|| std::env::var("RATEQUEUE_URL").ok());
-        self.ask(&url.unwrap_or_else(|| DEFAULT_URL.to_owned())).await
+        self.poll(url.as_deref().unwrap_or(self.access.default_url())).await
     }
 
-    /// Asks the nodes at these URLs which there are.
-    async fn ask(&self, urls: &str) -> Result<Nodes, Failed> {
-        // All of them are checked, before any is asked.
-        let given = self.access.client(urls, NODE_PATIENCE)?;
-        let asking = given.urls().iter().map(async |url| {
+    /// Fetches the node list from these URLs.
+    async fn poll(&self, urls: &str) -> Result<Nodes, Failed> {
+        // Validate all URLs before sending any request.
+        let given = self.access.client(urls, NODE_TIMEOUT)?;
+        let polls = given.urls().iter().map(async |url| {
             let view = match client_of(url, &self.access) {
-                Ok(client) => look(&client).await,
-                Err(failed) => Err(Silence::NoClient(failed.text)),
+                Ok(client) => poll(&client).await,
+                Err(failed) => Err(PollError::Setup(failed.text)),
             };
             (url.as_str(), view)
         });
 
-        let (mut views, mut silent) = (Vec::new(), Vec::new());
-        for (url, view) in join_all(asking).await {
+        let (mut views, mut unreachable) = (Vec::new(), Vec::new());
+        for (url, view) in join_all(polls).await {
             match view {
                 Ok(view) => views.push((url, view)),
-                Err(why) => silent.push(format!("{url}: {why}")),
+                Err(why) => unreachable.push(format!("{url}: {why}")),
             }
         }
         let Some(nodes) = nodes_of(&views) else {
             let text = format!(
-                "no node answers: {}. Give the URL of one that runs, or --cluster FILE",
-                silent.join("; ")
+                "cannot connect to any node: {}. Pass the URL of a running node, or --cluster FILE",
+                unreachable.join("; ")
             );
             return Err(Failed::new(Exit::Unavailable, text));
         };
@@ -97,18 +94,18 @@ impl Place {
     }
 }
 
-/// The nodes that those name who were asked, one that is part of a cluster before others. A node is
-/// asked at the URL at which it has answered: its own address may not be reachable from here.
+/// Returns the node list of the first view, preferring a bootstrapped node's. A node that responded
+/// keeps the URL that worked, because its advertised address may be unreachable from here.
 fn nodes_of(views: &[(&str, ClusterView)]) -> Option<Vec<NodeView>> {
     let is_formed = |(_, view): &&(&str, ClusterView)| view.cluster_id.is_some();
-    let (teller, named_by) = views.iter().find(is_formed).or(views.first())?;
+    let (source, named_by) = views.iter().find(is_formed).or(views.first())?;
     let nodes = named_by.regions.values().flat_map(|region| region.nodes.iter().cloned());
     let answered_at =
         |id: u64| views.iter().find(|(_, view)| view.node == id).map(|(url, _)| (*url).to_owned());
     Some(
         nodes
             .map(|node| NodeView {
-                http: answered_at(node.id).unwrap_or_else(|| told_by(teller, &node.http)),
+                http: answered_at(node.id).unwrap_or_else(|| advertised_url(source, &node.http)),
                 ..node
             })
             .collect(),

@@ -1,16 +1,12 @@
-//! Figures as people read them, and the bars beside them. Everything here is pure.
+//! Formatting of numbers, durations and bars.
 
-use ratatui::text::Span;
-
-/// Units of large counts, from the largest.
+/// Suffixes for large counts, largest first.
 const UNITS: [(u64, &str); 4] =
     [(1_000_000_000_000, "T"), (1_000_000_000, "B"), (1_000_000, "M"), (1_000, "K")];
-/// From this count on it is shortened.
+/// Counts from here on are abbreviated.
 const COMPACT_FROM: u64 = 100_000;
 
-const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-
-/// A count with separators: `12,400`.
+/// Formats a count with separators: `12,400`.
 pub fn count(n: u64) -> String {
     let digits = n.to_string();
     let mut text = String::new();
@@ -23,7 +19,7 @@ pub fn count(n: u64) -> String {
     text
 }
 
-/// A count in at most six characters or so: `12,400` stays, 1,240,000 becomes `1.2M`.
+/// Formats a count in about six characters: `12,400`, `1.2M`.
 pub fn compact(n: u64) -> String {
     let unit = UNITS.into_iter().find(|(size, _)| n >= COMPACT_FROM && n >= *size);
     let Some((size, unit)) = unit else { return count(n) };
@@ -35,7 +31,7 @@ pub fn compact(n: u64) -> String {
     }
 }
 
-/// A rate, given in tenths of one a second: `3.1/s`, `512/s`.
+/// Formats a rate given in tenths per second: `3.1/s`, `512/s`.
 pub fn rate(tenths: u32) -> String {
     match tenths {
         0 => "0/s".to_owned(),
@@ -44,7 +40,7 @@ pub fn rate(tenths: u32) -> String {
     }
 }
 
-/// A part of a whole. What is nearly full is not full, and what is used a little is used.
+/// Formats a ratio as a percentage, never rounding to 0 % or up to 100 %.
 pub fn percent(ratio: f64) -> String {
     let value = ratio * 100.0;
     if value > 99.0 && value < 100.0 {
@@ -56,7 +52,7 @@ pub fn percent(ratio: f64) -> String {
     }
 }
 
-/// A time: `340 ms`, `4.1 s`, `2 min 5 s`, `3 h 20 min`.
+/// Formats a duration: `340 ms`, `4.1 s`, `2 min 5 s`, `3 h 20 min`.
 pub fn duration(ms: u64) -> String {
     const UNITS: [(u64, &str); 4] = [(86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")];
     if ms < 1_000 {
@@ -81,41 +77,7 @@ pub fn duration(ms: u64) -> String {
     }
 }
 
-/// The columns that a text takes.
-pub fn width(text: &str) -> usize {
-    Span::raw(text).width()
-}
-
-/// A text in exactly so many columns: cut with an ellipsis, or with blanks behind it.
-pub fn fit(text: &str, columns: usize) -> String {
-    let taken = width(text);
-    if taken <= columns {
-        return format!("{text}{}", " ".repeat(columns - taken));
-    }
-
-    let (mut cut, mut left) = (String::new(), columns.saturating_sub(1));
-    for letter in text.chars() {
-        let taken = width(letter.encode_utf8(&mut [0; 4]));
-        if taken > left {
-            break;
-        }
-        left -= taken;
-        cut.push(letter);
-    }
-    if columns > 0 {
-        cut.push('…');
-    }
-    cut + &" ".repeat(left)
-}
-
-/// A text at the right end of so many columns.
-pub fn right(text: &str, columns: usize) -> String {
-    let blanks = columns.saturating_sub(width(text));
-    fit(&(" ".repeat(blanks) + text), columns)
-}
-
-/// How full something is, in so many columns. Only what is full fills it, and only what is empty
-/// leaves it empty.
+/// Returns a usage bar, which is completely full or empty only when the limit is.
 pub fn bar(used: u64, capacity: u64, columns: usize) -> String {
     let all = u64::try_from(columns).unwrap_or_default();
     let filled = match used {
@@ -130,9 +92,9 @@ pub fn bar(used: u64, capacity: u64, columns: usize) -> String {
     "█".repeat(filled) + &"░".repeat(columns - filled)
 }
 
-/// A row of seconds as a line of bars, as high as its highest. Each bar is the highest of as many
-/// seconds, and the same ones as long as it is seen: `end_s` is when the last second ended.
-pub fn trend(seconds: &[Option<u32>], end_s: u64, columns: usize) -> String {
+/// Reduces per-second values, which end at Unix time `end_s`, to the maximum of each of `columns`
+/// buckets. Buckets are aligned to the clock, so that bars keep their shape as time passes.
+pub fn buckets(seconds: &[Option<u32>], end_s: u64, columns: usize) -> Vec<Option<u64>> {
     let len = u64::try_from(seconds.len()).unwrap_or_default();
     let step = len.div_ceil(u64::try_from(columns.max(1)).unwrap_or(1)).max(1);
     let last = end_s.saturating_sub(1) / step;
@@ -144,14 +106,7 @@ pub fn trend(seconds: &[Option<u32>], end_s: u64, columns: usize) -> String {
             *bar = (*bar).max(*value);
         }
     }
-
-    let highest = u64::from(bars.iter().flatten().copied().max().unwrap_or_default().max(1));
-    let level = |value: u32| {
-        let steps = u64::try_from(LEVELS.len() - 1).unwrap_or_default();
-        let height = (u64::from(value) * steps).div_ceil(highest);
-        usize::try_from(height).ok().and_then(|height| LEVELS.get(height)).copied()
-    };
-    bars.into_iter().map(|bar| bar.and_then(level).unwrap_or(' ')).collect()
+    bars.into_iter().map(|bar| bar.map(u64::from)).collect()
 }
 
 #[cfg(test)]
@@ -202,21 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn texts_fill_their_columns() {
-        assert_eq!([fit("abc", 5), fit("abcdef", 5)], ["abc  ", "abcd…"]);
-        assert_eq!([fit("a日本語", 4), fit("日本", 2), fit("abc", 0)], ["a日…", "… ", ""]);
-        assert_eq!([right("12", 4), right("12345", 4)], ["  12", "123…"]);
-    }
-
-    #[test]
     fn bars_keep_their_seconds_while_time_passes() {
         let seconds: Vec<Option<u32>> = (0..20).map(Some).collect();
-        // Five seconds a bar, of which the last one has begun at 100.
-        assert_eq!(trend(&seconds[..19], 102, 4), "▄▆██");
-        assert_eq!(trend(&seconds, 103, 4), "▄▆▇█");
-        assert_eq!(trend(&[None, Some(0), Some(0)], 3, 3), " ▁▁");
-        assert_eq!(trend(&[], 3, 2), "  ");
-        // A clock that has just begun.
-        assert_eq!(trend(&[Some(1), Some(1), Some(1)], 1, 3), "  █");
+        // Five seconds per bucket. The last bucket starts at 100.
+        assert_eq!(buckets(&seconds[..19], 102, 4), [6, 11, 16, 18].map(Some));
+        assert_eq!(buckets(&seconds, 103, 4), [6, 11, 16, 19].map(Some));
+        assert_eq!(buckets(&[None, Some(0), Some(0)], 3, 3), [None, Some(0), Some(0)]);
+        assert_eq!(buckets(&[], 3, 2), [None, None]);
+        // A clock that has just started.
+        assert_eq!(buckets(&[Some(1), Some(1), Some(1)], 1, 3), [None, None, Some(1)]);
     }
 }

@@ -1,0 +1,81 @@
+//! The field-by-field changes that `resource apply`, `create` and `set` print.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ratequeue_api::resource::{Algorithm, Kind, LeaseTimes, TrueUp};
+use ratequeue_api::{Queue, ResourceConfig, ResourceDetail};
+use ratequeue_limiter::FeedbackSpec;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::cli::output::NONE;
+
+/// Fields of a response that are not settings.
+pub const READ_ONLY: [&str; 5] = ["name", "version", "effective_index", "paused", "warnings"];
+
+/// Values by dotted path, such as `limits.tpm.quota`.
+type Fields = BTreeMap<String, Value>;
+
+/// Lists the fields of a new resource.
+pub fn created(config: &ResourceConfig) -> Vec<String> {
+    flatten(config).into_iter().map(|(field, value)| format!("{field}: {value}")).collect()
+}
+
+/// Lists the changes that replacing `current` with `config` would make.
+pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String> {
+    // Fill in the server's defaults, so that they do not show as changes.
+    let mut config = config.clone();
+    config.placement.get_or_insert_with(|| current.placement.clone());
+    for limit in config.limits.values_mut() {
+        let is_rate = limit.kind == Kind::Rate;
+        limit.cost.get_or_insert_with(|| if is_rate { "load" } else { "one" }.to_owned());
+        limit.overdraft = limit.overdraft.filter(|overdraft| *overdraft);
+        if is_rate {
+            limit.algorithm.get_or_insert(Algorithm::SlidingWindow);
+            limit.true_up.get_or_insert(TrueUp::Both);
+        }
+    }
+    let mut new = flatten(&json!({"queue": Queue::default(), "lease": LeaseTimes::default()}));
+    // Servers before version 0.2 have no feedback settings.
+    if current.feedback.is_some() {
+        let FeedbackSpec { max_pause_ms, headroom_percent } = FeedbackSpec::default();
+        let feedback = json!({"max_pause_ms": max_pause_ms, "headroom_percent": headroom_percent});
+        new.extend(flatten(&json!({"feedback": feedback})));
+    }
+    new.extend(flatten(&config));
+    compare(&settings(current), &new)
+}
+
+/// Lists the changes between two versions of a resource.
+pub fn between(old: &ResourceDetail, new: &ResourceDetail) -> Vec<String> {
+    compare(&settings(old), &settings(new))
+}
+
+fn compare(old: &Fields, new: &Fields) -> Vec<String> {
+    let fields: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let changed = fields.into_iter().filter(|field| old.get(*field) != new.get(*field));
+    let show = |value: Option<&Value>| value.map_or_else(|| NONE.to_owned(), ToString::to_string);
+    changed
+        .map(|field| format!("{field}: {} -> {}", show(old.get(field)), show(new.get(field))))
+        .collect()
+}
+
+fn settings(resource: &ResourceDetail) -> Fields {
+    let mut fields = flatten(resource);
+    fields.retain(|field, _| !field.split('.').next().is_some_and(|top| READ_ONLY.contains(&top)));
+    fields
+}
+
+fn flatten(value: &impl Serialize) -> Fields {
+    let (mut fields, mut pending) = (Fields::new(), vec![(String::new(), json!(value))]);
+    while let Some((path, value)) = pending.pop() {
+        if let Value::Object(map) = value {
+            let dot = if path.is_empty() { "" } else { "." };
+            pending
+                .extend(map.into_iter().map(|(key, value)| (format!("{path}{dot}{key}"), value)));
+        } else {
+            fields.insert(path, value);
+        }
+    }
+    fields
+}

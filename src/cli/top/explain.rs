@@ -1,0 +1,173 @@
+//! Sentences that describe a limit, and why the first waiter is not granted.
+
+use std::collections::BTreeMap;
+
+use ratequeue_api::detail::{LimitDetail, StatsDetail};
+use ratequeue_api::watch::QueueHead;
+
+use super::format::{count, duration};
+use crate::cli::resource::describe_pause;
+
+type Limits = BTreeMap<String, LimitDetail>;
+
+/// Describes a limit: `90,000 per minute, burst 30,000`, `20 concurrent`.
+pub fn rule(limit: &LimitDetail) -> String {
+    let window = match limit.window_ms {
+        None => return format!("{} concurrent", count(limit.quota)),
+        Some(1_000) => "second".to_owned(),
+        Some(60_000) => "minute".to_owned(),
+        Some(3_600_000) => "hour".to_owned(),
+        Some(86_400_000) => "day".to_owned(),
+        Some(ms) => duration(ms),
+    };
+    let is_bucket = limit.algorithm.as_deref() == Some("token_bucket");
+    let burst = is_bucket.then(|| format!(", burst {}", count(limit.burst.unwrap_or(limit.quota))));
+    format!("{} per {window}{}", count(limit.quota), burst.unwrap_or_default())
+}
+
+/// Explains what blocks the resource now, and mentions recent 429s from the provider.
+pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
+    let mut sentences = match (&stats.paused, &stats.head) {
+        (Some(pause), _) => vec![format!("Paused {}", describe_pause(pause))],
+        (None, None) => vec![idle(stats)],
+        (None, Some(head)) => full_limits(head, stats, limits),
+    };
+    let throttled = stats.recent.throttled;
+    if throttled > 0 {
+        sentences.push(format!("Provider 429s in the last 10 s: {}", count(throttled)));
+    }
+    sentences
+}
+
+/// Returns a sentence for each limit that blocks the first waiter. The last says when that ends.
+fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<String> {
+    let is_concurrency =
+        |name: &String| limits.get(name).is_some_and(|limit| limit.kind == "concurrency");
+    let needs = |name: &String| head.needs.get(name).copied().unwrap_or_default();
+    let sentence = |name: &String| {
+        let Some(usage) = stats.limits.get(name) else { return format!("{name} is full") };
+        let verb = if is_concurrency(name) { "held" } else { "used" };
+        let needed =
+            (needs(name) > 1).then(|| format!(", next waiter needs {}", count(needs(name))));
+        let (used, capacity) = (count(usage.used), count(usage.capacity));
+        format!("{name} is full: {used} of {capacity} {verb}{}", needed.unwrap_or_default())
+    };
+
+    let mut sentences: Vec<String> = head.violated.iter().map(sentence).collect();
+    let Some(last) = sentences.last_mut() else {
+        return vec!["Not blocked: the next waiter is about to be granted".to_owned()];
+    };
+    if head.fits_at_release || head.violated.iter().any(is_concurrency) {
+        last.push_str(match head.violated.as_slice() {
+            [one] if needs(one) <= 1 => "; next grant on the next release",
+            [_] => "; next grant once enough is released",
+            _ => "; next grant once enough is released and the rates allow it",
+        });
+    } else if let Some(ms) = head.fits_in_ms {
+        last.push_str(&format!("; next grant in {}", duration(ms)));
+    }
+    sentences
+}
+
+/// Describes a resource with an empty queue.
+fn idle(stats: &StatsDetail) -> String {
+    let full = stats.limits.iter().filter(|(_, usage)| usage.used >= usage.capacity);
+    let full: Vec<&str> = full.map(|(name, _)| name.as_str()).collect();
+    match full.as_slice() {
+        [] => "Not blocked: the next acquire is granted immediately".to_owned(),
+        [one] => format!("{one} is full: the next acquire will wait"),
+        [first @ .., last] => {
+            format!("{} and {last} are full: the next acquire will wait", first.join(", "))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn limits() -> Limits {
+        serde_json::from_value(json!({
+            "tpm": {"kind": "rate", "quota": 90_000, "window_ms": 60_000},
+            "rpm": {"kind": "rate", "quota": 500, "window_ms": 60_000, "cost": "one"},
+            "slots": {"kind": "concurrency", "quota": 20}
+        }))
+        .unwrap()
+    }
+
+    fn stats(head: Value, used: [(&str, u64); 3]) -> StatsDetail {
+        let limits = limits();
+        let now = used.iter().map(|(name, used)| {
+            let quota = limits.get(*name).unwrap().quota;
+            let now = json!({"quota": quota, "capacity": quota, "used": used,
+                "remaining": quota.saturating_sub(*used), "utilization": 0.5});
+            ((*name).to_owned(), now)
+        });
+        let now: serde_json::Map<String, Value> = now.collect();
+        serde_json::from_value(json!({
+            "queue_depth": 1, "queue_load": 0, "oldest_wait_ms": 0, "held": 0, "limits": now,
+            "head": head, "wait_ms": null,
+            "throughput": {"granted_per_s": 0.0, "released_per_s": 0.0, "rejected_per_s": 0.0}
+        }))
+        .unwrap()
+    }
+
+    /// What is said of a head that these limits hold up.
+    fn said(violated: &[&str], fits_in_ms: Option<u64>, used: [(&str, u64); 3]) -> Vec<String> {
+        let head = json!({
+            "id": "eu.1", "load": 2000, "priority": 5, "waited_ms": 900, "violated": violated,
+            "needs": {"tpm": 2000, "rpm": 1, "slots": 1}, "fits_in_ms": fits_in_ms,
+            "fits_at_release": fits_in_ms.is_none()
+        });
+        blockers(&stats(head, used), &limits())
+    }
+
+    #[test]
+    fn a_full_limit_is_named_with_when_it_ends() {
+        assert_eq!(
+            said(&["tpm"], Some(4_100), [("tpm", 89_400), ("rpm", 3), ("slots", 3)]),
+            ["tpm is full: 89,400 of 90,000 used, next waiter needs 2,000; next grant in 4.1 s"]
+        );
+        assert_eq!(
+            said(&["slots"], None, [("tpm", 0), ("rpm", 0), ("slots", 20)]),
+            ["slots is full: 20 of 20 held; next grant on the next release"]
+        );
+        assert_eq!(
+            said(&["rpm", "slots"], None, [("tpm", 0), ("rpm", 500), ("slots", 20)]),
+            [
+                "rpm is full: 500 of 500 used",
+                "slots is full: 20 of 20 held; next grant once enough is released and the rates allow it"
+            ]
+        );
+    }
+
+    #[test]
+    fn that_nothing_blocks_is_said_too() {
+        let free = [("tpm", 0), ("rpm", 0), ("slots", 0)];
+        assert_eq!(
+            said(&[], Some(0), free),
+            ["Not blocked: the next waiter is about to be granted"]
+        );
+        let idle = |used| blockers(&stats(Value::Null, used), &limits());
+        assert_eq!(idle(free), ["Not blocked: the next acquire is granted immediately"]);
+        assert_eq!(
+            idle([("tpm", 0), ("rpm", 500), ("slots", 20)]),
+            ["rpm and slots are full: the next acquire will wait"]
+        );
+    }
+
+    #[test]
+    fn limits_are_said_as_people_say_them() {
+        let bucket = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 25,
+            "window_ms": 10_000, "burst": 100});
+        let bucket: LimitDetail = serde_json::from_value(bucket).unwrap();
+        let said: Vec<String> = limits().values().chain([&bucket]).map(rule).collect();
+        assert_eq!(
+            said,
+            ["500 per minute", "20 concurrent", "90,000 per minute", "25 per 10 s, burst 100"]
+        );
+    }
+}
