@@ -15,6 +15,7 @@ mod lease;
 mod man;
 mod messages;
 pub mod output;
+mod proxy;
 mod resource;
 mod server;
 mod stats;
@@ -74,6 +75,7 @@ enum Command {
     #[command(subcommand)]
     Key(key::Key),
     Acquire(acquire::Acquire),
+    Proxy(Box<proxy::Proxy>),
     #[command(subcommand)]
     Log(verify_log::Log),
     Verify(verify::Verify),
@@ -139,6 +141,7 @@ fn dispatch() -> Result<Exit, Failed> {
         Command::Lease(lease) => block_on(lease.run()),
         Command::Key(key) => block_on(key.run()),
         Command::Acquire(acquire) => block_on(acquire.run()).map_err(Failed::beside_a_command),
+        Command::Proxy(proxy) => proxy.run(),
         Command::Log(log) => log.run(),
         Command::Verify(verify) => verify.run(),
         Command::VerifyLog(verify) => verify.run(),

@@ -1,0 +1,37 @@
+//! The provider's rate limits reach the server.
+
+use crate::setup::{Setup, send};
+
+#[tokio::test]
+async fn reports_rate_limit_headers_while_the_stream_is_open() {
+    let setup = Setup::start(&[]).await;
+    let _open = setup.stream("x-ratelimit-remaining-requests: 7\r\n").await;
+    assert_eq!(setup.stats_at("/limits/rpm/remaining", 7).await["held"], 1);
+}
+
+#[tokio::test]
+async fn only_a_retryable_rejection_pauses_the_resource() {
+    let setup = Setup::start(&[]).await;
+    for (error, cause) in [
+        (r#"{"error": {"code": "insufficient_quota"}}"#, None),
+        (r#"{"error": {"code": "rate_limit_exceeded", "message": "Request too large"}}"#, None),
+        (r#"{"error": {"code": "rate_limit_exceeded"}}"#, Some("throttled")),
+    ] {
+        let response = setup.exchange(429, "retry-after: 50\r\n", error).await;
+        assert_eq!(response.headers()["retry-after"], "50");
+        assert_eq!(response.text().await.unwrap(), error);
+        assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"].as_str(), cause);
+    }
+    assert!(setup.stats_at("/held", 0).await["paused"]["remaining_ms"].as_u64() > Some(1_000));
+}
+
+#[tokio::test]
+async fn an_overloaded_event_in_a_stream_pauses_the_resource() {
+    let setup = Setup::start(&["--provider", "anthropic"]).await;
+    let response = send(setup.proxy.chat_at("/v1/messages"));
+    let event = "data: {\"error\": {\"type\": \"overloaded_error\"}}\n\n";
+    let headers = "content-type: text/event-stream\r\nretry-after: 50\r\n";
+    setup.upstream.next().await.1.respond(200, headers, event).await;
+    assert_eq!(response.await.unwrap().text().await.unwrap(), event);
+    assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"], "throttled");
+}

@@ -1,0 +1,190 @@
+//! Requests and responses on their way through the proxy.
+
+use serde_json::json;
+
+use crate::harness::{Node, Start, Tree, concurrency, run};
+use crate::setup::{
+    CHAT, NOWHERE, ProxyProcess, Setup, USAGE, Upstream, in_time, rejected, send, stats_at,
+};
+
+#[tokio::test]
+async fn forwards_messages_unchanged_and_charges_the_usage() {
+    let setup = Setup::start(&[]).await;
+    let request = setup.proxy.chat().header("authorization", "Bearer provider-key");
+    let request = request.header("RateQueue-Priority", "2").header("RateQueue-Lane", "a");
+    let response = send(request.header("accept-encoding", "gzip, zstd, br;q=0.5"));
+
+    let (seen, peer) = setup.upstream.next().await;
+    assert!(seen.starts_with("POST /v1/chat/completions HTTP/1.1\r\n") && seen.ends_with(CHAT));
+    let host = setup.upstream.url.replace("http://", "host: ");
+    for line in ["authorization: Bearer provider-key", "accept-encoding: gzip, br;q=0.5", &host] {
+        assert!(seen.contains(&format!("{line}\r\n")), "{seen}");
+    }
+    assert!(!seen.contains("ratequeue"), "{seen}");
+    let leases = setup.node.client.get("/v1/resources/llm%2Fm/leases").await.body;
+    assert_eq!(leases["items"][0]["load"], json!({"input": 10, "output": 500}));
+    assert_eq!(leases["items"][0]["priority"], 2);
+
+    peer.respond(200, "x-request-id: 7\r\n", USAGE).await;
+    let response = response.await.unwrap();
+    assert_eq!(response.headers()["x-request-id"], "7");
+    assert_eq!(response.text().await.unwrap(), USAGE);
+    assert_eq!(setup.tokens_used().await, 42);
+    setup.proxy.has_metric("forwarded_total{lease=\"held\"} 1").await;
+}
+
+#[tokio::test]
+async fn reads_usage_from_a_compressed_response_and_keeps_an_unknown_charge() {
+    let setup = Setup::start(&[]).await;
+    // This seed has a real Brotli body, whose usage is 15 tokens.
+    let seed = include_bytes!("../../fuzz/seeds/proxy_parsers/brotli");
+    let body = &seed[seed.windows(2).position(|pair| pair == b"\n\n").unwrap() + 2..];
+    let response = setup.exchange(200, "content-encoding: br\r\n", body).await;
+    assert_eq!(response.bytes().await.unwrap(), body);
+    assert_eq!(setup.tokens_used().await, 15);
+
+    for _ in 0..2 {
+        let response = setup.exchange(200, "content-encoding: gzip\r\n", "corrupt").await;
+        assert_eq!(response.text().await.unwrap(), "corrupt");
+    }
+    assert_eq!(setup.tokens_used().await, 15 + 2 * 510);
+    assert_eq!(setup.proxy.log().matches("has no usage").count(), 1);
+}
+
+#[tokio::test]
+async fn passes_each_chunk_on_and_holds_the_lease_until_the_stream_ends() {
+    let setup = Setup::start(&[]).await;
+    let (mut response, mut peer) = setup.stream("").await;
+    for part in ["data: {\"choices\": [{\"delta\": {\"con", "tent\": \"eight by\"}}]}\n\n"] {
+        peer.chunk(part).await;
+        assert_eq!(in_time(response.chunk()).await.unwrap().unwrap(), part);
+    }
+    setup.stats_at("/held", 1).await;
+    peer.chunk("").await;
+    assert_eq!(in_time(response.chunk()).await.unwrap(), None);
+    assert_eq!(setup.tokens_used().await, 10 + 2);
+}
+
+#[tokio::test]
+async fn a_client_that_disconnects_gives_up_its_position_or_its_lease() {
+    let setup = Setup::start(&[]).await;
+    let (response, peer) = setup.stream("").await;
+    let waiter = setup.proxy.raw_chat().await;
+    setup.stats_at("/queue_depth", 1).await;
+    setup.proxy.has_metric("waiting 1").await;
+
+    drop(waiter);
+    setup.stats_at("/queue_depth", 0).await;
+    drop(response);
+    peer.is_closed().await;
+    assert_eq!(setup.tokens_used().await, 510);
+    setup.proxy.has_metric("in_flight 0").await;
+    setup.proxy.has_metric("buffered_bytes 0").await;
+}
+
+#[tokio::test]
+async fn passes_upstream_failures_on_and_releases_their_leases() {
+    let setup = Setup::start(&["--upstream-timeout", "2s"]).await;
+    let response = setup.exchange(500, "", "the provider's text").await;
+    assert_eq!(response.status(), 500);
+    assert_eq!(response.text().await.unwrap(), "the provider's text");
+    let mut client = setup.proxy.raw_chat().await;
+    setup.upstream.next().await.1.respond(307, "location: /elsewhere\r\n", "").await;
+    assert!(client.read().await.starts_with("HTTP/1.1 307"), "redirects are not followed");
+
+    let (response, mut peer) = setup.stream("").await;
+    peer.chunk("data: {}\n\n").await;
+    drop(peer);
+    assert!(response.text().await.is_err(), "a truncated stream must not look complete");
+
+    let silent = rejected(setup.proxy.chat(), 504, "upstream-timeout", true);
+    let (_, (_, _kept_open)) = tokio::join!(silent, setup.upstream.next());
+    let down = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &[]).await;
+    let body = rejected(down.get("/?key=provider-key"), 502, "upstream-failed", true).await;
+    assert_eq!(setup.tokens_used().await, 4 * 510 + 1);
+    let text = format!("{body}{}{}", down.log(), setup.proxy.log());
+    assert!(
+        text.contains("refused") && !text.contains("provider-key") && !text.contains("private")
+    );
+}
+
+#[tokio::test]
+async fn reports_its_own_rejections_in_the_providers_format() {
+    let setup = Setup::start(&["--wait", "50ms"]).await;
+    let with_model = |model: &str| setup.proxy.chat().body(json!({"model": model}).to_string());
+    rejected(with_model("other"), 500, "resource-not-found", false).await;
+    rejected(with_model("a b\r\n"), 400, "bad-request", false).await;
+    rejected(setup.proxy.chat().header("RateQueue-Priority", "10"), 400, "bad-request", false)
+        .await;
+    let oversized = setup.proxy.chat().body(CHAT.replace("500", "50000"));
+    rejected(oversized, 400, "load-exceeds-capacity", false).await;
+
+    let _holder = setup.stream("").await;
+    let body = rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
+    assert_eq!(body["error"]["code"], "wait-timeout");
+    let anthropic = setup.proxy.chat_at("/v1/messages");
+    assert_eq!(rejected(anthropic, 429, "wait-timeout", false).await["type"], "error");
+    setup.proxy.has_metric("errors_total{code=\"wait-timeout\"} 2").await;
+}
+
+#[tokio::test]
+async fn bounds_request_bodies() {
+    let setup = Setup::start(&["--max-body", "128KiB", "--max-buffered", "200KiB"]).await;
+    let post = "POST /v1/completions HTTP/1.1\r\n";
+    let mut announced = setup.proxy.raw(&format!("{post}content-length: 131073\r\n\r\n")).await;
+    assert!(announced.read().await.starts_with("HTTP/1.1 413"), "before any of the body is sent");
+    let mut chunked = setup.proxy.raw(&format!("{post}transfer-encoding: chunked\r\n\r\n")).await;
+    chunked.chunk(&"x".repeat(131_073)).await;
+    assert!(chunked.read().await.starts_with("HTTP/1.1 413"));
+    // This client writes its whole body before it reads.
+    let whole = format!("{post}content-length: 8000000\r\n\r\n{}", "x".repeat(8_000_000));
+    assert!(setup.proxy.raw(&whole).await.read().await.starts_with("HTTP/1.1 413"));
+
+    let padded = || setup.proxy.chat().body(format!("{}{CHAT}", " ".repeat(120_000)));
+    let first = send(padded());
+    let (_, peer) = setup.upstream.next().await;
+    rejected(padded(), 503, "buffer-full", true).await;
+    peer.respond(200, "", USAGE).await;
+    assert_eq!(first.await.unwrap().text().await.unwrap(), USAGE);
+    assert_eq!(setup.tokens_used().await, 42);
+}
+
+#[tokio::test]
+async fn stays_below_the_base_url_and_needs_no_lease_without_a_model() {
+    let upstream = Upstream::start().await;
+    let base = format!("{}/base/", upstream.url);
+    let proxy = ProxyProcess::start(NOWHERE, &base, "llm/{model}", &[]).await;
+    for target in ["/../x", "/a/%2E%2e/x", "/a\\..\\x", &format!("{}/x", upstream.url)] {
+        let response = proxy.raw(&format!("GET {target} HTTP/1.1\r\n\r\n")).await.read().await;
+        assert!(response.starts_with("HTTP/1.1 400"), "{target}: {response}");
+    }
+
+    let response = send(proxy.get("/a%2Fb?x=%20&y"));
+    let (seen, peer) = upstream.next().await;
+    assert!(seen.starts_with("GET /base/a%2Fb?x=%20&y HTTP/1.1\r\n"), "{seen}");
+    assert!(!seen.contains("content-length") && !seen.contains("transfer-encoding"), "{seen}");
+    peer.respond(204, "", "").await;
+    assert_eq!(response.await.unwrap().status(), 204);
+    proxy.has_metric("forwarded_total{lease=\"none\"} 1").await;
+}
+
+#[tokio::test]
+async fn verifies_the_certificate_of_the_upstream() {
+    let (trusted, other) = (Tree::new(), Tree::new());
+    for (tree, words) in
+        [(&trusted, "ca --name dev"), (&trusted, "node --id 1"), (&other, "ca --name dev")]
+    {
+        let dir = ["--dir", tree.path().to_str().unwrap()];
+        let args: Vec<_> = ["cert"].into_iter().chain(words.split(' ')).chain(dir).collect();
+        assert!(run(&args, &[]).await.status.success());
+    }
+    let (node, upstream) = (Node::start().await, Start::dev().certs(trusted.path()).run().await);
+    node.client.create("r", concurrency(1)).await;
+    for (tree, status) in [(&trusted, 200), (&other, 502)] {
+        let ca = tree.path().join("ca.crt");
+        let flags = ["--upstream-ca", ca.to_str().unwrap()];
+        let proxy = ProxyProcess::start(&node.url(), &upstream.url(), "r", &flags).await;
+        assert_eq!(send(proxy.get("/healthz")).await.unwrap().status(), status);
+        stats_at(&node.client, "r", "/held", 0).await;
+    }
+}

@@ -1,0 +1,232 @@
+//! The proxy process, and an upstream whose responses a test writes byte by byte.
+
+use std::fs::{self, File};
+use std::process::Stdio;
+use std::time::Duration;
+
+use reqwest::{RequestBuilder, Response};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Child;
+use tokio::task::JoinHandle;
+
+use crate::harness::{Client, Node, Tree, bare_client, eventually, program, url_in};
+
+/// A privileged port on which nothing listens.
+pub const NOWHERE: &str = "http://127.0.0.1:1";
+/// A request with 10 tokens of input and at most 500 of output.
+pub const CHAT: &str = r#"{"model": "m", "max_tokens": 500, "messages": [{"content": "a private prompt that is forty bytes big"}]}"#;
+pub const USAGE: &str = r#"{"usage": {"prompt_tokens": 12, "completion_tokens": 30}}"#;
+pub const STREAM_HEAD: &str =
+    "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n";
+
+pub async fn in_time<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(30), future).await.expect("timed out")
+}
+
+pub struct ProxyProcess {
+    child: Child,
+    tree: Tree,
+    http: reqwest::Client,
+    pub url: String,
+}
+
+impl ProxyProcess {
+    pub async fn start(nodes: &str, upstream: &str, resource: &str, flags: &[&str]) -> Self {
+        let tree = Tree::new();
+        let mut child = program()
+            .args(["proxy", "--listen", "127.0.0.1:0", "--upstream", upstream])
+            .args(["--resource", resource])
+            .args(flags)
+            .env("RATEQUEUE_URL", nodes)
+            .stdout(Stdio::piped())
+            .stderr(File::create(tree.path().join("log")).unwrap())
+            .spawn()
+            .unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        let line = in_time(lines.next_line()).await.unwrap().unwrap_or_default();
+        let mut proxy = Self { child, tree, http: bare_client(), url: String::new() };
+        proxy.url = url_in(&line).unwrap_or_else(|| panic!("no URL: {}", proxy.log()));
+        proxy
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.tree.path().join("log")).unwrap()
+    }
+
+    pub fn get(&self, path: &str) -> RequestBuilder {
+        self.http.get(format!("{}{path}", self.url))
+    }
+
+    pub fn chat(&self) -> RequestBuilder {
+        self.chat_at("/v1/chat/completions")
+    }
+
+    pub fn chat_at(&self, path: &str) -> RequestBuilder {
+        self.http.post(format!("{}{path}", self.url)).body(CHAT)
+    }
+
+    /// Opens a connection and writes raw bytes to it.
+    pub async fn raw(&self, request: &str) -> Peer {
+        let stream = TcpStream::connect(self.url.trim_start_matches("http://")).await.unwrap();
+        let mut peer = Peer(BufReader::new(stream));
+        peer.write(request).await;
+        peer
+    }
+
+    pub async fn raw_chat(&self) -> Peer {
+        let length = CHAT.len();
+        self.raw(&format!(
+            "POST /v1/completions HTTP/1.1\r\ncontent-length: {length}\r\n\r\n{CHAT}"
+        ))
+        .await
+    }
+
+    pub async fn has_metric(&self, line: &str) {
+        let line = format!("ratequeue_proxy_{line}\n");
+        eventually(&line, || async {
+            let text = self.get("/_ratequeue/metrics").send().await.unwrap().text().await.unwrap();
+            text.contains(&line).then_some(())
+        })
+        .await;
+    }
+
+    pub fn terminate(&self) {
+        let pid = Pid::from_raw(self.child.id().unwrap().try_into().unwrap()).unwrap();
+        kill_process(pid, Signal::TERM).unwrap();
+    }
+
+    pub async fn exits_cleanly(&mut self) {
+        assert!(in_time(self.child.wait()).await.unwrap().success(), "{}", self.log());
+    }
+}
+
+/// One end of an HTTP connection.
+pub struct Peer(BufReader<TcpStream>);
+
+impl Peer {
+    pub async fn write(&mut self, bytes: impl AsRef<[u8]>) {
+        self.0.write_all(bytes.as_ref()).await.unwrap();
+    }
+
+    pub async fn chunk(&mut self, text: &str) {
+        self.write(format!("{:x}\r\n{text}\r\n", text.len())).await;
+    }
+
+    /// Reads a message, whose body has a `content-length` or is empty.
+    pub async fn read(&mut self) -> String {
+        let mut text = String::new();
+        while !text.ends_with("\r\n\r\n") {
+            assert_ne!(in_time(self.0.read_line(&mut text)).await.unwrap(), 0, "closed: {text}");
+        }
+        let length = text.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+        in_time(self.0.read_exact(&mut body)).await.unwrap();
+        text + str::from_utf8(&body).unwrap()
+    }
+
+    /// Responds and closes the connection. Each of `headers` ends with CRLF.
+    pub async fn respond(mut self, status: u16, headers: &str, body: impl AsRef<[u8]>) {
+        let length = body.as_ref().len();
+        let head = format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}");
+        self.write([head.as_bytes(), b"\r\n", headers.as_bytes(), b"\r\n", body.as_ref()].concat())
+            .await;
+    }
+
+    pub async fn is_closed(mut self) {
+        let _ = in_time(self.0.read_to_end(&mut Vec::new())).await;
+    }
+}
+
+pub struct Upstream {
+    listener: TcpListener,
+    pub url: String,
+}
+
+impl Upstream {
+    pub async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Self { url: format!("http://{}", listener.local_addr().unwrap()), listener }
+    }
+
+    /// Waits for the next request.
+    pub async fn next(&self) -> (String, Peer) {
+        let mut peer = Peer(BufReader::new(in_time(self.listener.accept()).await.unwrap().0));
+        (peer.read().await, peer)
+    }
+}
+
+/// A node with the resource `llm/m`, and a proxy for `llm/{model}`.
+pub struct Setup {
+    pub node: Node,
+    pub upstream: Upstream,
+    pub proxy: ProxyProcess,
+}
+
+pub const RESOURCE: &str = "llm%2Fm";
+
+impl Setup {
+    pub async fn start(flags: &[&str]) -> Self {
+        let (node, upstream) = (Node::start().await, Upstream::start().await);
+        let limits = json!({
+            "slots": {"kind": "concurrency", "quota": 1},
+            "rpm": {"kind": "rate", "quota": 100, "window_ms": 60_000, "cost": "one"},
+            "tokens": {"kind": "rate", "quota": 10_000, "window_ms": 3_600_000},
+        });
+        node.client
+            .put(&format!("/v1/resources/{RESOURCE}"), json!({"limits": limits}))
+            .await
+            .is(201);
+        let proxy = ProxyProcess::start(&node.url(), &upstream.url, "llm/{model}", flags).await;
+        Self { node, upstream, proxy }
+    }
+
+    /// Sends a chat request, and answers it at the upstream.
+    pub async fn exchange(&self, status: u16, headers: &str, body: impl AsRef<[u8]>) -> Response {
+        let response = send(self.proxy.chat());
+        self.upstream.next().await.1.respond(status, headers, body).await;
+        response.await.unwrap()
+    }
+
+    /// Starts a streamed response. Each of `headers` ends with CRLF.
+    pub async fn stream(&self, headers: &str) -> (Response, Peer) {
+        let response = send(self.proxy.chat());
+        let (_, mut peer) = self.upstream.next().await;
+        peer.write(format!("{STREAM_HEAD}connection: close\r\n{headers}\r\n")).await;
+        (response.await.unwrap(), peer)
+    }
+
+    /// Waits until a field of the stats has this value, and returns the stats.
+    pub async fn stats_at(&self, pointer: &str, value: u64) -> Value {
+        stats_at(&self.node.client, RESOURCE, pointer, value).await
+    }
+
+    /// Returns the tokens that are charged once no lease is held.
+    pub async fn tokens_used(&self) -> Value {
+        self.stats_at("/held", 0).await["limits"]["tokens"]["used"].clone()
+    }
+}
+
+pub async fn stats_at(node: &Client, resource: &str, pointer: &str, value: u64) -> Value {
+    eventually(&format!("{pointer} is {value}"), || async {
+        let stats = node.get(&format!("/v1/resources/{resource}/stats")).await.body;
+        (stats.pointer(pointer) == Some(&json!(value))).then_some(stats)
+    })
+    .await
+}
+
+pub fn send(request: RequestBuilder) -> JoinHandle<Response> {
+    tokio::spawn(async move { in_time(request.send()).await.unwrap() })
+}
+
+/// Checks one of the proxy's own errors, and returns its body.
+pub async fn rejected(request: RequestBuilder, status: u16, code: &str, retry: bool) -> Value {
+    let response = send(request).await.unwrap();
+    let headers = response.headers().clone();
+    assert_eq!(response.status(), status, "{headers:?}");
+    assert_eq!(headers["ratequeue-error"], code);
+    assert_eq!(headers["x-should-retry"], retry.to_string());
+    response.json().await.unwrap()
+}

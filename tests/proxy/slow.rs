@@ -1,0 +1,101 @@
+//! Failures that take elections or timeouts to resolve.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::harness::{Client, Tree, eventually, program, run};
+use crate::setup::{NOWHERE, ProxyProcess, Setup, USAGE, Upstream, rejected, send, stats_at};
+
+#[tokio::test]
+async fn deny_rejects_once_the_cluster_stays_unavailable() {
+    let proxy = ProxyProcess::start(NOWHERE, NOWHERE, "r", &[]).await;
+    let body = rejected(proxy.chat(), 503, "unavailable", false).await;
+    assert!(body.to_string().contains("cannot connect to"), "{body}");
+}
+
+#[tokio::test]
+async fn a_queued_request_falls_back_when_its_node_hangs_and_leases_resume_afterwards() {
+    let setup = Setup::start(&["--on-unavailable", "allow"]).await;
+    let holder = setup.stream("").await;
+    let waiter = send(setup.proxy.chat());
+    setup.stats_at("/queue_depth", 1).await;
+    setup.node.signal(Signal::STOP);
+    setup.upstream.next().await.1.respond(200, "", USAGE).await;
+    assert_eq!(waiter.await.unwrap().status(), 200);
+
+    setup.node.signal(Signal::CONT);
+    setup.stats_at("/queue_depth", 0).await;
+    drop(holder);
+    eventually("a request takes a lease again", || async {
+        let _open = setup.stream("").await;
+        let metrics = send(setup.proxy.get("/_ratequeue/metrics")).await.unwrap();
+        metrics.text().await.unwrap().contains("{lease=\"held\"} 2").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_request_fails_when_the_leader_is_killed_under_load() {
+    // An address of this process's own, on which fixed ports are free.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let (host, tree) = (format!("127.78.{high}.{low}"), Tree::new());
+    let members = ["1", "2", "3"].map(|id| {
+        format!("{{ id = {id}, http = \"{host}:1100{id}\", peer = \"{host}:1200{id}\" }}")
+    });
+    let text = format!("name = \"test\"\n[regions.eu]\nnodes = [{}]\n", members.join(", "));
+    let file = tree.file("cluster.toml", &text);
+    let file = file.to_str().unwrap();
+    let mut nodes = ["1", "2", "3"].map(|id| {
+        let mut node = program();
+        node.args(["node", "--cluster", file, "--id", id, "--data"]).arg(tree.path().join(id));
+        (format!("http://{host}:1100{id}"), node.spawn().unwrap())
+    });
+    eventually("the cluster forms", || async {
+        run(&["cluster", "init", "--cluster", file], &[]).await.status.success().then_some(())
+    })
+    .await;
+    let urls = nodes.each_ref().map(|(url, _)| url.clone());
+    let first = Client::new(urls[0].clone());
+    let requests =
+        json!({"kind": "rate", "quota": 1_000_000, "window_ms": 3_600_000, "cost": "one"});
+    let limits = json!({"slots": {"kind": "concurrency", "quota": 10}, "requests": requests});
+    first.create("r", limits).await;
+
+    let upstream = Upstream::start().await;
+    let proxy = ProxyProcess::start(&urls.join(","), &upstream.url, "r", &[]).await;
+    let (served, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let serve = async {
+        loop {
+            let (_, peer) = upstream.next().await;
+            served.fetch_add(1, Relaxed);
+            peer.respond(200, "", USAGE).await;
+        }
+    };
+    let workers = futures::future::join_all((0..30).map(|_| async {
+        while !is_over.load(Relaxed) {
+            assert_eq!(send(proxy.chat()).await.unwrap().text().await.unwrap(), USAGE);
+        }
+    }));
+    let reach = async |count: u64| {
+        eventually("progress", || async { (served.load(Relaxed) >= count).then_some(()) }).await;
+    };
+    let fault = async {
+        reach(100).await;
+        let leader =
+            first.get("/v1/resources/r").await.header("ratequeue-leader").unwrap().to_owned();
+        nodes.iter_mut().find(|(url, _)| *url == leader).unwrap().1.kill().await.unwrap();
+        reach(served.load(Relaxed) + 200).await;
+        is_over.store(true, Relaxed);
+        Client::new(urls.iter().find(|url| **url != leader).unwrap().clone())
+    };
+    let (survivor, _) = tokio::select! {
+        result = async { tokio::join!(fault, workers) } => result,
+        () = serve => unreachable!(),
+    };
+
+    let stats = stats_at(&survivor, "r", "/held", 0).await;
+    assert_eq!(stats["limits"]["requests"]["used"], served.load(Relaxed));
+}
