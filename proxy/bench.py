@@ -106,6 +106,10 @@ def running(command: list[str], **variables: str) -> Iterator[tuple[int, int]]:
             process.kill()
 
 
+def peak_memory(pid: int) -> int:
+    return int(re.findall(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[0]) * 1024
+
+
 def show(name: str, samples: list[float]) -> float:
     median, p99 = statistics.median(samples), statistics.quantiles(samples, n=100)[98]
     print(f"{name:<28} median {median:7.3f} ms   p99 {p99:7.3f} ms")
@@ -139,8 +143,7 @@ async def measure_streams(upstream: Upstream, ports: dict[str, int], pid: int, o
     streams = [await upstream.open_stream(ports["through the proxy"]) for _ in range(options.streams)]
     for _ in range(20):
         await asyncio.gather(*(chunk_delay(*pair) for pair in streams))
-    peak = re.findall(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())[0]
-    print(f"peak resident memory with {len(streams)} open streams: {int(peak) * 1024 / 1e6:.0f} MB")
+    print(f"peak resident memory with {len(streams)} open streams: {peak_memory(pid) / 1e6:.0f} MB")
     for client, _ in [*streams, *pairs.values()]:
         client.writer.close()
 

@@ -3,7 +3,7 @@
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use ratequeue_api::client::ClientError;
-use ratequeue_api::error::ErrorCode;
+use ratequeue_api::error::Problem;
 
 use crate::provider::Provider;
 
@@ -77,8 +77,8 @@ impl From<ClientError> for Rejection {
             // RateQueue's own 401 or 404 must not be mistaken for the provider's.
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let is_pause = problem.code == ErrorCode::Unknown && problem.kind.ends_with("/paused");
-        let code = if is_pause { "paused" } else { problem.code.as_str() };
+        let is_pause = problem.code_name() == Problem::PAUSED;
+        let code = if is_pause { Problem::PAUSED } else { problem.code.as_str() };
         let resource = problem.resource.map(|name| format!("{name}: ")).unwrap_or_default();
         let rejection = Self::new(status, code, format!("{resource}{}", problem.detail));
         Self { retry_after_ms: problem.retry_after_ms, ..rejection }
