@@ -45,7 +45,8 @@ async function run(each: Case) {
       try {
         await job();
         counts.done++;
-      } catch {
+      } catch (error) {
+        console.error(`${each.name}: ${error}`, (error as Error).cause ?? "");
         counts.failed++;
         await sleep(1000);
       }
