@@ -30,10 +30,10 @@ const UNKNOWN_HOST: &str = "Unknown Host header. A node without API keys accepts
 
 /// Rejects a request that may come from a foreign web page.
 pub fn check(options: &NodeOptions, parts: &Parts) -> Result<(), Failure> {
+    // A value that is not ASCII must match nothing, not even the rule for names without a dot.
     let text = |name| parts.headers.get(name).map(|value| value.to_str().unwrap_or("?.?"));
     let origin = text(header::ORIGIN);
-    // HTTP/2 carries the host in the URI.
-    let host = text(header::HOST).or_else(|| Some(parts.uri.authority()?.as_str()));
+    let host = text(header::HOST);
 
     if origin.is_some_and(|origin| options.web.origins().any(|known| known.as_str() == origin)) {
         return Ok(());

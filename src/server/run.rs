@@ -138,16 +138,14 @@ impl Listening {
     }
 }
 
-/// Installs the key of `--admin-key-file` once the node has joined a cluster that has no keys.
+/// Installs the key of `--admin-key-file` in an existing cluster that has no keys.
+///
+/// A new cluster gets it as the last step of its bootstrap instead. The earlier steps send no key,
+/// and would be locked out.
 async fn install_admin_key(node: &Arc<Node>) {
-    if node.options.admin_key.is_none() {
-        return;
-    }
-    node.joined().await;
-    let service = Service::new(Arc::clone(node));
-    while let Err(error) = service.administrator_key(true, ANOTHER_KEY_TIMEOUT).await {
-        tracing::debug!(%error, "the key of --admin-key-file is not installed yet");
-        tokio::time::sleep(Duration::from_secs(1)).await;
+    let founder = Founder { node: Arc::clone(node) };
+    if node.options.admin_key.is_some() && founder.is_formed() {
+        founder.first_key().await;
     }
 }
 
@@ -246,7 +244,8 @@ impl Founder {
     /// Creates the first administrator key unless the cluster has keys. Waits for a quorum.
     pub async fn first_key(&self) -> FirstKey {
         let service = Service::new(Arc::clone(&self.node));
-        if !service.options().requires_keys || service.options().admin_key.is_some() {
+        let is_supplied = self.node.options.admin_key.is_some();
+        if !self.node.options.requires_keys && !is_supplied {
             return FirstKey::NotNeeded;
         }
         while !service.has_keys() {
@@ -257,6 +256,6 @@ impl Founder {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        FirstKey::Exists
+        if is_supplied { FirstKey::NotNeeded } else { FirstKey::Exists }
     }
 }

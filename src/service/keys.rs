@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ratequeue_api::Secret;
 use ratequeue_limiter::{
-    Action, ApiKey, ChangeKey, Command, KeyChange, KeyId, KeyName, LeaseId, NamePattern, Refusal,
-    Reply, RequestId, Scope, SecretDigest,
+    Action, ApiKey, ChangeKey, Command, KeyChange, KeyId, KeyName, LEVEL_FEEDBACK, LeaseId,
+    NamePattern, Refusal, Reply, RequestId, Scope, SecretDigest,
 };
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, sleep};
@@ -215,7 +215,12 @@ impl Service {
         request: RequestId,
         id: KeyId,
     ) -> Result<Decided<Arc<ApiKey>>, ServiceError> {
-        self.change_key(request, KeyChange::Revoke(id)).await
+        let change = if self.node.joined_member()?.global.level() >= LEVEL_FEEDBACK {
+            KeyChange::RevokeAt { id, now_ms: unix_ms() }
+        } else {
+            KeyChange::Revoke(id)
+        };
+        self.change_key(request, change).await
     }
 
     /// Lists up to `max` API keys in order of id. The read is linearizable.

@@ -114,6 +114,11 @@ async fn somebody_can_always_administer() {
     let own = admin.get("/v1/keys/self").await.str("id").to_owned();
     let refused = admin.delete(&format!("/v1/keys/{own}")).await;
     refused.problem(403, "forbidden").says(&["Create another one first"]);
+    let expiring = json!({"name": "k", "scopes": [{"action": "cluster"}], "expires_in_ms": 1_000});
+    let expiring = admin.with_key(admin.post("/v1/keys", expiring).await.str("key"));
+    let has_expired = async || (expiring.get("/v1/keys/self").await.status == 401).then_some(());
+    eventually("the other key expires", has_expired).await;
+    admin.delete(&format!("/v1/keys/{own}")).await.problem(403, "forbidden");
     Client::new(node.url()).post("/v1/keys", json!({})).await.problem(401, "unauthenticated");
 
     let (_, key) = key(admin, "cluster").await;

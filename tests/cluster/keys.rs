@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, REGION};
+use crate::cluster::{Cluster, REGION, done};
 use crate::harness::{Answer, Client, eventually};
 use crate::netns::Cut;
 use crate::partition::network;
@@ -66,4 +66,46 @@ async fn a_revoked_key_counts_only_where_nobody_can_hear_of_it() {
         (reader(3).get("/v1/keys/self").await.status == 401).then_some(())
     })
     .await;
+}
+
+/// Clients may be configured to proceed on 503, so an invalid key must not get one.
+#[tokio::test]
+async fn invalid_keys_get_401_without_a_quorum() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let key = cluster.start_with_keys().await;
+    let admin = cluster.at(1).with_key(&key);
+    eventually("the level is raised", async || admin.is_at_the_level().await.then_some(())).await;
+    let (revoked, rotated) = (create(&admin).await, create(&admin).await);
+    admin.delete(&format!("/v1/keys/{}", revoked.str("id"))).await.is(204);
+    let rotate = format!("/v1/keys/{}/rotate", rotated.str("id"));
+    let current = admin.post(&rotate, json!({"overlap_ms": 0})).await;
+    catch_up(&admin).await;
+
+    for id in [2, 3] {
+        cluster.node_mut(id).kill().await;
+    }
+    let own = async |key: &str| cluster.at(1).with_key(key).get("/v1/keys/self").await.status;
+    let unknown = format!("rq_{}_{}", "0".repeat(16), "0".repeat(64));
+    eventually("the quorum is lost", async || (own(&unknown).await == 503).then_some(())).await;
+    assert_eq!(own(revoked.str("key")).await, 401);
+    assert_eq!(own(rotated.str("key")).await, 401);
+    assert_eq!(own(current.str("key")).await, 200);
+}
+
+#[tokio::test]
+async fn a_supplied_first_key_is_the_only_one_after_init() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let key = format!("rq_{}_{}", "a".repeat(16), "b".repeat(64));
+    let flag = format!("--admin-key-file={}", cluster.tree().file("key", &key).display());
+    for member in cluster.members.values_mut() {
+        member.args.extend(["--auth=on".to_owned(), flag.clone()]);
+    }
+    cluster.start().await;
+    let init = cluster.cli(&["init"]).await;
+    assert!(!done(&init).contains("rq_"), "{init:?}");
+
+    let keys = cluster.at(2).with_key(&key).get("/v1/keys").await;
+    assert_eq!(keys.is(200).body["items"].as_array().unwrap().len(), 1);
 }

@@ -4,7 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::harness::{Client, Node, Start, Tree, concurrency, eventually, program, url_in};
+use crate::harness::{
+    Client, Node, Start, Terminal, Tree, concurrency, eventually, program, program_in_session,
+    url_in,
+};
 use reqwest::Method;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::{Pid, Signal, kill_process};
@@ -208,4 +211,39 @@ async fn a_node_that_listens_on_a_name_requires_keys() {
     let line = timeout(PROMPT, lines.next_line()).await.unwrap().unwrap().unwrap();
     Client::new(url_in(&line).unwrap()).get("/v1/keys").await.problem(401, "unauthenticated");
     child.kill().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_commands_in_the_start_up_text_work() {
+    let start = Start::dev();
+    let mut child = start.process();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
+    let mut script = "ratequeue() { \"$0\" \"$@\"; }\n".to_owned();
+    loop {
+        let line = lines.next_line().await.unwrap().unwrap();
+        if line.contains("Ctrl-C") {
+            break;
+        }
+        script += &format!("{line}\n");
+    }
+    let mut shell = tokio::process::Command::new("sh");
+    shell.args(["-ec", &script, env!("CARGO_BIN_EXE_ratequeue")]).env("no_proxy", "*");
+    let output = shell.output().await.unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+
+    assert_eq!(client.leases("demo", "held").await.len(), 1);
+    assert_eq!(client.get("/v1/resources/demo").await.body["limits"]["rpm"]["cost"], "one");
+    child.kill().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_in_a_terminal_stops_on_sighup() {
+    let tree = Tree::new();
+    let mut command = program_in_session();
+    command.args(["dev", "--http", "127.0.0.1:0", "--data"]).arg(tree.path().join("data"));
+    let mut terminal = Terminal::run(command, 200, 50);
+    terminal.shows("Ctrl-C stops it").await;
+    terminal.signal(Signal::HUP);
+    assert_eq!(terminal.ended().await.code(), Some(0));
 }

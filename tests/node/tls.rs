@@ -163,7 +163,7 @@ async fn plain_text_is_told_to_come_over_tls() {
     assert!(output.status.success(), "{output:?}");
     let missing = other.join("ca.crt");
     for (url, ca, words) in [
-        (url.clone(), None, "give the cluster's ca.crt (--ca, RATEQUEUE_CA)"),
+        (url.clone(), None, "pass the cluster's ca.crt with --ca or RATEQUEUE_CA"),
         (url.replace("127.0.0.1", "127.0.0.2"), Some(&ca), "Connection refused"),
         (url.replace("https", "http"), None, "takes TLS only: ask https://"),
         (url.clone(), Some(&missing), "No such file"),

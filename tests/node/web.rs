@@ -104,6 +104,10 @@ async fn a_proxy_may_show_it_below_a_path() {
     let node = Start::with(&["dev", "--base-path", "/rate/queue/"]).run().await;
     let below = Client::new(format!("{}/rate/queue", node.client.url()));
     below.create("r", rate(5, 60_000)).await;
+    below.granted("r", json!({"load": 5})).await;
+    let waiting = below.waiting("r", json!({})).await;
+    let location = format!("/rate/queue/v1/leases/{}", waiting.id());
+    assert_eq!(waiting.header("location"), Some(location.as_str()));
     below.get("/healthz").await.is(200);
     let page = reqwest::get(format!("{}/rate/queue", node.client.url())).await.unwrap();
     assert_eq!((page.status().as_u16(), page.url().path()), (200, "/rate/queue/"));

@@ -58,6 +58,18 @@ impl BasePath {
         *request.uri_mut() = Uri::from_parts(parts).ok()?;
         None
     }
+
+    /// Adds the prefix to a response's `Location`, so that a client behind the proxy can follow it.
+    /// The result also works without the proxy, because the node serves both forms.
+    pub fn prefix_location(&self, response: &mut Response) {
+        if let Some(location) = response.headers_mut().get_mut(header::LOCATION)
+            && location.as_bytes().starts_with(b"/")
+            && let Ok(prefixed) =
+                HeaderValue::from_bytes(&[self.0.as_bytes(), location.as_bytes()].concat())
+        {
+            *location = prefixed;
+        }
+    }
 }
 
 #[cfg(test)]

@@ -249,13 +249,16 @@ impl Server {
         mut request: hyper::Request<Incoming>,
         is_surplus: bool,
     ) -> Response {
-        if let Some(elsewhere) = self.base_path.strip(&mut request) {
-            return elsewhere;
+        if let Some(redirect) = self.base_path.strip(&mut request) {
+            return redirect;
         }
         let is_health = HEALTH.contains(&request.uri().path());
         let failure = match self.router.get() {
             Some(router) if is_health || !is_surplus => match router.call(request).await {
-                Ok(response) => return response,
+                Ok(mut response) => {
+                    self.base_path.prefix_location(&mut response);
+                    return response;
+                }
                 Err(never) => match never {},
             },
             None if request.uri().path() == "/healthz" => {

@@ -64,7 +64,9 @@ pub async fn create(
     // If keys are required, a client without one can only create the first.
     let is_first = service.options().requires_keys && caller.key().is_none();
     if is_first && service.options().admin_key.is_some() {
-        // The first key is the operator's, so no client may take its place.
+        // The first key is the operator's, so no client may take its place. Install it now, so
+        // that it works as soon as `cluster init` returns.
+        service.administrator_key(true, Duration::ZERO).await?;
         return Err(Denied::Unauthenticated.into());
     }
     let can_administer = draft.scopes.iter().any(|scope| scope.action == Action::Cluster);
