@@ -8,9 +8,9 @@ use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Row, Table, Wrap};
 use ratequeue_api::{Lease, Load};
 
-use super::draw::{split_line, status, trend, viewpoint};
 use super::explain::{blockers, rule};
 use super::format::{bar, compact, count, duration, percent, rate};
+use super::parts::{split_line, status, trend, viewpoint};
 use super::poll::Detail;
 use super::state::{DetailState, State};
 use crate::cli::output::{NONE, cell, pairs};

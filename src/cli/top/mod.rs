@@ -8,6 +8,7 @@ mod draw;
 mod explain;
 mod format;
 mod overview;
+mod parts;
 mod poll;
 mod rows;
 mod state;

@@ -7,8 +7,8 @@ use ratatui::style::{Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{self, HighlightSpacing, Table, TableState};
 
-use super::draw::{split_line, status, trend, viewpoint};
 use super::format::duration;
+use super::parts::{split_line, status, trend, viewpoint};
 use super::rows::{Column, Row, totals};
 use super::state::State;
 

@@ -8,12 +8,13 @@ use ratequeue_api::detail::{ResourceSeriesDetail, SeriesDetail};
 use ratequeue_api::{Pause, ResourceDetail};
 use serde::{Serialize, Serializer};
 
-use super::draw::TREND_WIDTH;
 use super::format::{compact, count, duration, percent, rate};
 use crate::cli::output::NONE;
 
 /// Rates are averaged over this many seconds.
 const RATE_S: usize = 10;
+/// Width of the sparkline.
+pub const TREND_WIDTH: u16 = 12;
 
 /// The state of a resource. Values are `None` until the node has seen its first acquire.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
