@@ -12,7 +12,7 @@ use crate::args::OnUnavailable;
 use crate::local::{Decision, Slots};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
-use crate::server::Proxy;
+use crate::state::Proxy;
 
 /// Length of a long poll, and the further silence after which the cluster counts as unavailable.
 const DENY_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(20));

@@ -22,7 +22,7 @@ use crate::provider::request::Estimate;
 use crate::provider::usage::{Meter, Reading};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
-use crate::server::Proxy;
+use crate::state::Proxy;
 
 /// An error response is held back until it has been reported, so that the client's retry meets the
 /// pause. These bound the delay and the bytes read ahead.

@@ -21,7 +21,7 @@ use crate::provider::feedback::header;
 use crate::provider::request::{Estimate, Inspection, decoded, inspect};
 use crate::rejection::Rejection;
 use crate::resources::{MODEL, is_valid_name};
-use crate::server::Proxy;
+use crate::state::Proxy;
 
 /// Paths below this are served by the proxy itself.
 const OWN_PATHS: &str = "/_ratequeue/";

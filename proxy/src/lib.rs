@@ -5,6 +5,7 @@
 //! ```text
 //!   args.rs       command-line flags
 //!   server.rs     connections and graceful shutdown
+//!   state.rs      state shared by all connections
 //!   handler.rs    one request: read the body, acquire, forward
 //!   admission.rs  acquiring, and the fallback when the cluster is unavailable
 //!   local.rs      the in-process limiter of that fallback
@@ -25,6 +26,7 @@ mod provider;
 mod rejection;
 mod resources;
 mod server;
+mod state;
 mod upstream;
 
 pub use args::Args;

@@ -3,31 +3,25 @@
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use parking_lot::Mutex;
 use ratequeue_api::client::Client;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::Error;
 use crate::args::{Args, OnUnavailable};
 use crate::handler::handle;
-use crate::metrics::Metrics;
-use crate::rejection::Rejection;
-use crate::resources::{MODEL, Resources};
-use crate::upstream::Upstream;
+use crate::resources::MODEL;
+use crate::state::Proxy;
 
 const CONNECTIONS_MAX: u64 = 10_000;
 /// A request needs sockets to its client, to a node and to the upstream.
@@ -40,70 +34,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Bounds a request head, and the response data queued for a slow client.
 const CONNECTION_BUFFER_BYTES: usize = 128 << 10;
-/// Large request bodies that are parsed at once.
-const PARSERS: usize = 2;
 /// Time for the last releases at shutdown.
 const RELEASE_GRACE: Duration = Duration::from_secs(5);
-/// With a fallback, a hung node must not use up the time in which another could respond.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The shortest time between two logged errors.
-const LOG_INTERVAL: Duration = Duration::from_secs(1);
-
-/// State shared by all connections.
-pub struct Proxy {
-    pub args: Args,
-    pub client: Client,
-    /// The client for acquires, which fails over sooner if there is a fallback.
-    pub acquirer: Client,
-    pub upstream: Upstream,
-    pub resources: Resources,
-    pub metrics: Metrics,
-    /// One permit per byte of `--max-buffered`.
-    pub buffer: Arc<Semaphore>,
-    pub parsers: Arc<Semaphore>,
-    /// Releases that a shutdown waits for.
-    pub tasks: TaskTracker,
-    pub stopping: CancellationToken,
-    last_logged: Mutex<Option<Instant>>,
-}
-
-impl Proxy {
-    fn new(args: Args, client: Client) -> Result<Self, Error> {
-        if args.max_body > args.max_buffered {
-            return Err(Error::Usage("--max-body exceeds --max-buffered".to_owned()));
-        }
-        let acquirer = match args.on_unavailable {
-            OnUnavailable::Deny => Ok(client.clone()),
-            OnUnavailable::Allow | OnUnavailable::Local(_) => {
-                client.clone().with_failover_timeout(FAILOVER_TIMEOUT)
-            }
-        };
-        Ok(Self {
-            acquirer: acquirer.map_err(|error| Error::Start(error.to_string()))?,
-            upstream: Upstream::new(&args)?,
-            resources: Resources::default(),
-            metrics: Metrics::new().map_err(|error| Error::Start(error.to_string()))?,
-            buffer: Semaphore::new(args.max_buffered as usize).into(),
-            parsers: Semaphore::new(PARSERS).into(),
-            tasks: TaskTracker::new(),
-            stopping: CancellationToken::new(),
-            last_logged: Mutex::default(),
-            args,
-            client,
-        })
-    }
-
-    /// Counts one of the proxy's own errors, and logs it unless the client is the cause.
-    pub fn record(&self, rejection: &Rejection) {
-        self.metrics.errors.with_label_values(&[rejection.code]).inc();
-        let mut last = self.last_logged.lock();
-        if rejection.status.is_server_error() && last.is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
-        {
-            *last = Some(Instant::now());
-            tracing::warn!(code = rejection.code, cause = ?rejection.message, "request failed");
-        }
-    }
-}
 
 /// Runs the proxy until SIGTERM or SIGINT. A second signal skips the drain.
 ///
