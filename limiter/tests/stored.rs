@@ -13,10 +13,10 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, Command, Condition, DeleteResource, Extend, Kind, LeaseId, LeaseSpec,
-    LimitDraft, LimitName, Load, LogTime, Metadata, Patch, PatchResource, Priority, PutResource,
-    QueueSpec, Release, Reply, RequestId, ResourceName, ResourcePatch, ResourceSpec, State, TtlMs,
-    WaitMs,
+    Acquire, Algorithm, Command, Condition, DeleteResource, Extend, Feedback, Kind, LeaseId,
+    LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata, Patch, PatchResource,
+    Priority, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName, ResourcePatch,
+    ResourceSpec, State, TtlMs, WaitMs, WorkOutcome,
 };
 
 /// Digests of a state at level 1 after each entry of [`work`], as commit 66656ad computes them.
@@ -138,4 +138,55 @@ fn work(state: &mut State) -> Vec<u64> {
 #[test]
 fn at_level_1_all_that_is_stored_is_what_it_was() {
     assert_eq!(work(&mut State::new()), LEVEL_1);
+}
+
+#[test]
+fn level_4_fields_have_fixed_numbers_and_set_the_level() {
+    const MARKER: [u8; 10] = [255, 255, 255, 255, 255, 255, 255, 255, 255, 1];
+    let lease = LeaseId { seq: 7, tag: 8 };
+    let stored = |command: Command| (command.level(), postcard::to_stdvec(&command).unwrap());
+    assert_eq!(stored(Command::Release(Release::new(lease, None))), (1, vec![4, 7, 8, 0]));
+    assert_eq!(stored(Command::Extend(Extend::new(lease, None))), (1, vec![5, 7, 8, 0]));
+
+    let feedback = Feedback { outcome: Some(WorkOutcome::Throttled), ..Feedback::default() };
+    let release = Release { lease, used: None, feedback: feedback.clone() };
+    let bytes = [&[4, 7, 8][..], &MARKER, &[1, 1, 2, 0, 0], &[0, 0]].concat();
+    assert_eq!(stored(Command::Release(release)), (4, bytes));
+    let extend = Extend { lease, ttl_ms: None, used: Some(Load::Scalar(9)), feedback };
+    let bytes = [&[5, 7, 8][..], &MARKER, &[1, 1, 0, 9], &[2, 1, 2, 0, 0], &[0, 0]].concat();
+    assert_eq!(stored(Command::Extend(extend)), (4, bytes));
+}
+
+#[test]
+fn a_nested_field_sets_the_level_of_its_command() {
+    let level_of_put = |change: fn(&mut ResourceSpec)| {
+        let Command::PutResource(mut put) = put("api") else { unreachable!("a put") };
+        change(&mut put.spec);
+        Command::PutResource(put).level()
+    };
+    assert_eq!(level_of_put(|_| {}), 1);
+    assert_eq!(level_of_put(|spec| spec.queue.claim_ms = 0), 2);
+    assert_eq!(level_of_put(|spec| spec.feedback.headroom_percent = 1), 4);
+    assert_eq!(
+        level_of_put(|spec| spec.limits.values_mut().for_each(|limit| limit.overdraft = true)),
+        4
+    );
+
+    let level_of_patch = |patch| {
+        let (request, resource) = (request("patch"), ResourceName::new("api").unwrap());
+        Command::PatchResource(PatchResource {
+            request,
+            resource,
+            patch,
+            condition: Condition::Any,
+        })
+        .level()
+    };
+    let limit = LimitPatch { overdraft: Patch::Reset, ..LimitPatch::default() };
+    let limits = BTreeMap::from([(LimitName::new("tpm").unwrap(), Some(limit))]);
+    assert_eq!(level_of_patch(ResourcePatch { limits, ..ResourcePatch::default() }), 4);
+    assert_eq!(
+        level_of_patch(ResourcePatch { feedback: Patch::Reset, ..ResourcePatch::default() }),
+        4
+    );
 }

@@ -1,4 +1,4 @@
-//! `ratequeue log dump` and `ratequeue verify-log`: what a stopped node decided.
+//! The `log dump` and `verify-log` commands, which read the log of a stopped node.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -12,62 +12,62 @@ use super::output::{json, print, table};
 use super::resource_name;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
-use crate::verify_log::{Audit, Breach, Decision, DecisionKind, Report};
+use crate::verify_log::{Breach, Decision, DecisionKind, Report, Verifier};
 
-/// Which log to read.
+/// The log to read.
 #[derive(Debug, Args)]
 struct Source {
-    /// The data folder of a node that does not run
+    /// Data directory of a stopped node
     #[arg(long, env = "RATEQUEUE_DATA", value_name = "DIR")]
     data: PathBuf,
-    /// One group only: a region, or global; both groups of the node when it is not given
+    /// Read only this group, a region or global [default: both]
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// Only what is about this resource
+    /// Show only this resource
     #[arg(long, value_name = "NAME", value_parser = resource_name)]
     resource: Option<String>,
 }
 
-/// The log of a stopped node
+/// Inspect the log of a stopped node
 #[derive(Debug, Subcommand)]
 pub enum Log {
     Dump(Dump),
 }
 
-/// Prints every decision of a stopped node's log
+/// Print every decision in a stopped node's log
 ///
-/// From the newest checkpoint on, as far as the log reaches. Grants, places in the queue, ends,
-/// refusals and changes of limits, a line each.
+/// Prints one line for each grant, queued request, lease end, rejection, pause and change of limits
+/// since the newest checkpoint.
 #[derive(Debug, Args)]
 pub struct Dump {
     #[command(flatten)]
     source: Source,
-    /// As JSON, an object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
-/// Checks a stopped node's log: the most that was ever admitted, and whether every bound held
+/// Verify that a stopped node's log never exceeds a limit
 ///
-/// The log is replayed from the newest checkpoint on. MOST is what was held at once, or admitted in
-/// any window, or, by a token bucket, beyond what had refilled; BOUND is the highest that it could
-/// be in that time. Exit code 1 when a bound did not hold.
+/// Replays the log from the newest checkpoint. MOST is the peak usage: held at once, admitted in
+/// one window, or admitted beyond a token bucket's refill. BOUND is the highest limit that was in
+/// force. Exits with code 1 if a limit was exceeded.
 #[derive(Debug, Args)]
 pub struct VerifyLog {
     #[command(flatten)]
     source: Source,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// The check of one group.
+/// The result for one group.
 #[derive(Debug, Serialize)]
 struct Verdict {
     group: String,
-    /// The entries that were replayed: from this one on ...
+    /// The first entry replayed.
     first_index: u64,
-    /// ... to the one before this.
+    /// The entry after the last one replayed.
     next_index: u64,
     decisions: u64,
     limits: Vec<Report>,
@@ -76,7 +76,7 @@ struct Verdict {
 }
 
 impl Source {
-    /// Reads the logs that are meant. `each` is given every decision, and whether it is wanted.
+    /// Verifies the selected groups, and passes each selected decision to `each`.
     fn read(&self, mut each: impl FnMut(&Decision)) -> Result<Vec<Verdict>, Failed> {
         let Stopped { data, groups, store, .. } = Stopped::open(&self.data)?;
         if let Some(group) = self.group.as_ref().filter(|group| !groups.contains(group)) {
@@ -106,20 +106,20 @@ impl Source {
         let mut replay =
             Replay::open(&data.log_dir(&name), store, name.clone()).map_err(of_group)?;
         let first_index = replay.next_index();
-        let mut audit = Audit::new(group, replay.state());
+        let mut verifier = Verifier::new(group, replay.state());
 
         let is_wanted = |resource: &str| self.resource.as_ref().is_none_or(|one| one == resource);
         while let Some(replayed) = replay.step().map_err(of_group)? {
-            for decision in audit.observe(&replayed, replay.state()) {
+            for decision in verifier.observe(&replayed, replay.state()) {
                 if is_wanted(decision.resource.as_str()) {
                     each(&decision);
                 }
             }
         }
 
-        let mut limits = audit.reports();
+        let mut limits = verifier.reports();
         limits.retain(|report| is_wanted(&report.resource));
-        let (all, first) = audit.breaches();
+        let (all, first) = verifier.breaches();
         let of_limits = limits.iter().map(|report| report.breaches).sum();
         let breaches = if self.resource.is_some() { of_limits } else { all };
         let first_breaches = first.iter().filter(|breach| is_wanted(&breach.resource));
@@ -127,7 +127,7 @@ impl Source {
             group: group.to_owned(),
             first_index,
             next_index: replay.next_index(),
-            decisions: audit.decisions(),
+            decisions: verifier.decisions(),
             limits,
             breaches,
             first_breaches: first_breaches.cloned().collect(),
@@ -135,13 +135,13 @@ impl Source {
     }
 }
 
-/// The data folder of a node that does not run.
+/// The data directory of a stopped node.
 pub struct Stopped {
     pub data: DataDir,
-    /// The groups that it is in.
+    /// The node's groups.
     pub groups: [String; 2],
     pub store: StateStore,
-    /// Where its checkpoints were moved, if they could not be opened at all.
+    /// The place that unreadable checkpoints were moved to, if any.
     pub moved_aside: Option<PathBuf>,
 }
 
@@ -151,13 +151,11 @@ impl Stopped {
         let shown = path.display();
         if !path.is_dir() {
             return Err(usage(format!(
-                "there is no folder {shown}: give the data folder of a node"
+                "directory {shown} does not exist: pass the data directory of a node"
             )));
         }
-        // Looked at before it is opened: opening a folder makes a lock file in it.
-        let foreign = || {
-            usage(format!("{shown} is not the data folder of a node that was part of a cluster"))
-        };
+        // Check first, because opening a directory creates a lock file in it.
+        let foreign = || usage(format!("{shown} is not the data directory of an initialized node"));
         if !path.join(keys::FILE_IDENTITY).is_file() {
             return Err(foreign());
         }
@@ -165,7 +163,7 @@ impl Stopped {
         let data = DataDir::open(path).map_err(|error| of_data(&error))?;
         let identity = data.identity().ok_or_else(foreign)?;
         if data.restored().exists() {
-            let text = format!("{shown}: the node has not begun with its backup yet: start it");
+            let text = format!("{shown}: the restore is incomplete: start the node first");
             return Err(Failed::new(Exit::Data, text));
         }
         let store = StateStore::open(data.state_dir(), StateOptions::default());
@@ -195,7 +193,7 @@ impl Dump {
             let line = if as_json {
                 serde_json::to_string(decision).unwrap_or_default()
             } else {
-                words(decision)
+                describe(decision)
             };
             print(&(line + "\n"));
         })?;
@@ -203,11 +201,11 @@ impl Dump {
     }
 }
 
-/// A decision for people.
-fn words(decision: &Decision) -> String {
+/// Formats a decision as text.
+fn describe(decision: &Decision) -> String {
     let Decision { index, time_us, resource, .. } = decision;
     let mut line = format!("{index:>10}  {:>14.6} s  {resource}  ", *time_us as f64 / 1e6);
-    // Writing to a text does not fail.
+    // Writing to a string cannot fail.
     let _ = match &decision.kind {
         DecisionKind::Queued { lease, .. } => write!(line, "queued {lease}"),
         DecisionKind::Granted { lease, fencing_token, waited_us, .. } => {
@@ -252,7 +250,7 @@ impl VerifyLog {
 
         let breaches: u64 = verdicts.iter().map(|verdict| verdict.breaches).sum();
         if breaches > 0 {
-            return Err(Failed::new(Exit::Failed, format!("{breaches} bounds did not hold")));
+            return Err(Failed::new(Exit::Failed, format!("{breaches} breaches found")));
         }
         Ok(Exit::Done)
     }
@@ -288,8 +286,8 @@ impl Verdict {
             text += &table(&TITLES, &self.limits.iter().map(row).collect::<Vec<_>>());
         }
         for Breach { index, resource, limit, detail } in &self.first_breaches {
-            let limit = limit.as_deref().unwrap_or("fencing token");
-            text += &format!("entry {index}: {resource} {limit}: {detail}\n");
+            let limit = limit.as_ref().map_or(String::new(), |limit| format!(" {limit}"));
+            text += &format!("entry {index}: {resource}{limit}: {detail}\n");
         }
         text
     }

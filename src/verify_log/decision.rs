@@ -1,4 +1,4 @@
-//! Decisions of the log, one by one, as they are shown.
+//! The decisions of a log, as `ratequeue log dump` prints them.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +13,19 @@ pub struct Decision {
     pub index: u64,
     /// The term of the entry.
     pub term: u64,
-    /// True when the node knew that a majority has the entry.
+    /// True if the node knew that the entry was committed.
     pub committed: bool,
     /// Log time, in microseconds.
     pub time_us: u64,
     /// The resource.
     #[serde(serialize_with = "text")]
     pub resource: ResourceName,
-    /// What was decided.
+    /// The details.
     #[serde(flatten)]
     pub kind: DecisionKind,
 }
 
-/// What was decided.
+/// The kind of a decision, with its details.
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "decision", rename_all = "snake_case")]
 pub enum DecisionKind {
@@ -34,9 +34,9 @@ pub enum DecisionKind {
         /// The lease.
         #[serde(skip)]
         id: LeaseId,
-        /// Its id, as the API has it.
+        /// The lease id as the API shows it.
         lease: String,
-        /// The key of its acquire.
+        /// The idempotency key of the acquire.
         request: Option<String>,
     },
     /// A lease was granted.
@@ -44,11 +44,11 @@ pub enum DecisionKind {
         /// The lease.
         #[serde(skip)]
         id: LeaseId,
-        /// Its id, as the API has it.
+        /// The lease id as the API shows it.
         lease: String,
-        /// The key of its acquire.
+        /// The idempotency key of the acquire.
         request: Option<String>,
-        /// What its caller asked for. Unknown when its resource was deleted in the same entry.
+        /// The load; unknown if the resource was deleted in the same entry.
         #[serde(serialize_with = "load_as_in_api")]
         load: Option<Load>,
         /// Its fencing token.
@@ -61,13 +61,13 @@ pub enum DecisionKind {
         /// The lease.
         #[serde(skip)]
         id: LeaseId,
-        /// Its id, as the API has it.
+        /// The lease id as the API shows it.
         lease: String,
-        /// Which end: `released`, `expired`, ...
+        /// The end state, such as `released` or `expired`.
         state: &'static str,
-        /// Given back, by limit.
+        /// The refunds by limit.
         refunded: BTreeMap<String, u64>,
-        /// Charged on top, by limit.
+        /// The debits by limit.
         debited: BTreeMap<String, u64>,
     },
     /// An acquire was refused, and left no lease.
@@ -77,7 +77,7 @@ pub enum DecisionKind {
     },
     /// The limits were changed.
     LimitsChanged {
-        /// The version from now on.
+        /// The new version.
         version: u64,
     },
     /// The resource was deleted.
@@ -133,7 +133,7 @@ pub struct Correction {
 }
 
 impl Decision {
-    /// What an entry of a group decided, in order; `state` is the state after it.
+    /// The decisions of an entry, in order. `state` is the state after it.
     pub fn all(group: &str, replayed: &Replayed, state: &State) -> Vec<Self> {
         let of = |event: &Event| Self {
             index: replayed.id.index,

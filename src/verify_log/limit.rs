@@ -1,45 +1,46 @@
-//! One limit, counted from what was granted and given back.
+//! Recounts one limit from its grants, refunds and debits.
 //!
 //! ```text
-//!   concurrency      the sum of what is held
-//!   sliding_window   the charges of the last window, summed up at every grant
-//!   token_bucket     what was admitted beyond the refill: e = max(0, e - quota * t / window) + charge
+//!   concurrency      the sum of the held costs
+//!   sliding_window   the sum of the charges in the last window
+//!   token_bucket     the excess over the refill: e = max(0, e - quota * t / window) + charge
 //! ```
-//! The third is the worst case over all intervals that end now, so that one number stands for all
-//! of them. A refund is taken off it, and must be in it, unless the limit was changed: what has
-//! drained has already made room for others. Only grants are judged: debts, and quotas that were lowered, may exceed a bound.
+//!
+//! The excess is the worst case over all intervals that end now. A refund must not exceed it,
+//! because what has drained has already made space for others. Only grants are checked against the
+//! bound: debts and lowered quotas may exceed it.
 
 use std::collections::VecDeque;
 
 use ratequeue_limiter::{LeaseId, LimitSpec, LogTime, Rule};
 
-/// Whether a bound held.
+/// The result of checking a bound.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Judged {
-    Held,
-    Broken(String),
+pub enum Verdict {
+    Ok,
+    Breach(String),
 }
 
-/// The most that a limit ever admitted.
+/// The peak usage of a limit.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Most {
+pub struct Peak {
     pub units: u64,
     pub bound: u64,
     pub index: u64,
     pub breaches: u64,
 }
 
-/// A limit under audit.
+/// The recount of one limit.
 #[derive(Debug)]
 pub struct Count {
     rule: Rule,
     /// The largest grant. It exceeds the capacity for a bucket with overdraft.
     max_cost: u64,
     used: Used,
-    /// It is known exactly what had drained: what was charged was counted from the beginning, and the
-    /// limit was never changed.
+    /// True if refunds can be checked: the limit has no overdraft, was counted from its creation,
+    /// and never changed.
     is_exact: bool,
-    most: Most,
+    most: Peak,
 }
 
 #[derive(Debug)]
@@ -48,7 +49,7 @@ enum Used {
     Held(u64),
     /// Charges that may lie in the current window, oldest first, and their sum.
     Window { charges: VecDeque<Charge>, sum: u64 },
-    /// Units beyond the refill as of an instant, times the window in microseconds.
+    /// The excess at a time, in units multiplied by the window in microseconds.
     Bucket { excess: u128, at: LogTime },
 }
 
@@ -63,11 +64,11 @@ struct Charge {
 impl Count {
     pub fn new(limit: &LimitSpec) -> Self {
         let (rule, max_cost) = (limit.rule, limit.max_cost());
-        let most = Most { bound: max_cost, ..Most::default() };
+        let most = Peak { bound: max_cost, ..Peak::default() };
         Self { rule, max_cost, used: Used::of(rule), is_exact: !limit.overdraft, most }
     }
 
-    /// The rule's name, as the API has it.
+    /// The name of the rule in the API.
     pub fn rule(&self) -> &'static str {
         match self.rule {
             Rule::TokenBucket { .. } => "token_bucket",
@@ -76,12 +77,11 @@ impl Count {
         }
     }
 
-    pub fn most(&self) -> Most {
+    pub fn most(&self) -> Peak {
         self.most
     }
 
-    /// Other bounds from now on. What was charged goes on to count where it can; a rate of another
-    /// kind starts unused, and so does one whose limits had other bounds in between.
+    /// Switches to a new spec. Usage carries over if it is known and the algorithm is the same.
     pub fn change(&mut self, limit: &LimitSpec, at: LogTime, is_known: bool, caps_backlog: bool) {
         let rule = limit.rule;
         self.pass(at);
@@ -110,12 +110,12 @@ impl Count {
         self.most.bound = self.most.bound.max(self.max_cost);
     }
 
-    /// Counts on from an instant before which it is not known what was charged.
+    /// Notes that earlier charges are unknown.
     pub fn resume(&mut self) {
         self.is_exact = false;
     }
 
-    /// Says how much is held, when it is counted from the beginning.
+    /// Sets the held cost of a concurrency limit.
     pub fn hold(&mut self, units: u64) {
         if let Used::Held(held) = &mut self.used {
             *held = units;
@@ -129,36 +129,36 @@ impl Count {
         units: u64,
         index: u64,
         at: LogTime,
-        is_judged: bool,
-    ) -> Judged {
+        is_checked: bool,
+    ) -> Verdict {
         self.add(Some(lease), units, at);
         // An overdraft needs a full bucket, so that nothing but the grant itself is in use.
         let (used, bound) = (self.used_units(), self.rule.capacity().max(units.min(self.max_cost)));
         if used > self.most.units {
             (self.most.units, self.most.index) = (used, index);
         }
-        // What costs nothing takes nothing.
-        if units == 0 || !is_judged || used <= bound {
-            return Judged::Held;
+        // A free grant cannot cause a breach.
+        if units == 0 || !is_checked || used <= bound {
+            return Verdict::Ok;
         }
         self.most.breaches += 1;
-        Judged::Broken(format!("{used} of {bound} units after the grant of {units}"))
+        Verdict::Breach(format!("{used} of {bound} units after the grant of {units}"))
     }
 
-    /// A lease is held no longer.
+    /// Frees the concurrency of a lease.
     pub fn release(&mut self, units: u64) {
         if let Used::Held(held) = &mut self.used {
             *held = held.saturating_sub(units);
         }
     }
 
-    /// Takes back what a lease was charged at its grant.
-    pub fn refund(&mut self, lease: LeaseId, granted: LogTime, units: u64, at: LogTime) -> Judged {
+    /// Refunds part of a lease's charge.
+    pub fn refund(&mut self, lease: LeaseId, granted: LogTime, units: u64, at: LogTime) -> Verdict {
         self.pass(at);
         let window = u128::from(window_us(self.rule));
 
         match &mut self.used {
-            Used::Held(_) => Judged::Held,
+            Used::Held(_) => Verdict::Ok,
             Used::Window { charges, sum } => {
                 let from = charges.partition_point(|charge| charge.at < granted);
                 let found = charges.range_mut(from..).find(|charge| charge.lease == Some(lease));
@@ -167,21 +167,23 @@ impl Count {
                     charge.units -= taken;
                     *sum = sum.saturating_sub(taken);
                 }
-                Judged::Held
+                Verdict::Ok
             }
             Used::Bucket { excess, .. } => {
                 let refund = u128::from(units) * window;
                 if refund > *excess && self.is_exact {
                     self.most.breaches += 1;
-                    return Judged::Broken(format!("{units} units given back that had drained"));
+                    return Verdict::Breach(format!(
+                        "{units} units were refunded after they had drained"
+                    ));
                 }
                 *excess = excess.saturating_sub(refund);
-                Judged::Held
+                Verdict::Ok
             }
         }
     }
 
-    /// Charges what a lease used beyond its grant.
+    /// Adds usage without checking the bound.
     pub fn debit(&mut self, units: u64, at: LogTime) {
         self.add(None, units, at);
     }
@@ -200,7 +202,7 @@ impl Count {
         }
     }
 
-    /// Lets time pass: what has left the window, or refilled, counts no longer.
+    /// Advances to `now`, dropping the usage that has left the window or drained.
     fn pass(&mut self, now: LogTime) {
         let window = window_us(self.rule);
         match &mut self.used {

@@ -1,13 +1,8 @@
-//! The audit of a stopped node: what its log decided, and whether every bound held.
+//! Verifies the log of a stopped node against the bounds of its limits.
 //!
-//! ```text
-//!   decision.rs   what an entry decided, as it is shown
-//!   limit.rs      one limit: what it admitted, counted anew
-//! ```
-//! The decisions come from the log ([`ratequeue_raft::Replay`]). What they add up to is counted
-//! here by other code than the limiter's, from grants, ends and corrections alone. What was charged
-//! before the checkpoint that the log goes on from is not known: a rate is counted from there on;
-//! leases that were held there are.
+//! The decisions come from [`ratequeue_raft::Replay`], and are recounted by code that is
+//! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
+//! counted. Leases that were held at that checkpoint are.
 
 mod decision;
 mod limit;
@@ -24,17 +19,17 @@ use ratequeue_raft::Replayed;
 use serde::Serialize;
 
 pub use decision::{Correction, Decision, DecisionKind};
-use limit::{Count, Judged};
+use limit::{Count, Verdict};
 
-/// Breaches that are named one by one; further ones are counted.
+/// Maximum breaches that are listed. Further ones are only counted.
 const BREACHES_NAMED_MAX: usize = 100;
 
-/// What the log of one group came to.
+/// The verification of one group's log.
 #[derive(Debug, Default)]
-pub struct Audit {
+pub struct Verifier {
     group: String,
-    resources: BTreeMap<ResourceName, Audited>,
-    /// Of resources that were deleted, or created again.
+    resources: BTreeMap<ResourceName, Ledger>,
+    /// Reports on deleted resources.
     gone: Vec<Report>,
     breaches: Vec<Breach>,
     breaches_len: u64,
@@ -42,9 +37,9 @@ pub struct Audit {
     fencing_token: u64,
 }
 
-/// A resource under audit.
+/// The recount of one resource.
 #[derive(Debug)]
-struct Audited {
+struct Ledger {
     spec: Arc<ResourceSpec>,
     limits: BTreeMap<String, Count>,
     held: HashMap<LeaseId, Held>,
@@ -60,7 +55,7 @@ struct Held {
     granted: LogTime,
 }
 
-/// What one limit admitted.
+/// The result for one limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// The resource.
@@ -69,56 +64,56 @@ pub struct Report {
     pub limit: String,
     /// `concurrency`, `sliding_window` or `token_bucket`.
     pub rule: &'static str,
-    /// Leases that were granted.
+    /// The number of grants.
     pub grants: u64,
-    /// Leases that were held at once, at most.
+    /// The most leases held at once.
     pub held_most: u64,
-    /// Units at most: held at once; in any window; or admitted beyond what had refilled.
+    /// The peak usage: units held at once, admitted in one window, or admitted beyond the refill.
     pub most: u64,
-    /// What `most` may be: the highest that was in force, the quota or the burst.
+    /// The highest bound that was in force.
     pub bound: u64,
     /// The entry that reached `most`.
     pub at_index: u64,
-    /// Grants, or refunds, that broke the bound that was in force.
+    /// The number of grants and refunds that violated the bound in force.
     pub breaches: u64,
 }
 
-/// A bound that did not hold.
+/// A violated bound.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Breach {
     /// The entry.
     pub index: u64,
     /// The resource.
     pub resource: String,
-    /// The limit; `None` when it is about fencing tokens.
+    /// The limit; `None` for a breach of the fencing token order or of a pause.
     pub limit: Option<String>,
-    /// What happened.
+    /// A description.
     pub detail: String,
 }
 
-impl Audit {
-    /// The audit of a group's log that goes on from this state.
+impl Verifier {
+    /// Starts verifying a log that continues from this state.
     #[must_use]
     pub fn new(group: &str, state: &State) -> Self {
-        let mut audit = Self { group: group.to_owned(), ..Self::default() };
+        let mut verifier = Self { group: group.to_owned(), ..Self::default() };
         let mut from: Bound<ResourceName> = Bound::Unbounded;
         loop {
             let page = state.resources(from.as_ref(), core_caps::WORK_PER_COMMAND_MAX);
-            let Some(last) = page.last() else { return audit };
+            let Some(last) = page.last() else { return verifier };
             from = Bound::Excluded(last.name.clone());
             for view in page {
-                let mut audited = Audited::new(view.spec);
-                audited.limits.values_mut().for_each(Count::resume);
+                let mut ledger = Ledger::new(view.spec);
+                ledger.limits.values_mut().for_each(Count::resume);
                 if let Some(pause) = view.paused {
-                    audited.pause(pause.remaining_ms, state.now());
+                    ledger.pause(pause.remaining_ms, state.now());
                 }
-                audited.hold_those_of(state, &view.name);
-                audit.resources.insert(view.name, audited);
+                ledger.load_held(state, &view.name);
+                verifier.resources.insert(view.name, ledger);
             }
         }
     }
 
-    /// Takes an entry into account; `state` is the state after it.
+    /// Verifies an entry and returns its decisions. `state` is the state after it.
     pub fn observe(&mut self, replayed: &Replayed, state: &State) -> Vec<Decision> {
         let decisions = Decision::all(&self.group, replayed, state);
         let mut changes: HashMap<&ResourceName, u32> = HashMap::new();
@@ -130,24 +125,24 @@ impl Audit {
 
         for decision in &decisions {
             self.decisions += 1;
-            // Between two changes in one entry the limits are not known.
-            let is_judged = changes.get(&decision.resource).is_none_or(|changes| *changes < 2);
-            self.take(decision, state, is_judged);
+            // The limits between two changes in one entry are unknown.
+            let is_checked = changes.get(&decision.resource).is_none_or(|changes| *changes < 2);
+            self.take(decision, state, is_checked);
         }
         decisions
     }
 
-    fn take(&mut self, decision: &Decision, state: &State, is_judged: bool) {
+    fn take(&mut self, decision: &Decision, state: &State, is_checked: bool) {
         let (name, at) = (&decision.resource, LogTime(decision.time_us));
         match &decision.kind {
             DecisionKind::LimitsChanged { .. } => {
                 if let Some(view) = state.resource(name) {
-                    let audited = self.resources.entry(name.clone());
-                    let audited = audited.or_insert_with(|| Audited::new(view.spec.clone()));
-                    audited.change(
+                    let ledger = self.resources.entry(name.clone());
+                    let ledger = ledger.or_insert_with(|| Ledger::new(view.spec.clone()));
+                    ledger.change(
                         view.spec,
                         at,
-                        is_judged,
+                        is_checked,
                         state.feature_level() >= LEVEL_FEEDBACK,
                     );
                 }
@@ -165,32 +160,32 @@ impl Audit {
                 let broken = self
                     .resources
                     .get_mut(name)
-                    .map(|audited| audited.grant(*id, load.clone(), decision.index, at, is_judged));
-                self.break_all(decision, broken);
+                    .map(|ledger| ledger.grant(*id, load.clone(), decision.index, at, is_checked));
+                self.record_breaches(decision, broken);
             }
             DecisionKind::Ended { id, refunded, debited, .. } => {
                 let broken = self
                     .resources
                     .get_mut(name)
-                    .map(|audited| audited.end(*id, refunded, debited, at));
-                self.break_all(decision, broken);
+                    .map(|ledger| ledger.end(*id, refunded, debited, at));
+                self.record_breaches(decision, broken);
             }
             DecisionKind::Debited(debit) | DecisionKind::Observed(debit) => {
-                if let Some(audited) = self.resources.get_mut(name) {
-                    audited.debit(&debit.units, at);
+                if let Some(ledger) = self.resources.get_mut(name) {
+                    ledger.debit(&debit.units, at);
                 }
             }
             DecisionKind::Deferred(refund) | DecisionKind::Refunded(refund) => {
-                let audited = self.resources.get_mut(name);
-                let broken = audited.map(|audited| audited.refund(refund.id, &refund.units, at));
-                self.break_all(decision, broken);
+                let ledger = self.resources.get_mut(name);
+                let broken = ledger.map(|ledger| ledger.refund(refund.id, &refund.units, at));
+                self.record_breaches(decision, broken);
             }
             DecisionKind::Recharged { id, .. } => {
                 self.check_not_paused(decision);
-                let audited = self.resources.get_mut(name);
+                let ledger = self.resources.get_mut(name);
                 let broken =
-                    audited.map(|audited| audited.recharge(*id, decision.index, at, is_judged));
-                self.break_all(decision, broken);
+                    ledger.map(|ledger| ledger.recharge(*id, decision.index, at, is_checked));
+                self.record_breaches(decision, broken);
             }
             DecisionKind::Paused { remaining_ms, .. } => self.pause(name, *remaining_ms, at),
             DecisionKind::Resumed => self.pause(name, Some(0), at),
@@ -202,19 +197,19 @@ impl Audit {
     }
 
     fn pause(&mut self, name: &ResourceName, remaining_ms: Option<u64>, at: LogTime) {
-        if let Some(audited) = self.resources.get_mut(name) {
-            audited.pause(remaining_ms, at);
+        if let Some(ledger) = self.resources.get_mut(name) {
+            ledger.pause(remaining_ms, at);
         }
     }
 
     fn check_not_paused(&mut self, decision: &Decision) {
-        let audited = self.resources.get(&decision.resource);
-        if audited.is_some_and(|audited| decision.time_us < audited.paused_until.0) {
+        let ledger = self.resources.get(&decision.resource);
+        if ledger.is_some_and(|ledger| decision.time_us < ledger.paused_until.0) {
             self.breach(decision, None, "granted during a pause".to_owned());
         }
     }
 
-    fn break_all(&mut self, decision: &Decision, broken: Option<Vec<(String, String)>>) {
+    fn record_breaches(&mut self, decision: &Decision, broken: Option<Vec<(String, String)>>) {
         for (limit, detail) in broken.into_iter().flatten() {
             self.breach(decision, Some(limit), detail);
         }
@@ -229,32 +224,32 @@ impl Audit {
     }
 
     fn forget(&mut self, name: &ResourceName) {
-        if let Some(audited) = self.resources.remove(name) {
-            self.gone.extend(audited.reports(name));
+        if let Some(ledger) = self.resources.remove(name) {
+            self.gone.extend(ledger.reports(name));
         }
     }
 
-    /// Decisions that were looked at.
+    /// The number of decisions verified.
     #[must_use]
     pub fn decisions(&self) -> u64 {
         self.decisions
     }
 
-    /// What each limit admitted, by resource and limit; those that are gone at the end.
+    /// The result for each limit, by resource and limit. Deleted resources come last.
     #[must_use]
     pub fn reports(&self) -> Vec<Report> {
-        let living = self.resources.iter().flat_map(|(name, audited)| audited.reports(name));
+        let living = self.resources.iter().flat_map(|(name, ledger)| ledger.reports(name));
         living.chain(self.gone.iter().cloned()).collect()
     }
 
-    /// How many bounds did not hold, and the first of them.
+    /// The number of breaches, and the first ones.
     #[must_use]
     pub fn breaches(&self) -> (u64, &[Breach]) {
         (self.breaches_len, &self.breaches)
     }
 }
 
-impl Audited {
+impl Ledger {
     fn new(spec: Arc<ResourceSpec>) -> Self {
         let limits = spec.limits.iter();
         let limits = limits.map(|(name, limit)| (name.to_string(), Count::new(limit)));
@@ -274,7 +269,7 @@ impl Audited {
     }
 
     /// Counts the leases that are held before the first entry.
-    fn hold_those_of(&mut self, state: &State, name: &ResourceName) {
+    fn load_held(&mut self, state: &State, name: &ResourceName) {
         let mut after = None;
         loop {
             let page = state.held(name, after, core_caps::WORK_PER_COMMAND_MAX, state.now());
@@ -283,16 +278,16 @@ impl Audited {
             after = Some(last.id.seq);
             for view in page {
                 if let Phase::Held(_) = view.phase {
-                    // When it was granted does not matter: what rates were charged is not known.
+                    // The grant time is needed only for rate charges, which are unknown here.
                     self.held.insert(view.id, Held { load: view.load, granted: LogTime(0) });
                 }
             }
         }
-        self.hold_again();
+        self.recount_held();
     }
 
-    /// Counts what is held under each concurrency limit from the beginning.
-    fn hold_again(&mut self) {
+    /// Recounts the held leases under each concurrency limit.
+    fn recount_held(&mut self) {
         for (name, limit) in &self.spec.limits {
             let held = self.held.values().map(|held| held.load.cost(&limit.cost));
             if let Some(count) = self.limits.get_mut(name.as_str()) {
@@ -313,7 +308,7 @@ impl Audited {
             }
         }
         self.spec = spec;
-        self.hold_again();
+        self.recount_held();
     }
 
     fn grant(
@@ -322,14 +317,14 @@ impl Audited {
         load: Load,
         index: u64,
         at: LogTime,
-        is_judged: bool,
+        is_checked: bool,
     ) -> Vec<(String, String)> {
         self.grants += 1;
         let mut broken = Vec::new();
         for (name, limit) in &self.spec.limits {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
             let cost = load.cost(&limit.cost);
-            if let Judged::Broken(detail) = count.charge(id, cost, index, at, is_judged) {
+            if let Verdict::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
                 broken.push((name.to_string(), detail));
             }
         }
@@ -366,7 +361,7 @@ impl Audited {
         let mut broken = Vec::new();
         for (name, units) in units {
             if let Some(count) = self.limits.get_mut(name)
-                && let Judged::Broken(detail) = count.refund(id, granted, *units, at)
+                && let Verdict::Breach(detail) = count.refund(id, granted, *units, at)
             {
                 broken.push((name.clone(), detail));
             }
@@ -388,7 +383,7 @@ impl Audited {
         id: LeaseId,
         index: u64,
         at: LogTime,
-        is_judged: bool,
+        is_checked: bool,
     ) -> Vec<(String, String)> {
         let Some(held) = self.held.get_mut(&id) else { return Vec::new() };
         held.granted = at;
@@ -396,7 +391,7 @@ impl Audited {
         for (name, limit) in self.spec.limits.iter().filter(|(_, limit)| limit.rule.is_rate()) {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
             let cost = held.load.cost(&limit.cost);
-            if let Judged::Broken(detail) = count.charge(id, cost, index, at, is_judged) {
+            if let Verdict::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
                 broken.push((name.to_string(), detail));
             }
         }

@@ -112,7 +112,7 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
 }
 
 #[tokio::test]
-async fn what_is_no_log_of_a_stopped_node_is_told() {
+async fn rejects_a_directory_that_is_not_a_stopped_node() {
     let mut running = node().await;
     let data = running.data().to_str().unwrap().to_owned();
     said(&run(&["verify-log", "--data", &data], &[]).await, 78, &["in use"]);
@@ -123,10 +123,10 @@ async fn what_is_no_log_of_a_stopped_node_is_told() {
     let folder = tempfile::tempdir().unwrap();
     let nowhere = folder.path().join("nowhere");
     let output = run(&["log", "dump", "--data", nowhere.to_str().unwrap()], &[]).await;
-    said(&output, 2, &["there is no folder", "data folder of a node"]);
+    said(&output, 2, &["does not exist", "data directory of a node"]);
     assert!(!nowhere.exists());
     let empty = run(&["log", "dump", "--data", folder.path().to_str().unwrap()], &[]).await;
-    said(&empty, 2, &["is not the data folder of a node"]);
+    said(&empty, 2, &["is not the data directory of"]);
     assert!(text(&empty.stdout).is_empty());
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }

@@ -30,7 +30,7 @@ static NONE: Leases = Leases {
 
 impl LiveLeases {
     /// Frees the allocation once the last lease has ended.
-    pub fn tidy(&mut self) {
+    pub fn shrink(&mut self) {
         if self.timers.is_empty() {
             debug_assert!(
                 self.held.is_empty() && self.queue.kept() == 0,

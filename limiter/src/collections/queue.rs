@@ -2,7 +2,7 @@
 //!
 //! Each priority has its own queue, ordered by lease number. A Fenwick tree (P. Fenwick, "A new
 //! data structure for cumulative frequency tables", 1994) of counts and loads over its slots gives
-//! the totals ahead of a waiter, and finds the k-th waiter. Removed slots stay in place until they
+//! the totals ahead of a waiter, and finds the k-th waiter. Removed slots stay in slot until they
 //! make up half of the queue, which is then compacted.
 
 use std::collections::BTreeMap;
@@ -33,10 +33,7 @@ impl Sum {
     }
 
     fn minus(self, other: Self) -> Self {
-        debug_assert!(
-            self.count >= other.count && self.load >= other.load,
-            "more leave than there are"
-        );
+        debug_assert!(self.count >= other.count && self.load >= other.load, "the sum underflows");
         Self { count: self.count - other.count, load: self.load - other.load }
     }
 }
@@ -69,12 +66,12 @@ impl Slot {
 #[derive(Debug, Default)]
 pub(crate) struct PriorityQueue {
     /// In the order of `seq`.
-    places: Vec<Slot>,
-    /// `tree[i]` sums the places from `i + 1 - lowbit(i + 1)` to `i`.
+    slots: Vec<Slot>,
+    /// `tree[i]` sums the slots from `i + 1 - lowbit(i + 1)` to `i`.
     tree: Vec<Sum>,
     total: Sum,
     /// The number of skipped slots.
-    aside: usize,
+    skipped: usize,
 }
 
 fn lowbit(i: usize) -> usize {
@@ -82,17 +79,17 @@ fn lowbit(i: usize) -> usize {
 }
 
 impl PriorityQueue {
-    fn push(&mut self, place: Slot) {
-        let i = self.places.len() + 1;
-        let mut sum = place.sum();
+    fn push(&mut self, slot: Slot) {
+        let i = self.slots.len() + 1;
+        let mut sum = slot.sum();
         let mut step = 1;
         while step < lowbit(i) {
             sum = sum.plus(self.node(i - step));
             step <<= 1;
         }
-        self.places.push(place);
+        self.slots.push(slot);
         self.tree.push(sum);
-        self.total = self.total.plus(place.sum());
+        self.total = self.total.plus(slot.sum());
     }
 
     /// Node `i`, counted from 1.
@@ -100,7 +97,7 @@ impl PriorityQueue {
         self.tree.get(i - 1).copied().unwrap_or_default()
     }
 
-    /// The sum of the first `n` places.
+    /// The sum of the first `n` slots.
     fn prefix(&self, n: usize) -> Sum {
         let (mut i, mut sum) = (n, Sum::default());
         while i > 0 {
@@ -111,21 +108,22 @@ impl PriorityQueue {
     }
 
     fn find(&self, seq: u64) -> Option<usize> {
-        self.places.binary_search_by_key(&seq, |place| place.seq).ok()
+        self.slots.binary_search_by_key(&seq, |slot| slot.seq).ok()
     }
 
     /// Sets the status of a slot. Returns false if it is missing or already removed.
-    fn stand(&mut self, seq: u64, status: Status) -> bool {
+    fn set_status(&mut self, seq: u64, status: Status) -> bool {
         let Some(at) = self.find(seq) else { return false };
-        let Some(place) = self.places.get_mut(at).filter(|place| place.status != Status::Removed)
+        let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.status != Status::Removed)
         else {
             return false;
         };
-        let (before, was_aside) = (place.sum(), place.status == Status::Skipped);
-        place.status = status;
-        let after = place.sum();
+        let (before, was_skipped) = (slot.sum(), slot.status == Status::Skipped);
+        slot.status = status;
+        let after = slot.sum();
 
-        self.aside = self.aside + usize::from(status == Status::Skipped) - usize::from(was_aside);
+        self.skipped =
+            self.skipped + usize::from(status == Status::Skipped) - usize::from(was_skipped);
         self.total = self.total.minus(before).plus(after);
         let mut i = at + 1;
         while let Some(node) = self.tree.get_mut(i - 1) {
@@ -139,16 +137,16 @@ impl PriorityQueue {
     }
 
     fn kept(&self) -> usize {
-        usize::try_from(self.total.count).unwrap_or(usize::MAX).saturating_add(self.aside)
+        usize::try_from(self.total.count).unwrap_or(usize::MAX).saturating_add(self.skipped)
     }
 
     fn pack(&mut self) {
-        if self.places.len() < PACK_LEN_MIN || self.kept() > self.places.len() / 2 {
+        if self.slots.len() < PACK_LEN_MIN || self.kept() > self.slots.len() / 2 {
             return;
         }
-        let mut packed = Self { aside: self.aside, ..Self::default() };
-        for place in self.places.iter().filter(|place| place.status != Status::Removed) {
-            packed.push(*place);
+        let mut packed = Self { skipped: self.skipped, ..Self::default() };
+        for slot in self.slots.iter().filter(|slot| slot.status != Status::Removed) {
+            packed.push(*slot);
         }
         *self = packed;
     }
@@ -158,21 +156,21 @@ impl PriorityQueue {
         if k >= self.total.count {
             return None;
         }
-        let mut step = self.places.len().checked_ilog2().map_or(0, |bits| 1usize << bits);
+        let mut step = self.slots.len().checked_ilog2().map_or(0, |bits| 1usize << bits);
         let (mut at, mut left) = (0, k);
         while step > 0 {
-            if at + step <= self.places.len() && self.node(at + step).count <= left {
+            if at + step <= self.slots.len() && self.node(at + step).count <= left {
                 at += step;
                 left -= self.node(at).count;
             }
             step >>= 1;
         }
-        self.places.get(at).map(|place| place.seq)
+        self.slots.get(at).map(|slot| slot.seq)
     }
 
     /// The first waiting lease at or after `seq`.
     fn at_or_after(&self, seq: u64) -> Option<u64> {
-        let from = self.places.partition_point(|place| place.seq < seq);
+        let from = self.slots.partition_point(|slot| slot.seq < seq);
         self.nth(self.prefix(from).count)
     }
 }
@@ -182,8 +180,8 @@ impl Queue {
     pub fn push(&mut self, priority: u8, seq: u64, load: u64) {
         let queue = self.priorities.entry(priority).or_default();
         debug_assert!(
-            queue.places.last().is_none_or(|last| last.seq < seq),
-            "who comes later stands behind"
+            queue.slots.last().is_none_or(|last| last.seq < seq),
+            "lease numbers increase"
         );
         queue.push(Slot { seq, load, status: Status::Waiting });
     }
@@ -192,7 +190,7 @@ impl Queue {
     pub fn remove(&mut self, priority: u8, seq: u64) -> bool {
         self.dimensions.values_mut().for_each(|queue| _ = queue.remove(priority, seq));
         let Some(queue) = self.priorities.get_mut(&priority) else { return false };
-        let removed = queue.stand(seq, Status::Removed);
+        let removed = queue.set_status(seq, Status::Removed);
         if queue.kept() == 0 {
             self.priorities.remove(&priority);
         }
@@ -200,32 +198,32 @@ impl Queue {
     }
 
     /// Skips a waiter from now on. It keeps its position.
-    pub fn step_aside(&mut self, priority: u8, seq: u64) {
-        self.dimensions.values_mut().for_each(|queue| queue.step_aside(priority, seq));
-        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Status::Skipped));
+    pub fn skip(&mut self, priority: u8, seq: u64) {
+        self.dimensions.values_mut().for_each(|queue| queue.skip(priority, seq));
+        self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Skipped));
     }
 
     /// Stops skipping a waiter.
-    pub fn step_back(&mut self, priority: u8, seq: u64) {
-        self.dimensions.values_mut().for_each(|queue| queue.step_back(priority, seq));
-        self.priorities.get_mut(&priority).map(|queue| queue.stand(seq, Status::Waiting));
+    pub fn unskip(&mut self, priority: u8, seq: u64) {
+        self.dimensions.values_mut().for_each(|queue| queue.unskip(priority, seq));
+        self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Waiting));
     }
 
     /// Returns true if the lease is queued, skipped or not.
     pub fn keeps(&self, priority: u8, seq: u64) -> bool {
-        let place =
-            self.priorities.get(&priority).and_then(|queue| queue.places.get(queue.find(seq)?));
-        place.is_some_and(|place| place.status != Status::Removed)
+        let slot =
+            self.priorities.get(&priority).and_then(|queue| queue.slots.get(queue.find(seq)?));
+        slot.is_some_and(|slot| slot.status != Status::Removed)
     }
 
     /// The number of waiters, including the skipped ones.
     pub fn kept(&self) -> u64 {
-        self.total().count + self.aside() as u64
+        self.total().count + self.skipped() as u64
     }
 
     /// The number of skipped waiters.
-    pub fn aside(&self) -> usize {
-        self.priorities.values().map(|queue| queue.aside).sum()
+    pub fn skipped(&self) -> usize {
+        self.priorities.values().map(|queue| queue.skipped).sum()
     }
 
     /// The totals of the waiters that are not skipped.
@@ -268,7 +266,7 @@ impl Queue {
             .range(..priority)
             .fold(Sum::default(), |sum, (_, queue)| sum.plus(queue.total));
         let same = self.priorities.get(&priority).map(|queue| {
-            let before = queue.places.partition_point(|place| place.seq < seq);
+            let before = queue.slots.partition_point(|slot| slot.seq < seq);
             queue.prefix(before)
         });
         higher.plus(same.unwrap_or_default())
@@ -287,9 +285,9 @@ impl Queue {
     pub fn kept_from(&self, priority: u8, seq: u64) -> impl Iterator<Item = u64> {
         self.priorities.range(priority..).flat_map(move |(at, queue)| {
             let first = if *at == priority { seq } else { 0 };
-            let from = queue.places.partition_point(|place| place.seq < first);
-            let places = queue.places.iter().skip(from);
-            places.filter(|place| place.status != Status::Removed).map(|place| place.seq)
+            let from = queue.slots.partition_point(|slot| slot.seq < first);
+            let slots = queue.slots.iter().skip(from);
+            slots.filter(|slot| slot.status != Status::Removed).map(|slot| slot.seq)
         })
     }
 
@@ -323,10 +321,10 @@ mod tests {
                 model.sort_unstable();
             } else {
                 let at = usize::try_from(dice).unwrap_or(0) % model.len();
-                let (priority, seq, _, aside) = model[at];
+                let (priority, seq, _, skipped) = model[at];
                 match dice % 3 {
-                    0 if aside => queue.step_back(priority, seq),
-                    0 => queue.step_aside(priority, seq),
+                    0 if skipped => queue.unskip(priority, seq),
+                    0 => queue.skip(priority, seq),
                     _ => {
                         assert!(queue.remove(priority, seq));
                         assert!(!queue.remove(priority, seq));
@@ -334,15 +332,15 @@ mod tests {
                     }
                 }
                 if dice.is_multiple_of(3) {
-                    model[at].3 = !aside;
+                    model[at].3 = !skipped;
                 }
             }
-            let waiting: Vec<_> = model.iter().filter(|place| !place.3).collect();
+            let waiting: Vec<_> = model.iter().filter(|slot| !slot.3).collect();
             assert_eq!(queue.head(), waiting.first().map(|(_, seq, _, _)| *seq));
             assert_eq!(queue.is_empty(), waiting.is_empty());
             assert_eq!(queue.any().is_some(), !model.is_empty());
             assert_eq!(
-                (queue.total().count, queue.aside()),
+                (queue.total().count, queue.skipped()),
                 (waiting.len() as u64, model.len() - waiting.len())
             );
             if let Some((priority, seq, _, _)) = waiting.get(waiting.len() / 2) {

@@ -7,14 +7,14 @@ use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
-use crate::state::defect::InvariantViolation;
 use crate::state::estimate::blocked;
-use crate::state::indexes::Remembered;
+use crate::state::indexes::Retained;
 use crate::state::lease::LeaseStage;
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 /// The result of an acquire that is not refused.
-enum Turn {
+enum Admission {
     Granted,
     Queued,
 }
@@ -28,9 +28,9 @@ impl State {
         call: u64,
     ) -> Outcome {
         let body = hash_of(&acquire);
-        match self.recall(&acquire.request)? {
-            Some(Remembered::Lease(seq)) => return self.acquire_again(entry, seq, body, call),
-            Some(Remembered::Change(_)) => return Err(Refusal::IdempotencyConflict),
+        match self.find_retry(&acquire.request)? {
+            Some(Retained::Lease(seq)) => return self.retry_acquire(entry, seq, body, call),
+            Some(Retained::Change(_)) => return Err(Refusal::IdempotencyConflict),
             None => {}
         }
 
@@ -40,7 +40,7 @@ impl State {
             acquire.load = acquire.load.aliased(|name| spec.counts(name));
         }
         let seq = self.with_resource(entry, id, Legacy::Settles, |state, entry| {
-            let turn = match state.turn_of(id, &acquire, entry.now) {
+            let turn = match state.admission(id, &acquire, entry.now) {
                 Ok(turn) => turn,
                 Err(refusal) => {
                     state.emit_refused(entry, id, &acquire, &refusal)?;
@@ -53,8 +53,8 @@ impl State {
             }
             let seq = state.admit(entry, id, acquire, body, call)?;
             match turn {
-                Turn::Granted => state.grant(entry, seq)?,
-                Turn::Queued => state.enqueue(entry, seq)?,
+                Admission::Granted => state.grant(entry, seq)?,
+                Admission::Queued => state.enqueue(entry, seq)?,
             }
             Ok(seq)
         })?;
@@ -76,7 +76,7 @@ impl State {
     }
 
     /// Handles a retry, which returns the same lease in its current stage.
-    fn acquire_again(&mut self, entry: &mut Entry, seq: u64, body: u64, call: u64) -> Outcome {
+    fn retry_acquire(&mut self, entry: &mut Entry, seq: u64, body: u64, call: u64) -> Outcome {
         let lease = self.records.lease(seq)?;
         if lease.body != body {
             return Err(Refusal::IdempotencyConflict);
@@ -86,7 +86,7 @@ impl State {
             state.end_overdue(entry, seq)?;
             // The waiter may have been skipped until now.
             entry.settle_on_exit |= call != NO_CALL;
-            Ok(state.call_for(entry, seq, call)?)
+            Ok(state.attach(entry, seq, call)?)
         })?;
 
         let lease = self.records.lease(seq)?;
@@ -96,7 +96,7 @@ impl State {
             }
             LeaseStage::Ended(end) => Err(match (&end.state, end.refusal.as_deref()) {
                 (LeaseState::TimedOut | LeaseState::Rejected, Some(refusal)) => {
-                    self.shown_refusal(lease, refusal, entry.now)
+                    self.refusal_view(lease, refusal, entry.now)
                 }
                 (state, _) => Refusal::LeaseEnded(*state),
             }),
@@ -104,7 +104,7 @@ impl State {
     }
 
     /// Decides whether an acquire is granted at once, queued or refused.
-    fn turn_of(&self, id: u64, acquire: &Acquire, now: LogTime) -> Result<Turn, Refusal> {
+    fn admission(&self, id: u64, acquire: &Acquire, now: LogTime) -> Result<Admission, Refusal> {
         let (resource, level) = (self.records.resource(id)?, self.level());
         if let Some(refusal) = resource.impossible(&acquire.load) {
             return Err(refusal);
@@ -113,7 +113,7 @@ impl State {
         let queue = &resource.live.queue;
         let is_behind = queue.blocks(acquire.priority.get()) || !resource.live.deferred.is_empty();
         let turn = if !is_behind && resource.fits(&acquire.load, now, level) {
-            Turn::Granted
+            Admission::Granted
         } else {
             let blocked =
                 || blocked(resource, &acquire.load, acquire.priority.get(), None, now, level);
@@ -126,7 +126,7 @@ impl State {
             if queue.kept() >= u64::from(resource.spec.queue.max_waiting) {
                 return Err(Refusal::QueueFull(blocked()));
             }
-            Turn::Queued
+            Admission::Queued
         };
         if self.leases_live() >= caps::LEASES_LIVE_MAX {
             Err(Refusal::TooManyLeases)

@@ -17,11 +17,11 @@ use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::{Cost, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
-use crate::state::defect::InvariantViolation;
-use crate::state::indexes::Remembered;
+use crate::state::indexes::Retained;
 use crate::state::lease::LeaseRecord;
 use crate::state::records::{RecordKey, RememberedRequest};
 use crate::state::resource::{Resource, ResourceRecord};
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
@@ -34,13 +34,13 @@ impl State {
         body: u64,
         change: impl FnOnce(&mut Self, &mut Entry) -> Outcome,
     ) -> Outcome {
-        match self.recall(&request)? {
+        match self.find_retry(&request)? {
             None => change(self, entry).map(|reply| self.remember(entry, request, body, reply)),
-            Some(Remembered::Change(id)) => match self.records.remembered.get(id) {
+            Some(Retained::Change(id)) => match self.records.remembered.get(id) {
                 Some(remembered) if remembered.body == body => Ok(remembered.reply.clone()),
                 Some(_) | None => Err(Refusal::IdempotencyConflict),
             },
-            Some(Remembered::Lease(_)) => Err(Refusal::IdempotencyConflict),
+            Some(Retained::Lease(_)) => Err(Refusal::IdempotencyConflict),
         }
     }
 
@@ -50,8 +50,8 @@ impl State {
         let id = meta.requests_remembered;
 
         let request_hash = self.indexes.requests.hash(request.as_str());
-        self.indexes.requests.insert(request_hash, Remembered::Change(id).number());
-        self.indexes.remembered_bytes += caps::REMEMBERED_CHANGE_BYTES;
+        self.indexes.requests.insert(request_hash, Retained::Change(id).number());
+        self.indexes.retained_bytes += caps::REMEMBERED_CHANGE_BYTES;
         let remembered = RememberedRequest {
             request,
             body,
@@ -142,7 +142,7 @@ impl State {
         let level = self.level();
         let spec = self.specs.share(Arc::new(spec));
         let Some(resource) = self.records.resources.get_mut(id) else {
-            return Err(InvariantViolation::new("a resource is changed that is gone"));
+            return Err(InvariantViolation::new("the resource to change is missing"));
         };
         let has_new_dimensions =
             resource.has_waiting() && resource.spec.dimensions() != spec.dimensions();

@@ -5,8 +5,8 @@ use crate::model::command::{ClaimName, FenceClaims, UnclaimName};
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
 use crate::state::claim::Claim;
-use crate::state::defect::InvariantViolation;
 use crate::state::records::RecordKey;
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
@@ -58,19 +58,19 @@ impl State {
     fn claim_reply(&self, id: u64, fresh: bool) -> Outcome {
         let claim = self.records.claims.get(id).map(|claim| claim.view());
         let claim =
-            claim.ok_or_else(|| InvariantViolation::new("a claim is gone that has a name"))?;
+            claim.ok_or_else(|| InvariantViolation::new("an indexed reservation is missing"))?;
         Ok(Reply::Claimed { claim, fresh })
     }
 
     pub(crate) fn unclaim_name(&mut self, entry: &Entry, unclaim: &UnclaimName) -> Outcome {
         let id = self.indexes.claimed.get(&unclaim.resource).copied();
-        let is_meant = |id: &u64| {
+        let is_match = |id: &u64| {
             self.records.claims.get(*id).is_some_and(|claim| claim.number == unclaim.number)
         };
-        if let Some(id) = id.filter(is_meant) {
+        if let Some(id) = id.filter(is_match) {
             self.indexes.claimed.remove(&unclaim.resource);
             if self.level().remembers_past_claims() {
-                self.keep_past(entry.now, id);
+                self.retain_released(entry.now, id);
             } else {
                 self.remove_claim(id);
             }
@@ -85,9 +85,9 @@ impl State {
 
     /// Retains a released reservation and evicts up to two old ones, so that their number stays
     /// bounded.
-    fn keep_past(&mut self, now: LogTime, id: u64) {
+    fn retain_released(&mut self, now: LogTime, id: u64) {
         if let Some(claim) = self.records.claims.get_mut(id) {
-            debug_assert!(claim.past.is_none(), "a claim is given back once");
+            debug_assert!(claim.past.is_none(), "a reservation is released once");
             self.indexes.past.insert(&claim.resource, now, id);
             self.records.changes.edit(RecordKey::Claim(id), claim).past = Some(now);
         }

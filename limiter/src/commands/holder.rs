@@ -4,9 +4,9 @@ use crate::model::command::{Extend, Release};
 use crate::model::lease_id::LeaseId;
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Released, Reply};
-use crate::state::defect::InvariantViolation;
 use crate::state::lease::LeaseStage;
 use crate::state::records::{EditLease, RecordKey};
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
@@ -92,7 +92,7 @@ impl State {
             if !extend.keeps_deadline() {
                 let ttls = state.records.resource(id)?.spec.lease;
                 let ttl_ms = ttl_ms.map_or(ttls.default_ttl_ms, TtlMs::get).min(ttls.max_ttl_ms);
-                state.prolong(entry.now, seq, entry.now.after_ms(ttl_ms))?;
+                state.set_deadline(entry.now, seq, entry.now.after_ms(ttl_ms))?;
             }
             state.apply_outcome(entry, *lease, feedback)?;
             if let Some(used) = used {

@@ -51,16 +51,13 @@ impl State {
             settle_on_exit: false,
             surplus: [].into(),
         };
-        self.pass_time(&mut entry);
+        self.run_due_work(&mut entry);
         let outcomes: Vec<_> =
             commands.into_iter().map(|command| self.decide(&mut entry, command)).collect();
-        debug_assert!(
-            entry.work_left <= caps::WORK_PER_ENTRY_MAX,
-            "an entry gets no more work than it may have"
-        );
+        debug_assert!(entry.work_left <= caps::WORK_PER_ENTRY_MAX, "the work budget never grows");
 
         // Every ended lease has an event, so an entry can always evict more than it adds.
-        if let Err(defect) = self.forget_old(now, entry.events.len()) {
+        if let Err(defect) = self.evict_old(now, entry.events.len()) {
             entry.note(defect);
         }
         let refused =

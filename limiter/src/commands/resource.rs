@@ -41,7 +41,7 @@ impl State {
     pub(crate) fn put_claimed(&mut self, entry: &mut Entry, claimed: PutClaimed) -> Outcome {
         let PutClaimed { put, claim, fencing_token } = claimed;
         let creates =
-            self.find_resource(&put.resource).is_none() && self.recall(&put.request)?.is_none();
+            self.find_resource(&put.resource).is_none() && self.find_retry(&put.request)?.is_none();
         if creates && claim <= self.fence() {
             return Err(Refusal::ClaimOutdated { fence: self.fence() });
         }

@@ -29,7 +29,7 @@ fn acquire(key: &str) -> Command {
     })
 }
 
-/// One slot, which is held, and a waiting lease whose record is lost.
+/// One slot, which is held, and a waiting lease whose record is not indexed.
 fn broken() -> (State, LeaseId) {
     let mut state = State::at_level(2);
     let slots =

@@ -5,7 +5,7 @@ use crate::state::{Entry, State};
 
 impl State {
     /// Runs due and leftover work with up to half of the entry's budget. The commands get the rest.
-    pub(crate) fn pass_time(&mut self, entry: &mut Entry) {
+    pub(crate) fn run_due_work(&mut self, entry: &mut Entry) {
         if !self.level().shares_work() {
             // At level 1, leftover work is scheduled at time 0.
             self.run_timed(entry, caps::DUE_WORK_PER_ENTRY_MAX);

@@ -25,7 +25,7 @@ impl State {
         let Reattach { lease, call } = reattach;
         self.with_lease(entry, lease, |state, entry, _| {
             entry.settle_on_exit = true;
-            Ok(state.call_for(entry, lease.seq, call)?)
+            Ok(state.attach(entry, lease.seq, call)?)
         })?;
         self.lease_reply(lease.seq, entry.now).map(Reply::Attended)
     }
@@ -33,14 +33,14 @@ impl State {
     pub(crate) fn detach(&mut self, entry: &mut Entry, detach: &Detach) -> Outcome {
         for (lease, call) in detach.calls.iter().take(caps::DETACH_LEASES_MAX) {
             self.with_known_lease(entry, *lease, |state, entry| {
-                if *call == NO_CALL || state.records.lease(lease.seq)?.caller.call != *call {
+                if *call == NO_CALL || state.records.lease(lease.seq)?.client.call != *call {
                     return Ok(());
                 }
                 entry.settle_on_exit = true;
                 if detach.for_good {
                     state.abandon_lease(entry, lease.seq)
                 } else {
-                    state.detach_caller(entry, lease.seq)
+                    state.detach_client(entry, lease.seq)
                 }
             })?;
         }

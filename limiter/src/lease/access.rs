@@ -10,8 +10,8 @@ use crate::caps;
 use crate::model::lease_id::LeaseId;
 use crate::model::name::RequestId;
 use crate::model::outcome::Refusal;
-use crate::state::defect::InvariantViolation;
-use crate::state::indexes::Remembered;
+use crate::state::indexes::Retained;
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 /// The behavior of a command on entry below level 4.
@@ -96,15 +96,15 @@ impl State {
 
     /// Finds the lease or change with this request id. Evicts a leftover held lease of a deleted
     /// resource, which frees the id.
-    pub(crate) fn recall(
+    pub(crate) fn find_retry(
         &mut self,
         request: &RequestId,
-    ) -> Result<Option<Remembered>, InvariantViolation> {
+    ) -> Result<Option<Retained>, InvariantViolation> {
         let found = self.find_request(request);
-        let Some(Remembered::Lease(seq)) = found else { return Ok(found) };
+        let Some(Retained::Lease(seq)) = found else { return Ok(found) };
         let lease = self.records.lease(seq)?;
         if lease.is_held() && self.records.resource(lease.resource)?.deleted {
-            self.forget_held(seq)?;
+            self.drop_held(seq)?;
             return Ok(None);
         }
         Ok(found)

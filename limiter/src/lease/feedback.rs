@@ -4,8 +4,8 @@ use crate::model::event::EventKind;
 use crate::model::feedback::{Feedback, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::outcome::Refusal;
-use crate::state::defect::InvariantViolation;
 use crate::state::records::{EditLease, RecordKey};
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
@@ -65,7 +65,7 @@ impl State {
         let (retry_after_ms, now) = (feedback.retry_after_ms, entry.now);
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(id.seq)?;
         let is_throttled = outcome == WorkOutcome::Throttled;
-        // A resent extend, or a release that repeats its report, must not prolong the pause.
+        // A resent extend, or a release that repeats its report, must not set_deadline the pause.
         let last = lease.progress.as_ref().and_then(|progress| progress.throttled);
         if is_throttled && last.is_some_and(|(until, delay)| now < until && delay == retry_after_ms)
         {

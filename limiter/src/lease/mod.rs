@@ -2,11 +2,11 @@
 //!
 //! Commands reach a resource through `access`, and `transitions` makes every change of stage. The
 //! other modules decide when: on a timer (`overdue`), when capacity is free (`settle`), when a
-//! client disconnects or returns (`caller`), on a report (`usage`, `feedback`), on late delivery
+//! client disconnects or returns (`client`), on a report (`usage`, `feedback`), on late delivery
 //! (`recharge`), and when an ended lease is evicted (`retention`).
 
 pub(crate) mod access;
-pub(crate) mod caller;
+pub(crate) mod client;
 pub(crate) mod feedback;
 pub(crate) mod overdue;
 pub(crate) mod recharge;

@@ -2,10 +2,10 @@
 
 use crate::lease::transitions::Ending;
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::defect::InvariantViolation;
 use crate::state::estimate::blocked;
 use crate::state::lease::LeaseStage;
 use crate::state::records::{EditLease, RecordKey};
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
@@ -38,7 +38,7 @@ impl State {
                 self.end(entry, seq, Ending::of(LeaseState::Cancelled))?
             }
             LeaseStage::Held(holding)
-                if lease.caller.claim_until.is_some_and(|at| {
+                if lease.client.claim_until.is_some_and(|at| {
                     at < holding.deadline || self.level().refunds_undelivered()
                 }) =>
             {
@@ -60,7 +60,7 @@ impl State {
     pub(crate) fn lapse(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let LeaseStage::Held(holding) = &lease.stage else {
-            return Err(InvariantViolation::new("a lease lapses that is not held"));
+            return Err(InvariantViolation::new("the lease to lapse is not held"));
         };
 
         let mut ending = Ending::of(LeaseState::Lapsed);

@@ -10,9 +10,9 @@
 
 use crate::model::event::EventKind;
 use crate::model::lease_id::LeaseId;
-use crate::state::defect::InvariantViolation;
 use crate::state::lease::{Deferral, LeaseStage};
 use crate::state::records::{EditLease, RecordKey};
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
@@ -48,7 +48,7 @@ impl State {
         entry.emit(resource, EventKind::Deferred { lease: id, refunded });
 
         let waits_until = now.after_ms(resource.spec.queue.max_wait_ms);
-        self.prolong(now, seq, deadline.max(waits_until))
+        self.set_deadline(now, seq, deadline.max(waits_until))
     }
 
     /// Recharges deferred leases in order while they fit. Returns the remaining budget.
@@ -131,7 +131,7 @@ impl State {
         progress.recharges += 1;
         let deferral = progress.deferral.take();
         let ttl_left_us = deferral.as_ref().map_or(0, |deferral| deferral.ttl_left_us);
-        self.prolong(entry.now, seq, entry.now.after_us(ttl_left_us))?;
+        self.set_deadline(entry.now, seq, entry.now.after_us(ttl_left_us))?;
         Ok(deferral)
     }
 }

@@ -4,7 +4,7 @@ use crate::lease::transitions::Ending;
 use crate::lease::usage::Report;
 use crate::model::load::Load;
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::defect::InvariantViolation;
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {

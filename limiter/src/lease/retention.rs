@@ -3,13 +3,13 @@
 use crate::caps;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::defect::InvariantViolation;
-use crate::state::indexes::Remembered;
+use crate::state::indexes::Retained;
 use crate::state::records::RecordKey;
+use crate::state::violation::InvariantViolation;
 
 impl State {
     /// Evicts records past their retention, and the oldest ones while there are too many.
-    pub(crate) fn forget_old(
+    pub(crate) fn evict_old(
         &mut self,
         now: LogTime,
         events: usize,
@@ -48,17 +48,17 @@ impl State {
                 }
                 self.count_early_eviction();
             }
-            self.forget_change(id);
+            self.evict_change(id);
         }
     }
 
     fn evict_leases(&mut self, now: LogTime, budget: usize) -> Result<(), InvariantViolation> {
-        let of_changes = caps::REMEMBERED_CHANGE_BYTES * self.records.remembered.len() as u64;
+        let change_bytes = caps::REMEMBERED_CHANGE_BYTES * self.records.remembered.len() as u64;
         for _ in 0..budget {
             let Some((at, seq)) = self.indexes.ended.first() else { break };
             if !is_past(at, now) {
                 let is_large =
-                    self.indexes.remembered_bytes > caps::REMEMBERED_BYTES_MAX + of_changes;
+                    self.indexes.retained_bytes > caps::REMEMBERED_BYTES_MAX + change_bytes;
                 if !is_large && self.indexes.ended.len() <= caps::REMEMBERED_MAX {
                     break;
                 }
@@ -68,7 +68,7 @@ impl State {
                 self.count_early_eviction();
             }
             self.indexes.ended.pop_first();
-            self.forget(seq)?;
+            self.evict(seq)?;
         }
         Ok(())
     }
@@ -90,10 +90,9 @@ impl State {
             caps::FORGOTTEN_PER_ENTRY_MAX
         };
         for _ in 0..more + events {
-            let Some((at, oldest)) = self.oldest_remembered() else { return Ok(()) };
+            let Some((at, oldest)) = self.oldest_retained() else { return Ok(()) };
             let is_past = is_past(at, now);
-            let is_large =
-                bounds_bytes && self.indexes.remembered_bytes > caps::REMEMBERED_BYTES_MAX;
+            let is_large = bounds_bytes && self.indexes.retained_bytes > caps::REMEMBERED_BYTES_MAX;
             let remembered = self.indexes.ended.len() + self.records.remembered.len();
             if !is_past && !is_large && remembered <= caps::REMEMBERED_MAX {
                 return Ok(());
@@ -106,18 +105,18 @@ impl State {
                 self.count_early_eviction();
             }
             match oldest {
-                Remembered::Lease(seq) => {
+                Retained::Lease(seq) => {
                     self.indexes.ended.pop_first();
-                    self.forget(seq)?;
+                    self.evict(seq)?;
                 }
-                Remembered::Change(id) => self.forget_change(id),
+                Retained::Change(id) => self.evict_change(id),
             }
         }
         Ok(())
     }
 
     /// The oldest retained record, and the start of its retention.
-    fn oldest_remembered(&self) -> Option<(LogTime, Remembered)> {
+    fn oldest_retained(&self) -> Option<(LogTime, Retained)> {
         let lease = self.indexes.ended.first();
         let change = self.records.remembered.first().map(|(id, change)| (change.at, id));
         let is_lease_first = match (lease, change) {
@@ -125,18 +124,18 @@ impl State {
             (lease, _) => lease.is_some(),
         };
         if is_lease_first {
-            lease.map(|(at, seq)| (at, Remembered::Lease(seq)))
+            lease.map(|(at, seq)| (at, Retained::Lease(seq)))
         } else {
-            change.map(|(at, id)| (at, Remembered::Change(id)))
+            change.map(|(at, id)| (at, Retained::Change(id)))
         }
     }
 
-    fn forget_change(&mut self, id: u64) {
+    fn evict_change(&mut self, id: u64) {
         if let Some(change) = self.records.remembered.remove(id) {
-            let bytes = self.indexes.remembered_bytes.saturating_sub(caps::REMEMBERED_CHANGE_BYTES);
-            self.indexes.remembered_bytes = bytes;
+            let bytes = self.indexes.retained_bytes.saturating_sub(caps::REMEMBERED_CHANGE_BYTES);
+            self.indexes.retained_bytes = bytes;
             let request_hash = self.indexes.requests.hash(change.request.as_str());
-            self.indexes.requests.remove(request_hash, Remembered::Change(id).number());
+            self.indexes.requests.remove(request_hash, Retained::Change(id).number());
             self.records.changes.remove(RecordKey::RememberedRequest(id), change);
         }
     }
@@ -149,10 +148,10 @@ impl State {
         let Some(seq) = self.indexes.ended.first_with(has_metadata) else { return Ok(false) };
 
         let Some(lease) = self.records.leases.get_mut(seq) else {
-            return Err(InvariantViolation::new("an ended lease is gone that is listed"));
+            return Err(InvariantViolation::new("an indexed ended lease is missing"));
         };
-        let bytes = self.indexes.remembered_bytes.saturating_sub(lease.metadata_bytes());
-        self.indexes.remembered_bytes = bytes;
+        let bytes = self.indexes.retained_bytes.saturating_sub(lease.metadata_bytes());
+        self.indexes.retained_bytes = bytes;
         self.records.changes.edit(RecordKey::Lease(seq), lease).metadata.clear();
         Ok(true)
     }

@@ -4,9 +4,9 @@
 use crate::lease::transitions::Ending;
 use crate::model::event::EventKind;
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::defect::InvariantViolation;
 use crate::state::lease::Presence;
 use crate::state::records::RecordKey;
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
@@ -19,7 +19,7 @@ impl State {
     ) -> Result<usize, InvariantViolation> {
         let Some(resource) = self.records.resources.get(id) else { return Ok(budget) };
         if resource.deleted {
-            return self.dissolve(entry, id, budget);
+            return self.drain_deleted(entry, id, budget);
         }
         if resource.live.queue.is_empty()
             && resource.live.deferred.is_empty()
@@ -59,7 +59,7 @@ impl State {
             budget -= 1;
             if !self.end_overdue(entry, seq)? {
                 return Err(InvariantViolation::new(
-                    "a timer has run out of a lease that is not overdue",
+                    "a fired timer belongs to a lease that is not overdue",
                 ));
             }
         }
@@ -79,7 +79,7 @@ impl State {
             let next = resource.live.queue.at_or_after(priority, seq);
             debug_assert!(
                 next.is_none_or(|next| next >= (priority, seq)),
-                "a search does not go back"
+                "a sweep only moves forward"
             );
             let cursor = next.map(|(priority, seq)| (priority, seq + 1));
             self.records.changes.edit(RecordKey::Resource(id), &mut resource.record).sweep =
@@ -88,7 +88,7 @@ impl State {
 
             let Some((_, seq)) = next else { break };
             let Some(lease) = self.records.leases.get(seq) else {
-                return Err(InvariantViolation::new("a lease is gone that is in the queue"));
+                return Err(InvariantViolation::new("a queued lease is missing"));
             };
             if let Some(refusal) = resource.impossible(&lease.load) {
                 self.end(entry, seq, Ending::refused(LeaseState::Rejected, refusal))?;
@@ -110,8 +110,8 @@ impl State {
             let head = resource.live.queue.head();
             let Some(seq) = head.filter(|_| resource.live.deferred.is_empty()) else { break };
             let lease = self.records.lease(seq)?;
-            if lease.caller.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {
-                self.pass_over(seq)?;
+            if lease.client.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {
+                self.skip_waiter(seq)?;
                 budget -= 1;
                 continue;
             }
@@ -128,7 +128,7 @@ impl State {
     }
 
     /// Rejects the waiters of a deleted resource, drops its held leases, and finally removes it.
-    fn dissolve(
+    fn drain_deleted(
         &mut self,
         entry: &mut Entry,
         id: u64,
@@ -143,7 +143,7 @@ impl State {
                     Ending::refused(LeaseState::Rejected, Refusal::ResourceDeleted),
                 )?;
             } else if let Some(seq) = resource.live.held.first().copied() {
-                self.forget_held(seq)?;
+                self.drop_held(seq)?;
             } else {
                 self.remove_resource(id);
                 return Ok(budget);
@@ -155,7 +155,10 @@ impl State {
 
     fn remove_resource(&mut self, id: u64) {
         if let Some(resource) = self.records.resources.remove(id) {
-            debug_assert!(resource.live.timers.is_empty(), "a resource goes after its leases");
+            debug_assert!(
+                resource.live.timers.is_empty(),
+                "a resource is removed after its leases"
+            );
             resource.due.map(|at| self.indexes.due.remove(&(at, id)));
             self.indexes.left_over.remove(&id);
             self.records.changes.remove(RecordKey::Resource(id), resource.record);

@@ -5,16 +5,16 @@
 //!  (none) ----------> waiting -----------------------------> held
 //!                    |  ^  |                                |  ^  |
 //!          enqueue,  +--+  | end: cancelled, timed out,     +--+  | end: released, expired,
-//!          keep_alive      |      rejected                prolong |      lapsed
+//!          keep_alive      |      rejected           set_deadline |      lapsed
 //!                          |                                      |
 //!                          +-------------> ended <----------------+
 //!                                            |
-//!                                            +---- forget ----> (none)
+//!                                            +---- evict -----> (none)
 //! ```
 //!
 //! Each transition also updates the derived state: the resource's queue, held set and timers, the
 //! request index and the eviction order. The held leases of a deleted resource are dropped without
-//! an end (`forget_held`).
+//! an end (`drop_held`).
 
 use crate::caps;
 use crate::collections::index;
@@ -24,10 +24,10 @@ use crate::model::lease_id::LeaseId;
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
-use crate::state::defect::InvariantViolation;
-use crate::state::indexes::Remembered;
-use crate::state::lease::{Caller, Ended, Holding, LeaseRecord, LeaseStage, Presence};
+use crate::state::indexes::Retained;
+use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Presence};
 use crate::state::records::{EditLease, RecordKey};
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 /// The end state of a lease, and the details that its response needs.
@@ -91,11 +91,11 @@ impl State {
                 until: entry.now.after_ms(wait_ms),
                 alive_until: entry.now.after_us(caps::KEEPALIVE_US),
             },
-            caller: Caller::of_call(call),
+            client: Client::of_call(call),
             progress: None,
         };
         let request_hash = self.indexes.requests.hash(lease.request.as_str());
-        self.indexes.requests.insert(request_hash, Remembered::Lease(seq).number());
+        self.indexes.requests.insert(request_hash, Retained::Lease(seq).number());
         let replaced = self
             .records
             .leases
@@ -132,7 +132,7 @@ impl State {
             return Ok(());
         }
 
-        debug_assert!(next > *alive_until, "a sign of life takes no time away");
+        debug_assert!(next > *alive_until, "a keepalive never shortens the timer");
         self.edit_live(seq, |lease| {
             if let LeaseStage::Waiting { alive_until, .. } = &mut lease.stage {
                 *alive_until = next;
@@ -145,12 +145,12 @@ impl State {
         let level = self.level();
         let EditLease { lease: tracked, resource, meta, changes } = self.records.lease_mut(seq)?;
         if !tracked.is_waiting() {
-            return Err(InvariantViolation::new("a lease is granted that does not wait"));
+            return Err(InvariantViolation::new("the lease to grant is not waiting"));
         }
         debug_assert!(!resource.deleted, "a deleted resource grants nothing");
         debug_assert!(
             resource.fits(&tracked.load, entry.now, level),
-            "a lease is granted that does not fit"
+            "the lease to grant does not fit"
         );
 
         let meta = changes.edit(RecordKey::Meta, meta);
@@ -175,9 +175,9 @@ impl State {
             log_index: entry.index,
             charges,
         });
-        if lease.caller.presence != Presence::Attached {
+        if lease.client.presence != Presence::Attached {
             let claim_until = Some(entry.now.after_ms(record.spec.queue.claim_ms));
-            lease.caller = Caller { presence: Presence::Attached, claim_until, ..lease.caller };
+            lease.client = Client { presence: Presence::Attached, claim_until, ..lease.client };
         }
 
         resource.live.queue.remove(lease.priority, seq);
@@ -185,7 +185,7 @@ impl State {
         debug_assert!(is_new, "a lease is granted once");
         timer.map(|at| resource.live.timers.remove(&(at, seq)));
         resource.live.timers.extend(lease.timer().map(|at| (at, seq)));
-        debug_assert!(!lease.is_overdue(entry.now), "a lease is not over when it is granted");
+        debug_assert!(!lease.is_overdue(entry.now), "a new grant is not overdue");
 
         let granted = EventKind::Granted {
             lease: LeaseId { seq, tag: lease.tag },
@@ -199,15 +199,15 @@ impl State {
     }
 
     /// Sets the deadline of a held lease.
-    pub(crate) fn prolong(
+    pub(crate) fn set_deadline(
         &mut self,
         now: LogTime,
         seq: u64,
         deadline: LogTime,
     ) -> Result<(), InvariantViolation> {
-        debug_assert!(deadline >= now, "a deadline lies ahead");
+        debug_assert!(deadline >= now, "a deadline is not in the past");
         if !self.records.lease(seq)?.is_held() {
-            return Err(InvariantViolation::new("a lease is prolonged that is not held"));
+            return Err(InvariantViolation::new("the lease to extend is not held"));
         }
         self.edit_live(seq, |lease| {
             if let LeaseStage::Held(holding) = &mut lease.stage {
@@ -246,19 +246,19 @@ impl State {
         let state = ending.state;
         debug_assert!(
             !matches!(state, LeaseState::Waiting | LeaseState::Held),
-            "{state:?} is no end"
+            "{state:?} is not an end state"
         );
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let timer = lease.timer();
         let fencing_token = match &lease.stage {
             LeaseStage::Waiting { .. } => {
-                let was_there = resource.live.queue.remove(lease.priority, seq);
-                debug_assert!(was_there, "a waiting lease is in the queue");
+                let existed = resource.live.queue.remove(lease.priority, seq);
+                debug_assert!(existed, "a waiting lease is in the queue");
                 None
             }
             LeaseStage::Held(holding) => {
-                let was_there = resource.live.held.remove(&seq);
-                debug_assert!(was_there, "a held lease is listed");
+                let existed = resource.live.held.remove(&seq);
+                debug_assert!(existed, "a held lease is listed");
                 resource.live.deferred.remove(&seq);
                 let record =
                     changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
@@ -268,7 +268,7 @@ impl State {
             LeaseStage::Ended(_) => return Err(InvariantViolation::new("a lease ends twice")),
         };
         timer.map(|at| resource.live.timers.remove(&(at, seq)));
-        resource.live.tidy();
+        resource.live.shrink();
 
         let rejection = ending.refusal.as_deref().and_then(Rejection::of);
         let corrections = ending.corrections.boxed();
@@ -281,13 +281,13 @@ impl State {
             fencing_token,
             corrections: corrections.clone(),
         });
-        lease.caller = Caller::default();
+        lease.client = Client::default();
         let used = ending.used.or_else(|| lease.progress.as_ref()?.usage.total);
         if state != LeaseState::Expired {
             lease.progress = None;
         }
-        debug_assert!(lease.timer().is_none(), "time does nothing to an ended lease");
-        self.indexes.remembered_bytes += lease.remembered_bytes();
+        debug_assert!(lease.timer().is_none(), "an ended lease has no timer");
+        self.indexes.retained_bytes += lease.retained_bytes();
         self.indexes.ended.push(entry.now, seq);
 
         let ended = EventKind::Ended {
@@ -304,26 +304,26 @@ impl State {
     }
 
     /// Evicts an ended lease, which frees its request id. The caller updates the eviction order.
-    pub(crate) fn forget(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn evict(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
-        debug_assert!(lease.is_ended(), "only what has ended is forgotten");
-        self.indexes.remembered_bytes =
-            self.indexes.remembered_bytes.saturating_sub(lease.remembered_bytes());
+        debug_assert!(lease.is_ended(), "only ended leases are evicted");
+        self.indexes.retained_bytes =
+            self.indexes.retained_bytes.saturating_sub(lease.retained_bytes());
         self.remove_lease(seq);
         Ok(())
     }
 
     /// Drops a held lease of a deleted resource.
-    pub(crate) fn forget_held(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn drop_held(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(
             resource.deleted && lease.is_held(),
-            "the holders of a resource that is there are not forgotten"
+            "only held leases of a deleted resource are dropped"
         );
         resource.live.held.remove(&seq);
         resource.live.deferred.remove(&seq);
         lease.timer().map(|at| resource.live.timers.remove(&(at, seq)));
-        resource.live.tidy();
+        resource.live.shrink();
         self.remove_lease(seq);
         Ok(())
     }
@@ -331,7 +331,7 @@ impl State {
     fn remove_lease(&mut self, seq: u64) {
         if let Some(lease) = self.records.leases.remove(seq) {
             let request_hash = self.indexes.requests.hash(lease.request.as_str());
-            self.indexes.requests.remove(request_hash, Remembered::Lease(seq).number());
+            self.indexes.requests.remove(request_hash, Retained::Lease(seq).number());
             self.records.changes.remove(RecordKey::Lease(seq), lease);
         }
     }

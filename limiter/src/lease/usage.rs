@@ -8,9 +8,9 @@ use crate::model::load::Load;
 use crate::model::name::LimitName;
 use crate::model::outcome::Refusal;
 use crate::model::spec::{Cost, ResourceSpec, TrueUp};
-use crate::state::defect::InvariantViolation;
 use crate::state::lease::{LeaseRecord, LeaseStage, ReportedUsage};
 use crate::state::records::{EditLease, RecordKey};
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 /// The kind of a usage report.

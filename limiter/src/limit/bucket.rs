@@ -124,9 +124,9 @@ impl Bucket {
     /// debited.
     pub fn debit(&mut self, rates: BucketRates, amount: u64, now: LogTime) -> u64 {
         let most = rates.scaled(rates.burst) + rates.scaled(rates.quota);
-        let room =
+        let allowance =
             most.saturating_sub(self.backlog(rates, now)) / u128::from(rates.window_us.max(1));
-        let amount = amount.min(u64::try_from(room).unwrap_or(u64::MAX));
+        let amount = amount.min(u64::try_from(allowance).unwrap_or(u64::MAX));
         self.charge(rates, amount, now);
         amount
     }

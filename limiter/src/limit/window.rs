@@ -121,8 +121,8 @@ impl Window {
 
     /// Debits up to `amount`, keeping usage within twice the quota. Returns the units debited.
     pub fn debit(&mut self, rates: WindowRates, amount: u64, now: LogTime) -> u64 {
-        let room = rates.quota.saturating_mul(2).saturating_sub(self.used(rates, now));
-        let amount = amount.min(room);
+        let allowance = rates.quota.saturating_mul(2).saturating_sub(self.used(rates, now));
+        let amount = amount.min(allowance);
         self.charge(rates, amount, now);
         amount
     }

@@ -14,7 +14,7 @@ pub struct KeyId(pub u64);
 
 /// The text is not 16 lowercase hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the id of an API key is 16 digits of 0-9 and a-f")]
+#[error("an API key id is 16 characters of 0-9 and a-f")]
 pub struct BadKeyId;
 
 /// Digits of an id.

@@ -152,15 +152,15 @@ fn check_placement(text: &str) -> Result<(), BadName> {
     check("a placement", WHY, allowed && !text.is_empty() && text.len() <= caps::PLACEMENT_LEN_MAX)
 }
 
-fn is_of_resource_name(c: char) -> bool {
+fn is_resource_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "._:@/+=~-[]".contains(c)
 }
 
 fn check_name_pattern(text: &str) -> Result<(), BadName> {
-    const WHY: &str = "must be 1 to 256 characters of resource names, and * for any number of them";
-    let allowed = text.chars().all(|c| c == '*' || is_of_resource_name(c));
+    const WHY: &str = "must be 1 to 256 characters of a resource name, with * as a wildcard";
+    let allowed = text.chars().all(|c| c == '*' || is_resource_name_char(c));
     let len = 1..=caps::RESOURCE_NAME_LEN_MAX;
-    check("a pattern of names", WHY, allowed && len.contains(&text.len()))
+    check("a name pattern", WHY, allowed && len.contains(&text.len()))
 }
 
 fn check_key_name(text: &str) -> Result<(), BadName> {
@@ -172,20 +172,16 @@ fn check_key_name(text: &str) -> Result<(), BadName> {
 
 fn check_resource_name(text: &str) -> Result<(), BadName> {
     const WHY: &str = "must be 1 to 256 characters of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]";
-    let why = match text.chars().find(|c| !is_of_resource_name(*c)) {
+    let why = match text.chars().find(|c| !is_resource_name_char(*c)) {
         Some('%') => {
-            format!(
-                "{WHY}: it has a '%', as if it were encoded twice (a path has %2F for /, and %25 for none)"
-            )
+            format!("{WHY}: it has a '%', so it may be encoded twice (in a path, write / as %2F)")
         }
-        Some(c) => format!(
-            "{WHY}: it has {c:?}, for which nothing stands, also not encoded. Use another in its place"
-        ),
+        Some(c) => format!("{WHY}: it has {c:?}, which is not allowed even when percent-encoded"),
         None if text == "." || text == ".." => {
-            format!("{WHY}, and not be . or .., which paths have a use for")
+            format!("{WHY}, and not be . or .., which are special in URL paths")
         }
         None if text.is_empty() || text.len() > caps::RESOURCE_NAME_LEN_MAX => {
-            format!("{WHY}: it has {}", text.len())
+            format!("{WHY}: it has {} characters", text.len())
         }
         None => return Ok(()),
     };
@@ -194,7 +190,7 @@ fn check_resource_name(text: &str) -> Result<(), BadName> {
 }
 
 /// Returns true for a name that level 1 accepts: `[A-Za-z0-9][A-Za-z0-9._:-]{0,127}`.
-fn is_of_level_1(name: &str) -> bool {
+fn is_level_1_name(name: &str) -> bool {
     let mut chars = name.bytes();
     let first = chars.next().is_some_and(|c| c.is_ascii_alphanumeric());
     let rest = chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, b'.' | b'_' | b':' | b'-'));
@@ -205,7 +201,7 @@ impl ResourceName {
     /// The lowest feature level at which every member can decode the name.
     #[must_use]
     pub fn level(&self) -> u32 {
-        if is_of_level_1(self.as_str()) { LEVEL_FIRST } else { LEVEL_NAMES }
+        if is_level_1_name(self.as_str()) { LEVEL_FIRST } else { LEVEL_NAMES }
     }
 }
 

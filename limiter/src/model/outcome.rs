@@ -65,34 +65,34 @@ pub enum Reply {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// No resource has this name.
-    #[error("no resource has this name")]
+    #[error("resource not found")]
     ResourceNotFound,
     /// The resource, or the result of the patch, is invalid.
     #[error(transparent)]
     InvalidResource(InvalidResource),
     /// The precondition of the change failed.
-    #[error("the resource is not in the version that the change was made for")]
+    #[error("the resource version does not match the precondition")]
     VersionConflict {
         /// The current version; `None` if the resource does not exist.
         version: Option<u64>,
     },
     /// The group has reached its maximum number of resources.
-    #[error("the group has as many resources as it may have")]
+    #[error("the group has reached its maximum number of resources")]
     TooManyResources,
     /// The request cannot be granted now, and does not wait.
-    #[error("the limits do not allow it now")]
+    #[error("a limit is exhausted")]
     LimitExceeded(Blocked),
     /// The request cannot be granted now, and the queue is full.
-    #[error("as many leases wait as may wait")]
+    #[error("the queue is full")]
     QueueFull(Blocked),
     /// The wait timed out.
-    #[error("it was not its turn before its time to wait ran out")]
+    #[error("timed out waiting in the queue")]
     WaitTimeout(Blocked),
     /// The group has reached its maximum number of leases.
-    #[error("the group has as many leases as it may have")]
+    #[error("the group has reached its maximum number of leases")]
     TooManyLeases,
     /// The load can never fit.
-    #[error("the load is more than the limit {limit} can ever admit: {cost} of at most {capacity}")]
+    #[error("the load exceeds the capacity of the limit {limit}: {cost} of at most {capacity}")]
     LoadExceedsCapacity {
         /// The limit.
         limit: LimitName,
@@ -102,7 +102,7 @@ pub enum Refusal {
         capacity: u64,
     },
     /// A limit counts a dimension, and the load is one number.
-    #[error("the limit {limit} counts the dimension {dimension}: give the load as a map")]
+    #[error("the limit {limit} counts the dimension {dimension}: send the load as a map")]
     DimensionNeeded {
         /// The limit.
         limit: LimitName,
@@ -113,10 +113,10 @@ pub enum Refusal {
     #[error("{0}")]
     Malformed(String),
     /// The request id was used with a different body.
-    #[error("this request id was used with another body")]
+    #[error("the idempotency key was used with a different request")]
     IdempotencyConflict,
     /// The lease does not exist, or has been evicted.
-    #[error("no lease has this id, or it is forgotten")]
+    #[error("lease not found, or no longer retained")]
     LeaseNotFound,
     /// The lease has expired.
     #[error("the lease has expired")]
@@ -134,14 +134,14 @@ pub enum Refusal {
     #[error("the resource exists")]
     ResourceExists,
     /// The name reservation was fenced before the resource was created.
-    #[error("the claim of the name is outdated")]
+    #[error("the name reservation is outdated")]
     ClaimOutdated {
         /// A new reservation needs a number above this one.
         fence: u64,
     },
     /// The name was released recently. The sender must check its earlier groups, which may still
     /// hold the response to a change.
-    #[error("the name was given back a moment ago")]
+    #[error("the name was released recently")]
     NamePast(PastClaims),
     /// An invariant violation: a bug, identical on every replica. Partial changes are not undone.
     #[error("internal error: {0}")]
@@ -150,16 +150,16 @@ pub enum Refusal {
     #[error("no API key has this id")]
     KeyNotFound,
     /// The key was to be the first, but another exists.
-    #[error("there are API keys already")]
+    #[error("an API key already exists")]
     KeysExist,
     /// The cluster has reached its maximum number of API keys.
-    #[error("there are as many API keys as there may be")]
+    #[error("the cluster has reached its maximum number of API keys")]
     TooManyKeys,
     /// The key has the maximum number of valid previous secrets.
-    #[error("too many earlier secrets of the API key count still")]
+    #[error("the API key has too many previous secrets that are still valid")]
     TooManySecrets,
     /// Revoking the key would leave no key that can administer the cluster.
-    #[error("no other API key may change the cluster")]
+    #[error("no other API key can administer the cluster")]
     LastAdministrator,
     /// The resource is paused, and the request does not wait.
     #[error("the resource is paused")]

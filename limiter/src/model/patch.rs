@@ -79,7 +79,7 @@ pub struct FeedbackPatch {
     pub headroom_percent: Patch<u64>,
 }
 
-/// A change to the queue settings. Its stored form is in `model/forms.rs`.
+/// A change to the queue settings. Its stored form is in `model/stored_queue.rs`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of QueueSpec")]
 pub struct QueuePatch {

@@ -156,7 +156,7 @@ pub enum TrueUp {
     None,
 }
 
-/// The queue settings. Their stored form is in `model/forms.rs`.
+/// The queue settings. Their stored form is in `model/stored_queue.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueSpec {
     /// Leases that may wait at once, 0 to 1,000,000.

@@ -80,7 +80,7 @@ pub enum NotCut {
     #[error("the last checkpoint is still being drained")]
     Draining,
     /// The changes since that period are no longer tracked, so a full checkpoint is needed.
-    #[error("the changes since that checkpoint are not remembered")]
+    #[error("the changes since that checkpoint are no longer tracked")]
     TooOld,
 }
 
@@ -211,10 +211,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
 
     /// Replaces a record's contribution to the digest and the size.
     fn replace(&mut self, was: Stored, is: Stored) {
-        debug_assert!(
-            self.bytes >= u64::from(was.bytes),
-            "more bytes are taken off than there are"
-        );
+        debug_assert!(self.bytes >= u64::from(was.bytes), "the size underflows");
         self.digest = self.digest.wrapping_sub(was.hash).wrapping_add(is.hash);
         self.bytes =
             self.bytes.saturating_sub(u64::from(was.bytes)).saturating_add(u64::from(is.bytes));
@@ -245,7 +242,7 @@ impl<K: Copy + Ord + Debug + Serialize, R> ChangeTracker<K, R> {
 
     /// Cuts a checkpoint, and begins a period. All hashes must be fresh. O(1).
     pub fn freeze(&mut self, extent: Extent) -> Result<Period, NotCut> {
-        debug_assert!(self.stale.is_empty(), "a checkpoint is cut with hashes that are not fresh");
+        debug_assert!(self.stale.is_empty(), "a checkpoint is cut with stale hashes");
         if self.cut.is_some() {
             return Err(NotCut::Draining);
         }

@@ -8,7 +8,7 @@ use crate::model::outcome::LeaseState;
 use crate::model::spec::{Cost, Rule};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lease::{Caller, LeaseStage, Presence};
+use crate::state::lease::{Client, LeaseStage, Presence};
 use crate::state::resource::Resource;
 
 /// An invariant that does not hold.
@@ -43,7 +43,7 @@ impl State {
             self.check_deferred_and_dimensions(resource)?;
         }
         self.check_leases()?;
-        self.check_remembered()?;
+        self.check_retained()?;
         self.check_names()?;
         self.check_claims()
     }
@@ -56,7 +56,7 @@ impl State {
         })?;
 
         ensure(self.indexes.past.len() <= caps::CLAIMS_PAST_MAX, || {
-            "too many claims are remembered".to_owned()
+            "too many released reservations are retained".to_owned()
         })?;
         let made = self.records.catalog.as_ref().map_or(0, |catalog| catalog.claims_made);
 
@@ -65,9 +65,9 @@ impl State {
                 Some(at) => self.indexes.past.has(&claim.resource, at, id),
                 None => self.indexes.claimed.get(&claim.resource) == Some(&id),
             };
-            ensure(known, || format!("{}: its claim is lost", claim.resource))?;
+            ensure(known, || format!("{}: its reservation is not indexed", claim.resource))?;
             ensure(id <= made && claim.at <= self.now(), || {
-                format!("{}: its claim was never made", claim.resource)
+                format!("{}: its reservation has an impossible id or time", claim.resource)
             })?;
         }
 
@@ -107,11 +107,11 @@ impl State {
     /// The queue and the held set match the lease records.
     fn check_queue(&self, resource: &Resource, leases: &[u64]) -> Result<(), Broken> {
         let mine = leases.iter().filter_map(|seq| Some((*seq, self.records.leases.get(*seq)?)));
-        let (mut waiting, mut held, mut load, mut aside) = (0u64, 0usize, 0u128, 0usize);
+        let (mut waiting, mut held, mut load, mut skipped) = (0u64, 0usize, 0u128, 0usize);
         for (seq, lease) in mine {
             match &lease.stage {
-                LeaseStage::Waiting { .. } if lease.caller.presence == Presence::PassedOver => {
-                    aside += 1
+                LeaseStage::Waiting { .. } if lease.client.presence == Presence::Skipped => {
+                    skipped += 1
                 }
                 LeaseStage::Waiting { .. } => {
                     waiting += 1;
@@ -125,7 +125,7 @@ impl State {
                 LeaseStage::Held(_) => {
                     held += 1;
                     ensure(resource.live.held.contains(&seq), || {
-                        format!("{}: held lease {seq} is lost", resource.name)
+                        format!("{}: held lease {seq} is not indexed", resource.name)
                     })?;
                 }
                 LeaseStage::Ended(_) => {}
@@ -137,15 +137,15 @@ impl State {
             format!("{}: the queue sums {total:?}", resource.name)
         })?;
 
-        ensure(resource.live.queue.aside() == aside, || {
-            format!("{}: {aside} are passed over", resource.name)
+        ensure(resource.live.queue.skipped() == skipped, || {
+            format!("{}: the queue should skip {skipped} waiters", resource.name)
         })?;
         ensure(resource.live.held.len() == held, || {
             format!("{}: holds leases that are not held", resource.name)
         })?;
 
-        ensure(resource.live.timers.len() as u64 == waiting + (held + aside) as u64, || {
-            format!("{}: timers are off", resource.name)
+        ensure(resource.live.timers.len() as u64 == waiting + (held + skipped) as u64, || {
+            format!("{}: wrong number of timers", resource.name)
         })
     }
 
@@ -162,7 +162,7 @@ impl State {
         for name in resource.spec.dimensions() {
             let cost = Cost::Dimension(name.clone());
             let waiters = queue.kept_from(0, 0).filter_map(lease);
-            let waiters = waiters.filter(|lease| lease.caller.presence != Presence::PassedOver);
+            let waiters = waiters.filter(|lease| lease.client.presence != Presence::Skipped);
             let load: u128 = waiters.map(|lease| u128::from(lease.load.cost(&cost))).sum();
             ensure(
                 load == queue.dimensions.get(name).map_or(0, |queue| queue.total().load),
@@ -183,17 +183,17 @@ impl State {
         ensure(listed == due, || format!("{}: due {due:?} but listed {listed:?}", resource.name))?;
         let left_over = self.indexes.left_over.contains(&id);
         ensure(left_over == resource.is_left_over(), || {
-            format!("{}: left over, or not", resource.name)
+            format!("{}: the leftover index is wrong", resource.name)
         })?;
-        let is_told = |due| self.next_tick().is_some_and(|tick| tick <= due);
-        ensure(!resource.has_waiting() || resource.due.is_none_or(is_told), || {
-            format!("{}: somebody waits, and time would pass too late", resource.name)
+        let is_scheduled = |due| self.next_tick().is_some_and(|tick| tick <= due);
+        ensure(!resource.has_waiting() || resource.due.is_none_or(is_scheduled), || {
+            format!("{}: the next tick is too late for a waiter", resource.name)
         })?;
 
         for (at, seq) in &resource.live.timers {
             let timer = self.records.leases.get(*seq).and_then(|lease| lease.timer());
             ensure(timer == Some(*at), || {
-                format!("{}: the timer of lease {seq} is off", resource.name)
+                format!("{}: the timer of lease {seq} is wrong", resource.name)
             })?;
             let in_time = resource.due.is_some_and(|due| due <= *at);
             ensure(in_time || resource.deleted, || {
@@ -224,19 +224,21 @@ impl State {
         let mut tokens = std::collections::BTreeSet::new();
         let mut requests = std::collections::BTreeSet::new();
         for (seq, lease) in self.records.leases.iter() {
-            ensure(seq <= self.records.meta.leases_made, || format!("lease {seq} was never made"))?;
+            ensure(seq <= self.records.meta.leases_made, || {
+                format!("lease {seq} has an impossible number")
+            })?;
             ensure(requests.insert(&lease.request), || {
                 format!("two leases of request {}", lease.request)
             })?;
             ensure(self.find_request(&lease.request).is_some(), || {
-                format!("request {} is lost", lease.request)
+                format!("request {} is not indexed", lease.request)
             })?;
             let token = match &lease.stage {
                 LeaseStage::Waiting { .. } => None,
                 LeaseStage::Held(holding) => Some(holding.fencing_token),
                 LeaseStage::Ended(end) => {
                     ensure(self.indexes.ended.contains(end.at, seq), || {
-                        format!("ended lease {seq} is kept for ever")
+                        format!("ended lease {seq} would never be evicted")
                     })?;
                     let over = !matches!(end.state, LeaseState::Waiting | LeaseState::Held);
                     ensure(over, || format!("ended lease {seq} is {:?}", end.state))?;
@@ -245,7 +247,7 @@ impl State {
             };
             if let Some(token) = token {
                 ensure(tokens.insert(token) && token <= self.records.meta.fencing_token, || {
-                    format!("token {token} is off")
+                    format!("token {token} is wrong")
                 })?;
             }
         }
@@ -254,32 +256,32 @@ impl State {
     }
 
     /// The retained bytes add up, and only live leases have a client.
-    fn check_remembered(&self) -> Result<(), Broken> {
+    fn check_retained(&self) -> Result<(), Broken> {
         let mut bytes = caps::REMEMBERED_CHANGE_BYTES * self.records.remembered.len() as u64;
         for (seq, lease) in self.records.leases.iter() {
             if matches!(lease.stage, LeaseStage::Ended(_)) {
-                bytes += lease.remembered_bytes();
-                ensure(lease.caller == Caller::default(), || {
-                    format!("ended lease {seq} has a caller")
+                bytes += lease.retained_bytes();
+                ensure(lease.client == Client::default(), || {
+                    format!("ended lease {seq} has a client")
                 })?;
             }
             let claim =
-                lease.caller.claim_until.is_none() || matches!(lease.stage, LeaseStage::Held(_));
-            ensure(claim, || format!("lease {seq} is to be claimed and is not held"))?;
-            let away = lease.caller.presence == Presence::Attached
+                lease.client.claim_until.is_none() || matches!(lease.stage, LeaseStage::Held(_));
+            ensure(claim, || format!("lease {seq} is unclaimed but not held"))?;
+            let away = lease.client.presence == Presence::Attached
                 || matches!(lease.stage, LeaseStage::Waiting { .. });
-            ensure(away, || format!("lease {seq} waits for nobody, and has no caller"))?;
+            ensure(away, || format!("lease {seq} is detached but not waiting"))?;
         }
 
-        ensure(bytes == self.indexes.remembered_bytes, || {
-            format!("{bytes} bytes are remembered, not {}", self.indexes.remembered_bytes)
+        ensure(bytes == self.indexes.retained_bytes, || {
+            format!("{bytes} bytes are retained, not {}", self.indexes.retained_bytes)
         })
     }
 
     fn check_names(&self) -> Result<(), Broken> {
         let named = self.records.resources.iter().filter(|(_, resource)| !resource.deleted).count();
         ensure(self.indexes.names.len() == named, || {
-            "a name without a resource, or the other way round".to_owned()
+            "the name index does not match the resources".to_owned()
         })?;
 
         for (name, id) in &self.indexes.names {

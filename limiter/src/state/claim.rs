@@ -16,7 +16,7 @@ pub struct Catalog {
     pub(crate) fencing_token: u64,
 }
 
-/// A current or recently released name reservation. Its stored form is in `state/forms/`.
+/// A current or recently released name reservation. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     pub(crate) resource: ResourceName,

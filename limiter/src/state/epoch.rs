@@ -56,8 +56,9 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::command::{ClaimName, Command};
-    use crate::model::name::{Placement, ResourceName};
+    use crate::model::command::{ClaimName, Command, Pause, PutResource};
+    use crate::model::name::{LimitName, Placement, RequestId, ResourceName};
+    use crate::model::spec::{Kind, LimitDraft, ResourceSpec};
     use crate::model::time::LogTime;
 
     #[test]
@@ -71,6 +72,36 @@ mod tests {
         }
         // JSON readers that have floats only know them exactly up to here.
         const { assert!(N * 2_000 < 1 << 53) };
+    }
+
+    /// A restore loads the records of a backup and begins an epoch.
+    #[test]
+    fn a_pause_survives_a_restore() {
+        let resource = ResourceName::new("r").unwrap();
+        let request = |id| RequestId::new(id).unwrap();
+        let slots =
+            LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..Default::default() };
+        let limits = [(LimitName::new("slots").unwrap(), slots)].into();
+        let spec = ResourceSpec::new(limits, Default::default(), Default::default()).unwrap();
+        let put = PutResource {
+            request: request("put"),
+            resource: resource.clone(),
+            spec,
+            condition: Default::default(),
+        };
+        let pause = Pause {
+            request: request("pause"),
+            resource: resource.clone(),
+            for_ms: Some(500),
+            reason: None,
+        };
+        let mut state = State::at_level(crate::LEVEL_MAX);
+        state.apply(1, LogTime(7), vec![Command::PutResource(put), Command::Pause(pause)]);
+
+        let mut restored = State::from_records(state.to_records()).unwrap();
+        restored.begin_epoch(next_epoch(restored.highest_number()));
+        assert_eq!(restored.resource(&resource).unwrap().paused.unwrap().remaining_ms, Some(500));
+        assert_eq!(restored.next_due(), Some(LogTime(500_007)));
     }
 
     #[test]

@@ -12,10 +12,10 @@ use crate::collections::paged::Paged;
 use crate::collections::past::PastClaimIndex;
 use crate::model::name::ResourceName;
 use crate::model::time::LogTime;
-use crate::state::defect::Inconsistent;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::records::Records;
 use crate::state::resource::Resource;
+use crate::state::violation::Inconsistent;
 
 /// The group-wide indexes.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Indexes {
     pub names: BTreeMap<ResourceName, u64>,
     /// The same by hash, for the acquire path.
     pub name_index: Index,
-    /// Leases and retained changes by request id, encoded by [`Remembered::number`].
+    /// Leases and retained changes by request id, encoded by [`Retained::number`].
     pub requests: Index,
     /// Resources with timed work, by due time.
     pub due: BTreeSet<(LogTime, u64)>,
@@ -37,17 +37,17 @@ pub(crate) struct Indexes {
     /// Ended leases in eviction order.
     pub ended: EndedLeases,
     /// The approximate size of all retained records.
-    pub remembered_bytes: u64,
+    pub retained_bytes: u64,
 }
 
 /// The record that a request id refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Remembered {
+pub(crate) enum Retained {
     Lease(u64),
     Change(u64),
 }
 
-impl Remembered {
+impl Retained {
     /// Encodes the id, with the kind in the lowest bit.
     pub fn number(self) -> u64 {
         match self {
@@ -85,11 +85,11 @@ impl Indexes {
             link_lease(&mut records.resources, seq, lease)?;
             indexes.requests.insert(
                 indexes.requests.hash(lease.request.as_str()),
-                Remembered::Lease(seq).number(),
+                Retained::Lease(seq).number(),
             );
             if let LeaseStage::Ended(end) = &lease.stage {
                 ended.push((end.at, seq));
-                indexes.remembered_bytes += lease.remembered_bytes();
+                indexes.retained_bytes += lease.retained_bytes();
             }
         }
         indexes.ended = ended.into_iter().collect();
@@ -97,9 +97,9 @@ impl Indexes {
         for (id, change) in records.remembered.iter() {
             indexes.requests.insert(
                 indexes.requests.hash(change.request.as_str()),
-                Remembered::Change(id).number(),
+                Retained::Change(id).number(),
             );
-            indexes.remembered_bytes += caps::REMEMBERED_CHANGE_BYTES;
+            indexes.retained_bytes += caps::REMEMBERED_CHANGE_BYTES;
         }
         Ok(indexes)
     }
@@ -109,7 +109,7 @@ impl Indexes {
             match claim.past {
                 Some(at) => self.past.insert(&claim.resource, at, id),
                 None if self.claimed.insert(claim.resource.clone(), id).is_some() => {
-                    return Err(Inconsistent("a name is claimed twice".to_owned()));
+                    return Err(Inconsistent("a name is reserved twice".to_owned()));
                 }
                 None => {}
             }

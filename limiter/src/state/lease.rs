@@ -12,9 +12,9 @@ use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
-use crate::state::forms::lease::{StoredEnd, StoredLease};
+use crate::state::stored::lease::{StoredEnd, StoredLease};
 
-/// A lease in any stage. Its stored form is in `state/forms/`.
+/// A lease in any stage. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "StoredLease")]
 pub struct LeaseRecord {
@@ -31,7 +31,7 @@ pub struct LeaseRecord {
     pub(crate) arrived: LogTime,
     pub(crate) stage: LeaseStage,
     /// The client, from the request until the lease is claimed.
-    pub(crate) caller: Caller,
+    pub(crate) client: Client,
     /// Boxed because most leases have none.
     pub(crate) progress: Option<Box<Progress>>,
 }
@@ -76,7 +76,7 @@ pub(crate) struct ReportedUsage {
 
 /// The client of a lease. It has the default value below level 2 and after the lease has ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Caller {
+pub(crate) struct Client {
     /// The call number of the latest request, whose disconnect counts; 0 if none does.
     pub call: u64,
     pub presence: Presence,
@@ -84,7 +84,7 @@ pub(crate) struct Caller {
     pub claim_until: Option<LogTime>,
 }
 
-impl Caller {
+impl Client {
     /// The client of a new lease.
     pub fn of_call(call: u64) -> Self {
         Self { call, ..Self::default() }
@@ -99,7 +99,7 @@ pub(crate) enum Presence {
     /// Disconnected. The waiter keeps its position, and must claim its grant.
     Detached,
     /// Disconnected, and skipped because the queue's `claim_ms` is 0.
-    PassedOver,
+    Skipped,
 }
 
 /// The stage of a lease. Only `lease/transitions.rs` changes it.
@@ -121,7 +121,7 @@ pub(crate) struct Holding {
 }
 
 /// An ended lease. Up to a million are retained, so the rare fields are boxed. Its stored form is
-/// in `state/forms/`.
+/// in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "StoredEnd")]
 pub(crate) struct Ended {
@@ -139,7 +139,7 @@ impl LeaseRecord {
         match &self.stage {
             LeaseStage::Waiting { until, alive_until } => Some(*until.min(alive_until)),
             LeaseStage::Held(holding) => Some(
-                self.caller.claim_until.map_or(holding.deadline, |at| at.min(holding.deadline)),
+                self.client.claim_until.map_or(holding.deadline, |at| at.min(holding.deadline)),
             ),
             LeaseStage::Ended(_) => None,
         }
@@ -164,7 +164,7 @@ impl LeaseRecord {
 
     /// Returns true if the lease was granted and no client has received it.
     pub(crate) fn is_unclaimed(&self) -> bool {
-        self.caller.claim_until.is_some()
+        self.client.claim_until.is_some()
     }
 
     pub(crate) fn is_ended(&self) -> bool {
@@ -172,7 +172,7 @@ impl LeaseRecord {
     }
 
     /// The approximate size while it is retained.
-    pub(crate) fn remembered_bytes(&self) -> u64 {
+    pub(crate) fn retained_bytes(&self) -> u64 {
         let text = self.resource_name.as_str().len() + self.request.as_str().len();
         caps::REMEMBERED_LEASE_BYTES + text as u64 + self.metadata_bytes()
     }

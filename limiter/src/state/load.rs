@@ -6,9 +6,9 @@ use crate::collections::shared::Shared;
 use crate::model::outcome::Reply;
 use crate::model::spec::ResourceSpec;
 use crate::state::State;
-use crate::state::defect::Inconsistent;
 use crate::state::indexes::Indexes;
 use crate::state::records::{Record, RecordChanges, RecordKey, Records};
+use crate::state::violation::Inconsistent;
 
 /// Rebuilds a state from records that may arrive in any order.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Loader {
             *spec = self.specs.share(spec.clone());
         }
         let twice = self.records.load(key, record)?;
-        if twice { Err(Inconsistent(format!("the record of {key:?} came twice"))) } else { Ok(()) }
+        if twice { Err(Inconsistent(format!("duplicate record for {key:?}"))) } else { Ok(()) }
     }
 
     /// The digest of the records so far.

@@ -6,10 +6,8 @@ pub(crate) mod catalog;
 pub(crate) mod changes;
 pub(crate) mod check;
 pub(crate) mod claim;
-pub(crate) mod defect;
 pub(crate) mod epoch;
 pub(crate) mod estimate;
-pub(crate) mod forms;
 pub(crate) mod indexes;
 pub(crate) mod lease;
 pub(crate) mod load;
@@ -18,8 +16,10 @@ pub(crate) mod records;
 pub(crate) mod requests;
 pub(crate) mod resource;
 pub(crate) mod schedule;
-pub(crate) mod shelf;
+pub(crate) mod stored;
+pub(crate) mod table;
 pub(crate) mod view;
+pub(crate) mod violation;
 
 use std::collections::BTreeMap;
 
@@ -29,10 +29,10 @@ use crate::model::level::{LEVEL_FIRST, Level};
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::changes::{Extent, NotCut, Period};
-use crate::state::defect::InvariantViolation;
 use crate::state::indexes::Indexes;
 use crate::state::records::{Record, RecordKey, Records};
 use crate::state::resource::Resource;
+use crate::state::violation::InvariantViolation;
 
 /// The state of one group. It changes by [`State::apply`] only.
 #[derive(Debug)]

@@ -16,15 +16,15 @@ use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::changes::{ChangeTracker, Extent, Next, NotCut, Period, Tracked};
 use crate::state::claim::{Catalog, Claim};
-use crate::state::defect::{Inconsistent, InvariantViolation};
 use crate::state::lease::LeaseRecord;
 use crate::state::resource::{Resource, ResourceRecord};
-use crate::state::shelf::{Shelf, WrongKind};
+use crate::state::table::{RecordTable, WrongKind};
+use crate::state::violation::{Inconsistent, InvariantViolation};
 
 /// Declares the kinds of records as `Kind(id, if there are several) holds Type on table`. Their
 /// order is hashed, so a new kind must come last.
 macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident $(($id:ident: $number:ty))? holds $value:ident on $shelf:ident;)+) => {
+    ($($(#[$doc:meta])* $kind:ident $(($id:ident: $number:ty))? holds $value:ident on $table:ident;)+) => {
         /// The key of a record.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum RecordKey {
@@ -70,17 +70,17 @@ macro_rules! kinds {
         }
 
         impl Records {
-            fn shelf(&self, kind: Kind) -> &dyn Shelf {
+            fn table(&self, kind: Kind) -> &dyn RecordTable {
                 match kind {
-                    $(Kind::$kind => &self.$shelf,)+
+                    $(Kind::$kind => &self.$table,)+
                 }
             }
 
-            fn shelf_mut(&mut self, kind: Kind) -> (&mut dyn Shelf, &mut RecordChanges) {
-                let shelf: &mut dyn Shelf = match kind {
-                    $(Kind::$kind => &mut self.$shelf,)+
+            fn table_mut(&mut self, kind: Kind) -> (&mut dyn RecordTable, &mut RecordChanges) {
+                let table: &mut dyn RecordTable = match kind {
+                    $(Kind::$kind => &mut self.$table,)+
                 };
-                (shelf, &mut self.changes)
+                (table, &mut self.changes)
             }
         }
 
@@ -167,22 +167,22 @@ impl Records {
     }
 
     pub fn len(&self) -> usize {
-        Kind::ALL.iter().map(|kind| self.shelf(*kind).len()).sum()
+        Kind::ALL.iter().map(|kind| self.table(*kind).len()).sum()
     }
 
     /// Adds a stored record. Returns true if its key is a duplicate.
     pub fn load(&mut self, key: RecordKey, record: Record) -> Result<bool, Inconsistent> {
-        let (shelf, changes) = self.shelf_mut(key.kind());
-        shelf
+        let (table, changes) = self.table_mut(key.kind());
+        table
             .load(key, record, changes)
-            .map_err(|WrongKind| Inconsistent(format!("the record of {key:?} is of another kind")))
+            .map_err(|WrongKind| Inconsistent(format!("the record of {key:?} has the wrong kind")))
     }
 
     /// Rehashes all changed records.
     pub fn rehash(&mut self) {
         while let Some(key) = self.changes.pop_stale() {
-            let (shelf, changes) = self.shelf_mut(key.kind());
-            shelf.rehash(key, changes);
+            let (table, changes) = self.table_mut(key.kind());
+            table.rehash(key, changes);
         }
         debug_assert_eq!(self.changes.stale_len(), 0, "all hashes are fresh");
     }
@@ -190,13 +190,13 @@ impl Records {
     /// All records, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (RecordKey, Record)> {
         let keys = std::iter::successors(self.key_after(None), |key| self.key_after(Some(*key)));
-        keys.filter_map(|key| self.shelf(key.kind()).record(key.id()).map(|record| (key, record)))
+        keys.filter_map(|key| self.table(key.kind()).record(key.id()).map(|record| (key, record)))
     }
 
     /// The key after this one, or the first key for `None`. O(log n).
     fn key_after(&self, key: Option<RecordKey>) -> Option<RecordKey> {
         let first_of =
-            |kind: Kind, from: u64| self.shelf(kind).id_from(from).map(|id| kind.key(id));
+            |kind: Kind, from: u64| self.table(kind).id_from(from).map(|id| kind.key(id));
         let Some(key) = key else { return Kind::ALL.iter().find_map(|kind| first_of(*kind, 0)) };
 
         let same = key.id().checked_add(1).and_then(|from| first_of(key.kind(), from));
@@ -244,8 +244,8 @@ impl Records {
                 None => break,
             };
 
-            let (shelf, changes) = self.shelf_mut(key.kind());
-            match shelf.carry(key.id(), changes) {
+            let (table, changes) = self.table_mut(key.kind());
+            match table.carry(key.id(), changes) {
                 Some(Some(record)) => out.push((key, Some(record))),
                 Some(None) => {}
                 // Most leases are created and evicted between two checkpoints, so the slot never
@@ -260,9 +260,7 @@ impl Records {
 
     /// A resource that must exist.
     pub fn resource(&self, id: u64) -> Result<&Resource, InvariantViolation> {
-        self.resources
-            .get(id)
-            .ok_or_else(|| InvariantViolation::new("a resource is gone that has leases"))
+        self.resources.get(id).ok_or_else(|| InvariantViolation::new("a resource is missing"))
     }
 
     /// The record of a resource that must exist, for editing.
@@ -277,16 +275,16 @@ impl Records {
         self.leases
             .get(seq)
             .map(|lease| &**lease)
-            .ok_or_else(|| InvariantViolation::new("a lease is gone that is listed"))
+            .ok_or_else(|| InvariantViolation::new("an indexed lease is missing"))
     }
 
     /// A lease together with its resource, for editing.
     pub fn lease_mut(&mut self, seq: u64) -> Result<EditLease<'_>, InvariantViolation> {
         let Some(lease) = self.leases.get_mut(seq) else {
-            return Err(InvariantViolation::new("a lease is gone that is listed"));
+            return Err(InvariantViolation::new("an indexed lease is missing"));
         };
         let Some(resource) = self.resources.get_mut(lease.resource) else {
-            return Err(InvariantViolation::new("a resource is gone that has leases"));
+            return Err(InvariantViolation::new("a resource is missing"));
         };
         Ok(EditLease { lease, resource, meta: &mut self.meta, changes: &mut self.changes })
     }

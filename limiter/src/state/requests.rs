@@ -8,7 +8,7 @@ use crate::model::api_key::ApiKey;
 use crate::model::command::{ChangeKey, KeyChange};
 use crate::model::name::{RequestId, ResourceName};
 use crate::state::State;
-use crate::state::indexes::Remembered;
+use crate::state::indexes::Retained;
 
 impl ChangeKey {
     /// Hashes the request without the random id and secret, which differ on every retry.
@@ -33,16 +33,16 @@ impl State {
     }
 
     /// Finds the lease or change with this request id.
-    pub(crate) fn find_request(&self, request: &RequestId) -> Option<Remembered> {
-        let is = |number: u64| match Remembered::from_number(number) {
-            Remembered::Lease(seq) => {
+    pub(crate) fn find_request(&self, request: &RequestId) -> Option<Retained> {
+        let is = |number: u64| match Retained::from_number(number) {
+            Retained::Lease(seq) => {
                 self.records.leases.get(seq).is_some_and(|lease| lease.request == *request)
             }
-            Remembered::Change(id) => {
+            Retained::Change(id) => {
                 self.records.remembered.get(id).is_some_and(|change| change.request == *request)
             }
         };
         let requests = &self.indexes.requests;
-        requests.find(requests.hash(request.as_str()), is).map(Remembered::from_number)
+        requests.find(requests.hash(request.as_str()), is).map(Retained::from_number)
     }
 }

@@ -15,11 +15,11 @@ use crate::model::outcome::{Refusal, ResourceView};
 use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
-use crate::state::forms::resource::StoredResource;
 use crate::state::lease::{LeaseRecord, Presence};
 use crate::state::pause::{INDEFINITE, PauseState};
+use crate::state::stored::resource::StoredResource;
 
-/// A resource. Its stored form is in `state/forms/`.
+/// A resource. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "StoredResource")]
 pub struct ResourceRecord {
@@ -163,8 +163,8 @@ impl Resource {
                 queue.dimensions.entry(name.clone()).or_default().push(lease.priority, seq, units);
             }
         }
-        if lease.caller.presence == Presence::PassedOver {
-            queue.step_aside(lease.priority, seq);
+        if lease.client.presence == Presence::Skipped {
+            queue.skip(lease.priority, seq);
         }
     }
 

@@ -14,7 +14,7 @@ use crate::model::outcome::{
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::estimate::{estimate_ms, late_after_ms};
-use crate::state::indexes::Remembered;
+use crate::state::indexes::Retained;
 use crate::state::lease::{Holding, LeaseRecord, LeaseStage, Presence};
 use crate::state::resource::Resource;
 
@@ -151,19 +151,19 @@ impl State {
     /// Returns true if the queue skips this waiter because its client is away. O(log n).
     #[must_use]
     pub fn is_skipped(&self, id: LeaseId) -> bool {
-        self.lease_record(id).is_some_and(|lease| lease.caller.presence == Presence::PassedOver)
+        self.lease_record(id).is_some_and(|lease| lease.client.presence == Presence::Skipped)
     }
 
     /// Returns true if an acquire with this request id would be a retry. O(1) on average.
     #[must_use]
     pub fn has_lease_for(&self, request: &RequestId) -> bool {
-        matches!(self.find_request(request), Some(Remembered::Lease(_)))
+        matches!(self.find_request(request), Some(Retained::Lease(_)))
     }
 
     /// Returns true if the lease is waiting and its client has disconnected. O(log n).
     #[must_use]
     pub fn is_detached(&self, id: LeaseId) -> bool {
-        self.lease_record(id).is_some_and(|lease| lease.caller.presence != Presence::Attached)
+        self.lease_record(id).is_some_and(|lease| lease.client.presence != Presence::Attached)
     }
 
     /// The milliseconds that a lease has been waiting or held at log time `at`; `None` once it has
@@ -221,7 +221,7 @@ impl State {
             queue_load: u64::try_from(total.load).unwrap_or(u64::MAX),
             oldest_wait_ms: oldest.map_or(0, |arrived| at.since_us(arrived) / 1000),
             held: u64::try_from(resource.live.held.len()).unwrap_or(u64::MAX),
-            skipped: resource.live.queue.aside() as u64,
+            skipped: resource.live.queue.skipped() as u64,
             paused: resource.paused(at),
             limits: resource.limits().map(|limit| limit.view(at)).collect(),
         })
@@ -296,7 +296,7 @@ impl State {
     #[must_use]
     pub fn caller(&self, lease: LeaseId) -> Option<(u64, bool)> {
         let found = self.records.leases.get(lease.seq).filter(|found| found.tag == lease.tag)?;
-        Some((found.caller.call, found.caller.claim_until.is_none()))
+        Some((found.client.call, found.client.claim_until.is_none()))
     }
 
     pub(crate) fn lease_reply(&self, seq: u64, now: LogTime) -> Result<LeaseView, Refusal> {
@@ -305,7 +305,7 @@ impl State {
     }
 
     /// Completes a stored refusal with the current estimate for a new request with the same load.
-    pub(crate) fn shown_refusal(
+    pub(crate) fn refusal_view(
         &self,
         lease: &LeaseRecord,
         refusal: &Refusal,
@@ -389,7 +389,7 @@ impl State {
                 refusal: end
                     .refusal
                     .as_deref()
-                    .map(|refusal| self.shown_refusal(lease, refusal, at)),
+                    .map(|refusal| self.refusal_view(lease, refusal, at)),
                 fencing_token: end.fencing_token,
             }),
         };

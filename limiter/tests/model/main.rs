@@ -147,5 +147,8 @@ fn earlier_levels_replay_as_they_did_in_the_last_release() {
         let digests = (1..=300).map(|seed| run(&steps::steps_at(level, seed, 80), level, false));
         digests.map(|result| result.unwrap().1).fold(0, u64::wrapping_add)
     });
-    assert_eq!(sums, [0, 0, 0]);
+    assert_eq!(
+        sums,
+        [6_685_961_706_620_063_012, 10_057_852_995_905_601_470, 6_873_271_261_636_370_103]
+    );
 }

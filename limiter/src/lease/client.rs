@@ -17,15 +17,15 @@ use crate::caps;
 use crate::lease::transitions::Ending;
 use crate::model::command::NO_CALL;
 use crate::model::outcome::LeaseState;
-use crate::state::defect::InvariantViolation;
 use crate::state::estimate::late_after_ms;
-use crate::state::lease::{Caller, LeaseStage, Presence};
+use crate::state::lease::{Client, LeaseStage, Presence};
 use crate::state::records::EditLease;
+use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
     /// Records a new request for a lease, which keeps a waiter alive and claims a grant.
-    pub(crate) fn call_for(
+    pub(crate) fn attach(
         &mut self,
         entry: &mut Entry,
         seq: u64,
@@ -38,33 +38,33 @@ impl State {
             return Ok(());
         }
 
-        let was_passed_over = lease.caller.presence == Presence::PassedOver;
-        let is_there =
-            lease.caller.presence == Presence::Attached && lease.caller.claim_until.is_none();
-        let caller = if is_there && lease.is_held() && lease.caller.call != call {
-            Caller { call: NO_CALL, ..lease.caller }
-        } else if is_there && call == NO_CALL {
+        let was_skipped = lease.client.presence == Presence::Skipped;
+        let is_attached =
+            lease.client.presence == Presence::Attached && lease.client.claim_until.is_none();
+        let client = if is_attached && lease.is_held() && lease.client.call != call {
+            Client { call: NO_CALL, ..lease.client }
+        } else if is_attached && call == NO_CALL {
             // A request without a number never reports its end, so the attached one still counts.
-            lease.caller
+            lease.client
         } else {
-            Caller { call, presence: Presence::Attached, claim_until: None }
+            Client { call, presence: Presence::Attached, claim_until: None }
         };
-        if caller == lease.caller {
+        if client == lease.client {
             return Ok(());
         }
 
-        self.edit_live(seq, |lease| lease.caller = caller)?;
-        if was_passed_over {
-            self.step_back(entry, seq)?;
+        self.edit_live(seq, |lease| lease.client = client)?;
+        if was_skipped {
+            self.unskip(entry, seq)?;
         }
         Ok(())
     }
 
     /// Stops skipping a waiter, and rejects it if its load has become impossible.
-    fn step_back(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+    fn unskip(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
-        debug_assert!(lease.is_waiting(), "only a waiting lease has a turn");
-        resource.live.queue.step_back(lease.priority, seq);
+        debug_assert!(lease.is_waiting(), "only a waiting lease can be skipped");
+        resource.live.queue.unskip(lease.priority, seq);
         match resource.impossible(&lease.load) {
             Some(refusal) => self.end(entry, seq, Ending::refused(LeaseState::Rejected, refusal)),
             None => Ok(()),
@@ -72,27 +72,27 @@ impl State {
     }
 
     /// Handles the disconnect of the latest request for a lease.
-    pub(crate) fn detach_caller(
+    pub(crate) fn detach_client(
         &mut self,
         entry: &mut Entry,
         seq: u64,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let claim_ms = self.records.resource(lease.resource)?.spec.queue.claim_ms;
-        let caller = lease.caller;
+        let client = lease.client;
 
         match &lease.stage {
-            LeaseStage::Waiting { .. } if caller.presence == Presence::Attached => {
+            LeaseStage::Waiting { .. } if client.presence == Presence::Attached => {
                 self.keep_alive(entry.now, seq)?;
                 if claim_ms == 0 {
-                    return self.pass_over(seq);
+                    return self.skip_waiter(seq);
                 }
-                self.edit_live(seq, |lease| lease.caller.presence = Presence::Detached)
+                self.edit_live(seq, |lease| lease.client.presence = Presence::Detached)
             }
             // The lease was granted, but its client never received it.
-            LeaseStage::Held(_) if caller.claim_until.is_none() => {
+            LeaseStage::Held(_) if client.claim_until.is_none() => {
                 let claim_until = Some(entry.now.after_ms(claim_ms));
-                self.edit_live(seq, |lease| lease.caller.claim_until = claim_until)?;
+                self.edit_live(seq, |lease| lease.client.claim_until = claim_until)?;
                 self.end_overdue(entry, seq).map(|_| ())
             }
             LeaseStage::Waiting { .. } | LeaseStage::Held(_) | LeaseStage::Ended(_) => Ok(()),
@@ -100,11 +100,11 @@ impl State {
     }
 
     /// Skips a detached waiter, in a queue whose `claim_ms` is 0.
-    pub(crate) fn pass_over(&mut self, seq: u64) -> Result<(), InvariantViolation> {
-        self.edit_live(seq, |lease| lease.caller.presence = Presence::PassedOver)?;
+    pub(crate) fn skip_waiter(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+        self.edit_live(seq, |lease| lease.client.presence = Presence::Skipped)?;
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
-        debug_assert!(lease.is_waiting(), "only a waiting lease has a turn");
-        resource.live.queue.step_aside(lease.priority, seq);
+        debug_assert!(lease.is_waiting(), "only a waiting lease can be skipped");
+        resource.live.queue.skip(lease.priority, seq);
         Ok(())
     }
 
@@ -112,14 +112,14 @@ impl State {
     /// late.
     pub(crate) fn claim_lease(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
-        let caller = Caller { call: NO_CALL, presence: Presence::Attached, claim_until: None };
+        let client = Client { call: NO_CALL, presence: Presence::Attached, claim_until: None };
         let may_be_late =
             late_after_ms(self.records.resource(lease.resource)?, lease, self.level()).is_some();
-        if !lease.is_held() || (lease.caller == caller && !may_be_late) {
+        if !lease.is_held() || (lease.client == client && !may_be_late) {
             return Ok(());
         }
         self.edit_live(seq, |lease| {
-            lease.caller = caller;
+            lease.client = client;
             if may_be_late {
                 lease.progress.get_or_insert_default().recharges = caps::RECHARGES_MAX;
             }

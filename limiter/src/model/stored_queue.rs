@@ -45,7 +45,7 @@ impl<'de> Visitor<'de> for QueueSpecForm {
     type Value = QueueSpec;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the bounds of a queue")
+        f.write_str("queue settings")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut form: A) -> Result<QueueSpec, A::Error> {
@@ -91,7 +91,7 @@ impl<'de> Visitor<'de> for QueuePatchForm {
     type Value = QueuePatch;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a change of the bounds of a queue")
+        f.write_str("a patch of queue settings")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut form: A) -> Result<QueuePatch, A::Error> {
@@ -114,6 +114,6 @@ fn check_version<E: Error>(version: u8) -> Result<(), E> {
     if version == WITH_CLAIM {
         Ok(())
     } else {
-        Err(E::custom(format!("version {version} is not known")))
+        Err(E::custom(format!("unknown version {version}")))
     }
 }

@@ -25,5 +25,5 @@ impl From<InvariantViolation> for Refusal {
 
 /// Stored records that contradict each other, which means corruption.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("stored records do not fit together: {0}")]
+#[error("inconsistent stored records: {0}")]
 pub struct Inconsistent(pub String);

@@ -10,7 +10,7 @@ use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
-use crate::state::lease::{Caller, Ended, Holding, LeaseRecord, LeaseStage, Progress};
+use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Progress};
 
 /// The resource id of a lease, which anchors the record's extensions.
 struct Extended {
@@ -36,16 +36,16 @@ struct LeaseForm<'a> {
 }
 
 /// The stage of a lease, and its client if known.
-struct StageForm<'a>(&'a LeaseStage, &'a Caller);
+struct StageForm<'a>(&'a LeaseStage, &'a Client);
 
 impl Serialize for StageForm<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self(stage, caller) = self;
-        if **caller == Caller::default() {
+        let Self(stage, client) = self;
+        if **client == Client::default() {
             return stage.serialize(serializer);
         }
         // This is `StoredStage::Called`.
-        serializer.serialize_newtype_variant("LeaseStage", 3, "Called", &(stage, caller))
+        serializer.serialize_newtype_variant("LeaseStage", 3, "Called", &(stage, client))
     }
 }
 
@@ -62,7 +62,7 @@ impl Serialize for LeaseRecord {
             ttl_ms: self.ttl_ms,
             metadata: &self.metadata,
             arrived: self.arrived,
-            stage: StageForm(&self.stage, &self.caller),
+            stage: StageForm(&self.stage, &self.client),
         };
         form.serialize(serializer)
     }
@@ -90,7 +90,7 @@ enum StoredStage {
     Waiting { until: LogTime, alive_until: LogTime },
     Held(Holding),
     Ended(Ended),
-    Called(LeaseStage, Caller),
+    Called(LeaseStage, Client),
 }
 
 impl Serialize for Ended {
@@ -125,13 +125,13 @@ impl From<StoredEnd> for Ended {
 
 impl From<StoredLease> for LeaseRecord {
     fn from(stored: StoredLease) -> Self {
-        let (stage, caller) = match stored.stage {
+        let (stage, client) = match stored.stage {
             StoredStage::Waiting { until, alive_until } => {
-                (LeaseStage::Waiting { until, alive_until }, Caller::default())
+                (LeaseStage::Waiting { until, alive_until }, Client::default())
             }
-            StoredStage::Held(holding) => (LeaseStage::Held(holding), Caller::default()),
-            StoredStage::Ended(ended) => (LeaseStage::Ended(ended), Caller::default()),
-            StoredStage::Called(stage, caller) => (stage, caller),
+            StoredStage::Held(holding) => (LeaseStage::Held(holding), Client::default()),
+            StoredStage::Ended(ended) => (LeaseStage::Ended(ended), Client::default()),
+            StoredStage::Called(stage, client) => (stage, client),
         };
 
         Self {
@@ -147,7 +147,7 @@ impl From<StoredLease> for LeaseRecord {
             metadata: stored.metadata,
             arrived: stored.arrived,
             stage,
-            caller,
+            client,
         }
     }
 }

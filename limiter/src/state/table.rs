@@ -14,7 +14,7 @@ use crate::state::resource::{Resource, ResourceRecord};
 pub struct WrongKind;
 
 /// The type-erased records of one kind.
-pub(crate) trait Shelf {
+pub(crate) trait RecordTable {
     fn len(&self) -> usize;
     /// The first id at or after this one that has a record.
     fn id_from(&self, from: u64) -> Option<u64>;
@@ -49,7 +49,7 @@ trait Container {
     fn put(&mut self, id: u64, record: Tracked<Self::Value>) -> bool;
 }
 
-impl<C: Container> Shelf for C {
+impl<C: Container> RecordTable for C {
     fn len(&self) -> usize {
         Container::len(self)
     }
@@ -200,8 +200,8 @@ impl Container for Tracked<Meta> {
     }
 
     fn put(&mut self, _: u64, record: Tracked<Meta>) -> bool {
-        let was_there = !self.is_absent();
+        let existed = !self.is_absent();
         *self = record;
-        was_there
+        existed
     }
 }
