@@ -16,7 +16,7 @@ use ratequeue_limiter::{LeaseId, LimitSpec, LogTime, Rule};
 
 /// The result of checking a bound.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Check {
     Ok,
     Breach(String),
 }
@@ -130,7 +130,7 @@ impl Count {
         index: u64,
         at: LogTime,
         is_checked: bool,
-    ) -> Verdict {
+    ) -> Check {
         self.add(Some(lease), units, at);
         // An overdraft needs a full bucket, so that nothing but the grant itself is in use.
         let (used, bound) = (self.used_units(), self.rule.capacity().max(units.min(self.max_cost)));
@@ -139,10 +139,10 @@ impl Count {
         }
         // A free grant cannot cause a breach.
         if units == 0 || !is_checked || used <= bound {
-            return Verdict::Ok;
+            return Check::Ok;
         }
         self.most.breaches += 1;
-        Verdict::Breach(format!("{used} of {bound} units after the grant of {units}"))
+        Check::Breach(format!("{used} of {bound} units after the grant of {units}"))
     }
 
     /// Frees the concurrency of a lease.
@@ -153,12 +153,12 @@ impl Count {
     }
 
     /// Refunds part of a lease's charge.
-    pub fn refund(&mut self, lease: LeaseId, granted: LogTime, units: u64, at: LogTime) -> Verdict {
+    pub fn refund(&mut self, lease: LeaseId, granted: LogTime, units: u64, at: LogTime) -> Check {
         self.pass(at);
         let window = u128::from(window_us(self.rule));
 
         match &mut self.used {
-            Used::Held(_) => Verdict::Ok,
+            Used::Held(_) => Check::Ok,
             Used::Window { charges, sum } => {
                 let from = charges.partition_point(|charge| charge.at < granted);
                 let found = charges.range_mut(from..).find(|charge| charge.lease == Some(lease));
@@ -167,18 +167,18 @@ impl Count {
                     charge.units -= taken;
                     *sum = sum.saturating_sub(taken);
                 }
-                Verdict::Ok
+                Check::Ok
             }
             Used::Bucket { excess, .. } => {
                 let refund = u128::from(units) * window;
                 if refund > *excess && self.is_exact {
                     self.most.breaches += 1;
-                    return Verdict::Breach(format!(
+                    return Check::Breach(format!(
                         "{units} units were refunded after they had drained"
                     ));
                 }
                 *excess = excess.saturating_sub(refund);
-                Verdict::Ok
+                Check::Ok
             }
         }
     }

@@ -19,7 +19,7 @@ use ratequeue_raft::Replayed;
 use serde::Serialize;
 
 pub use decision::{Correction, Decision, DecisionKind};
-use limit::{Count, Verdict};
+use limit::{Check, Count};
 
 /// Maximum breaches that are listed. Further ones are only counted.
 const BREACHES_NAMED_MAX: usize = 100;
@@ -324,7 +324,7 @@ impl Ledger {
         for (name, limit) in &self.spec.limits {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
             let cost = load.cost(&limit.cost);
-            if let Verdict::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
+            if let Check::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
                 broken.push((name.to_string(), detail));
             }
         }
@@ -361,7 +361,7 @@ impl Ledger {
         let mut broken = Vec::new();
         for (name, units) in units {
             if let Some(count) = self.limits.get_mut(name)
-                && let Verdict::Breach(detail) = count.refund(id, granted, *units, at)
+                && let Check::Breach(detail) = count.refund(id, granted, *units, at)
             {
                 broken.push((name.clone(), detail));
             }
@@ -391,7 +391,7 @@ impl Ledger {
         for (name, limit) in self.spec.limits.iter().filter(|(_, limit)| limit.rule.is_rate()) {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
             let cost = held.load.cost(&limit.cost);
-            if let Verdict::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
+            if let Check::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
                 broken.push((name.to_string(), detail));
             }
         }
