@@ -18,7 +18,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::Replayed;
 use serde::Serialize;
 
-pub use decision::{Correction, Decision, DecisionKind};
+pub use decision::{Decision, DecisionKind};
 use limit::{Check, Count};
 
 /// Maximum breaches that are listed. Further ones are only counted.

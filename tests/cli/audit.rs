@@ -112,6 +112,39 @@ async fn every_decision_of_a_stopped_node_is_dumped() {
 }
 
 #[tokio::test]
+async fn usage_reports_and_pauses_are_dumped_and_verified() {
+    let mut node = node().await;
+    let client = &node.client;
+    client
+        .create("llm", json!({"tpm": {"kind": "rate", "quota": 100, "window_ms": 600_000}}))
+        .await;
+    let id = client.granted("llm", json!({"load": 10})).await.id();
+    let report = json!({
+        "used": 30,
+        "outcome": "throttled",
+        "retry_after_ms": 50_000,
+        "observed": {"tpm": {"remaining": 50}},
+    });
+    client.post(&format!("/v1/leases/{id}/extend"), report).await.is(200);
+    client.post("/v1/resources/llm/resume", json!({})).await.is(200);
+    client.granted("llm", json!({"load": 50})).await;
+    node.kill().await;
+
+    let source = ["--data", node.data().to_str().unwrap(), "--resource", "llm", "--json"];
+    let dumped = ended(&run(&[&["log", "dump"], &source[..]].concat(), &[]).await, 0);
+    let decisions: Vec<Value> =
+        dumped.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let kinds: Vec<_> = decisions.iter().map(|line| line["decision"].as_str().unwrap()).collect();
+    assert_eq!(kinds[2..], ["reported", "paused", "debited", "observed", "resumed", "granted"]);
+    assert_eq!(decisions[3]["remaining_ms"], 50_000, "{dumped}");
+    assert_eq!([&decisions[4]["units"]["tpm"], &decisions[5]["units"]["tpm"]], [20, 20]);
+
+    let verdicts = ended(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0);
+    let verdicts: Value = serde_json::from_str(&verdicts).unwrap();
+    assert_eq!(verdicts[0]["limits"][0]["most"], 100, "{verdicts}");
+}
+
+#[tokio::test]
 async fn rejects_a_directory_that_is_not_a_stopped_node() {
     let mut running = node().await;
     let data = running.data().to_str().unwrap().to_owned();

@@ -17,7 +17,6 @@ use crate::caps;
 use crate::lease::transitions::Ending;
 use crate::model::command::NO_CALL;
 use crate::model::outcome::LeaseState;
-use crate::state::estimate::late_after_ms;
 use crate::state::lease::{Client, LeaseStage, Presence};
 use crate::state::records::EditLease;
 use crate::state::violation::InvariantViolation;
@@ -114,7 +113,7 @@ impl State {
         let lease = self.records.lease(seq)?;
         let client = Client { call: NO_CALL, presence: Presence::Attached, claim_until: None };
         let may_be_late =
-            late_after_ms(self.records.resource(lease.resource)?, lease, self.level()).is_some();
+            self.level().recharges_late_grants() && lease.recharges() < caps::RECHARGES_MAX;
         if !lease.is_held() || (lease.client == client && !may_be_late) {
             return Ok(());
         }

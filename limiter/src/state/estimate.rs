@@ -59,8 +59,7 @@ pub(crate) fn estimate_ms(
 
 /// The age beyond which a held lease must be recharged before it is delivered; `None` if never.
 pub(crate) fn late_after_ms(resource: &Resource, lease: &LeaseRecord, level: Level) -> Option<u64> {
-    let recharges = lease.progress.as_ref().map_or(0, |progress| progress.recharges);
-    if !level.recharges_late_grants() || recharges >= caps::RECHARGES_MAX {
+    if !level.recharges_late_grants() || lease.recharges() >= caps::RECHARGES_MAX {
         return None;
     }
     let charged = resource.limits().filter(|limit| limit.cost(&lease.load) > 0);

@@ -158,6 +158,10 @@ impl LeaseRecord {
         matches!(self.stage, LeaseStage::Held(_))
     }
 
+    pub(crate) fn recharges(&self) -> u64 {
+        self.progress.as_ref().map_or(0, |progress| progress.recharges)
+    }
+
     pub(crate) fn is_deferred(&self) -> bool {
         self.progress.as_ref().is_some_and(|progress| progress.deferral.is_some())
     }
