@@ -56,7 +56,17 @@ async def run_case(case: dict[str, Any]) -> dict[str, int]:
 
 
 async def run(cases: list[dict[str, Any]]) -> dict[str, dict[str, int]]:
-    results = await asyncio.gather(*map(run_case, cases))
+    running = asyncio.gather(*map(run_case, cases))
+    await asyncio.sleep(0.1)
+    delays = [0.0]
+    while not running.done():
+        started = time.monotonic()
+        await asyncio.sleep(0.1)
+        delays.append(time.monotonic() - started - 0.1)
+    # A machine that is short of CPU time delays requests and feedback, which distorts the results.
+    mean = sum(delays) / len(delays)
+    print(f"{cases[0]['name']}...: event loop delay: mean {mean:.3f} s, longest {max(delays):.2f} s", file=sys.stderr)
+    results = running.result()
     return {case["name"]: counts for case, counts in zip(cases, results)}
 
 
