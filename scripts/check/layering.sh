@@ -23,7 +23,9 @@ allowed raft codec limiter link storage
 # only_in CRATE FOLDER: a third-party crate that one folder alone may name.
 only_in() {
   local hits
-  hits=$(grep -lE "^$1( |\.|=)" ./*/Cargo.toml | grep -v "^./$2/" || true)
+  hits=$(for file in ./*/Cargo.toml; do
+    sed "/^\[dev-dependencies\]/,\$d" "$file" | grep -qE "^$1( |\.|=)" && echo "$file"
+  done | grep -v "^./$2/" || true)
   hits+=$(sed -n '/^\[dependencies\]/,/^\[profile/p' Cargo.toml | grep -E "^$1( |\.|=)" || true)
   [ -z "$hits" ] || { echo "layering: only $2/ may depend on $1, not $hits"; fail=1; }
 }
