@@ -30,6 +30,7 @@ def run(binary: Path, *args: str | Path) -> subprocess.CompletedProcess[str]:
 @dataclass
 class Node:
     url: str
+    process: subprocess.Popen[str]
     api_key: str | None = None
 
     def request(self, method: str, path: str, body: Any = None, key: str | None = None) -> tuple[int, Any]:
@@ -68,7 +69,7 @@ def serve(binary: Path, data: Path, *args: str | Path) -> Iterator[Node]:
             url = re.search(r"http://127\.0\.0\.1:\d+", line)
             if not url:
                 raise RuntimeError(f"the node did not start: {line!r}")
-            node = Node(url[0])
+            node = Node(url[0], process)
             deadline = time.monotonic() + TIMEOUT_S
             while node.request("GET", "/readyz")[0] != 200:
                 if time.monotonic() > deadline:

@@ -35,12 +35,14 @@ def create_keys(node: Node) -> dict[str, str]:
 def record_data(binary: Path, out: Path, has_keys: bool) -> dict[str, Any]:
     """Writes a data directory with a checkpoint and a log behind it, and a backup if the release has them."""
     data = out / "data"
-    with serve(binary, data, "dev", "--checkpoint-interval", "1s") as node:
+    with serve(binary, data) as node:
         # A new cluster of 082aae7 reports ready before it has raised its feature level.
         time.sleep(1)
         state.populate(node)
         secrets = create_keys(node) if has_keys else {}
-        time.sleep(3)
+        # A clean stop writes a checkpoint.
+        node.process.terminate()
+        node.process.wait()
     with serve(binary, data) as node:
         state.populate(node, {"in-the-log": "local"})
         expected = state.read(node, has_keys)
