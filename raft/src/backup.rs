@@ -26,7 +26,7 @@ use crate::node::{Address, NodeId};
 
 /// An error reading a group's backup.
 #[derive(Debug, thiserror::Error)]
-pub enum BadCopy {
+pub enum BackupReadError {
     /// Reading failed.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -40,7 +40,7 @@ pub enum BadCopy {
 
 /// The kind of a backup frame with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CopyPiece {
+pub enum BackupFrame {
     /// The header.
     Begin,
     /// A chunk with this many records.
@@ -49,12 +49,12 @@ pub enum CopyPiece {
     End,
 }
 
-impl CopyPiece {
+impl BackupFrame {
     /// Classifies a frame.
     ///
     /// # Errors
-    /// [`BadCopy::Damaged`] if it does not decode.
-    pub fn of(frame: Bytes) -> Result<Self, BadCopy> {
+    /// [`BackupReadError::Damaged`] if it does not decode.
+    pub fn of(frame: Bytes) -> Result<Self, BackupReadError> {
         Ok(match SnapshotFrame::decode(frame).map_err(|error| damaged(&error))? {
             SnapshotFrame::Begin { .. } => Self::Begin,
             SnapshotFrame::Chunk { records, .. } => Self::Records(records.len()),
@@ -65,7 +65,7 @@ impl CopyPiece {
 
 /// A group's state, read from a backup.
 #[derive(Debug)]
-pub struct Copied {
+pub struct GroupBackup {
     group: GroupName,
     state: State,
     index: u64,
@@ -100,18 +100,18 @@ pub enum RestoreGroupError {
     Log(#[from] LogError),
 }
 
-impl Copied {
+impl GroupBackup {
     /// Reads and verifies the frames of one group. Blocks.
     ///
     /// # Errors
-    /// [`BadCopy`] if a frame is missing or corrupt.
+    /// [`BackupReadError`] if a frame is missing or corrupt.
     pub fn read(
         group: GroupName,
         mut next: impl FnMut() -> io::Result<Bytes>,
-    ) -> Result<Self, BadCopy> {
+    ) -> Result<Self, BackupReadError> {
         let mut next = || SnapshotFrame::decode(next()?).map_err(|error| damaged(&error));
         let SnapshotFrame::Begin { header, .. } = next()? else {
-            return Err(BadCopy::Damaged("the header frame is missing".to_owned()));
+            return Err(BackupReadError::Damaged("the header frame is missing".to_owned()));
         };
         let promised = snapshot::decode_header(&group, &header).map_err(|error| damaged(&error))?;
 
@@ -130,7 +130,7 @@ impl Copied {
                 SnapshotFrame::Begin { .. }
                 | SnapshotFrame::Chunk { .. }
                 | SnapshotFrame::End { .. } => {
-                    return Err(BadCopy::Damaged(format!("chunk {expected} is missing")));
+                    return Err(BackupReadError::Damaged(format!("chunk {expected} is missing")));
                 }
             }
         }
@@ -138,7 +138,7 @@ impl Copied {
 
         let state = sink.finish().map_err(|error| damaged(&error))?;
         Outdated::check(state.feature_level(), LEVEL_MAX)
-            .map_err(|error| BadCopy::Outdated(error.to_string()))?;
+            .map_err(|error| BackupReadError::Outdated(error.to_string()))?;
         let index = promised.applied.map_or(0, |applied| applied.index);
         Ok(Self { group, state, index })
     }
@@ -221,6 +221,6 @@ fn check(promised: &Header, records: u64, digest: u64) -> Result<(), SlotError> 
     })
 }
 
-fn damaged(error: &impl std::error::Error) -> BadCopy {
-    BadCopy::Damaged(error.to_string())
+fn damaged(error: &impl std::error::Error) -> BackupReadError {
+    BackupReadError::Damaged(error.to_string())
 }

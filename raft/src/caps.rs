@@ -167,10 +167,10 @@ pub const BACKOFF: &str = "20ms 40ms ...500ms";
 pub const FORWARD_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// How long a command with an unknown outcome is retried, at least.
-pub const UNKNOWN_PATIENCE: Duration = Duration::from_secs(4);
+pub const UNKNOWN_RETRY_TIME: Duration = Duration::from_secs(4);
 
 /// The same in election timeouts. The longer of the two applies.
-pub const UNKNOWN_PATIENCE_ELECTIONS: u32 = 4;
+pub const UNKNOWN_RETRY_ELECTIONS: u32 = 4;
 
 /// Unacknowledged frames per stream.
 pub const STREAM_FRAMES_MAX: usize = 256;

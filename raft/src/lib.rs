@@ -51,11 +51,11 @@ mod time_left;
 mod timing;
 mod transport;
 
-pub use backup::{BadCopy, Copied, CopyPiece, InitialMembers, RestoreGroupError};
+pub use backup::{BackupFrame, BackupReadError, GroupBackup, InitialMembers, RestoreGroupError};
 pub use error::{FormError, OpenError, SubmitError, TooLarge};
 pub use group::{
-    Attachment, ChangeError, CheckpointStatus, Group, GroupMeasures, GroupOptions, GroupStatus,
-    LeaseRead, LevelCeiling, NodeRole, NotCopied, Progress, ShutdownError, VoterChange, Woken,
+    Attachment, BackupError, ChangeError, CheckpointStatus, Group, GroupMeasures, GroupOptions,
+    GroupStatus, LeaseRead, LevelCeiling, NodeRole, Progress, ShutdownError, VoterChange, Woken,
     tolerated_losses,
 };
 pub use health::Health;

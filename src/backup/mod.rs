@@ -9,4 +9,4 @@ mod file;
 mod restore;
 
 pub use file::{BackupFile, Manifest, Splitter, checksum_of, framed};
-pub use restore::{NotRestored, begin, read, valid_keys};
+pub use restore::{RestoreError, begin, read, valid_keys};

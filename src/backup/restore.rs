@@ -9,7 +9,7 @@ use std::path::Path;
 use ratequeue_limiter::{
     ApiKey, BadName, Command, Condition, DeleteResource, RequestId, ResourceName, State, next_epoch,
 };
-use ratequeue_raft::{BadCopy, Copied, InitialMembers, RestoreGroupError};
+use ratequeue_raft::{BackupReadError, GroupBackup, InitialMembers, RestoreGroupError};
 use ratequeue_storage::{
     DataDir, GroupName, InvalidGroupName, StateError, StateOptions, StateStore,
 };
@@ -22,7 +22,7 @@ const PIECE: usize = 1_000;
 
 /// An error restoring a node from a backup.
 #[derive(Debug, thiserror::Error)]
-pub enum NotRestored {
+pub enum RestoreError {
     /// The backup cannot be read.
     #[error("{file}: {why}")]
     Backup {
@@ -36,7 +36,7 @@ pub enum NotRestored {
         file: String,
         group: String,
         #[source]
-        why: BadCopy,
+        why: BackupReadError,
     },
     /// An I/O error in the data directory.
     #[error("data directory: {0}")]
@@ -55,7 +55,7 @@ pub enum NotRestored {
     Panicked(String),
 }
 
-impl NotRestored {
+impl RestoreError {
     /// Returns true if the backup is at fault rather than the machine.
     pub fn is_about_data(&self) -> bool {
         matches!(self, Self::Backup { .. } | Self::Copy { .. })
@@ -66,16 +66,16 @@ impl NotRestored {
 /// continue from at least `first`. Blocks.
 ///
 /// # Errors
-/// [`NotRestored`]. The backup remains, so the restore can be repeated.
+/// [`RestoreError`]. The backup remains, so the restore can be repeated.
 pub fn begin(
     backup: &Path,
     region: &str,
     founders: [InitialMembers; 2],
     first: u64,
     data: &DataDir,
-) -> Result<(), NotRestored> {
+) -> Result<(), RestoreError> {
     let (mut own, mut global) =
-        (Copied::empty(GroupName::new(region)?), Copied::empty(GroupName::new(GLOBAL)?));
+        (GroupBackup::empty(GroupName::new(region)?), GroupBackup::empty(GroupName::new(GLOBAL)?));
     let mut highest = 0;
     read(backup, |group, copied| {
         highest = highest.max(copied.highest_number());
@@ -105,25 +105,25 @@ pub fn begin(
 /// before the file's checksum is verified. Blocks.
 ///
 /// # Errors
-/// [`NotRestored::Backup`] or [`NotRestored::Copy`].
+/// [`RestoreError::Backup`] or [`RestoreError::Copy`].
 pub fn read(
     path: &Path,
-    mut each: impl FnMut(&str, Copied),
-) -> Result<(Manifest, String), NotRestored> {
+    mut each: impl FnMut(&str, GroupBackup),
+) -> Result<(Manifest, String), RestoreError> {
     let shown = path.display().to_string();
-    let damaged = |why: Damaged| NotRestored::Backup { file: shown.clone(), why };
+    let damaged = |why: Damaged| RestoreError::Backup { file: shown.clone(), why };
     let file = File::open(path).map_err(|error| damaged(error.into()))?;
     let (mut backup, manifest) = BackupFile::open(BufReader::new(file)).map_err(damaged)?;
 
     for name in &manifest.groups {
-        let copied = Copied::read(GroupName::new(name.clone())?, || {
+        let copied = GroupBackup::read(GroupName::new(name.clone())?, || {
             let frame = backup.frame()?;
             let missing = || io::Error::new(io::ErrorKind::UnexpectedEof, "its data is missing");
             if frame.is_empty() { Err(missing()) } else { Ok(frame) }
         });
         let copied = copied.map_err(|why| {
             let (file, group) = (shown.clone(), name.clone());
-            NotRestored::Copy { file, group, why }
+            RestoreError::Copy { file, group, why }
         })?;
         each(name, copied);
     }
@@ -133,7 +133,7 @@ pub fn read(
 
 /// Returns the API keys that a cluster restored from this copy of the global group accepts at
 /// `now_ms`. They include keys that were revoked after the backup was taken.
-pub fn valid_keys(global: &Copied, now_ms: u64) -> Vec<ApiKey> {
+pub fn valid_keys(global: &GroupBackup, now_ms: u64) -> Vec<ApiKey> {
     let mut keys = global.state().api_keys(None, usize::MAX);
     keys.retain(|key| !key.has_ended(now_ms));
     keys
@@ -145,7 +145,7 @@ fn delete_foreign(
     catalog: &State,
     region: &str,
     index: u64,
-) -> Result<(), NotRestored> {
+) -> Result<(), RestoreError> {
     let is_here = |name: &ResourceName| {
         catalog.claim(name).is_some_and(|claim| claim.placement.as_str() == region)
     };

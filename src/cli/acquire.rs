@@ -191,7 +191,7 @@ impl Acquire {
                     is_lost = true;
                     if self.on_lost == OnLost::Stop {
                         eprintln!("ratequeue: lease lost, stopping the command");
-                        Ending::Terminate.pass_on(&child);
+                        Ending::Terminate.forward_to(&child);
                         kill_at = Some(Instant::now() + self.grace);
                     } else {
                         eprintln!("ratequeue: lease lost, the command keeps running");
@@ -203,7 +203,7 @@ impl Acquire {
                     return Ok(Exit::LeaseLost);
                 }
                 ending = signals.next() => match ending {
-                    Ending::Terminate | Ending::Hangup => ending.pass_on(&child),
+                    Ending::Terminate | Ending::Hangup => ending.forward_to(&child),
                     // The terminal sends SIGINT to the command too.
                     Ending::Interrupt => {}
                 }

@@ -9,8 +9,8 @@ use clap::Args;
 use futures::StreamExt;
 use ratequeue_api::cluster::Role;
 use ratequeue_limiter::ApiKey;
-use ratequeue_raft::CopyPiece;
-use ratequeue_storage::{DataDir, WholeFile};
+use ratequeue_raft::BackupFrame;
+use ratequeue_storage::{AtomicFile, DataDir};
 use serde::Serialize;
 
 use super::cluster::{NodeReport, Target, check_authenticated};
@@ -81,7 +81,7 @@ impl Backup {
         let cannot = |error: std::io::Error| {
             Failed::new(Exit::Failed, format!("{}: {error}", self.to.display()))
         };
-        let whole = WholeFile::create(&self.to, PRIVATE).map_err(cannot)?;
+        let whole = AtomicFile::create(&self.to, PRIVATE).map_err(cannot)?;
         let mut backup = BackupFile::create(&whole.file, &manifest).map_err(cannot)?;
 
         let mut progress = Progress::default();
@@ -167,7 +167,7 @@ enum CopyError {
     #[error("the response was truncated")]
     Truncated,
     #[error(transparent)]
-    Copy(#[from] ratequeue_raft::BadCopy),
+    Copy(#[from] ratequeue_raft::BackupReadError),
     #[error("cannot write the backup: {0}")]
     File(std::io::Error),
 }
@@ -185,10 +185,10 @@ async fn copy_from(
         splitter.push(&bytes.map_err(CopyError::Disconnected)?);
         while let Some(frame) = splitter.pop() {
             backup.push(&frame).map_err(CopyError::File)?;
-            match CopyPiece::of(frame)? {
-                CopyPiece::Begin => {}
-                CopyPiece::Records(records) => progress.add(group, records, backup.bytes()),
-                CopyPiece::End => return Ok(()),
+            match BackupFrame::of(frame)? {
+                BackupFrame::Begin => {}
+                BackupFrame::Records(records) => progress.add(group, records, backup.bytes()),
+                BackupFrame::End => return Ok(()),
             }
         }
     }
@@ -273,7 +273,7 @@ impl Restore {
 
 /// Copies a backup into a data directory, where the node finds it at startup.
 fn keep(backup: &Path, data: &DataDir) -> std::io::Result<()> {
-    let mut whole = WholeFile::create(&data.restored(), PRIVATE)?;
+    let mut whole = AtomicFile::create(&data.restored(), PRIVATE)?;
     std::io::copy(&mut File::open(backup)?, &mut whole.file)?;
     whole.keep()
 }

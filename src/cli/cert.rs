@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
 use ratequeue_link::Host;
-use ratequeue_storage::write_whole_as;
+use ratequeue_storage::write_atomic_with_mode;
 use ratequeue_tls::issue::{Authority, Issued, Place, authority};
 
 use crate::cli::output::{PRIVATE, PUBLIC, print};
@@ -227,8 +227,8 @@ impl Directory {
         };
         fs::create_dir_all(&self.dir).map_err(cannot)?;
         for ((cert, key), issued) in made {
-            write_whole_as(key, issued.key.as_bytes(), PRIVATE).map_err(cannot)?;
-            write_whole_as(cert, issued.certificate.as_bytes(), PUBLIC).map_err(cannot)?;
+            write_atomic_with_mode(key, issued.key.as_bytes(), PRIVATE).map_err(cannot)?;
+            write_atomic_with_mode(cert, issued.certificate.as_bytes(), PUBLIC).map_err(cannot)?;
         }
         Ok(())
     }

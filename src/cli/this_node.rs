@@ -7,7 +7,7 @@ use rustix::system::uname;
 
 use crate::config::{ClusterFile, NodeConfig};
 use crate::exit::{Exit, Failed};
-use crate::server::addresses::ids_at;
+use crate::server::addresses::ids_with_host;
 
 #[derive(Debug, Args)]
 pub struct ThisNode {
@@ -49,7 +49,7 @@ impl ThisNode {
 fn own_id(file: &ClusterFile, path: &Path) -> Result<u64, Failed> {
     let system = uname();
     let host = system.nodename().to_string_lossy();
-    let ids = ids_at(file, &host);
+    let ids = ids_with_host(file, &host);
     if let [id] = ids.as_slice() {
         return Ok(*id);
     }

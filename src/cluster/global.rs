@@ -162,7 +162,7 @@ pub async fn update_voters(
     if !wanted.contains(&group.node()) {
         let mut refused = None;
         for to in wanted.intersection(&now) {
-            match group.hand_over(Some(*to)).await {
+            match group.transfer_leadership(Some(*to)).await {
                 Ok(to) => return Ok(Some(format!("node {to} leads group global now"))),
                 Err(error) => refused = Some(error),
             }

@@ -28,7 +28,7 @@ use std::time::Duration;
 use ratequeue_raft::{ChangeError, FormError, Group, NodeId, SubmitError, VoterChange};
 
 pub use crate::node::global_voters;
-pub use address::advertise as tell_address;
+pub use address::advertise as advertise_address;
 pub use admit::admit;
 pub use votes::next_voters;
 

@@ -156,7 +156,7 @@ async fn join(
 async fn leave(group: &Group, id: NodeId, shrink: bool) -> Result<Option<String>, Refused> {
     let (name, status) = (group.name(), group.status());
     if id == group.node() {
-        let to = group.hand_over(None).await?;
+        let to = group.transfer_leadership(None).await?;
         return Ok(Some(format!("node {to} took over group {name} from node {id}")));
     }
 

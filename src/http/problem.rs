@@ -264,7 +264,7 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
         Cause::Unavailable(error) => error.into(),
         Cause::NotRead(not_read) => not_read.into(),
         Cause::LeaseBeforeRestore => Failure::new(ErrorCode::LeaseNotFound, LEASE_OF_BEFORE),
-        Cause::NotCopied(skipped) => {
+        Cause::BackupError(skipped) => {
             let what = "This node cannot copy its state now";
             Failure::new(
                 ErrorCode::NoQuorum,

@@ -90,7 +90,7 @@ impl Member {
     }
 
     /// Returns a name's recent placements from local state, excluding removed regions.
-    pub fn past_places(&self, name: &ResourceName) -> Vec<Placement> {
+    pub fn past_placements(&self, name: &ResourceName) -> Vec<Placement> {
         let past = self.global.read_now(|state, now| state.past_claims(name, now));
         let mut places = past.map(|past| past.placements).unwrap_or_default();
         places.retain(|placement| self.is_there(placement));
@@ -191,7 +191,7 @@ impl Member {
                     resource = claim.resource.as_str(),
                     "releasing a name reservation that has no resource"
                 );
-                self.try_give_back(&claim.resource).await;
+                self.try_release_name(&claim.resource).await;
             }
         }
         last
@@ -199,7 +199,7 @@ impl Member {
 
     /// Like [`Member::give_back`], but only logs errors. A leftover reservation is swept later, or
     /// reused by the next put.
-    pub async fn try_give_back(&self, name: &ResourceName) {
+    pub async fn try_release_name(&self, name: &ResourceName) {
         if let Err(error) = self.give_back(name).await {
             tracing::info!(resource = name.as_str(), %error, "cannot release a name reservation now");
         }

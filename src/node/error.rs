@@ -3,7 +3,7 @@
 use ratequeue_raft::{Group, Health, LinkError};
 use ratequeue_storage::StateError;
 
-use crate::backup::NotRestored;
+use crate::backup::RestoreError;
 
 /// An error starting a node.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub enum StartError {
     Founding(serde_json::Error),
     /// The restore failed.
     #[error(transparent)]
-    Restore(#[from] NotRestored),
+    Restore(#[from] RestoreError),
     /// The cluster is bootstrapped from another backup, or from none.
     #[error("the data directory was restored from a different backup than the rest of the cluster")]
     OtherBackup,

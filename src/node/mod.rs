@@ -373,7 +373,7 @@ impl Node {
     }
 
     /// Transfers leadership of this node's groups, to avoid an election timeout.
-    pub async fn hand_over(&self) {
+    pub async fn transfer_leadership(&self) {
         let Some(member) = self.member.get() else { return };
         if member.regions.peers().is_none() {
             return;
@@ -381,7 +381,7 @@ impl Node {
         for group in member.groups() {
             if group.is_leader()
                 && group.status().voters.len() > 1
-                && let Err(error) = group.hand_over(None).await
+                && let Err(error) = group.transfer_leadership(None).await
             {
                 tracing::warn!(group = group.name(), %error, "leadership transfer failed");
             }

@@ -12,7 +12,7 @@ use ratequeue_storage::{DataDir, OpenError};
 
 use super::regions::{FOUNDING, address};
 use super::{StartError, global_voters};
-use crate::backup::{self, NotRestored};
+use crate::backup::{self, RestoreError};
 
 /// Returns the backup in a data directory, if there is one.
 ///
@@ -62,7 +62,7 @@ pub async fn begin(
     let beginning = tokio::task::spawn_blocking(move || {
         backup::begin(&data.restored(), &region, founders, first, &data)
     });
-    let panicked = |error: tokio::task::JoinError| NotRestored::Panicked(error.to_string());
+    let panicked = |error: tokio::task::JoinError| RestoreError::Panicked(error.to_string());
     Ok(beginning.await.map_err(panicked)??)
 }
 

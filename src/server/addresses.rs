@@ -92,7 +92,7 @@ impl FromStr for Advertised {
 
 /// Returns the nodes whose HTTP address has this host name. Falls back to comparing the first
 /// label, because machines often know only their short name.
-pub fn ids_at(file: &ClusterFile, host: &str) -> Vec<u64> {
+pub fn ids_with_host(file: &ClusterFile, host: &str) -> Vec<u64> {
     let at = |is: &dyn Fn(&str) -> bool| -> Vec<u64> {
         let nodes = file.regions.values().flat_map(|region| &region.nodes);
         nodes.filter(|node| is(&node.http.host.to_string())).map(|node| node.id).collect()
@@ -204,7 +204,7 @@ mod tests {
             ("10.0.0.1", &[5]),
             ("b", &[]),
         ] {
-            assert_eq!(ids_at(&file, host), ids, "{host}");
+            assert_eq!(ids_with_host(&file, host), ids, "{host}");
         }
     }
 

@@ -36,7 +36,7 @@ impl Ending {
     }
 
     /// Forwards the signal to a child process.
-    pub fn pass_on(self, child: &Child) {
+    pub fn forward_to(self, child: &Child) {
         let number = match self {
             Self::Hangup => Number::HUP,
             Self::Interrupt => Number::INT,

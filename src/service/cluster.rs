@@ -149,7 +149,7 @@ impl Service {
         group: &str,
         to: Option<NodeId>,
     ) -> Result<NodeId, ServiceError> {
-        Ok(self.group_here(group)?.hand_over(to).await?)
+        Ok(self.group_here(group)?.transfer_leadership(to).await?)
     }
 
     /// Frees a name that is reserved for a local group, unless the resource exists. A peer asks for

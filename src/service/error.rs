@@ -2,7 +2,7 @@
 
 use ratequeue_api::cluster::NodeView;
 use ratequeue_limiter::{BadName, Refusal, ResourceName};
-use ratequeue_raft::{ChangeError, CheckpointSkipped, Group, NotCopied, SubmitError};
+use ratequeue_raft::{BackupError, ChangeError, CheckpointSkipped, Group, SubmitError};
 
 use crate::auth::Denied;
 use crate::cluster::Refused;
@@ -64,7 +64,7 @@ pub enum Cause {
     #[error("the lease predates a restore from a backup")]
     LeaseBeforeRestore,
     #[error("cannot copy the state now: {0}")]
-    NotCopied(CheckpointSkipped),
+    BackupError(CheckpointSkipped),
     #[error("too many event streams are open")]
     TooManyStreams,
     /// The reply does not match the command, which is a bug. The outcome is unknown.
@@ -163,7 +163,7 @@ impl ServiceError {
             | Cause::WrongRegion
             | Cause::Moving
             | Cause::NotRead(_)
-            | Cause::NotCopied(_)
+            | Cause::BackupError(_)
             | Cause::TooManyStreams
             | Cause::Denied(Denied::NotAdmitted(_))
             | Cause::UnexpectedReply => false,
@@ -211,11 +211,11 @@ impl From<SubmitError> for ServiceError {
     }
 }
 
-impl From<NotCopied> for ServiceError {
-    fn from(error: NotCopied) -> Self {
+impl From<BackupError> for ServiceError {
+    fn from(error: BackupError) -> Self {
         match error {
-            NotCopied::Submit(error) => error.into(),
-            NotCopied::Checkpoint(skipped) => Cause::NotCopied(skipped).into(),
+            BackupError::Submit(error) => error.into(),
+            BackupError::Checkpoint(skipped) => Cause::BackupError(skipped).into(),
         }
     }
 }

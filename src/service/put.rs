@@ -251,7 +251,7 @@ impl PutResourceFlow<'_> {
         if claims || !self.context.can_retry || self.context.is_relayed {
             return Ok(None);
         }
-        let mut places = self.member.past_places(self.name());
+        let mut places = self.member.past_placements(self.name());
         places.retain(|place| home.is_none_or(|home| place.as_str() != home.placement));
         self.retained_result(&places).await
     }
@@ -295,7 +295,7 @@ impl PutResourceFlow<'_> {
                 if fresh && resource.effective_index != applied.index {
                     // This is the result of an earlier attempt, and the resource may have been
                     // deleted since.
-                    self.member.try_give_back(self.name()).await;
+                    self.member.try_release_name(self.name()).await;
                 }
                 Ok(Round::Done(here(group, Put { created, resource }, applied.index)))
             }
@@ -305,7 +305,7 @@ impl PutResourceFlow<'_> {
             Err(Refusal::ClaimOutdated { fence }) => self.claim_again(claim, fence).await,
             Err(refusal) => {
                 if fresh {
-                    self.member.try_give_back(self.name()).await;
+                    self.member.try_release_name(self.name()).await;
                 }
                 Err(ServiceError::refused(self.name(), refusal).at(applied.index))
             }

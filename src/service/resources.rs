@@ -172,7 +172,7 @@ async fn delete_at(
     if matches!(applied.outcome, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)) {
         let freeing = tokio::spawn(async move {
             if let Some(member) = node.member() {
-                member.try_give_back(&resource).await;
+                member.try_release_name(&resource).await;
             }
         });
         // The resource is already deleted. Its name is freed at once unless the global group is

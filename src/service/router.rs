@@ -128,7 +128,7 @@ impl<'a> Router<'a> {
         // A deleted resource stays deleted even if a placement is unreachable: see `unlocated`.
         let is_gone = self.kind == RequestKind::Delete && home.is_none();
         if self.context.can_retry && !is_gone {
-            let mut places = self.member.past_places(name);
+            let mut places = self.member.past_placements(name);
             places.retain(|place| home.as_deref() != Some(place.as_str()));
             for place in places {
                 let attempt = self.at(place.as_str(), &handle).await?;

@@ -46,7 +46,7 @@ pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let file =
         File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(&temporary)?;
-    let mut whole = WholeFile { file, temporary: Some(temporary), path: path.to_path_buf() };
+    let mut whole = AtomicFile { file, temporary: Some(temporary), path: path.to_path_buf() };
     whole.file.write_all(bytes)?;
     whole.keep()
 }
@@ -57,8 +57,8 @@ pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// If it cannot be written. The old file remains, unless only the final directory sync failed.
 #[cfg(unix)]
-pub fn write_whole_as(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut whole = WholeFile::create(path, mode)?;
+pub fn write_atomic_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    let mut whole = AtomicFile::create(path, mode)?;
     whole.file.write_all(bytes)?;
     whole.keep()
 }
@@ -66,7 +66,7 @@ pub fn write_whole_as(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 /// A temporary file that atomically replaces another once it is complete. Removed if dropped
 /// earlier.
 #[derive(Debug)]
-pub struct WholeFile {
+pub struct AtomicFile {
     /// The file to write to.
     pub file: File,
     /// The temporary path, until the rename.
@@ -74,7 +74,7 @@ pub struct WholeFile {
     path: PathBuf,
 }
 
-impl WholeFile {
+impl AtomicFile {
     /// Creates a temporary file with this mode, to replace `path`.
     ///
     /// # Errors
@@ -96,7 +96,7 @@ impl WholeFile {
     /// Syncs the file and renames it into place.
     ///
     /// # Errors
-    /// As [`write_whole_as`].
+    /// As [`write_atomic_with_mode`].
     pub fn keep(mut self) -> io::Result<()> {
         self.file.sync_all()?;
         if let Some(temporary) = &self.temporary {
@@ -107,7 +107,7 @@ impl WholeFile {
     }
 }
 
-impl Drop for WholeFile {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         if let Some(temporary) = &self.temporary {
             // Best effort: the next writer removes it too.

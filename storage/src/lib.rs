@@ -33,7 +33,7 @@ mod space;
 mod state;
 
 pub use descriptors::is_out_of_descriptors;
-pub use file::{WholeFile, write_whole_as};
+pub use file::{AtomicFile, write_atomic_with_mode};
 pub use group::{GroupName, InvalidGroupName};
 pub use identity::{DataDir, FORMAT, Identity, OpenError};
 pub use log::{

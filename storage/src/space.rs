@@ -67,10 +67,10 @@ pub struct SpaceLimit {
 }
 
 impl SpaceLimit {
-    /// Computes the reserve: [`caps::FREE_BYTES_MIN`] plus space to checkpoint `lacking_bytes` of
+    /// Computes the reserve: [`caps::FREE_BYTES_MIN`] plus space to checkpoint `pending_bytes` of
     /// records into a file with `unused_bytes`. With less, the log could not be purged.
-    pub fn for_checkpoints(lacking_bytes: u64, unused_bytes: u64) -> Self {
-        let written = lacking_bytes.saturating_mul(caps::STATE_BYTES_FACTOR);
+    pub fn for_checkpoints(pending_bytes: u64, unused_bytes: u64) -> Self {
+        let written = pending_bytes.saturating_mul(caps::STATE_BYTES_FACTOR);
         // The minimum reserve covers a small checkpoint, for which the file may already have space.
         let unused = unused_bytes.min(written.saturating_add(caps::STATE_FREE_BYTES_MIN));
         let reserve = caps::FREE_BYTES_MIN.saturating_add(written);

@@ -131,7 +131,7 @@ impl Slots {
 
     /// Returns the record bytes that the disk reserve must cover: the larger of the next
     /// checkpoint's writes and the growth of both slots.
-    pub fn lacking_bytes(&self, state: &State) -> u64 {
+    pub fn pending_bytes(&self, state: &State) -> u64 {
         let table = self.table();
         let grown = Slot::ALL.map(|slot| table.bytes_grown(slot, state));
         let written = Slot::ALL.map(|slot| table.bytes_to_write(slot, state));

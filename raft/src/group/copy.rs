@@ -15,7 +15,7 @@ use crate::transport;
 
 /// An error starting a backup of a group.
 #[derive(Debug, thiserror::Error)]
-pub enum NotCopied {
+pub enum BackupError {
     /// The read barrier failed.
     #[error(transparent)]
     Submit(#[from] SubmitError),
@@ -26,13 +26,13 @@ pub enum NotCopied {
 
 impl Group {
     /// Streams a state that includes everything acknowledged before this call, as frames for
-    /// [`Copied::read`](crate::Copied::read). Frames are read from disk on demand, for at most
-    /// [`caps::SNAPSHOT_SEND`]. A stream without [`CopyPiece::End`](crate::CopyPiece::End) is
+    /// [`GroupBackup::read`](crate::Copied::read). Frames are read from disk on demand, for at most
+    /// [`caps::SNAPSHOT_SEND`]. A stream without [`BackupFrame::End`](crate::CopyPiece::End) is
     /// truncated.
     ///
     /// # Errors
-    /// [`NotCopied`]. The call may be retried on any node.
-    pub async fn copy(&self) -> Result<BoxStream<'static, Bytes>, NotCopied> {
+    /// [`BackupError`]. The call may be retried on any node.
+    pub async fn copy(&self) -> Result<BoxStream<'static, Bytes>, BackupError> {
         self.read_barrier().await?;
         self.inner.replica.checkpoints.request_with_retries().await?;
         let pin = self.inner.slots.pin_newest().ok_or_else(CheckpointSkipped::gone)?;

@@ -19,14 +19,18 @@ pub(crate) async fn shorten_log(replica: Arc<Replica>, space: Arc<Space>, log: L
         // The last file is still open for writing.
         let has_closed_files =
             usize::try_from(log.disk_bytes()).is_ok_and(|bytes| bytes > LOG_CHUNK_BYTES_MAX);
-        if space.room() < DiskPressure::Enough && (has_closed_files || space.lacking_bytes() > 0) {
+        if space.room() < DiskPressure::Enough && (has_closed_files || space.pending_bytes() > 0) {
             replica.checkpoints.hurry();
         }
     }
 }
 
 /// Transfers leadership whenever this node leads under disk pressure.
-pub(crate) async fn hand_over(replica: Arc<Replica>, space: Arc<Space>, group: WeakGroup) {
+pub(crate) async fn transfer_leadership(
+    replica: Arc<Replica>,
+    space: Arc<Space>,
+    group: WeakGroup,
+) {
     let mut roles = replica.roles.subscribe();
     while wait_to_lead(&mut roles).await {
         let pause = match group.upgrade() {
@@ -41,7 +45,7 @@ pub(crate) async fn hand_over(replica: Arc<Replica>, space: Arc<Space>, group: W
                         "transferring leadership because the disk is nearly full"
                     );
                     // The next leader runs the same check.
-                    let _ = group.hand_over(Some(to)).await;
+                    let _ = group.transfer_leadership(Some(to)).await;
                 }
                 caps::DISK_TRANSFER_PAUSE
             }

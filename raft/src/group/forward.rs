@@ -186,7 +186,7 @@ impl Group {
         if self.level() < ForwardRequest::DiskPressure.level() {
             return None;
         }
-        let answering = self.answered_within(self.timing().election_max);
+        let answering = self.responded_within(self.timing().election_max);
         for voter in self.status().voters.into_keys().filter(|voter| answering.contains(voter)) {
             if voter != self.node()
                 && matches!(
@@ -210,7 +210,7 @@ impl Group {
             unknown: false,
             without_leader: leaderless.min(election * 2),
             without_quorum: election / 2,
-            without_reply: caps::UNKNOWN_PATIENCE.max(election * caps::UNKNOWN_PATIENCE_ELECTIONS),
+            without_reply: caps::UNKNOWN_RETRY_TIME.max(election * caps::UNKNOWN_RETRY_ELECTIONS),
         }
     }
 

@@ -117,7 +117,7 @@ impl Inner {
         let mut tasks = self.tasks.lock();
         let keeping = tick::keep_alive(Arc::clone(&self.replica), group.downgrade());
         tasks.spawn(guarded(self.health.clone(), "keepalive", keeping));
-        let making_room = disk_pressure::hand_over(
+        let making_room = disk_pressure::transfer_leadership(
             Arc::clone(&self.replica),
             Arc::clone(&self.space),
             group.downgrade(),

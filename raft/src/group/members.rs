@@ -190,7 +190,7 @@ impl Group {
     /// of the new voters respond, and [`SubmitError::NotLeader`] on a follower.
     pub async fn change_voters(&self, change: VoterChange) -> Result<(), ChangeError> {
         let now: BTreeSet<NodeId> = self.status().voters.into_keys().collect();
-        let answering = self.answered_within(self.timing().election_max);
+        let answering = self.responded_within(self.timing().election_max);
         let answers = |node: NodeId| node == self.node() || answering.contains(&node);
         change.voters(self.name(), &now, answers)?;
 
@@ -237,7 +237,7 @@ impl Group {
     ///
     /// # Errors
     /// [`ChangeError::Refused`] without an eligible voter, [`ChangeError::NotTaken`] on timeout.
-    pub async fn hand_over(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
+    pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, ChangeError> {
         let status = self.status();
         if !self.is_leader() {
             return Err(ChangeError::Submit(SubmitError::NotLeader { leader: status.leader }));
@@ -252,7 +252,7 @@ impl Group {
             )));
         }
 
-        let answering = self.answered_within(self.timing().election_max);
+        let answering = self.responded_within(self.timing().election_max);
         if let Some(to) = to
             && to != self.node()
             && !answering.contains(&to)
@@ -288,7 +288,7 @@ impl Group {
     }
 
     /// Returns the members that have responded to this leader within `limit`.
-    pub(crate) fn answered_within(&self, limit: Duration) -> BTreeSet<NodeId> {
+    pub(crate) fn responded_within(&self, limit: Duration) -> BTreeSet<NodeId> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
         let heard = metrics.heartbeat.iter().flatten();

@@ -16,7 +16,7 @@ pub(crate) mod status;
 mod tick;
 
 pub use attachment::{Attachment, Woken};
-pub use copy::NotCopied;
+pub use copy::BackupError;
 pub use forward::LeaseRead;
 pub use handle::Group;
 pub use lifecycle::ShutdownError;

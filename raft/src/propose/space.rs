@@ -61,9 +61,9 @@ impl Space {
         }
     }
 
-    /// Returns the record bytes that the reserve must cover: see [`Slots::lacking_bytes`].
-    pub fn lacking_bytes(&self) -> u64 {
-        self.slots.lacking_bytes(&self.replica.machine.read().state)
+    /// Returns the record bytes that the reserve must cover: see [`Slots::pending_bytes`].
+    pub fn pending_bytes(&self) -> u64 {
+        self.slots.pending_bytes(&self.replica.machine.read().state)
     }
 
     /// Returns `None` if the free space cannot be read.
@@ -75,7 +75,7 @@ impl Space {
     /// Reads the free and the required bytes.
     fn measure(&self) -> Option<(u64, SpaceLimit)> {
         let free_bytes = self.slots.store().free_bytes_at(&self.log_dir).ok()?;
-        let limit = SpaceLimit::for_checkpoints(self.lacking_bytes(), self.slots.unused_bytes());
+        let limit = SpaceLimit::for_checkpoints(self.pending_bytes(), self.slots.unused_bytes());
         Some((free_bytes, limit))
     }
 

@@ -24,7 +24,7 @@ pub struct EventBatch {
     /// The approximate time of the entry. Never decreases between batches.
     pub at: Instant,
     /// The way in which this node got the entry.
-    pub witness: EntrySource,
+    pub entry_source: EntrySource,
     /// The content.
     pub what: JournalEntry,
     /// The rendered events, created by the first reader and shared by all.
@@ -176,14 +176,14 @@ impl Journal {
     /// Records an entry's effect. `is_own` means that this node proposed it.
     pub fn record(&self, index: u64, at: Instant, is_own: bool, what: JournalEntry) {
         let mut kept = self.kept.lock();
-        let witness = match (index <= kept.replayed_to, is_own) {
+        let entry_source = match (index <= kept.replayed_to, is_own) {
             (true, _) => EntrySource::Replay,
             (false, true) => EntrySource::Leader,
             (false, false) => EntrySource::Follower,
         };
         let at = kept.at.map_or(at, |newest| newest.max(at));
         kept.at = Some(at);
-        let batch = EventBatch { index, at, witness, what, texts: OnceLock::new() };
+        let batch = EventBatch { index, at, entry_source, what, texts: OnceLock::new() };
         kept.events += batch.events();
         kept.batches.push_back(Arc::new(batch));
 
@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(*journal.newest.borrow(), 20);
 
         let witnesses: Vec<_> =
-            journal.after(10, 100).unwrap().iter().map(|batch| batch.witness).collect();
+            journal.after(10, 100).unwrap().iter().map(|batch| batch.entry_source).collect();
         let EntrySource::Replay = witnesses[0] else { panic!("{witnesses:?}") };
         assert_eq!(witnesses[2..], [EntrySource::Follower, EntrySource::Leader]);
     }

@@ -251,7 +251,7 @@ mod tests {
         replica.apply_other(LogId { term: 2, node: 2, index: 2 }, None);
 
         let batches = replica.journal.after(0, 2).unwrap();
-        let witnesses: Vec<_> = batches.iter().map(|batch| batch.witness).collect();
+        let witnesses: Vec<_> = batches.iter().map(|batch| batch.entry_source).collect();
         assert_eq!(witnesses, [EntrySource::Follower, EntrySource::Leader]);
     }
 }

@@ -98,7 +98,7 @@ impl Behind {
         // not.
         let leader = self.cluster.leader().await;
         let next = self.cluster.followers(leader)[0];
-        self.cluster.group(leader).hand_over(Some(next)).await.unwrap();
+        self.cluster.group(leader).transfer_leadership(Some(next)).await.unwrap();
         self.cluster.place(id, dir);
         for round in 0..2 {
             self.cluster.open(id).await;

@@ -49,7 +49,7 @@ async fn leadership_is_handed_over_without_losing_a_call() {
         .await;
         let old = cluster.leader().await;
         let to = cluster.followers(old)[0];
-        assert_eq!(cluster.group(old).hand_over(Some(to)).await.unwrap(), to);
+        assert_eq!(cluster.group(old).transfer_leadership(Some(to)).await.unwrap(), to);
         acquired(cluster.group(to), acquire("api", &format!("first-{round}"))).await;
     }
 
@@ -69,12 +69,12 @@ async fn leadership_without_a_choice_goes_to_one_that_answers() {
     cluster.digests_are_equal().await;
     cluster.kill(others[1]);
     tokio::time::sleep(Duration::from_millis(600)).await;
-    let lost = cluster.group(leader).hand_over(Some(others[1])).await;
+    let lost = cluster.group(leader).transfer_leadership(Some(others[1])).await;
     assert!(
         matches!(&lost, Err(ChangeError::Refused(why)) if why.contains("is unreachable")),
         "{lost:?}"
     );
-    assert_eq!(cluster.group(leader).hand_over(None).await, Ok(others[0]));
+    assert_eq!(cluster.group(leader).transfer_leadership(None).await, Ok(others[0]));
 }
 
 #[tokio::test]
@@ -178,7 +178,10 @@ async fn a_fourth_node_joins_by_snapshot_votes_and_leads() {
         .await
         .unwrap();
 
-    assert_eq!(soon("handed over", cluster.group(leader).hand_over(Some(4))).await, Ok(4));
+    assert_eq!(
+        soon("handed over", cluster.group(leader).transfer_leadership(Some(4))).await,
+        Ok(4)
+    );
     acquired(cluster.group(4), acquire("api", "after")).await;
     cluster.digests_are_equal().await;
     assert_eq!(cluster.group(1).status().voters.len(), 4);

@@ -110,7 +110,7 @@ async fn a_successor_honors_the_time_left_that_a_restarted_leader_reported() {
     let time_left_at = async |node| {
         soon("the transfer", async {
             while !cluster.group(node).is_leader() {
-                let _ = cluster.group(cluster.leader().await).hand_over(Some(node)).await;
+                let _ = cluster.group(cluster.leader().await).transfer_leadership(Some(node)).await;
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         })

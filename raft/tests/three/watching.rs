@@ -11,7 +11,7 @@ fn told(group: &Group) -> Vec<(u64, JournalEntry, EntrySource)> {
     let mut events = group.events(Some(0));
     let mut told = Vec::new();
     while let Some(read) = events.next(3).now_or_never() {
-        told.extend(read.unwrap().iter().map(|b| (b.index, b.what.clone(), b.witness)));
+        told.extend(read.unwrap().iter().map(|b| (b.index, b.what.clone(), b.entry_source)));
     }
     told
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ratequeue_api::Secret;
-use ratequeue_storage::write_whole_as;
+use ratequeue_storage::write_atomic_with_mode;
 
 use super::{FILE, Nodes, init};
 use crate::cli::connection::Access;
@@ -86,7 +86,7 @@ impl Forming {
 
     fn keep(&self, key: &Secret) {
         let (path, text) = (self.key_file.display(), format!("{}\n", key.expose()));
-        match write_whole_as(&self.key_file, text.as_bytes(), PRIVATE) {
+        match write_atomic_with_mode(&self.key_file, text.as_bytes(), PRIVATE) {
             Ok(()) => tracing::info!(
                 %path, "saved the first admin API key; use it to create other keys, then revoke it"
             ),

@@ -205,7 +205,7 @@ fn last_line(log: &Path) -> Option<String> {
 /// Stops all nodes, and kills those that time out.
 async fn stop(children: Vec<(u64, Child)>) {
     for (_, child) in &children {
-        Ending::Terminate.pass_on(child);
+        Ending::Terminate.forward_to(child);
     }
     for (id, mut child) in children {
         if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {

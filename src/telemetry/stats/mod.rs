@@ -178,10 +178,10 @@ impl Stats {
 
     fn take(&self, group: &str, batch: &EventBatch) {
         let JournalEntry::Events(events) = &batch.what else {
-            let is_new = batch.witness != EntrySource::Replay;
+            let is_new = batch.entry_source != EntrySource::Replay;
             return self.of(group, |activities| activities.leader_changes += u64::from(is_new));
         };
-        let is_counted = match batch.witness {
+        let is_counted = match batch.entry_source {
             // The event predates this process.
             EntrySource::Replay => return,
             // Only the leader counts an event, so that counters can be summed across nodes.

@@ -41,7 +41,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
         leader_commit: None,
     };
 
-    let hand_over = TransferLeaderRequest::new(vote(true), 5, Some(id(9)));
+    let transfer_leadership = TransferLeaderRequest::new(vote(true), 5, Some(id(9)));
     let records = vec![Record { kind: 2, id: 4, value: vec![1, 2, 3] }];
     let answered = VoteResponse { vote: vote(true), vote_granted: true, last_log_id: Some(id(1)) };
 
@@ -49,7 +49,7 @@ fn frames() -> Vec<(&'static str, Bytes)> {
         ("vote", Request::Vote(VoteRequest::new(vote(false), Some(id(9)))).encode().unwrap()),
         ("pre-vote", Request::PreVote(transfer).encode().unwrap()),
         ("append", Request::Append(append).encode().unwrap()),
-        ("hand over", Request::TransferLeader(hand_over).encode().unwrap()),
+        ("hand over", Request::TransferLeader(transfer_leadership).encode().unwrap()),
         (
             "snapshot begins",
             SnapshotFrame::Begin { vote: vote(true), header: Bytes::from_static(b"head") }.encode(),
