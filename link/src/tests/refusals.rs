@@ -94,7 +94,7 @@ async fn the_caller_refuses_a_lower_incarnation_too() {
     assert!(call(&one, Lane::Control, "x").await.is_ok());
     one.set_peer(2, old.address().to_string());
     let reason = down_reason(&one, Lane::Control).await;
-    assert_eq!(reason, "refused the peer: incarnation 8 of node 2 is over: 9 was met");
+    assert_eq!(reason, "refused the peer: incarnation 8 of node 2 was superseded by 9");
 }
 
 #[tokio::test]

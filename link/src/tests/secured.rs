@@ -88,7 +88,7 @@ async fn a_certificate_of_somebody_else_is_refused_on_both_sides() {
 
     for (tls, words) in [
         (cluster.node(3), "the certificate belongs to node 3, not node 1"),
-        (cluster.port(&client, ca), "ratequeue://demo/client/ci: only nodes talk here"),
+        (cluster.port(&client, ca), "ratequeue://demo/client/ci, but only nodes may use"),
         (other.node(1), "signed by another CA"),
         (
             cluster.port(&cluster.authority.node(1, &[], 0).unwrap(), ca),

@@ -124,7 +124,7 @@ async fn a_creation_that_broke_off_is_finished_or_taken_back() {
     let moved = eventually("the name is free", || async {
         let answer = cluster.at(8).put("/v1/resources/moved", put(AP)).await;
         if answer.status != 201 {
-            answer.problem(409, "placement-conflict").says(&["just being created in us-east-1"]);
+            answer.problem(409, "placement-conflict").says(&["is being created in us-east-1"]);
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         (answer.status == 201).then_some(answer)

@@ -174,7 +174,7 @@ async fn no_other_group_is_made_of_it(cluster: &mut Cluster) {
         1,
         &["region ap-south-1 has nodes already ([3])"],
     );
-    failed(&cluster.cli(&["init"]).await, 1, &["region ap-south-1 is no part of it"]);
+    failed(&cluster.cli(&["init"]).await, 1, &["ap-south-1 are not part of it"]);
     global_is(cluster, 1, &[1, 2, 3], &[]).await;
 }
 
