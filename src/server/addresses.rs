@@ -179,8 +179,8 @@ mod tests {
             ("0.0.0.0:7600", "every interface"),
             ("[::]:7600", "every interface"),
             ("me:0", "1 to 65535"),
-            (":7600", "no host name"),
-            ("", "no host name"),
+            (":7600", "not a host name"),
+            ("", "not a host name"),
         ] {
             let error = text.parse::<Advertised>().unwrap_err().to_string();
             assert!(error.contains(words), "{text}: {error}");

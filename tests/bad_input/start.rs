@@ -147,7 +147,7 @@ async fn wrong_flags() {
         (&["node"], &["--cluster", "--data"]),
         (
             &["node", "--cluster", "cluster-configs/one-region.toml", "--data", "none"],
-            &["no node at the name of this machine", "--id", "[1, 2, 3]"],
+            &["no node with this machine's host name", "--id", "[1, 2, 3]"],
         ),
         (&["node", "--cluster", "x", "--id", "one", "--data", "y"], &["--id", "one"]),
         (&["acquire"], &["RESOURCE"]),
@@ -155,7 +155,7 @@ async fn wrong_flags() {
         (&["acquire", "r", "--wait", "5", "--", "true"], &["--wait", "unit"]),
         (&["acquire", "r", "--wait", "32d", "--", "true"], &["--wait", "31d"]),
         (&["acquire", "r", "--load", "-1", "--", "true"], &["-1"]),
-        (&["acquire", "r", "--load", "x", "--", "true"], &["--load", "whole number"]),
+        (&["acquire", "r", "--load", "x", "--", "true"], &["--load", "an integer"]),
         (&["acquire", "r", "--priority", "10", "--", "true"], &["--priority", "0..=9"]),
         (
             &["acquire", "r", "--url", "ftp://x", "--", "true"],

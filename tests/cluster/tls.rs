@@ -65,13 +65,13 @@ async fn strangers_are_refused(cluster: &Cluster, certs: &Path) {
     for (stranger, told, logged) in [
         (
             ours.node(3, &[], DAYS),
-            "refused by the peer: the certificate is that of node 3, not of node 2",
-            "refused the peer: the certificate is that of node 3, not of node 2",
+            "refused by the peer: the certificate belongs to node 3, not node 2",
+            "refused the peer: the certificate belongs to node 3, not node 2",
         ),
         (
             ours.client("ci", DAYS),
-            "refused by the peer: the certificate is that of ratequeue://test/client/ci",
-            "refused the peer: the certificate is that of ratequeue://test/client/ci",
+            "refused by the peer: the certificate belongs to ratequeue://test/client/ci",
+            "refused the peer: the certificate belongs to ratequeue://test/client/ci",
         ),
         (
             ours.node(2, &[], 0),

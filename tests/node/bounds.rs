@@ -130,7 +130,7 @@ async fn health_is_answered_while_all_connections_are_busy() {
         (answer.status != 200).then_some(answer)
     })
     .await;
-    refused.problem(429, "too-many-requests").says(&["connections"]);
+    refused.problem(429, "too-many-requests").says(&["connection limit"]);
     assert_eq!(refused.header("retry-after"), Some("1"));
     assert_eq!(refused.header("ratequeue-served-by"), Some("1"));
 
