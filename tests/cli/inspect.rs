@@ -153,10 +153,8 @@ async fn get_shows_all_of_a_resource() {
     ] {
         assert!(lines.iter().any(|shown| shown == line), "{line:?} is missing:\n{shown}");
     }
-    let version = lines
-        .iter()
-        .find(|line| line.starts_with("version 1, in effect from log index "))
-        .is_some();
+    let version =
+        lines.iter().find(|line| line.starts_with("version 1 (since log index ")).is_some();
     let bucket = lines
         .iter()
         .find(|line| line.starts_with("tpm rate token_bucket 90 1m 20 load both"))

@@ -177,3 +177,15 @@ async fn waits_for_the_delay_of_too_many_requests() {
     let error = client(&url).events(&EventsRequest::default()).next().await.unwrap_err();
     assert_eq!((error.code(), log.lock().len()), (Some(ErrorCode::TooManyRequests), 2));
 }
+
+#[tokio::test]
+async fn releases_a_deferred_grant_when_it_may_not_wait() {
+    let (url, log) = serve(|request| {
+        let deferred = json!({"id": "g.1", "resource": "r", "state": "waiting", "deferred": true});
+        if request.path.ends_with("/acquire") { (202, deferred) } else { (200, released()) }
+    });
+    let result = client(&url).acquire("r", &AcquireRequest::default(), "a", |_| ()).await;
+    assert_eq!(result.unwrap_err().code(), Some(ErrorCode::LimitExceeded));
+    let paths: Vec<String> = log.lock().iter().map(|request| request.path.clone()).collect();
+    assert_eq!(paths, ["/v1/resources/r/acquire", "/v1/leases/g.1/release"]);
+}

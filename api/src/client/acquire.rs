@@ -16,6 +16,8 @@ use super::nodes::{group_subject, subject_of};
 use super::retry::{self, Retries};
 use super::{Client, ClientError, Report};
 use crate::batch::AcquireItem;
+use crate::detail::LeaseDetail;
+use crate::error::{ErrorCode, Problem};
 use crate::lease::{AcquireRequest, Lease, LeaseState, Load};
 use crate::path;
 
@@ -170,6 +172,14 @@ impl Acquisition {
             let lease = self.read(&response)?;
             if lease.state == LeaseState::Held {
                 return Ok(Granted { lease, sent: response.sent });
+            }
+            // A late grant that no longer fits waits even with `wait_ms` 0. Giving up releases it.
+            let is_deferred = || response.read::<LeaseDetail>().is_ok_and(|lease| lease.deferred);
+            if self.target.request.wait_ms == 0 && is_deferred() {
+                let detail = "The grant arrived late, its load no longer fits, and wait_ms is 0.";
+                let mut problem = Problem::new(ErrorCode::LimitExceeded, detail);
+                problem.retry_after_ms = lease.retry_after_ms;
+                return Err(ClientError::Problem(Box::new(problem)));
             }
             if Instant::now() + LAST_POLL >= self.wait_until {
                 return Err(self.wait_over("it is still queued"));
