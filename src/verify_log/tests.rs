@@ -22,13 +22,15 @@ struct Group {
     now: u64,
     requests: u64,
     leases: Vec<LeaseId>,
+    ttl_ms: u64,
 }
 
 impl Group {
     fn new() -> Self {
         let state = State::at_level(LEVEL_MAX);
         let audit = Verifier::new("eu", &state);
-        let mut group = Self { state, audit, index: 0, now: 0, requests: 0, leases: Vec::new() };
+        let mut group =
+            Self { state, audit, index: 0, now: 0, requests: 0, leases: Vec::new(), ttl_ms: 300 };
         let put = group.put(rules(QUOTA, 1_000));
         group.apply(0, vec![put]);
         group
@@ -60,7 +62,7 @@ impl Group {
             load: Load::Scalar(load),
             priority: Priority::DEFAULT,
             wait_ms: WaitMs::new(2_000).unwrap(),
-            ttl_ms: Some(TtlMs::new(400).unwrap()),
+            ttl_ms: Some(TtlMs::new(self.ttl_ms).unwrap()),
             metadata: Metadata::default(),
         })
     }
@@ -128,51 +130,73 @@ fn rules(quota: u64, window_ms: u64) -> [Rule; 3] {
     ]
 }
 
-/// Random loads, corrections and changes, near every bound: the limiter breaks none, by a count
-/// that shares nothing with its own.
+/// Runs random loads, corrections and changes, and checks that the independent recount finds no
+/// breach. With `feedback`, some histories also have overdraft, reports and recharges.
+fn random_history(seed: u64, feedback: bool) -> (Group, Vec<Decision>) {
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut group = Group::new();
+    let mut decisions = Vec::new();
+    if feedback {
+        // Leaves time for grants to become late.
+        group.ttl_ms = 400;
+    }
+    for _ in 0..300 {
+        let mut commands = Vec::new();
+        for _ in 0..random.random_range(1..4) {
+            commands.push(match random.random_range(0..20) {
+                // In every other history the bounds stay, and are reached.
+                0 if seed.is_multiple_of(2) => {
+                    let (quota, window_ms) =
+                        (random.random_range(5..30), random.random_range(200..2_000));
+                    let mut rules = rules(quota, window_ms);
+                    if feedback && random.random_bool(0.3) {
+                        rules[2] = Rule::TokenBucket { quota, window_ms, burst: Some(3) };
+                    }
+                    if random.random_range(0..4) == 0 {
+                        rules.swap(1, 2);
+                    }
+                    group.put(rules)
+                }
+                // A change that leaves the limits as they are.
+                0 => group.put(rules(QUOTA, 1_000)),
+                1..8 if !group.leases.is_empty() => {
+                    let at = random.random_range(0..group.leases.len());
+                    let used = random.random_bool(0.6).then(|| random.random_range(0..12));
+                    let lease = group.leases.swap_remove(at);
+                    Command::Release(Release::new(lease, used.map(Load::Scalar)))
+                }
+                8..11 if feedback && seed.is_multiple_of(3) => {
+                    let held = group.state.held(&api(), None, 1, group.state.now()).unwrap();
+                    held.first().map_or(Command::Tick, |view| report(&mut random, view.id))
+                }
+                _ => group.acquire(random.random_range(0..8)),
+            });
+        }
+        decisions.extend(group.apply(random.random_range(0..60_000), commands));
+    }
+
+    let (breaches, first) = group.audit.breaches();
+    assert_eq!(breaches, 0, "seed {seed}: {first:?}");
+    (group, decisions)
+}
+
+/// Pauses, observations and small bursts keep the limits from filling up, so these histories are
+/// separate from those that must reach every bound.
+#[test]
+fn feedback_and_recharges_hold_every_bound() {
+    let kinds: Vec<_> =
+        (0..100).flat_map(|seed| random_history(seed, true).1).map(|one| one.kind).collect();
+    assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Recharged { .. })));
+    assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Observed(_))));
+    assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Debited(_))));
+    assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Paused { .. })));
+}
+
 #[test]
 fn what_the_limiter_decides_holds_every_bound() {
     let (mut reached, mut decisions) = ([0; 3], 0);
     for seed in 0..300 {
-        let mut random = StdRng::seed_from_u64(seed);
-        let mut group = Group::new();
-        for _ in 0..300 {
-            let mut commands = Vec::new();
-            for _ in 0..random.random_range(1..4) {
-                commands.push(match random.random_range(0..20) {
-                    // In every other history the bounds stay, and are reached.
-                    0 if seed % 2 == 0 => {
-                        let (quota, window_ms) =
-                            (random.random_range(5..30), random.random_range(200..2_000));
-                        let mut rules = rules(quota, window_ms);
-                        if random.random_bool(0.3) {
-                            rules[2] = Rule::TokenBucket { quota, window_ms, burst: Some(3) };
-                        }
-                        if random.random_range(0..4) == 0 {
-                            rules.swap(1, 2);
-                        }
-                        group.put(rules)
-                    }
-                    // A change that leaves the limits as they are.
-                    0 => group.put(rules(QUOTA, 1_000)),
-                    1..8 if !group.leases.is_empty() => {
-                        let at = random.random_range(0..group.leases.len());
-                        let used = random.random_bool(0.6).then(|| random.random_range(0..12));
-                        let lease = group.leases.swap_remove(at);
-                        Command::Release(Release::new(lease, used.map(Load::Scalar)))
-                    }
-                    8..11 if seed % 3 == 0 => {
-                        let held = group.state.held(&api(), None, 1, group.state.now()).unwrap();
-                        held.first().map_or(Command::Tick, |view| report(&mut random, view.id))
-                    }
-                    _ => group.acquire(random.random_range(0..8)),
-                });
-            }
-            group.apply(random.random_range(0..60_000), commands);
-        }
-
-        let (breaches, first) = group.audit.breaches();
-        assert_eq!(breaches, 0, "seed {seed}: {first:?}");
+        let (group, _) = random_history(seed, false);
         decisions += group.audit.decisions();
         for (limit, reached) in ["slots", "window", "bucket"].iter().zip(&mut reached) {
             let report = group.report(limit);
