@@ -68,8 +68,15 @@ async fn grants_made_while_a_follower_is_stopped_are_not_delivered_together() {
     cluster.at(leader).create("r", rate(10, 1000)).await;
     cluster.at(leader).post("/v1/resources/r/pause", json!({})).await.is(200);
 
-    let waiters = join_all((0..30).map(async |_| {
-        cluster.at(follower).acquire("r", json!({"wait_ms": 60_000})).await.is(200);
+    let waiters = join_all((0..30).map(async |n| {
+        let (client, key) = (cluster.at(follower), format!("waiter-{n}"));
+        // Just after it continues, the follower may fail to reach the leader. A client retries.
+        let acquire = async || {
+            let body = json!({"wait_ms": 60_000});
+            let response = client.keyed("/v1/resources/r/acquire", &key, body).await;
+            (response.status != 503).then_some(response)
+        };
+        eventually("it is granted", acquire).await.is(200);
         Instant::now()
     }));
     let stall = async {
