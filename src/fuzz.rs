@@ -10,7 +10,7 @@ pub fn cluster_file(bytes: &[u8]) {
     let _ = std::str::from_utf8(bytes).map(ClusterFile::parse);
 }
 
-/// What nodes ask of each other, and the answers.
+/// Requests and responses between nodes.
 pub fn node_calls(bytes: &[u8]) {
     let _ = (PeerCall::decode(bytes), PeerAnswer::decode(bytes));
 }

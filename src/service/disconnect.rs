@@ -3,7 +3,7 @@
 //! A handler is dropped when its connection closes, or when the node that relayed the request loses
 //! its own client. The lease may then be waiting, just granted, or still undecided. Without an
 //! idempotency key the client cannot ask for it again, so it is ended. With a key it is detached
-//! and keeps its position for a while (`limiter/src/lease/caller.rs`). Either happens only if this
+//! and keeps its position for a while (`limiter/src/lease/client.rs`). Either happens only if this
 //! request is still the latest one for the lease, because a retry at another node may have
 //! delivered it.
 

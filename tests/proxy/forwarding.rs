@@ -76,7 +76,7 @@ async fn a_client_that_disconnects_gives_up_its_position_or_its_lease() {
     drop(waiter);
     setup.stats_at("/queue_depth", 0).await;
     drop(response);
-    peer.is_closed().await;
+    peer.assert_closed().await;
     assert_eq!(setup.tokens_used().await, 510);
     setup.proxy.has_metric("in_flight 0").await;
     setup.proxy.has_metric("buffered_bytes 0").await;

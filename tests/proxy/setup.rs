@@ -135,7 +135,7 @@ impl Peer {
             .await;
     }
 
-    pub async fn is_closed(mut self) {
+    pub async fn assert_closed(mut self) {
         let _ = in_time(self.0.read_to_end(&mut Vec::new())).await;
     }
 }

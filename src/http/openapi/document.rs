@@ -84,6 +84,7 @@ const ERRORS: [(&str, &str, &str, Scope); 10] = [
 ];
 
 /// Completes a generated document in place.
+#[expect(clippy::indexing_slicing, reason = "indexing a JSON object inserts the key")]
 pub fn complete(api: &mut Value) {
     simplify(api);
     api["security"] = json!([{"apiKey": []}, {}]);
@@ -169,6 +170,7 @@ fn add_bounds(path: &str, parameter: &mut Value) {
     };
 }
 
+#[expect(clippy::indexing_slicing, reason = "indexing a JSON object inserts the key")]
 fn complete_response(status: &str, is_write: bool, response: &mut Value) {
     if !status.starts_with(['2', '3']) {
         let problem = json!({"$ref": "#/components/schemas/Problem"});
