@@ -1,26 +1,27 @@
-# Three nodes on one machine, for trying out: any one of them may die. They form their cluster by themselves.
+# Three nodes on one machine, for evaluation. They bootstrap automatically and tolerate one failure.
 #
 #   docker build -f deploy/Containerfile -t ratequeue:0.2.0 .
 #   docker compose -f deploy/compose.yaml up
 #
-# The dashboard and the API of each are on http://127.0.0.1:7601 to 7603. More in docs/containers.md.
+# The nodes serve the dashboard and the API on http://127.0.0.1:7601 to 7603.
+# See docs/containers.md.
 
 name: ratequeue
 
 x-node: &node
   image: ratequeue:0.2.0
-  # No public registry has it: an image of this name there is somebody else's.
+  # The image is not published, so one with this name in a public registry is not RateQueue's.
   pull_policy: never
-  # --insecure: plain text, since the peer ports are open to the network of this file only, and those for callers to this machine.
-  # Anything beyond a try needs certificates.
+  # --insecure allows plain text: peer ports are reachable only on the Compose network, and client
+  # ports only from this machine. Use certificates in production.
   command: [node, --form, --insecure, --data=/data, "--http=:7600", "--peer=:7700"]
   environment:
-    # Also for `docker compose exec ratequeue-1 /ratequeue cluster status --api-key @/data/admin-key`.
+    # Also used by commands run with `docker compose exec`.
     RATEQUEUE_CLUSTER: /etc/ratequeue/cluster.toml
-  # No health check: the image has neither a shell nor curl, and Docker restarts nothing that is unhealthy. From outside there is
-  # http://127.0.0.1:7601/readyz.
+  # There is no health check: the image has no shell or curl, and Docker does not restart unhealthy
+  # containers. Probe http://127.0.0.1:7601/readyz from the host instead.
   restart: unless-stopped
-  # A node drains and writes a checkpoint before it ends.
+  # A node drains and writes a checkpoint before it exits.
   stop_grace_period: 60s
   read_only: true
   cap_drop: [ALL]

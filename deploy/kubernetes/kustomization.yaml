@@ -3,7 +3,7 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
-# The names in cluster.toml have it too.
+# The addresses in cluster.toml also contain the namespace.
 namespace: default
 
 resources: [services.yaml, statefulset.yaml, disruption-budget.yaml]
@@ -13,11 +13,11 @@ configMapGenerator:
     files: [cluster.toml]
 
 generatorOptions:
-  # A node reads the file when it starts. A name that changes with the content would restart all of them for each change.
+  # A hash in the name would restart all nodes on every change. A node reads the file when it starts.
   disableNameSuffixHash: true
   labels: {app.kubernetes.io/name: ratequeue, app.kubernetes.io/instance: ratequeue}
 
-# There is no public registry: build the image (docs/containers.md), push it to yours, and name it here (newName).
+# The image is not published. Build it (docs/containers.md), push it to your registry and set newName.
 images:
   - name: ratequeue
     newTag: 0.2.0

@@ -1,4 +1,4 @@
-# Gives each pod a name, under which the nodes find each other.
+# Gives each pod a stable DNS name, by which the nodes find each other.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,7 +13,7 @@ spec:
     - {name: http, port: 7600, targetPort: http}
     - {name: peer, port: 7700, targetPort: peer}
 ---
-# For callers: any node that is ready.
+# Routes clients to any ready node.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,28 +1,29 @@
-# Nodes, each with a volume of its own: 3 go on without any one of them, 5 without any two.
+# The number of nodes, each with its own volume. 3 tolerate one failure, and 5 tolerate two.
 replicas: 3
 
-# There is no public registry: build the image (docs/containers.md), push it to yours, and name it here.
+# The image is not published. Build it (docs/containers.md), push it to your registry and set it here.
 image: ratequeue:0.2.0
 
 storage:
   size: 10Gi
-  # That of the Kubernetes cluster when it is empty. Every decision waits for a write to the disk: choose one with SSDs.
+  # Empty selects the default class. Choose one with SSDs, because every decision waits for an fsync.
   className: ""
 
-# No limit of CPU: a node that is throttled misses heartbeats, and its group elects another leader.
+# No CPU limit: a throttled node misses heartbeats and causes elections.
 resources:
   requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 2Gi}
 
-# The Secret with ca.crt, and node-N.crt and node-N.key of each node: docs/containers.md makes it. Empty: no TLS.
+# The Secret with ca.crt and each node's node-N.crt and node-N.key (see docs/containers.md).
+# Empty disables TLS, and requires `insecure`.
 certs: ratequeue-certs
 
-# Takes plain text from other machines. Whoever reaches the peer port may then change everything.
+# Accept plain text from other machines. Anyone who reaches the peer port then has full access.
 insecure: false
 
-# Further flags of `ratequeue node`, like --open-metrics.
+# Additional flags for `ratequeue node`, such as --open-metrics.
 extraArgs: []
 
-# A cluster file in the place of the one that the chart writes, for several regions or after a node was replaced:
+# Overrides the generated cluster file, for several regions or after replacing a node:
 # --set-file clusterFile=cluster.toml
 clusterFile: ""

@@ -1,5 +1,5 @@
-# Without a hash in its name, and not among the annotations of the pods: a node reads the file when it starts, and no change of it
-# should restart all of them.
+# Neither the name nor the pod annotations contain a hash of the file, so that changing it does not
+# restart the nodes. A node reads the file when it starts.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,4 +1,4 @@
-# Machines are drained one node at a time: two of three down at once means that nothing is decided.
+# Evict one pod at a time, because two of three nodes down means no quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -6,9 +6,10 @@ metadata:
 spec:
   serviceName: {{ .Release.Name }}
   replicas: {{ .Values.replicas }}
-  # All at once: the first is not ready before the others run.
+  # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
-  # /readyz speaks of the group of the region. The global one gets this long to catch up before an update goes on.
+  # /readyz covers only the region's group. This gives the global group time to catch up during an
+  # update. Kubernetes before 1.34 ignores it with Parallel; see docs/containers.md.
   minReadySeconds: 10
   selector:
     matchLabels: {{ include "ratequeue.labels" . }}
@@ -16,10 +17,10 @@ spec:
     metadata:
       labels: {{ include "ratequeue.labels" . }}
     spec:
-      # --drain, up to 10 s for calls under way, and a checkpoint.
+      # Covers --drain, up to 10 s for requests in flight, and a checkpoint.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
-      # They would add variables that begin with RATEQUEUE_.
+      # Service links would add environment variables that start with RATEQUEUE_.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -29,15 +30,15 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
-        # A machine that dies takes one node with it. Where there are fewer machines than nodes, they share.
+        # Spread pods over machines. They share one only if there are too few.
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          # Machines that take no pods do not count.
+          # Ignore machines whose taints exclude these pods.
           nodeTaintsPolicy: Honor
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: {{ include "ratequeue.labels" . }}
-        # So does a zone, if machines have zones.
+        # Spread them over zones too, where possible.
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
@@ -52,7 +53,7 @@ spec:
             - --data=/data
             - --http=:7600
             - --peer=:7700
-            # Longer than it takes until the Service sends nothing more to a pod that ends.
+            # Long enough for the Service to stop routing to a terminating pod.
             - --drain=5s
             {{- if .Values.certs }}
             - --certs=/certs
@@ -63,7 +64,7 @@ spec:
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
-          # Also for `kubectl exec {{ .Release.Name }}-0 -- /ratequeue ...`.
+          # Also used by `kubectl exec {{ .Release.Name }}-0 -- /ratequeue ...`.
           env:
             - {name: RATEQUEUE_CLUSTER, value: /etc/ratequeue/cluster.toml}
             - {name: RATEQUEUE_URL, value: "{{ include "ratequeue.scheme" . }}://localhost:7600"}
@@ -73,12 +74,12 @@ spec:
           ports:
             - {name: http, containerPort: 7600}
             - {name: peer, containerPort: 7700}
-          # Ten minutes to open the data folder. The log is read from the newest checkpoint on.
+          # Allows ten minutes to load the newest checkpoint and replay the log.
           startupProbe:
             httpGet: {path: /startupz, port: http, scheme: {{ include "ratequeue.scheme" . | upper }}}
             periodSeconds: 2
             failureThreshold: 300
-          # Only that the process lives: a restart mends neither a full disk nor a lost majority.
+          # Checks only the process, because a restart fixes neither a full disk nor a lost quorum.
           livenessProbe:
             httpGet: {path: /healthz, port: http, scheme: {{ include "ratequeue.scheme" . | upper }}}
             timeoutSeconds: 5
