@@ -18,7 +18,7 @@ use super::duration::{self, InvalidDuration};
 use super::output::print;
 use super::this_node::{Described, ThisNode};
 use crate::exit::{Exit, Failed};
-use crate::http::conn::server;
+use crate::http::conn::accept;
 use crate::server::addresses::{Addresses, Advertised, local_address};
 use crate::server::auth::AuthArgs;
 use crate::server::run::{
@@ -249,7 +249,7 @@ fn serve(
         let is_interactive = has_parent || io::stdout().is_terminal() || io::stderr().is_terminal();
         let mut signals = ServerSignals::install(is_interactive, security.certificates())?;
         let listeners = tokio::select! {
-            bound = server::bind(&http) => bound.map_err(failed)?,
+            bound = accept::bind(&http) => bound.map_err(failed)?,
             _ = signals.next() => return Ok(Exit::Done),
         };
         let local = local_address(&http, listeners.address()).map_err(failed)?;

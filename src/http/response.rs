@@ -6,8 +6,7 @@ use ratequeue_api::header as names;
 use ratequeue_raft::Group;
 use serde::Serialize;
 
-use super::relayed;
-use crate::service::{Attempt, Decided, Routed, Service, ServiceError};
+use crate::service::{Attempt, Service, ServiceError};
 
 /// Initial capacity of a body, enough for a lease.
 const USUAL_BYTES: usize = 512;
@@ -19,21 +18,6 @@ pub struct DecidedBy(pub Group);
 /// Marks a batch response with the leader that it names.
 #[derive(Debug, Clone)]
 pub struct NamedLeader(pub Option<String>);
-
-/// Builds the response for a result. `render` receives a local value and the name of its group.
-pub fn respond<T>(routed: Routed<T>, render: impl FnOnce(T, &str) -> Response) -> Response {
-    match routed {
-        Routed::Local(Decided { value, group, index }) => {
-            let mut response = render(value, group.name());
-            if let Some(index) = index {
-                log_index(response.headers_mut(), index);
-            }
-            response.extensions_mut().insert(DecidedBy(group));
-            response
-        }
-        Routed::Relayed(reply) => relayed::response(reply),
-    }
-}
 
 /// Unwraps the result of a batch of one item.
 pub fn only<T>(mut results: Vec<Attempt<T>>) -> Attempt<T> {

@@ -1,5 +1,6 @@
 //! The connection server: accepting, connection limits, timeouts, HTTP/2 and TLS.
 
+pub mod accept;
 pub mod base_path;
 mod http1;
 mod http2;

@@ -1,16 +1,11 @@
-//! The HTTP server: accepts connections within limits and shuts down gracefully.
-//!
-//! At the connection limit, a new connection evicts the one that has been idle longest; a TLS
-//! handshake counts as idle. If all are busy, it becomes a short-lived surplus connection that
-//! serves only health checks and 429.
+//! The HTTP server's shared state, and the dispatch of each request.
 //!
 //! The server runs from the moment the address is bound. Until the node has opened its data
 //! directory, it serves health checks and rejects everything else.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use axum::Router;
 use axum::http::header;
@@ -19,71 +14,28 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use ratequeue_api::ErrorCode;
-use ratequeue_link::{ListenAddress, ListenError, Listeners};
 use ratequeue_raft::NodeId;
-use ratequeue_storage::is_out_of_descriptors;
 use ratequeue_tls::PortTls;
-use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::base_path::BasePath;
 use super::idle::Connection;
-use super::limits::{ConnectionLimiter, ConnectionPermit};
-use super::tls::{Accepted, PresentedCertificate, tls_required};
-use super::{HEAD_TIMEOUT, http1, http2};
+use super::limits::ConnectionLimiter;
+use super::tls::{PresentedCertificate, tls_required};
 use crate::http::problem::Failure;
 use crate::node::descriptors::Descriptors;
 
-/// The time allowed for a TLS handshake, counted from the accept.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time allowed for requests to finish during shutdown.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay after a failed accept.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// The lifetime of a surplus connection.
-const SURPLUS_TIME: Duration = Duration::from_secs(2);
-/// Idle time of a connection before the first TCP keep-alive probe.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-/// Time between two probes.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Unanswered probes after which the connection is closed.
-const KEEPALIVE_RETRIES: u32 = 3;
-/// The TCP user timeout: how long sent data may stay unacknowledged.
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
-
 /// The routes that are served during start-up and beyond the connection limit.
 pub const HEALTH: [&str; 3] = ["/healthz", "/startupz", "/readyz"];
-
-/// Binds the HTTP address.
-pub async fn bind(address: &ListenAddress) -> Result<Listeners, BindError> {
-    let bound = address.bind().await;
-    bound.map_err(|error| {
-        let is_in_use = error.source.kind() == io::ErrorKind::AddrInUse;
-        if is_in_use { BindError::InUse(address.clone()) } else { BindError::Listen(error) }
-    })
-}
-
-/// A failure to bind the HTTP address.
-#[derive(Debug, thiserror::Error)]
-pub enum BindError {
-    /// Another process listens there.
-    #[error("{0} is in use by another process. Stop it or choose another address with --http")]
-    InUse(ListenAddress),
-    /// Any other cause.
-    #[error(transparent)]
-    Listen(ListenError),
-}
 
 /// The HTTP server of a node.
 #[derive(Debug)]
 pub struct Server {
     pub node: NodeId,
     router: OnceLock<TowerToHyperService<Router>>,
-    closing: watch::Sender<bool>,
+    pub(super) closing: watch::Sender<bool>,
     pub limiter: ConnectionLimiter,
-    tls: Option<PortTls>,
+    pub(super) tls: Option<PortTls>,
     base_path: BasePath,
 }
 
@@ -108,139 +60,6 @@ impl Server {
     /// Starts serving all routes.
     pub fn open(&self, router: Router) {
         let _ = self.router.set(TowerToHyperService::new(router));
-    }
-
-    /// Stops accepting connections. Open ones close after their current request.
-    pub fn close(&self) {
-        self.closing.send_replace(true);
-    }
-
-    /// Serves until [`Self::close`], then waits for requests in flight.
-    pub async fn run(self: Arc<Self>, listeners: Listeners) {
-        let mut closing = self.closing.subscribe();
-        let mut is_accepting = true;
-        let certificates = self.tls.as_ref().map(|tls| Arc::clone(&tls.certificates));
-        let _following = certificates.map(|certificates| {
-            AbortOnDropHandle::new(tokio::spawn(async move { certificates.follow().await }))
-        });
-
-        loop {
-            let accepted = tokio::select! {
-                accepted = self.accept(&listeners) => accepted,
-                _ = closing.wait_for(|closing| *closing) => break,
-            };
-            match accepted {
-                Ok((stream, permit)) => {
-                    is_accepting = true;
-                    let closing = closing.clone();
-                    let server = Arc::clone(&self);
-                    tokio::spawn(async move { server.serve(stream, permit, closing).await });
-                }
-                Err(error) => {
-                    if std::mem::take(&mut is_accepting) {
-                        tracing::warn!(%error, "cannot accept connections; retrying every 50 ms");
-                    }
-                    if is_out_of_descriptors(&error) {
-                        self.limiter.shrink().await;
-                    }
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-
-        drop((listeners, closing));
-        // Every connection holds a receiver until it ends.
-        if tokio::time::timeout(STOP_TIMEOUT, self.closing.closed()).await.is_err() {
-            tracing::warn!("some requests did not finish before the shutdown deadline");
-        }
-    }
-
-    async fn accept(&self, listeners: &Listeners) -> io::Result<(TcpStream, ConnectionPermit)> {
-        let (stream, _) = listeners.accept().await?;
-        // This fails if the client has already disconnected, which must not stop the accept loop.
-        if let Err(error) = prepare(&stream) {
-            tracing::debug!(%error, "cannot set socket options");
-        }
-        Ok((stream, self.limiter.permit().await))
-    }
-
-    /// Serves one connection until it ends.
-    async fn serve(
-        self: Arc<Self>,
-        stream: TcpStream,
-        permit: ConnectionPermit,
-        closing: watch::Receiver<bool>,
-    ) {
-        let is_surplus = matches!(permit, ConnectionPermit::Surplus(_));
-        let served = self.serve_requests(stream, is_surplus, closing);
-        if is_surplus {
-            let _ = tokio::time::timeout(SURPLUS_TIME, served).await;
-        } else {
-            served.await;
-        }
-    }
-
-    async fn serve_requests(
-        self: Arc<Self>,
-        stream: TcpStream,
-        is_surplus: bool,
-        mut closing: watch::Receiver<bool>,
-    ) {
-        let connection = Connection::new(&self.limiter.idle);
-        let _never_idle = is_surplus.then(|| connection.begin_request());
-        let from = stream.peer_addr().ok();
-        let secured = tokio::select! {
-            biased;
-            // Boxed, so that the handshake state does not take memory for the life of the
-            // connection.
-            secured = Box::pin(self.secure(stream)) => secured,
-            () = connection.evicted() => None,
-            _ = closing.wait_for(|closing| *closing) => None,
-        };
-        let Some(secured) = secured else { return };
-        let is_http2 = tokio::select! {
-            is_http2 = tokio::time::timeout(HEAD_TIMEOUT, secured.speaks_http2()) => is_http2,
-            () = connection.evicted() => return,
-            _ = closing.wait_for(|closing| *closing) => return,
-        };
-        // The client sent nothing in time, or disconnected.
-        let Ok(Ok(is_http2)) = is_http2 else { return };
-
-        let Accepted { stream, client, needs_tls } = secured;
-        let session = Session {
-            server: self,
-            connection: Arc::clone(&connection),
-            from,
-            client,
-            needs_tls,
-            is_surplus,
-        };
-        let shutdown = async {
-            tokio::select! {
-                () = connection.evicted() => {}
-                _ = closing.wait_for(|closing| *closing) => {}
-            }
-        };
-        if is_http2 {
-            Box::pin(http2::serve(stream, session, shutdown)).await;
-        } else {
-            http1::serve(stream, session, shutdown).await;
-        }
-    }
-
-    /// Performs the TLS handshake if the port has certificates. Failures are the client's concern
-    /// and are logged only at debug level.
-    async fn secure(&self, stream: TcpStream) -> Option<Accepted> {
-        let securing = Accepted::accept(stream, self.tls.as_ref());
-        match tokio::time::timeout(HANDSHAKE_TIMEOUT, securing).await {
-            Ok(Ok(secured)) => Some(secured),
-            Ok(Err(error)) => {
-                let why = ratequeue_tls::reason(&error).unwrap_or_else(|| error.to_string());
-                tracing::debug!(why, "TLS handshake failed");
-                None
-            }
-            Err(_late) => None,
-        }
     }
 
     /// Routes a request, or rejects it if the node is starting or the connection is surplus.
@@ -272,17 +91,6 @@ impl Server {
         };
         crate::http::refusal(self.node, request.headers(), failure)
     }
-}
-
-/// Sets the socket options, including those that detect a vanished client.
-fn prepare(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
-    socket.set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_RETRIES))?;
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
-    Ok(())
 }
 
 /// Copies the HTTP/2 authority to `Host`, so that later code needs to check only the header.

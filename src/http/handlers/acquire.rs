@@ -12,10 +12,11 @@ use ratequeue_limiter::{
 };
 use tokio::time::Instant;
 
+use super::respond;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::response::{json_response, only, respond};
+use crate::http::response::{json_response, only};
 use crate::service::{AcquireItem, Acquired, RequestContext, Service};
 
 /// Initial capacity of a `RateLimit` header for each limit.

@@ -16,12 +16,13 @@ use ratequeue_limiter::{Action, ApiKey, KeyId, KeyName, NamePattern, Scope};
 use serde::Deserialize;
 
 use super::leases::{bad_cursor, page_cursor, page_items};
+use super::respond;
 use crate::auth::{Caller, Denied, secret};
 use crate::http::audit::Created;
 use crate::http::convert;
 use crate::http::extract::{Json, QueryParams, RequestKey};
 use crate::http::problem::Failure;
-use crate::http::response::{json_response, respond};
+use crate::http::response::json_response;
 use crate::service::{KeyDraft, Routed, Service};
 
 /// The id of the API key in the path.

@@ -9,10 +9,11 @@ use ratequeue_api::{ExtendOptions, LeaseDetail, List, ReleaseOptions, ReleasedDe
 use ratequeue_limiter::{Extend, Phase, Release, TtlMs, WorkOutcome};
 use serde::Deserialize;
 
+use super::respond;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, LeasePath, QueryParams, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::response::{json_response, only, respond};
+use crate::http::response::{json_response, only};
 use crate::service::{
     self, LeaseCursor, LeasePage, LeaseQuery, ListedLease, ReleaseItem, RequestContext, Service,
 };

@@ -9,3 +9,24 @@ pub mod keys;
 pub mod leases;
 pub mod resources;
 pub mod stats;
+
+use axum::response::Response;
+
+use super::relayed;
+use super::response::{DecidedBy, log_index};
+use crate::service::{Decided, Routed};
+
+/// Builds the response for a result. `render` receives a local value and the name of its group.
+fn respond<T>(routed: Routed<T>, render: impl FnOnce(T, &str) -> Response) -> Response {
+    match routed {
+        Routed::Local(Decided { value, group, index }) => {
+            let mut response = render(value, group.name());
+            if let Some(index) = index {
+                log_index(response.headers_mut(), index);
+            }
+            response.extensions_mut().insert(DecidedBy(group));
+            response
+        }
+        Routed::Relayed(reply) => relayed::response(reply),
+    }
+}

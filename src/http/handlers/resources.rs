@@ -11,10 +11,11 @@ use ratequeue_limiter::{
 use serde::Deserialize;
 
 use super::leases::{bad_cursor, page_cursor, page_items};
+use super::respond;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, Precondition, QueryParams, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::response::{json_response, respond};
+use crate::http::response::json_response;
 use crate::service::{Attempt, ResourcePage, ResourceQuery, Service, warnings};
 
 /// The body of a request that takes no fields.

@@ -10,11 +10,12 @@ use serde::Deserialize;
 
 use super::events::resource_names;
 use super::leases::page_items;
+use super::respond;
 use crate::http::ALIVE;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, QueryParams, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::response::{json_response, respond};
+use crate::http::response::json_response;
 use crate::service::{ResourceStatus, SeriesQuery, SeriesReport, Service, wire_pause};
 use crate::telemetry::stats::series::{COARSE_S, COARSE_STEP_S, FINE_S};
 use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
