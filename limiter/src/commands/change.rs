@@ -161,9 +161,13 @@ impl State {
         // The queue sums only the dimensions that are counted, so it is rebuilt: O(waiters).
         if has_new_dimensions {
             for seq in std::mem::take(&mut resource.live.queue).kept_from(0, 0) {
-                if let Some(lease) = self.records.leases.get(seq) {
-                    resource.push_waiter(seq, lease);
+                let Some(lease) = self.records.leases.get_mut(seq) else { continue };
+                // A new limit on `input_tokens` must also count the waiters that sent `input`.
+                let load = lease.load.aliased(|name| resource.spec.counts(name));
+                if level.aliases_dimensions() && load != lease.load {
+                    self.records.changes.edit(RecordKey::Lease(seq), lease).load = load;
                 }
+                resource.push_waiter(seq, lease);
             }
         }
         Ok(())

@@ -55,7 +55,7 @@ impl State {
         for (_, id) in leases.into_iter().rev() {
             self.with_known_lease(entry, id, |state, entry| {
                 let lease = state.records.lease(id.seq)?;
-                if lease.is_waiting() || lease.is_unclaimed() {
+                if lease.is_waiting() || lease.is_unclaimed() || lease.is_undelivered() {
                     state.abandon_lease(entry, id.seq)?;
                 }
                 Ok(())

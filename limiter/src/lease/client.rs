@@ -40,7 +40,8 @@ impl State {
         let was_skipped = lease.client.presence == Presence::Skipped;
         let is_attached =
             lease.client.presence == Presence::Attached && lease.client.claim_until.is_none();
-        let client = if is_attached && lease.is_held() && lease.client.call != call {
+        let may_be_in_use = lease.is_held() && !lease.is_undelivered();
+        let client = if is_attached && may_be_in_use && lease.client.call != call {
             Client { call: NO_CALL, ..lease.client }
         } else if is_attached && call == NO_CALL {
             // A request without a number never reports its end, so the attached one still counts.

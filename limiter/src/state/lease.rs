@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::limit::Charge;
+use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
@@ -164,6 +165,12 @@ impl LeaseRecord {
 
     pub(crate) fn is_deferred(&self) -> bool {
         self.progress.as_ref().is_some_and(|progress| progress.deferral.is_some())
+    }
+
+    /// Returns true for a deferred lease that no earlier request can have delivered. Its client
+    /// knows it only as a waiter.
+    pub(crate) fn is_undelivered(&self) -> bool {
+        self.is_deferred() && self.client.call != NO_CALL
     }
 
     /// Returns true if the lease was granted and no client has received it.

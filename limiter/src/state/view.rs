@@ -187,7 +187,9 @@ impl State {
         let mut next = self.records.leases.first_from(from);
         for _ in 0..max {
             let Some(seq) = next else { break };
-            if let Some(lease) = self.records.leases.get(seq).filter(|lease| lease.is_waiting()) {
+            let lease = self.records.leases.get(seq);
+            if let Some(lease) = lease.filter(|lease| lease.is_waiting() || lease.is_undelivered())
+            {
                 waiting.push(LeaseId { seq, tag: lease.tag });
             }
             next = self.records.leases.first_from(seq + 1);

@@ -307,7 +307,11 @@ impl Model {
                 });
                 for id in leases.into_iter().rev() {
                     let lease = &self.leases[id];
-                    if lease.life == LeaseStage::Waiting || lease.claim_until.is_some() {
+                    let undelivered = lease.progress.deferral.is_some() && lease.call != 0;
+                    if lease.life == LeaseStage::Waiting
+                        || lease.claim_until.is_some()
+                        || undelivered
+                    {
                         self.abandon(lease.acquire.request);
                     }
                 }

@@ -71,7 +71,9 @@ impl Model {
         }
 
         let id = self.leases[lease].resource;
-        let held = matches!(self.leases[lease].life, LeaseStage::Held);
+        let undelivered =
+            self.leases[lease].progress.deferral.is_some() && self.leases[lease].call != 0;
+        let held = matches!(self.leases[lease].life, LeaseStage::Held) && !undelivered;
         let claimed = self.leases[lease].claim_until.take().is_none();
         let was = std::mem::replace(&mut self.leases[lease].presence, Presence::Attached);
 
