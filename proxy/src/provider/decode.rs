@@ -6,6 +6,9 @@ use brotli_decompressor::DecompressorWriter;
 use flate2::write::{MultiGzDecoder, ZlibDecoder};
 
 const BROTLI_BUFFER_BYTES: usize = 4_096;
+/// The first seven bits of large-window Brotli. It is not valid in HTTP, and decoding it can take
+/// 1 GiB.
+const BROTLI_LARGE_WINDOW: u8 = 0x11;
 
 /// Returns true for a `Content-Encoding` that [`Decoder`] reads.
 pub fn is_supported_encoding(encoding: &str) -> bool {
@@ -18,6 +21,7 @@ pub fn is_supported_encoding(encoding: &str) -> bool {
 /// work for a small body that expands enormously.
 pub struct Decoder<W: Write> {
     codec: Codec<W>,
+    is_started: bool,
     failed: bool,
 }
 
@@ -39,10 +43,15 @@ impl<W: Write> Decoder<W> {
             }
             _ => Codec::Identity(output),
         };
-        Self { codec, failed: !is_supported_encoding(encoding) }
+        Self { codec, is_started: false, failed: !is_supported_encoding(encoding) }
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
+        if let (false, Some(first)) = (self.is_started, bytes.first()) {
+            self.is_started = true;
+            self.failed |=
+                matches!(self.codec, Codec::Brotli(_)) && first & 0x7f == BROTLI_LARGE_WINDOW;
+        }
         let writer: &mut dyn Write = match &mut self.codec {
             Codec::Identity(writer) => writer,
             Codec::Gzip(writer) => writer,
@@ -80,5 +89,19 @@ impl<W: Write> Write for Limited<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_large_window_brotli() {
+        // A window of 2^30 bytes, one uncompressed meta-block of two bytes, and an empty last one.
+        let header = (0x11u64 | 30 << 8 | 1 << 17 | 1 << 33).to_le_bytes();
+        let mut decoder = Decoder::new("br", 1_000, Vec::new());
+        decoder.push(&[&header[..5], b"{}", &[3]].concat());
+        assert!(decoder.failed() && decoder.output().is_empty());
     }
 }
