@@ -65,28 +65,37 @@ _START_S_MAX = 10
 
 _PAGE = """# Benchmarks
 
-Written by `scripts/bench/peers.py` (`make bench-full`) on {date}: {machine}, and the program that `make dist` makes. Callers and servers share its cores, so that the figures are smaller
-than those of a machine for each; what carries over are the ratios, and the CPU that a call takes: its microseconds are the seconds for a million calls. By turns, each system alone and in new processes, medians of {rounds} rounds of {seconds} s.
+Clients and servers share the same cores, so dedicated machines do better. The ratios and the CPU time
+per request carry over to other hardware. [Scaling](scaling.md) explains the bottlenecks, and
+[providers](providers.md#measurements) measures how well RateQueue avoids a provider's 429s.
+
+## Latency and throughput
+
+`make bench-full` on {date}, on {machine}, with the binary of `make dist`. The systems take turns, and
+each figure is the median of {rounds} rounds of {seconds} s. `fdatasync` took {sync50:.0f} us (p50) and
+{sync99:.0f} us (p99).
 
 {table}
 
-![Latency by calls a second, the CPU that a call takes by callers, and what is kept in memory](images/latency.svg)
+| System | One request is |
+|---|---|
+| null | A fixed response from a server built on the same HTTP library |
+| one node, three nodes | A granted acquire, synced to disk on a majority of the nodes |
+| release | An acquire and its release on three nodes. The latency is that of the acquire |
+| waiting | The same with slots for a quarter of the clients, so that each acquire waits |
+| batch | 64 acquires on three nodes |
+| redis | A GCRA rate limit script on one Redis node with `appendfsync always` |
+| redis, memory | The same without persistence |
+| etcd | A put on three etcd nodes |
 
-- **null** is a server of the same library whose answers cost nothing. **one node** and **three nodes**: an acquire that is granted, synced to the disk, of
-  a majority where there are three. **release**: an acquire and its release, counted as one; the latency is that of the acquire. **waiting**: the same with
-  room for a quarter of the callers, so that each acquire waits for its turn. **batch**: a call with 64 acquires.
-- **redis** is a rate limit as a script (GCRA) with `appendfsync always`, on one node; **redis, memory** the same with nothing on disk. **etcd** is a put in three nodes.
-- A call that was made durable waited for `fdatasync`: p50 {sync50:.0f} us, p99 {sync99:.0f} us.
+![Latency by request rate, and CPU time per request by number of clients](images/latency.svg)
 
-## What memory is used for
+## Memory
 
-In one node, names included, by `scripts/bench/memory.py`. The creation of a resource is remembered for a minute, and counts here:
+`scripts/bench/memory.py --binary FILE`, on one node with the same machine and binary. Sizes include
+names. A new resource also includes the record of its creation, which is evicted after a minute.
 
 {memory}
-
-## What it is to reach
-
-{targets}
 
 {tried}"""
 
@@ -341,7 +350,7 @@ def main() -> None:
 
     if wish.write:
         draw({**to_draw(binary, systems, wish.connections, wish.seconds), "memory": kept.each if kept else {}}, wish.write.parent / _PLOT)
-        write(wish, table=rates, memory=used, targets=reached, sync50=sync50, sync99=sync99)
+        write(wish, table=rates, memory=used, sync50=sync50, sync99=sync99)
 
 
 if __name__ == "__main__":
