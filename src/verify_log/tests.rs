@@ -4,9 +4,9 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Command, Condition, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec, LEVEL_MAX,
-    LeaseSpec, LimitName, LimitSpec, Metadata, Pause, Priority, PutResource, QueueSpec, Recharge,
-    Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs, WorkOutcome,
+    Acquire, Command, Condition, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec,
+    LEVEL_KEYS, LEVEL_MAX, LeaseSpec, LimitName, LimitSpec, Metadata, Pause, Priority, PutResource,
+    QueueSpec, Recharge, Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs, WorkOutcome,
 };
 use ratequeue_storage::LogId;
 
@@ -27,7 +27,11 @@ struct Group {
 
 impl Group {
     fn new() -> Self {
-        let state = State::at_level(LEVEL_MAX);
+        Self::at_level(LEVEL_MAX)
+    }
+
+    fn at_level(level: u32) -> Self {
+        let state = State::at_level(level);
         let audit = Verifier::new("eu", &state);
         let mut group =
             Self { state, audit, index: 0, now: 0, requests: 0, leases: Vec::new(), ttl_ms: 300 };
@@ -132,9 +136,9 @@ fn rules(quota: u64, window_ms: u64) -> [Rule; 3] {
 
 /// Runs random loads, corrections and changes, and checks that the independent recount finds no
 /// breach. With `feedback`, some histories also have overdraft, reports and recharges.
-fn random_history(seed: u64, feedback: bool) -> (Group, Vec<Decision>) {
+fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision>) {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut group = Group::new();
+    let mut group = Group::at_level(level);
     let mut decisions = Vec::new();
     if feedback {
         // Leaves time for grants to become late.
@@ -184,8 +188,10 @@ fn random_history(seed: u64, feedback: bool) -> (Group, Vec<Decision>) {
 /// separate from those that must reach every bound.
 #[test]
 fn feedback_and_recharges_hold_every_bound() {
-    let kinds: Vec<_> =
-        (0..100).flat_map(|seed| random_history(seed, true).1).map(|one| one.kind).collect();
+    let kinds: Vec<_> = (0..100)
+        .flat_map(|seed| random_history(LEVEL_MAX, seed, true).1)
+        .map(|one| one.kind)
+        .collect();
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Recharged { .. })));
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Observed(_))));
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Debited(_))));
@@ -194,9 +200,15 @@ fn feedback_and_recharges_hold_every_bound() {
 
 #[test]
 fn what_the_limiter_decides_holds_every_bound() {
+    assert_bounds_are_reached_and_hold(LEVEL_KEYS, 300);
+    // Level 4 also debits the usage of expired leases, so fewer histories fill the slots.
+    assert_bounds_are_reached_and_hold(LEVEL_MAX, 400);
+}
+
+fn assert_bounds_are_reached_and_hold(level: u32, histories: u64) {
     let (mut reached, mut decisions) = ([0; 3], 0);
-    for seed in 0..300 {
-        let (group, _) = random_history(seed, false);
+    for seed in 0..histories {
+        let (group, _) = random_history(level, seed, false);
         decisions += group.audit.decisions();
         for (limit, reached) in ["slots", "window", "bucket"].iter().zip(&mut reached) {
             let report = group.report(limit);
@@ -205,7 +217,7 @@ fn what_the_limiter_decides_holds_every_bound() {
     }
     // A limit that is never full shows nothing.
     assert!(decisions > 100_000, "only {decisions} decisions");
-    assert!(reached.iter().all(|reached| *reached > 150), "bounds reached: {reached:?}");
+    assert!(reached.iter().all(|reached| *reached > 150), "level {level}: {reached:?}");
 }
 
 #[test]
