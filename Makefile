@@ -55,7 +55,8 @@ lint: setup-test ## Run the formatters, linters and type checkers, and check imp
 
 test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility tests
 	scripts/test.sh quick
-	$(MAKE) --jobs 2 --output-sync test-python test-typescript test-compat test-doc test-dashboard
+	$(CARGO) test --workspace --locked --doc --quiet
+	$(MAKE) --jobs 2 --output-sync test-python test-typescript test-compat test-dashboard
 
 test-python:
 	sdk/python/check.sh test
@@ -66,9 +67,6 @@ test-typescript:
 test-compat:
 	scripts/venv.sh
 	$(PYTEST) tests/compat
-
-test-doc:
-	$(CARGO) test --workspace --locked --doc --quiet
 
 test-dashboard:
 	dashboard/check.sh test
