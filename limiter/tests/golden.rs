@@ -29,7 +29,7 @@ use twins::Twins;
 /// Outcomes of one entry that are listed; more are counted.
 const OUTCOMES_LISTED_MAX: usize = 12;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 207;
+const SCRIPTS: usize = 209;
 
 struct Script {
     twins: Twins,
