@@ -152,10 +152,9 @@ export class Acquisition {
     }
   }
 
-  async #poll(holdMs: number, budgetMs: number, deadline: number): Promise<Reply | PollInterrupted> {
+  async #poll(holdMs: number, budgetMs: number, until: number): Promise<Reply | PollInterrupted> {
     const { signal } = this;
     signal.throwIfAborted();
-    const until = Math.min(deadline, now() + holdMs + budgetMs);
     const onUncertain = () => {
       this.#uncertain = true;
     };

@@ -18,7 +18,7 @@ import { checkResource, isObject } from "./validate.js";
 
 const BACKOFF_MS = { min: 20, max: 1000 };
 /** Bounds of one attempt, beyond its long poll. It gets `fair` unless less time is left. */
-const ATTEMPT_MS = { min: 50, fair: 200, max: 4000 };
+const ATTEMPT_MS = { min: 50, fair: 200, last: 1000, max: 4000 };
 /** A cancelled attempt that was overdue by this much counts against its node. */
 const HUNG_MS = 500;
 
@@ -69,7 +69,10 @@ export class Cluster {
     for (;;) {
       const url = this.nodes.first(call.subject);
       const holdMs = call.holdMs ?? 0;
-      const limit = holdMs + Math.min(ATTEMPT_MS.max, Math.max(left * share, ATTEMPT_MS.fair), left);
+      const allowed = Math.min(ATTEMPT_MS.max, Math.max(left * share, ATTEMPT_MS.fair), left);
+      // A rushed last attempt could time out and turn a certain "no effect" into an unknown outcome.
+      const isRushed = allowed <= ATTEMPT_MS.fair && failures.wereRejections;
+      const limit = holdMs + (isRushed ? ATTEMPT_MS.last : allowed);
       const timeoutMs = Math.max(Math.min(limit, until - now()), ATTEMPT_MS.min);
       const sentAt = now();
       const reply = await this.#attempt(url, call, timeoutMs, signal);
@@ -173,6 +176,11 @@ class Failures {
 
   constructor(urls: readonly string[]) {
     this.#untried = new Set(urls);
+  }
+
+  /** True if nodes are responding, and no attempt can have taken effect. */
+  get wereRejections(): boolean {
+    return this.#noEffect && this.#last?.status !== undefined;
   }
 
   /** Records a failure and returns the backoff. A `rushed` attempt had too little time to mean much. */
