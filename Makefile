@@ -56,7 +56,8 @@ lint: setup-test ## Run the formatters, linters and type checkers, and check imp
 test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility tests
 	scripts/test.sh quick
 	$(CARGO) test --workspace --locked --doc --quiet
-	$(MAKE) --jobs 2 --output-sync test-python test-typescript test-compat test-dashboard
+	$(MAKE) test-python
+	$(MAKE) --jobs 2 --output-sync test-typescript test-compat test-dashboard
 
 test-python:
 	sdk/python/check.sh test

@@ -21,7 +21,7 @@ def cli(binary: Path, *command: str) -> Iterator[str]:
         r"^ {2,6}(?:(-\w), )?(--[\w-]+)(.*?)(?=^ {2,6}-|^\S|\Z)", text, re.M | re.S
     ):
         yield from (f"{name} {flag}" for flag in (short, long) if flag)
-        for kind, value in re.findall(r"\[(env|default):\s+([^\s=\]]+)", description):
+        for kind, value in re.findall(r"\[(env|default):\s+([^\s=,\]]+)", description):
             yield f"{name} {long} {kind} {value}"
     for code in re.findall(r"^  (\d+) ", text.partition("Exit codes")[2], re.M):
         yield f"{name} exits {code}"
