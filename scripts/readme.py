@@ -49,7 +49,7 @@ JSON_CHANGES = [
     (rf'"{name}":[0-9.]+', rf'"{name}":[0-9.]+')
     for name in (
         "expires_in_ms waited_ms retry_after_ms oldest_wait_ms p50 p90 p99 granted_per_s released_per_s rejected_per_s "
-        "log_index ended_index effective_index"
+        "log_index ended_index effective_index granted_ago_ms"
     ).split()
 ]
 # None was granted in the last 10 s.
