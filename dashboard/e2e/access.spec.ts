@@ -49,7 +49,7 @@ const VIEWS: [string, string, (page: Page) => Promise<void>][] = [
     async (page) => {
       await live(page);
       await expect(page.getByRole("region", { name: "Waiting leases" }).locator("tbody tr")).toHaveCount(2);
-      await expect(page.locator(".chart canvas")).toHaveCount(4);
+      await expect(page.locator(".chart canvas")).toHaveCount(6);
     },
   ],
   ["cluster", "#/cluster", async (page) => expect(page.locator("[data-node]").first()).toBeVisible()],

@@ -7,7 +7,7 @@ test("an empty node says what to do next, and the form does it", async ({ page, 
   await page.getByRole("link", { name: "Create a resource" }).click();
   await page.getByText("Concurrency").click();
   await page.getByLabel("Name").fill("pdf/render[a]");
-  await page.getByLabel("Slots").fill("3");
+  await page.getByRole("textbox", { name: "Slots" }).fill("3");
   await page.getByRole("button", { name: "Create", exact: true }).click();
   await expect(page.locator(".done")).toContainText("pdf/render[a] was created at log index");
 

@@ -19,7 +19,7 @@ async function overview(page: Page, home: string): Promise<void> {
 async function resource(page: Page, home: string): Promise<void> {
   await page.goto(resourceUrl(home, "openai-eu"));
   await page.getByText("1 min", { exact: true }).click();
-  await expect(page.locator(".chart canvas")).toHaveCount(4);
+  await expect(page.locator(".chart canvas")).toHaveCount(6);
   // A moment in which there is something to tell: the head has to wait for a while.
   await expect(page.getByTestId("blocks")).toHaveText(/tpm is full.* fits in 1\.\d s/, { timeout: 60_000 });
 }

@@ -81,7 +81,7 @@ tarball() {
   install -d -o 65532 -g 65532 "$root/data"
   local inside=(chroot --userspec=65532:65532 --groups= "$root" /ratequeue)
   version=$("${inside[@]}" --version)
-  start "${inside[@]}" dev --http 127.0.0.1:0 --data /data
+  start "${inside[@]}" dev --http 127.0.0.1:0 --data /data --public-origin http://in-dns.example
   acquire
   passed
 

@@ -58,6 +58,9 @@ def texts(package: dict) -> list[str]:
     choices = re.split(r" OR |/", package["license"] or "")
     wanted = [NOTICE] if "Apache-2.0" in choices else [NOTICE, LICENCE]
     folder = Path(package["manifest_path"]).parent
+    if package["name"] == "alloc-stdlib":
+        # It is published without the license file of its repository, which its sibling crate has.
+        folder = max(folder.parent.glob("alloc-no-stdlib-*"))
     files = [file for file in sorted(folder.rglob("*")) if file.is_file() and file.suffix not in (".rs", ".py", ".html")]
     found = [file.read_text(errors="replace") for file in files if any(name.match(file.name) for name in wanted)]
     if not found and "Apache-2.0" not in choices:

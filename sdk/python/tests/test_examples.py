@@ -32,7 +32,7 @@ def older_python() -> Path:
     venv = PACKAGE / ".venv-older"
     uv = [sys.executable, "-m", "uv", "--quiet"]
     run(*uv, "venv", "--allow-existing", "--python", sys.executable, venv)
-    run(*uv, "pip", "install", "--python", venv, "--compile-bytecode", "-r", "tests/older_sdks.txt", "-e", ".")
+    run(*uv, "pip", "install", "--python", venv, "-r", "tests/older_sdks.txt", "-e", ".")
     return venv / "bin" / "python"
 
 
