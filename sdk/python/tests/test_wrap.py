@@ -178,6 +178,8 @@ def test_a_call_is_charged_its_usage_and_sent_unchanged(sdk: Sdk, setup: NewSetu
         unlimited = s.account.counts()["last"]
         for request in (sent, unlimited):
             request["headers"].pop("idempotency-key", None)
+            # Unwrapped, google-genai prefers aiohttp if it is installed, which omits this hop-by-hop header.
+            request["headers"].pop("connection", None)
         assert sent == unlimited
 
     sdk.run(s, test)
