@@ -1,6 +1,8 @@
 //! Fuzz targets for the parsers of client input.
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use std::sync::LazyLock;
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 use ratequeue_api::batch::{AcquireItem, Batch};
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, TransferLeaderRequest};
 use ratequeue_api::feedback::ReleaseItemOptions;
@@ -59,7 +61,9 @@ pub fn texts(bytes: &[u8]) {
         ];
         let headers: HeaderMap = names.into_iter().map(|name| (name, value.clone())).collect();
         let _ = (RequestKey::of(&headers), events::resume(&headers));
-        let _ = (origin::is_foreign(&headers), origin::is_rebound(&headers, None));
+        let (mut parts, ()) = Request::new(()).into_parts();
+        parts.headers = headers;
+        let _ = origin::check(&NODE.1, &parts);
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let _ = (text.parse::<LeaseId>(), text.parse::<KeyId>(), events::resource_names(Some(text)));
@@ -69,3 +73,12 @@ pub fn texts(bytes: &[u8]) {
         let _ = pattern.covers(name.as_str());
     }
 }
+
+/// The options of a loopback node without keys, and the runtime that they refer to.
+static NODE: LazyLock<(tokio::runtime::Runtime, crate::node::NodeOptions)> = LazyLock::new(|| {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let address = "127.0.0.1:7600".parse().expect("a valid address");
+    let scheme = crate::config::Scheme::Http;
+    let options = crate::node::NodeOptions::alone(&address, scheme, runtime.handle().clone());
+    (runtime, options)
+});
