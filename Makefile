@@ -182,7 +182,7 @@ dist: setup-system ## Build and test the release files in target/dist: tarball, 
 	scripts/dist/check.sh
 	scripts/dist/check-wheels.sh
 
-fix: ## Format the code and regenerate docs/openapi.json and docs/metrics.md
+fix: ## Format the code and regenerate docs/openapi.json and docs/reference/metrics.md
 	$(CARGO) fmt --all
 	scripts/check/python.sh --fix
 	$(CARGO) run --quiet -- openapi > docs/openapi.json
@@ -194,5 +194,5 @@ golden: ## Rewrite the expected output of the golden scripts
 bench: release-build ## Measure speed and memory beside etcd and a null server (about six minutes)
 	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2
 
-bench-full: ## Measure the release binary, Redis too, and write docs/benchmarks.md (over half an hour)
-	program=$$(scripts/dist/program.sh) && scripts/bench/run.sh --binary "$$program" --write docs/benchmarks.md
+bench-full: ## Measure the release binary, Redis too, and write docs/performance.md (over half an hour)
+	program=$$(scripts/dist/program.sh) && scripts/bench/run.sh --binary "$$program" --write docs/performance.md

@@ -4,7 +4,7 @@
 #   docker compose -f deploy/compose.yaml up
 #
 # The nodes serve the dashboard and the API on http://127.0.0.1:7601 to 7603.
-# See docs/containers.md.
+# See docs/operating/containers.md.
 
 name: ratequeue
 

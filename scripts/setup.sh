@@ -119,7 +119,7 @@ need_peers() {
   fi
 }
 
-# matplotlib, for the plots of docs/benchmarks.md.
+# matplotlib, for the plots of docs/performance.md.
 need_plots() {
   need_python
   local tools=target/tools/plots version=3.11.2

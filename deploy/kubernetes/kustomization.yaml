@@ -1,5 +1,5 @@
 # One region of three nodes: kubectl apply -k deploy/kubernetes
-# It needs the Secret `ratequeue-certs`: see docs/containers.md.
+# It needs the Secret `ratequeue-certs`: see docs/operating/containers.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 
@@ -17,7 +17,7 @@ generatorOptions:
   disableNameSuffixHash: true
   labels: {app.kubernetes.io/name: ratequeue, app.kubernetes.io/instance: ratequeue}
 
-# The image is not published. Build it (docs/containers.md), push it to your registry and set newName.
+# The image is not published. Build it (docs/operating/containers.md), push it to your registry and set newName.
 images:
   - name: ratequeue
     newTag: 0.2.0

@@ -9,7 +9,7 @@ spec:
   # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
   # /readyz covers only the region's group. This gives the global group time to catch up during an
-  # update. Kubernetes before 1.34 ignores it with Parallel; see docs/containers.md.
+  # update. Kubernetes before 1.34 ignores it with Parallel; see docs/operating/containers.md.
   minReadySeconds: 10
   selector:
     matchLabels: {app.kubernetes.io/name: ratequeue, app.kubernetes.io/instance: ratequeue}

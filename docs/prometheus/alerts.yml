@@ -1,4 +1,4 @@
-# Alerts for RateQueue: what each means and what to do is in docs/operations.md, "What to alert on".
+# Alerts for RateQueue: what each means and what to do is in docs/operating/monitoring.md.
 # The thresholds are starting points. Rules compare within a job, so give each cluster its own job.
 groups:
   - name: ratequeue-service

@@ -359,7 +359,7 @@ fn memory() {
 }
 
 fn main() {
-    // What docs/benchmarks.md has of it.
+    // What docs/performance.md has of it.
     if std::env::args().any(|arg| arg == "--ratios") {
         ratio("100 and 1000000 resources", uncontended(100), uncontended(1_000_000));
         ratio("100 and 100000 waiting", waiting(100), waiting(100_000));

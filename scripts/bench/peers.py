@@ -51,7 +51,8 @@ _SHARES = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85)
 _CALLERS = 64
 _PLOT = "images/latency.svg"
 _BATCH_ITEMS = 64
-_TRIED = "## What was tried"
+# --write keeps the page from this heading on.
+_KEPT_FROM = "## Failover and idle cost"
 # What RateQueue is to reach.
 _OF_NULL_MIN = 0.35
 _BATCH_OF_NULL_MIN = 8
@@ -63,11 +64,11 @@ _RESOURCE_BYTES_MAX = 300
 _LEASE_BYTES_MAX = 500
 _START_S_MAX = 10
 
-_PAGE = """# Benchmarks
+_PAGE = """# Performance
 
-Clients and servers share the same cores, so dedicated machines do better. The ratios and the CPU time
-per request carry over to other hardware. [Scaling](scaling.md) explains the bottlenecks, and
-[providers](providers.md#measurements) measures how well RateQueue avoids a provider's 429s.
+Clients and servers shared the same cores in these measurements, so dedicated machines do better.
+To measure your own hardware, see `ratequeue bench --help`. [Scaling](#scaling) explains the
+bottlenecks, and [providers](clients/providers.md) measures how well RateQueue avoids 429s.
 
 ## Latency and throughput
 
@@ -97,7 +98,7 @@ names. A new resource also includes the record of its creation, which is evicted
 
 {memory}
 
-{tried}"""
+{rest}"""
 
 
 @dataclass(frozen=True)
@@ -316,10 +317,9 @@ def installed(systems: list[System]) -> Iterator[System]:
 def write(wish: argparse.Namespace, **found: object) -> None:
     cpu = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     machine_ = f"{os.cpu_count()} cores, {cpu[1] if cpu else os.uname().machine}"
-    # That part is written by hand.
     before = wish.write.read_text() if wish.write.exists() else ""
-    tried = before[before.index(_TRIED):] if _TRIED in before else ""
-    wish.write.write_text(_PAGE.format(date=datetime.date.today(), machine=machine_, rounds=wish.rounds, seconds=wish.seconds, tried=tried, **found))
+    rest = before[before.index(_KEPT_FROM):] if _KEPT_FROM in before else ""
+    wish.write.write_text(_PAGE.format(date=datetime.date.today(), machine=machine_, rounds=wish.rounds, seconds=wish.seconds, rest=rest, **found))
 
 
 def main() -> None:

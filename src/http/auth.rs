@@ -263,7 +263,7 @@ mod tests {
 
     use super::*;
 
-    /// Renders [`ROUTES`] as the table in `docs/api.md`.
+    /// Renders [`ROUTES`] as the table in `docs/reference/api-keys.md`.
     fn as_markdown() -> String {
         let name = |action: Action| super::super::convert::key_action(action).as_str();
         let mut text = "| Request | Requires |\n|---|---|\n".to_owned();
@@ -332,8 +332,11 @@ mod tests {
     #[test]
     fn the_documentation_matches_the_table() {
         let table = as_markdown();
-        let api = include_str!("../../docs/api.md");
-        assert!(api.contains(&table), "docs/api.md has to have this table:\n{table}");
+        let api = include_str!("../../docs/reference/api-keys.md");
+        assert!(
+            api.contains(&table),
+            "docs/reference/api-keys.md has to have this table:\n{table}"
+        );
     }
 
     #[test]

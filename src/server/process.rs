@@ -17,7 +17,7 @@ pub fn disable_core_dumps() {
 }
 
 /// Disables transparent huge pages. An idle node then uses a third of the memory, and a busy one is
-/// no slower (docs/benchmarks.md).
+/// no slower (docs/performance.md).
 pub fn disable_huge_pages() {
     if let Err(error) = disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "cannot disable transparent huge pages");

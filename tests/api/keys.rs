@@ -1,4 +1,4 @@
-//! API keys: every route with every kind of key, as the table of docs/api.md has it; and what becomes
+//! API keys: every route with every kind of key, as the table of docs/reference/api-keys.md has it; and what becomes
 //! of leases, lists and events.
 
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::harness::{Answer, Client, NodeInside, bare_client, eventually};
 
 /// The table that a unit test holds equal to the routes.
-const API: &str = include_str!("../../docs/api.md");
+const API: &str = include_str!("../../docs/reference/api-keys.md");
 const READ_AHEAD: Duration = Duration::from_secs(5);
 
 /// What a key is, and what calls with it may do: those of [`may`].

@@ -75,7 +75,7 @@ async fn completions_and_the_description_are_printed() {
 #[tokio::test]
 async fn exit_codes_are_in_the_help_and_in_the_documentation() {
     let documented = std::fs::read_to_string(
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md"),
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/exit-codes.md"),
     )
     .unwrap();
 
@@ -87,7 +87,7 @@ async fn exit_codes_are_in_the_help_and_in_the_documentation() {
         assert_eq!(rows.len(), codes, "{help}");
         for (code, meaning) in rows {
             let row = format!("| {} | {} |", code.trim(), meaning.trim());
-            assert!(documented.contains(&row), "docs/configuration.md lacks {row}");
+            assert!(documented.contains(&row), "docs/reference/exit-codes.md lacks {row}");
         }
     }
 

@@ -47,9 +47,9 @@ async fn gauges_summed_over_the_nodes_are_what_the_group_has() {
     assert_eq!(values(of_leader, "ratequeue_held{resource=\"r\"}"), [2]);
 }
 
-/// The metrics that docs/metrics.md lists. A unit test holds it against the code.
+/// The metrics that docs/reference/metrics.md lists. A unit test holds it against the code.
 fn documented() -> BTreeSet<String> {
-    let page = include_str!("../../docs/metrics.md").lines();
+    let page = include_str!("../../docs/reference/metrics.md").lines();
     let rows = page.filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
     rows.map(|(name, _)| name.to_owned()).collect()
 }

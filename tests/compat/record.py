@@ -61,7 +61,7 @@ def record_data(binary: Path, out: Path, has_keys: bool) -> dict[str, Any]:
 def main() -> None:
     name, binary, tree = sys.argv[1], Path(sys.argv[2]).resolve(), Path(sys.argv[3])
     document = json.loads(run(binary, "openapi").stdout)
-    page = tree / "docs/metrics.md"
+    page = next(tree.glob("docs/**/metrics.md"), tree / "docs/reference/metrics.md")
     with tempfile.TemporaryDirectory() as directory:
         out = Path(directory)
         facts = record_data(binary, out, has_keys="/v1/keys" in document["paths"])

@@ -36,7 +36,7 @@ def test_the_cli_is_still_offered(release):
 
 
 def test_the_metrics_are_still_exported(release, tmp_path):
-    documented = surface.documented_metrics((ROOT / "docs/metrics.md").read_text())
+    documented = surface.documented_metrics((ROOT / "docs/reference/metrics.md").read_text())
     assert missing(release.facts["documented_metrics"], documented) == []
 
     with serve(BINARY, tmp_path, "dev", "--checkpoint-interval", "1s") as node:

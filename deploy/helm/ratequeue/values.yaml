@@ -1,7 +1,7 @@
 # The number of nodes, each with its own volume. 3 tolerate one failure, and 5 tolerate two.
 replicas: 3
 
-# The image is not published. Build it (docs/containers.md), push it to your registry and set it here.
+# The image is not published. Build it (docs/operating/containers.md), push it to your registry and set it here.
 image: ratequeue:0.2.0
 
 storage:
@@ -14,7 +14,7 @@ resources:
   requests: {cpu: 500m, memory: 512Mi}
   limits: {memory: 2Gi}
 
-# The Secret with ca.crt and each node's node-N.crt and node-N.key (see docs/containers.md).
+# The Secret with ca.crt and each node's node-N.crt and node-N.key (see docs/operating/containers.md).
 # Empty disables TLS, and requires `insecure`.
 certs: ratequeue-certs
 

@@ -24,7 +24,7 @@ def strike(stage: Stage) -> dict[str, object]:
             home = said["placement"]
         made.append((call, status))
 
-        # A node may see the catalog a moment late: docs/guarantees.md, "Repeating a call".
+        # A node may see the catalog a moment late: docs/guarantees.md, "Retries".
         stage.hold(0.2, 0.4)
         call, wanted = stage.random.choice(made)
         status, said = stage.ask(*call)

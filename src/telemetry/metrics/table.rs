@@ -1,4 +1,4 @@
-//! The definition of every metric. `make fix` copies this table to `docs/metrics.md`.
+//! The definition of every metric. `make fix` copies this table to `docs/reference/metrics.md`.
 
 /// A metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -27,7 +27,7 @@ fn markdown() -> String {
 
 #[test]
 fn the_page_of_the_metrics_has_the_table() {
-    let page = docs("metrics.md");
+    let page = docs("reference/metrics.md");
     let found = fs::read_to_string(&page).unwrap();
     let (before, rest) = found.split_once(BEGIN).unwrap();
     let after = rest.find("\n\n").map_or("", |end| &rest[end + 1..]);
@@ -36,7 +36,10 @@ fn the_page_of_the_metrics_has_the_table() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&page, expected).unwrap();
     } else {
-        assert!(found == expected, "docs/metrics.md is not what the table says: run make fix");
+        assert!(
+            found == expected,
+            "docs/reference/metrics.md is not what the table says: run make fix"
+        );
     }
 }
 

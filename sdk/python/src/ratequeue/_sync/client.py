@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Resources:
-    """Manages resources. ``docs/api.md`` describes their fields.
+    """Manages resources. ``docs/reference/api-resources.md`` describes their fields.
 
     Every method can also raise :class:`Unavailable` and :class:`AuthError`.
     """
