@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::caps::{DURATION_MS_MAX, PRIORITY_DEFAULT, PRIORITY_MAX};
+use ratequeue_limiter::caps::{DURATION_MS_MAX, PRIORITY_MAX};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::acquire::{default_load, default_priority};
 use crate::lease::{Load, metadata};
 use crate::number::{bounded, optional};
 use crate::{AcquireRequest, Problem};
@@ -37,7 +38,7 @@ pub struct AcquireItem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The load. Defaults to 1.
-    #[serde(default = "one")]
+    #[serde(default = "default_load")]
     pub load: Load,
     /// Maximum wait in the queue, in milliseconds, capped at the resource's `max_wait_ms`. Defaults
     /// to 0, which does not wait.
@@ -45,7 +46,10 @@ pub struct AcquireItem {
     #[schema(minimum = 0, maximum = 2678400000u64)]
     pub wait_ms: u64,
     /// 0 (first) to 9 (last). Defaults to 5.
-    #[serde(default = "priority", deserialize_with = "bounded::<_, 0, { PRIORITY_MAX as u64 }>")]
+    #[serde(
+        default = "default_priority",
+        deserialize_with = "bounded::<_, 0, { PRIORITY_MAX as u64 }>"
+    )]
     #[schema(minimum = 0, maximum = 9)]
     pub priority: u64,
     /// Time to live once held, in milliseconds, capped at the resource's `max_ttl_ms`. Defaults to
@@ -60,14 +64,6 @@ pub struct AcquireItem {
     /// Strings that are returned with the lease: at most 16 pairs and 1 KiB.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "metadata")]
     pub metadata: BTreeMap<String, String>,
-}
-
-fn one() -> Load {
-    Load::One(1)
-}
-
-fn priority() -> u64 {
-    u64::from(PRIORITY_DEFAULT)
 }
 
 impl AcquireItem {

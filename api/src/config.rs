@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::caps::HEADROOM_PERCENT_MAX;
+use crate::lane::{LaneConfig, LaneUpdate, LanesUpdate, patched_lanes};
 use crate::number::{bounded, optional, patched, set};
 use crate::object;
 use crate::resource::{Algorithm, Kind, LeaseTimesPatch, QueuePatch, TrueUp, present};
@@ -18,29 +19,116 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The definition of a resource.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Resource)]
+/// Declares a request body that ends with the definition of a resource. `serde(flatten)` cannot
+/// share the fields, because it does not work with `deny_unknown_fields`.
+macro_rules! with_definition {
+    ($(#[$meta:meta])* $name:ident { $($fields:tt)* }) => {
+        #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+        $(#[$meta])*
+        #[serde(deny_unknown_fields)]
+        #[non_exhaustive]
+        pub struct $name {
+            $($fields)*
+            /// The region that owns the resource, or `global`. Defaults to the region of the node that
+            /// receives the request. Cannot be changed.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub placement: Option<String>,
+            /// 1 to 16 limits by name: `[a-z][a-z0-9_]{0,31}`. The names `one`, `load`, `line` and `queue`
+            /// are reserved.
+            #[serde(deserialize_with = "object::map")]
+            pub limits: BTreeMap<String, LimitConfig>,
+            /// Queue settings.
+            #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
+            pub queue: QueueConfig,
+            /// Lease settings.
+            #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
+            pub lease: LeaseConfig,
+            /// Settings for feedback from the provider.
+            #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
+            pub feedback: FeedbackConfig,
+            /// Settings of up to 64 lanes by name. `*` applies to each other lane separately.
+            #[serde(
+                default,
+                skip_serializing_if = "BTreeMap::is_empty",
+                deserialize_with = "object::map"
+            )]
+            pub lanes: BTreeMap<String, LaneConfig>,
+        }
+    };
+}
+
+with_definition! {
+    /// The definition of a resource.
+    #[schema(as = Resource)]
+    ResourceConfig {}
+}
+
+with_definition! {
+    /// The definition of a template. The first acquire of a matching name creates a resource from
+    /// it.
+    #[schema(as = Template)]
+    TemplateConfig {
+        /// The names that the template applies to: a prefix followed by `*`. The longest prefix
+        /// wins. Cannot be changed.
+        #[serde(rename = "match")]
+        pub pattern: String,
+    }
+}
+
+impl TemplateConfig {
+    /// Builds a template that applies `resource` to the names that match `pattern`.
+    #[must_use]
+    pub fn new(pattern: impl Into<String>, resource: ResourceConfig) -> Self {
+        let ResourceConfig { placement, limits, queue, lease, feedback, lanes } = resource;
+        Self { pattern: pattern.into(), placement, limits, queue, lease, feedback, lanes }
+    }
+
+    /// Splits the template into its pattern and the definition of its instances.
+    #[must_use]
+    pub fn into_parts(self) -> (String, ResourceConfig) {
+        let Self { pattern, placement, limits, queue, lease, feedback, lanes } = self;
+        (pattern, ResourceConfig { placement, limits, queue, lease, feedback, lanes })
+    }
+}
+
+/// The algorithm of a rate limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = Algorithm)]
 #[non_exhaustive]
-pub struct ResourceConfig {
-    /// The region that owns the resource, or `global`. Defaults to the region of the node that
-    /// receives the request. Cannot be changed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub placement: Option<String>,
-    /// 1 to 16 limits by name: `[a-z][a-z0-9_]{0,31}`. The names `one`, `load`, `line` and `queue`
-    /// are reserved.
-    #[serde(deserialize_with = "object::map")]
-    pub limits: BTreeMap<String, LimitConfig>,
-    /// Queue settings.
-    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
-    pub queue: QueueConfig,
-    /// Lease settings.
-    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
-    pub lease: LeaseConfig,
-    /// Settings for feedback from the provider.
-    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
-    pub feedback: FeedbackConfig,
+pub enum RateAlgorithm {
+    /// At most `quota` in any window.
+    SlidingWindow,
+    /// At most `burst + quota * t / window` in any time `t`.
+    TokenBucket,
+    /// At most `quota` in each calendar `period`.
+    FixedWindow,
+}
+
+impl From<Algorithm> for RateAlgorithm {
+    fn from(algorithm: Algorithm) -> Self {
+        match algorithm {
+            Algorithm::SlidingWindow => Self::SlidingWindow,
+            Algorithm::TokenBucket => Self::TokenBucket,
+        }
+    }
+}
+
+/// The calendar period of a fixed window.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Period {
+    /// Resets every minute.
+    Minute,
+    /// Resets on the hour.
+    Hour,
+    /// Resets at midnight.
+    Day,
+    /// Resets at the start of Monday.
+    Week,
+    /// Resets at the start of the first day of the month.
+    Month,
 }
 
 /// One limit.
@@ -51,14 +139,14 @@ pub struct ResourceConfig {
 pub struct LimitConfig {
     /// The kind of limit.
     pub kind: Kind,
-    /// Rate limits only. Defaults to `sliding_window`.
+    /// Rate limits only. Defaults to `fixed_window` with a `period`, otherwise to `sliding_window`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub algorithm: Option<Algorithm>,
+    pub algorithm: Option<RateAlgorithm>,
     /// Units per window, or units held at once.
     #[serde(deserialize_with = "bounded::<_, 1, LOAD_MAX>")]
     #[schema(minimum = 1, maximum = 9007199254740992u64)]
     pub quota: u64,
-    /// Rate limits only, and required for them: the window in milliseconds, at most 31 days.
+    /// Required for a sliding window or token bucket: the window in milliseconds, at most 31 days.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -85,6 +173,13 @@ pub struct LimitConfig {
     /// leaves the bucket in debt. Defaults to false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdraft: Option<bool>,
+    /// Fixed windows only, and required for them: the period after which the counter resets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub period: Option<Period>,
+    /// Fixed windows only: the IANA time zone of the period, such as `America/Los_Angeles`.
+    /// Defaults to `UTC`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
 }
 
 impl LimitConfig {
@@ -100,6 +195,8 @@ impl LimitConfig {
             cost: None,
             true_up: None,
             overdraft: None,
+            period: None,
+            time_zone: None,
         }
     }
 }
@@ -202,6 +299,10 @@ pub struct ResourceUpdate {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
     #[schema(value_type = Option<FeedbackPatch>)]
     pub feedback: Option<Option<FeedbackPatch>>,
+    /// Lane settings to change, add, or remove with `null`.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "patched_lanes")]
+    #[schema(value_type = Option<BTreeMap<String, LaneUpdate>>)]
+    pub lanes: Option<Option<LanesUpdate>>,
 }
 
 /// A merge patch of one limit. The fields have the same meaning as in a limit.
@@ -215,8 +316,8 @@ pub struct LimitUpdate {
     #[schema(value_type = Option<Kind>)]
     pub kind: Option<Option<Kind>>,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-    #[schema(value_type = Option<Algorithm>)]
-    pub algorithm: Option<Option<Algorithm>>,
+    #[schema(value_type = Option<RateAlgorithm>)]
+    pub algorithm: Option<Option<RateAlgorithm>>,
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "patched::<_, 1, LOAD_MAX>"
@@ -244,6 +345,12 @@ pub struct LimitUpdate {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     #[schema(value_type = Option<bool>)]
     pub overdraft: Option<Option<bool>>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<Period>)]
+    pub period: Option<Option<Period>>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<String>)]
+    pub time_zone: Option<Option<String>>,
 }
 
 /// A merge patch of the feedback settings.
@@ -284,7 +391,10 @@ mod tests {
                 body
             );
         }
-        let patch = json!({"feedback": {"max_pause_ms": null}});
+        let patch = json!({
+            "feedback": {"max_pause_ms": null},
+            "lanes": {"a": null, "b": {"max": {"tpm": null, "rpm": 1}, "reserve": null}},
+        });
         assert_eq!(to_value(from_value::<ResourceUpdate>(patch.clone()).unwrap()).unwrap(), patch);
     }
 }

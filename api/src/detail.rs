@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 
 use crate::config::is_default;
 use crate::feedback::Pause;
+use crate::lane::{LaneDetail, LaneStats};
 use crate::lease::{Lease, Released};
 use crate::lenient;
 use crate::resource::{LeaseTimes, Queue};
@@ -71,6 +72,12 @@ extends! {
         /// Waiting, in a list: the queue skips this lease while its client is disconnected.
         #[serde(skip_serializing_if = "is_default")]
         pub skipped: (bool),
+        /// The lane, unless it is `default`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub lane: (Option<String>),
+        /// Waiting, for a pool: the resources in whose queues the lease waits.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub any_of: (Vec<String>),
         /// Likely mistakes in the request, such as a dimension that no limit counts.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub warnings: (Vec<String>),
@@ -98,6 +105,12 @@ extends! {
         pub skipped: (u64),
         /// Totals for the last 10 s.
         pub recent: (RecentCounts),
+        /// The configured lanes and the busiest others. Absent if the resource uses no lanes.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub lanes: (BTreeMap<String, LaneStats>),
+        /// Milliseconds until each fixed window resets, by limit name.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub resets_in_ms: (BTreeMap<String, u64>),
     }
 }
 
@@ -182,6 +195,13 @@ pub struct ResourceDetail {
     /// Settings for feedback from the provider. Absent in responses of version 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feedback: Option<FeedbackSettings>,
+    /// Lane settings by lane name, if there are any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, crate::lane::LaneConfig>)]
+    pub lanes: BTreeMap<String, LaneDetail>,
+    /// The name of the template, if the resource is an instance of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub template: Option<String>,
     /// The active pause, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,
@@ -214,6 +234,10 @@ pub struct LimitDetail {
     // Omitted at its default, because clients of version 0.1 reject unknown fields in a limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overdraft: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub period: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
 }
 
 /// The feedback settings in effect.
@@ -257,6 +281,9 @@ pub struct EventDetail {
     /// The priority of the lease or acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
+    /// The lane of the lease or acquire, unless it is `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lane: Option<String>,
     /// `granted`: the fencing token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,

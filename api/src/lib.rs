@@ -12,11 +12,14 @@
 //! | Frozen | Successor |
 //! |---|---|
 //! | [`Resource`], [`ResourcePatch`] | [`ResourceConfig`], [`ResourceUpdate`] |
+//! | [`resource::Algorithm`] | [`config::RateAlgorithm`] |
+//! | [`AcquireRequest`], [`batch::AcquireItem`] | [`AcquireOptions`], [`acquire::AcquireItemOptions`] |
 //! | [`ReleaseRequest`], [`ExtendRequest`] | [`ReleaseOptions`], [`ExtendOptions`] |
 //! | [`ResourceView`], [`Lease`], [`Released`], stats, series, events | The types in [`detail`] |
 //! | [`event::EventKind`] | [`event::EventType`] |
 //! | [`ErrorCode`] | [`Problem::code_name`] |
 
+pub mod acquire;
 pub mod batch;
 pub mod caps;
 #[cfg(feature = "client")]
@@ -29,6 +32,7 @@ pub mod event;
 pub mod feedback;
 pub mod header;
 pub mod key;
+pub mod lane;
 pub mod lease;
 mod lenient;
 mod number;
@@ -37,8 +41,10 @@ pub mod path;
 pub mod resource;
 mod secret;
 pub mod series;
+pub mod template;
 pub mod watch;
 
+pub use acquire::AcquireOptions;
 pub use config::{LimitConfig, ResourceConfig, ResourceUpdate};
 pub use detail::{LeaseDetail, ReleasedDetail, ResourceDetail};
 pub use error::{ErrorCode, Problem};
@@ -46,3 +52,4 @@ pub use feedback::{ExtendOptions, Pause, PauseRequest, ReleaseOptions, RequestOu
 pub use lease::{AcquireRequest, ExtendRequest, Lease, LeaseState, Load, ReleaseRequest, Released};
 pub use resource::{Limit, List, Queue, Resource, ResourcePatch, ResourceView};
 pub use secret::Secret;
+pub use template::{TemplateConfig, TemplateDetail};

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::config::LimitUpdate;
+use ratequeue_api::config::{LimitUpdate, RateAlgorithm};
 use ratequeue_api::detail::{FeedbackSettings, LimitDetail};
 use ratequeue_api::key::KeyAction;
 use ratequeue_api::lease::{LeaseState as WireState, Load as WireLoad, Released as WireReleased};
-use ratequeue_api::resource::{
-    Algorithm as WireAlgorithm, Kind as WireKind, LeaseTimes, TrueUp as WireTrueUp,
-};
+use ratequeue_api::resource::{Kind as WireKind, LeaseTimes, TrueUp as WireTrueUp};
 use ratequeue_api::{
     ErrorCode, Lease, LeaseDetail, Queue, ReleaseOptions, ReleasedDetail, RequestOutcome,
     ResourceConfig, ResourceDetail, ResourceUpdate,
@@ -38,10 +36,10 @@ fn kind(kind: WireKind) -> Kind {
     }
 }
 
-fn algorithm(algorithm: WireAlgorithm) -> Algorithm {
+fn algorithm(algorithm: RateAlgorithm) -> Algorithm {
     match algorithm {
-        WireAlgorithm::SlidingWindow => Algorithm::SlidingWindow,
-        WireAlgorithm::TokenBucket => Algorithm::TokenBucket,
+        RateAlgorithm::TokenBucket => Algorithm::TokenBucket,
+        RateAlgorithm::SlidingWindow | _ => Algorithm::SlidingWindow,
     }
 }
 

@@ -46,7 +46,7 @@ impl Failure {
     fn paused(retry_after_ms: u64) -> Self {
         let detail =
             format!("The resource is paused and wait_ms is 0. Retry in about {retry_after_ms} ms.");
-        Self::from(Problem::paused(detail)).retry_after(retry_after_ms)
+        Self::from(Problem::named(Problem::PAUSED, detail)).retry_after(retry_after_ms)
     }
 
     pub fn into_problem(self, request_id: String) -> Problem {

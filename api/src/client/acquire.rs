@@ -13,13 +13,13 @@ use super::batch::Item;
 use super::error::Unavailable;
 use super::held::{Held, confirm};
 use super::nodes::{group_subject, subject_of};
+use super::resources::resource_path;
 use super::retry::{self, Retries};
 use super::{Client, ClientError, Report};
-use crate::batch::AcquireItem;
+use crate::acquire::{AcquireItemOptions, AcquireOptions, PoolRequest};
 use crate::detail::LeaseDetail;
 use crate::error::{ErrorCode, Problem};
 use crate::lease::{AcquireRequest, Lease, LeaseState, Load};
-use crate::path;
 
 /// Time beyond `wait_ms` for which a queued acquire keeps polling.
 const WAIT_GRACE: Duration = Duration::from_secs(5);
@@ -54,11 +54,12 @@ pub struct Acquisition {
 #[derive(Debug, Clone)]
 struct Target {
     client: Client,
-    resource: String,
+    /// One resource, or the members of a pool.
+    resources: Vec<String>,
     path: String,
     subject: Option<String>,
     key: String,
-    request: AcquireRequest,
+    request: AcquireOptions,
 }
 
 /// State that an acquire may have created on the server.
@@ -82,13 +83,40 @@ impl Client {
     /// Prepares an acquire that can be interrupted. Its timeouts start now.
     #[must_use]
     pub fn acquisition(&self, resource: &str, request: &AcquireRequest, key: &str) -> Acquisition {
-        let path = format!("/v1/resources/{}/acquire", path::segment(resource));
+        self.acquisition_with(resource, &request.clone().into(), key)
+    }
+
+    /// Like [`Client::acquisition`], with every option of this version.
+    #[must_use]
+    pub fn acquisition_with(
+        &self,
+        resource: &str,
+        options: &AcquireOptions,
+        key: &str,
+    ) -> Acquisition {
+        self.acquisition_any(&[resource], options, key)
+    }
+
+    /// Like [`Client::acquisition_with`], for whichever of up to 16 resources can grant first.
+    /// They must have the same placement. A list of one resource is an ordinary acquire.
+    #[must_use]
+    pub fn acquisition_any(
+        &self,
+        resources: &[impl AsRef<str>],
+        request: &AcquireOptions,
+        key: &str,
+    ) -> Acquisition {
+        let resources: Vec<_> = resources.iter().map(|name| name.as_ref().to_owned()).collect();
+        // The members of a pool are in one group, so they have the same leader.
+        let first = resources.first().map(|name| resource_path(name, "/acquire"));
+        let subject = first.as_deref().and_then(subject_of);
+        let path = first.filter(|_| resources.len() == 1).unwrap_or_else(|| "/v1/acquire".into());
         let now = Instant::now();
         Acquisition {
             target: Target {
                 client: self.clone(),
-                resource: resource.to_owned(),
-                subject: subject_of(&path),
+                resources,
+                subject,
                 path,
                 key: key.to_owned(),
                 request: request.clone(),
@@ -123,6 +151,19 @@ impl Acquisition {
         let outcome = self.target.give_up(&self.pending).await;
         self.pending = Pending::Nothing;
         outcome
+    }
+
+    /// Like [`Acquisition::hold`], and cleans up on failure.
+    pub(super) async fn hold_or_give_up(
+        mut self,
+        on_wait: impl FnMut(&Lease),
+    ) -> Result<Held, ClientError> {
+        let held = self.hold(on_wait).await;
+        if held.is_err() {
+            // Return the original error. Anything left behind expires on the server.
+            let _ = self.give_up().await;
+        }
+        held
     }
 
     /// Acquires, and cleans up on failure.
@@ -249,7 +290,8 @@ impl Acquisition {
     }
 
     fn wait_over(&self, why: &str) -> ClientError {
-        ClientError::WaitOver(format!("{} was not granted in time: {why}", self.target.resource))
+        let resources = self.target.resources.join(" or ");
+        ClientError::WaitOver(format!("{resources} was not granted in time: {why}"))
     }
 }
 
@@ -270,12 +312,18 @@ impl Drop for Acquisition {
 impl Target {
     fn call(&self, hold: Duration, is_queued: bool) -> Result<Request<'_>, ClientError> {
         let hold_ms = u64::try_from(hold.as_millis()).unwrap_or(self.request.hold_ms);
-        let request = AcquireRequest { hold_ms, ..self.request.clone() };
-        let call =
-            Request::new(Method::POST, &self.path, &self.key, Some(&request), TimeShare::Half)?;
+        let request = AcquireOptions { hold_ms, ..self.request.clone() };
+        let (path, key) = (&self.path, &self.key);
+        let call = if self.resources.len() == 1 {
+            Request::new(Method::POST, path, key, Some(&request), TimeShare::Half)?
+        } else {
+            let pool = PoolRequest::new(self.resources.clone(), request.clone());
+            let call = Request::new(Method::POST, path, key, Some(&pool), TimeShare::Half)?;
+            Request { subject: self.subject.clone(), ..call }
+        };
         // A long poll would delay the rest of a batch.
         let item = hold.is_zero().then(|| {
-            let item = AcquireItem::new(&self.resource, &self.key, request);
+            let item = AcquireItemOptions::new(&self.resources, key, request);
             Item::new("/v1/acquire:batch", &item)
         });
         Ok(Request { hold, is_queued, item: item.transpose()?, ..call })

@@ -103,7 +103,8 @@ impl ClientError {
             LimitExceeded, LoadExceedsCapacity, QueueFull, ResourceNotFound, WaitTimeout,
         };
         self.is_end_of_lease()
-            || matches!(self, Self::Problem(problem) if problem.code_name() == Problem::PAUSED)
+            || matches!(self, Self::Problem(problem)
+                if [Problem::PAUSED, Problem::PLACEMENT_MISMATCH].contains(&problem.code_name()))
             || matches!(
                 self.code(),
                 Some(

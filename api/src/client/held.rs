@@ -8,6 +8,7 @@ use tokio::task::JoinHandle;
 use super::acquire::nothing_used;
 use super::error::Unavailable;
 use super::{Client, ClientError, Report};
+use crate::acquire::AcquireOptions;
 use crate::lease::{AcquireRequest, ExtendRequest, Lease, LeaseState, ReleaseRequest, Released};
 
 /// A lease is renewed after this fraction (1/n) of its remaining time.
@@ -50,15 +51,30 @@ impl Client {
         key: &str,
         on_wait: impl FnMut(&Lease),
     ) -> Result<Held, ClientError> {
-        let mut acquisition = self.acquisition(resource, request, key);
-        match acquisition.hold(on_wait).await {
-            Ok(held) => Ok(held),
-            Err(error) => {
-                // Return the original error. Anything left behind expires on the server.
-                let _ = acquisition.give_up().await;
-                Err(error)
-            }
-        }
+        self.acquisition(resource, request, key).hold_or_give_up(on_wait).await
+    }
+
+    /// Like [`Client::hold`], with every option of this version.
+    pub async fn hold_with(
+        &self,
+        resource: &str,
+        options: &AcquireOptions,
+        key: &str,
+        on_wait: impl FnMut(&Lease),
+    ) -> Result<Held, ClientError> {
+        self.acquisition_with(resource, options, key).hold_or_give_up(on_wait).await
+    }
+
+    /// Like [`Client::hold_with`], from whichever of these resources can grant first. The lease's
+    /// `resource` names the one that was charged.
+    pub async fn hold_any(
+        &self,
+        resources: &[impl AsRef<str>],
+        options: &AcquireOptions,
+        key: &str,
+        on_wait: impl FnMut(&Lease),
+    ) -> Result<Held, ClientError> {
+        self.acquisition_any(resources, options, key).hold_or_give_up(on_wait).await
     }
 }
 
@@ -72,7 +88,7 @@ fn trusted(lease: &Lease) -> Duration {
 /// little time may be certain; the lease is then extended first.
 pub(super) async fn confirm(
     client: &Client,
-    request: &AcquireRequest,
+    request: &AcquireOptions,
     lease: &Lease,
     sent: Instant,
 ) -> Result<Instant, ClientError> {
@@ -137,7 +153,7 @@ impl Held {
     /// Starts renewing a granted lease.
     pub(super) fn start(
         client: &Client,
-        request: &AcquireRequest,
+        request: &AcquireOptions,
         lease: Lease,
         trusted_until: Instant,
     ) -> Self {

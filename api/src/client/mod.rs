@@ -23,6 +23,7 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::acquire::AcquireOptions;
 pub use crate::feedback::RequestOutcome as Outcome;
 use crate::lease::{AcquireRequest, ExtendRequest, Lease, ReleaseRequest, Released};
 use crate::path;
@@ -43,6 +44,7 @@ mod report;
 mod resources;
 mod retry;
 mod stream;
+mod templates;
 mod tls;
 mod urls;
 mod warnings;
@@ -179,6 +181,29 @@ impl Client {
         self.acquisition(resource, request, key).finish(on_wait).await
     }
 
+    /// Like [`Client::acquire`], with every option of this version.
+    pub async fn acquire_with(
+        &self,
+        resource: &str,
+        options: &AcquireOptions,
+        key: &str,
+        on_wait: impl FnMut(&Lease),
+    ) -> Result<Lease, ClientError> {
+        self.acquisition_with(resource, options, key).finish(on_wait).await
+    }
+
+    /// Like [`Client::acquire_with`], from whichever of these resources can grant first. The
+    /// lease's `resource` names the one that was charged.
+    pub async fn acquire_any(
+        &self,
+        resources: &[impl AsRef<str>],
+        options: &AcquireOptions,
+        key: &str,
+        on_wait: impl FnMut(&Lease),
+    ) -> Result<Lease, ClientError> {
+        self.acquisition_any(resources, options, key).finish(on_wait).await
+    }
+
     /// Releases a lease. [`Client::release_with`] also sends provider feedback.
     pub async fn release(
         &self,
@@ -208,6 +233,18 @@ impl Client {
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         self.call::<(), T>(Method::GET, path, None).await
+    }
+
+    /// Sends a PUT that fails if the path exists.
+    async fn create<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let key = Self::new_key();
+        let request = Request::new(Method::PUT, path, &key, Some(body), TimeShare::Half)?;
+        let request = Request { create_only: true, ..request };
+        self.retry(&request, self.new_retries(Duration::ZERO)).await?.read()
     }
 
     async fn call<B: Serialize, T: DeserializeOwned>(

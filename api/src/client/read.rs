@@ -50,6 +50,17 @@ impl Client {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<List<Lease>, ClientError> {
+        self.leases_as(resource, state, limit, cursor).await
+    }
+
+    /// Like [`Client::leases`], with each lease parsed as `T`.
+    pub async fn leases_as<T: DeserializeOwned>(
+        &self,
+        resource: &str,
+        state: Option<LeaseState>,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<T>, ClientError> {
         let state = match state {
             Some(LeaseState::Held) => "&state=held",
             Some(LeaseState::Waiting) => "&state=waiting",
@@ -61,6 +72,11 @@ impl Client {
 
     /// Returns a lease in any state. The server counts this as a keepalive from its client.
     pub async fn lease(&self, id: &str) -> Result<Lease, ClientError> {
+        self.lease_as(id).await
+    }
+
+    /// Like [`Client::lease`], parsed as `T`.
+    pub async fn lease_as<T: DeserializeOwned>(&self, id: &str) -> Result<T, ClientError> {
         self.get(&format!("/v1/leases/{}", path::segment(id))).await
     }
 }

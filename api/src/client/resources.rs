@@ -10,8 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::attempt::{Request, TimeShare};
-use super::{Client, ClientError};
+use super::{Client, ClientError, param};
 use crate::detail::ResourceDetail;
 use crate::error::ErrorCode;
 use crate::feedback::PauseRequest;
@@ -56,10 +55,7 @@ impl Client {
         name: &str,
         resource: &impl Serialize,
     ) -> Result<T, ClientError> {
-        let (path, key) = (resource_path(name, ""), Self::new_key());
-        let request = Request::new(Method::PUT, &path, &key, Some(resource), TimeShare::Half)?;
-        let request = Request { create_only: true, ..request };
-        self.retry(&request, self.new_retries(Duration::ZERO)).await?.read()
+        self.create(&resource_path(name, ""), resource).await
     }
 
     /// Changes a resource with a JSON merge patch (RFC 7396).
@@ -120,7 +116,20 @@ impl Client {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<List<T>, ClientError> {
-        self.get(&format!("/v1/resources?limit={limit}{}", super::param("cursor", cursor))).await
+        self.resources_matching(None, None, limit, cursor).await
+    }
+
+    /// Like [`Client::resources_as`], restricted to the names that start with `prefix` and to the
+    /// instances of `template`.
+    pub async fn resources_matching<T: DeserializeOwned>(
+        &self,
+        prefix: Option<&str>,
+        template: Option<&str>,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<T>, ClientError> {
+        let filters = [param("prefix", prefix), param("template", template)].concat();
+        self.get(&format!("/v1/resources?limit={limit}{filters}{}", param("cursor", cursor))).await
     }
 
     /// Deletes a resource.

@@ -31,7 +31,7 @@ pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String>
         limit.cost.get_or_insert_with(|| if is_rate { "load" } else { "one" }.to_owned());
         limit.overdraft = limit.overdraft.filter(|overdraft| *overdraft);
         if is_rate {
-            limit.algorithm.get_or_insert(Algorithm::SlidingWindow);
+            limit.algorithm.get_or_insert(Algorithm::SlidingWindow.into());
             limit.true_up.get_or_insert(TrueUp::Both);
         }
     }

@@ -99,7 +99,7 @@ pub fn complete(api: &mut Value) {
         api["components"]["responses"][name] = response;
     }
     if let Some(Value::Array(codes)) = api.pointer_mut("/components/schemas/ErrorCode/enum") {
-        codes.push(Problem::PAUSED.into());
+        codes.extend(Problem::NEWER_CODES.iter().map(|(code, ..)| Value::from(*code)));
     }
 
     for (path, item) in entries(&mut api["paths"]) {

@@ -1,0 +1,189 @@
+//! Request bodies of an acquire, with every field of this version.
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::caps::{DURATION_MS_MAX, PRIORITY_DEFAULT, PRIORITY_MAX};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::caps::{HOLD_MS_DEFAULT, HOLD_MS_MAX};
+use crate::lease::{AcquireRequest, Load, metadata};
+use crate::number::{bounded, optional};
+
+pub(crate) fn default_load() -> Load {
+    Load::One(1)
+}
+
+pub(crate) fn default_priority() -> u64 {
+    u64::from(PRIORITY_DEFAULT)
+}
+
+fn default_hold_ms() -> u64 {
+    HOLD_MS_DEFAULT
+}
+
+/// Declares a request body that ends with the fields of every acquire. `serde(flatten)` cannot
+/// share them, because it does not work with `deny_unknown_fields`.
+macro_rules! with_acquire_fields {
+    ($(#[$meta:meta])* $name:ident { $($fields:tt)* }) => {
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+        $(#[$meta])*
+        #[serde(deny_unknown_fields)]
+        #[non_exhaustive]
+        pub struct $name {
+            $($fields)*
+            /// The load. Defaults to 1.
+            #[serde(default = "default_load")]
+            pub load: Load,
+            /// Maximum wait in the queue, in milliseconds, capped at the resource's `max_wait_ms`.
+            /// Defaults to 0, which does not wait.
+            #[serde(default, deserialize_with = "bounded::<_, 0, DURATION_MS_MAX>")]
+            #[schema(minimum = 0, maximum = 2678400000u64)]
+            pub wait_ms: u64,
+            /// 0 (first) to 9 (last). Defaults to 5.
+            #[serde(
+                default = "default_priority",
+                deserialize_with = "bounded::<_, 0, { PRIORITY_MAX as u64 }>"
+            )]
+            #[schema(minimum = 0, maximum = 9)]
+            pub priority: u64,
+            /// Time to live once held, in milliseconds, capped at the resource's `max_ttl_ms`.
+            /// Defaults to its `default_ttl_ms`.
+            #[serde(
+                default,
+                skip_serializing_if = "Option::is_none",
+                deserialize_with = "optional::<_, 1, DURATION_MS_MAX>"
+            )]
+            #[schema(minimum = 1, maximum = 2678400000u64)]
+            pub ttl_ms: Option<u64>,
+            /// Strings that are returned with the lease: at most 16 pairs and 1 KiB.
+            #[serde(
+                default,
+                skip_serializing_if = "BTreeMap::is_empty",
+                deserialize_with = "metadata"
+            )]
+            pub metadata: BTreeMap<String, String>,
+            /// The tenant, team or kind of traffic that the lease belongs to. Within a priority,
+            /// lanes share the resource by weight. Defaults to `default`.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[schema(min_length = 1, max_length = 128)]
+            pub lane: Option<String>,
+        }
+    };
+}
+
+with_acquire_fields! {
+    /// Requests a lease. An empty body requests a load of 1 without waiting.
+    #[schema(as = AcquireRequest)]
+    AcquireOptions {
+        /// Maximum time that this request stays open while the lease waits, in milliseconds.
+        /// Defaults to 20000.
+        #[serde(default = "default_hold_ms", deserialize_with = "bounded::<_, 0, HOLD_MS_MAX>")]
+        #[schema(minimum = 0, maximum = 30000)]
+        pub hold_ms: u64,
+    }
+}
+
+with_acquire_fields! {
+    /// Requests one lease from whichever of several resources can grant it first.
+    PoolRequest {
+        /// 2 to 16 resources with the same placement, in order of preference.
+        #[schema(min_items = 2, max_items = 16)]
+        pub any_of: Vec<String>,
+        /// Maximum time that this request stays open while the lease waits, in milliseconds.
+        /// Defaults to 20000.
+        #[serde(default = "default_hold_ms", deserialize_with = "bounded::<_, 0, HOLD_MS_MAX>")]
+        #[schema(minimum = 0, maximum = 30000)]
+        pub hold_ms: u64,
+    }
+}
+
+with_acquire_fields! {
+    /// One acquire in a batch. An item that has to wait is returned with its queue position.
+    #[schema(as = AcquireItem)]
+    AcquireItemOptions {
+        /// The resource to acquire from. Required unless `any_of` is given.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub resource: Option<String>,
+        /// In place of `resource`: 2 to 16 resources with the same placement, in order of
+        /// preference.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(min_items = 2, max_items = 16)]
+        pub any_of: Option<Vec<String>>,
+        /// The item's idempotency key. Defaults to the key of the batch followed by `#n`, where `n`
+        /// is the index of the item.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub key: Option<String>,
+    }
+}
+
+impl Default for AcquireOptions {
+    fn default() -> Self {
+        AcquireRequest::default().into()
+    }
+}
+
+impl From<AcquireRequest> for AcquireOptions {
+    fn from(request: AcquireRequest) -> Self {
+        let AcquireRequest { load, wait_ms, hold_ms, priority, ttl_ms, metadata } = request;
+        Self { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane: None }
+    }
+}
+
+impl PoolRequest {
+    /// Builds a request for these resources.
+    #[must_use]
+    pub fn new(any_of: Vec<String>, options: AcquireOptions) -> Self {
+        let AcquireOptions { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane } = options;
+        Self { any_of, hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane }
+    }
+
+    /// Splits the request into its resources and the fields of an ordinary acquire.
+    #[must_use]
+    pub fn into_parts(self) -> (Vec<String>, AcquireOptions) {
+        let Self { any_of, hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane } = self;
+        (any_of, AcquireOptions { hold_ms, load, wait_ms, priority, ttl_ms, metadata, lane })
+    }
+}
+
+impl AcquireItemOptions {
+    /// Builds the batch item for an acquire of one resource, or of any one of several.
+    #[must_use]
+    pub fn new(resources: &[String], key: &str, options: AcquireOptions) -> Self {
+        let AcquireOptions { hold_ms: _, load, wait_ms, priority, ttl_ms, metadata, lane } =
+            options;
+        let (resource, any_of) = match resources {
+            [resource] => (Some(resource.clone()), None),
+            pool => (None, Some(pool.to_vec())),
+        };
+        let key = Some(key.to_owned());
+        Self { resource, any_of, key, load, wait_ms, priority, ttl_ms, metadata, lane }
+    }
+
+    /// Returns the body of the equivalent single acquire.
+    #[must_use]
+    pub fn into_options(self) -> AcquireOptions {
+        let Self { load, wait_ms, priority, ttl_ms, metadata, lane, .. } = self;
+        AcquireOptions { hold_ms: 0, load, wait_ms, priority, ttl_ms, metadata, lane }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use serde_json::{from_str, to_value};
+
+    use super::*;
+    use crate::batch::AcquireItem;
+
+    #[test]
+    fn a_request_without_newer_fields_is_sent_as_in_version_0_1() {
+        assert_eq!(from_str::<AcquireOptions>("{}").unwrap(), AcquireOptions::default());
+        let (old, new) = (AcquireRequest::default(), AcquireOptions::default());
+        assert_eq!(to_value(&old).unwrap(), to_value(&new).unwrap());
+        assert_eq!(
+            to_value(AcquireItem::new("r", "k", old)).unwrap(),
+            to_value(AcquireItemOptions::new(&["r".to_owned()], "k", new)).unwrap()
+        );
+    }
+}
