@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use ratequeue_limiter::{Acquire, LeaseState, LeaseView, LimitUsage, Phase, Refusal, Reply};
+use ratequeue_limiter::{
+    Acquire, LeaseState, LeaseView, LimitUsage, Load, Phase, Refusal, Reply, State,
+};
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, timeout};
 
@@ -270,9 +272,14 @@ impl Service {
         let Acquire { resource, load, .. } = &item.acquire;
 
         let with_limits = item.with_limits && matches!(lease.phase, Phase::Held(_));
-        let usage = with_limits.then(|| group.read_now(|state, now| state.usage(resource, now)));
-        let limits = usage.flatten().map(|usage| usage.limits);
-        let warnings = warnings::uncounted(&group, resource, "load", load).into_iter().collect();
+        let read = |state: &State, now| {
+            let usage = with_limits.then(|| state.usage(resource, now)).flatten();
+            let warning = warnings::uncounted(state, resource, "load", load);
+            (usage.map(|usage| usage.limits), warning.into_iter().collect())
+        };
+        // Both come from one lock of the state, and only a map can cause a warning.
+        let is_read = with_limits || matches!(load, Load::Map(_));
+        let (limits, warnings) = if is_read { group.read_now(read) } else { (None, Vec::new()) };
         let acquired = (Acquired { lease, limits, warnings }, index);
         local(&group, self.finish(guard, &item.context.caller, Ok(acquired)))
     }

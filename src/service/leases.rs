@@ -266,8 +266,7 @@ async fn update(
     let (reply, index) = decided(decision?)?;
 
     let uncounted = used.filter(|used| matches!(used, Load::Map(_))).and_then(|used| {
-        let (_, resource) = group.read(|state| state.lease_request(lease))?;
-        warnings::uncounted(&group, &resource, "used", used)
+        group.read(|state| warnings::uncounted(state, &state.lease_request(lease)?.1, "used", used))
     });
     let stripped = is_stripped.then(|| warnings::FEEDBACK_IGNORED.to_owned());
     Ok((reply, uncounted.into_iter().chain(stripped).collect(), index))

@@ -4,6 +4,8 @@
 //! [`Verdict::WrongRegion`]. It carries an idempotency key, so it can be retried at another node of
 //! that region. When the client disconnects, the link cancels the handler on the other node too.
 
+use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,7 +16,7 @@ use ratequeue_api::caps::HOLD_MS_MAX;
 use ratequeue_api::path::segment;
 use ratequeue_raft::{CallRefused, Calls, NodeId};
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -49,16 +51,45 @@ pub struct RelayReply {
 }
 
 /// The fields of a relayed lease that this node needs.
-#[derive(Debug, Deserialize)]
+#[derive(Debug)]
 struct LeaseTimes {
     id: String,
-    expires_in_ms: Option<u64>,
-    granted_ago_ms: Option<u64>,
+    expires_in_ms: Option<Number>,
+    granted_ago_ms: Option<Number>,
+}
+
+/// A number in a JSON body, and the bytes that spell it.
+#[derive(Debug)]
+struct Number {
+    value: u64,
+    span: Range<usize>,
+}
+
+impl LeaseTimes {
+    fn parse(body: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            id: String,
+            #[serde(borrow)]
+            expires_in_ms: Option<&'a RawValue>,
+            #[serde(borrow)]
+            granted_ago_ms: Option<&'a RawValue>,
+        }
+        let number = |raw: Option<&RawValue>| {
+            // The text is borrowed from the body.
+            let text = raw?.get();
+            let start = text.as_ptr().addr().checked_sub(body.as_ptr().addr())?;
+            Some(Number { value: text.parse().ok()?, span: start..start + text.len() })
+        };
+        let Fields { id, expires_in_ms: left, granted_ago_ms: ago } =
+            serde_json::from_slice(body).ok()?;
+        Some(Self { id, expires_in_ms: number(left), granted_ago_ms: number(ago) })
+    }
 }
 
 impl RelayReply {
     fn new(verdict: Verdict, reply: ApiReply, transit: Duration) -> Self {
-        let lease = (verdict == Verdict::Done).then(|| serde_json::from_slice(&reply.body).ok());
+        let lease = (verdict == Verdict::Done).then(|| LeaseTimes::parse(&reply.body));
         Self { verdict, reply, transit, received: Instant::now(), lease: lease.flatten() }
     }
 
@@ -76,21 +107,22 @@ impl RelayReply {
 
     /// Returns true for a grant that has no time left after waiting on this node for `delay`.
     pub fn has_expired_here(&self, delay: Duration) -> bool {
-        let left = self.lease.as_ref().and_then(|lease| lease.expires_in_ms);
+        let left = self.lease.as_ref().and_then(|lease| Some(lease.expires_in_ms.as_ref()?.value));
         self.received.elapsed() >= delay && left.is_some_and(|left| left <= whole_ms(self.age()))
     }
 
     /// Returns the reply, with the times of a held lease brought up to date.
     pub fn into_current(mut self) -> ApiReply {
         let age_ms = whole_ms(self.age());
-        if let Some(LeaseTimes { expires_in_ms: Some(left), granted_ago_ms, .. }) = self.lease
-            && let Ok(mut body) = serde_json::from_slice::<Map<String, Value>>(&self.reply.body)
-        {
-            body.insert("expires_in_ms".to_owned(), left.saturating_sub(age_ms).into());
-            if let Some(ago) = granted_ago_ms {
-                body.insert("granted_ago_ms".to_owned(), ago.saturating_add(age_ms).into());
-            }
-            self.reply.body = Value::Object(body).to_string().into_bytes();
+        let Some(LeaseTimes { expires_in_ms: Some(left), granted_ago_ms, .. }) = self.lease else {
+            return self.reply;
+        };
+        let mut edits = vec![(left.span, left.value.saturating_sub(age_ms))];
+        edits.extend(granted_ago_ms.map(|ago| (ago.span, ago.value.saturating_add(age_ms))));
+        // Replace the last number first, so that the other one stays in place.
+        edits.sort_by_key(|(span, _)| Reverse(span.start));
+        for (span, value) in edits {
+            self.reply.body.splice(span, value.to_string().into_bytes());
         }
         self.reply
     }
@@ -258,6 +290,7 @@ mod tests {
     use std::sync::{Barrier, mpsc};
 
     use futures::future::join;
+    use serde_json::Value;
 
     use super::*;
 

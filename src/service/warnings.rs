@@ -1,7 +1,6 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
-use ratequeue_limiter::{Cost, Load, ResourceName, ResourceSpec};
-use ratequeue_raft::Group;
+use ratequeue_limiter::{Cost, Load, ResourceName, ResourceSpec, State};
 
 /// The warning for a release or extend whose newer fields were dropped.
 pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
@@ -9,13 +8,13 @@ pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it
 
 /// Warns about a map in `field` that no limit counts, because one typo would disable a limit.
 pub fn uncounted(
-    group: &Group,
+    state: &State,
     resource: &ResourceName,
     field: &str,
     load: &Load,
 ) -> Option<String> {
     let Load::Map(map) = load else { return None };
-    let spec = group.read(|state| state.resource(resource))?.spec;
+    let spec = state.resource(resource)?.spec;
     spec.ignores(load).then(|| {
         let given: Vec<_> = map.keys().map(|name| name.as_str()).collect();
         let known: Vec<_> = spec.dimensions().into_iter().map(|name| name.as_str()).collect();
