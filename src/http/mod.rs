@@ -101,12 +101,14 @@ fn refusal(node: NodeId, headers: &HeaderMap, failure: Failure) -> Response {
 
 async fn not_found(request: Request) -> Failure {
     let path = request.uri().path();
-    let slash = if path.starts_with("/v1/resources/") {
-        " Encode / in a resource name as %2F, and check that no proxy decodes the path."
+    let hint = if path.ends_with('/') {
+        " Remove the trailing slash."
+    } else if path.starts_with("/v1/resources/") || path.starts_with("/v1/templates/") {
+        " Encode / in a name as %2F, and check that no proxy decodes the path."
     } else {
         ""
     };
-    let detail = format!("No route matches {path}.{slash} The API is described at /openapi.json.");
+    let detail = format!("No route matches {path}.{hint} The API is described at /openapi.json.");
     Failure::new(ErrorCode::NotFound, detail)
 }
 
