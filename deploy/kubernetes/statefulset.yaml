@@ -8,6 +8,11 @@ spec:
   replicas: 3
   # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
+  # With maxUnavailable, an update waits while any pod is unready. Kubernetes drops the field unless
+  # the MaxUnavailableStatefulSet feature gate is on.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {maxUnavailable: 1}
   # /readyz covers only the region's group. This gives the global group time to catch up during an
   # update. Kubernetes before 1.34 ignores it with Parallel; see docs/operating/containers.md.
   minReadySeconds: 10
@@ -30,15 +35,16 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
-        # Spread pods over machines. They share one only if there are too few.
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          # Ignore machines whose taints exclude these pods.
+          # A pod from a drained machine waits for an empty one instead of joining another node.
+          # Keep this equal to `replicas`. With fewer machines, remove this whole constraint.
+          minDomains: 3
           nodeTaintsPolicy: Honor
           whenUnsatisfiable: DoNotSchedule
           labelSelector:
             matchLabels: {app.kubernetes.io/name: ratequeue, app.kubernetes.io/instance: ratequeue}
-        # Spread them over zones too, where possible.
+        # Spread the pods over zones too, where possible.
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway

@@ -1,23 +1,26 @@
 #!/usr/bin/env python3
-"""What runs RateQueue in containers: deploy/compose.yaml, deploy/kubernetes and the Helm chart.
+"""Checks deploy/: the Compose file, the Kubernetes manifests, the Helm chart and the examples.
 
     scripts/check/deploy.py
 
-Checks each file against its schema, and what no schema knows: that the nodes of a cluster file are those that are started. Needs
-kubectl for deploy/kubernetes, and PyPI when target/deploy is not up to date.
+Validates each file against its schema, and checks that the files agree with each other. Needs kubectl and promtool, and PyPI when
+target/deploy is not up to date.
 """
 
+import fnmatch
 import json
 import pathlib
 import subprocess
 import sys
 import tomllib
 import venv
+from typing import Any
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEPLOY, CHART, TOOLS = ROOT / "deploy", ROOT / "deploy/helm/ratequeue", ROOT / "target/deploy"
 # The last has Helm itself as a library.
 PACKAGES = "kubernetes-validate==1.37.0 compose-spec==0.2.1 helm-python-sdk==0.2.2"
+SELECTOR = ("app.kubernetes.io/name", "app.kubernetes.io/instance")
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 
 if sys.argv[1:] != ["here"]:
@@ -66,7 +69,7 @@ def check_compose():
     expect("compose.yaml: the images", {service["image"] for service in services.values()}, {f"ratequeue:{VERSION}"})
 
 
-def check_objects(where: str, text: str) -> dict:
+def check_objects(where: str, text: str, base: str = "ratequeue") -> dict:
     """Checks the objects of one region in the namespace `default`, and gives them by kind and name."""
     objects = {(found["kind"], found["metadata"]["name"]): found for found in yaml.safe_load_all(text) if found}
     for (kind, name), found in objects.items():
@@ -76,14 +79,14 @@ def check_objects(where: str, text: str) -> dict:
         except (schemas.ValidationError, schemas.SchemaNotFoundError) as error:
             problems.append(f"{where}: {kind} {name}: {error.message}")
 
-    nodes = objects["StatefulSet", "ratequeue"]["spec"]
+    nodes = objects["StatefulSet", base]["spec"]
     pod, service = nodes["template"], nodes["serviceName"]
     container = pod["spec"]["containers"][0]
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-    hosts = [f"ratequeue-{nth}.{service}.default.svc" for nth in range(nodes["replicas"])]
-    file = addresses(objects["ConfigMap", "ratequeue"]["data"]["cluster.toml"])
+    hosts = [f"{base}-{nth}.{service}.default.svc" for nth in range(nodes["replicas"])]
+    file = addresses(objects["ConfigMap", base]["data"]["cluster.toml"])
     expect(f"{where}: cluster.toml", file, [(f"{host}:{ports['http']}", f"{host}:{ports['peer']}") for host in hosts])
-    expect(f"{where}: the image", container["image"], f"ratequeue:{VERSION}")
+    expect(f"{where}: the image", container["image"].removeprefix("registry.example/"), f"ratequeue:{VERSION}")
     volumes = {volume["name"] for volume in pod["spec"]["volumes"]} | {"data"}
     expect(f"{where}: the mounts", {mount["name"] for mount in container["volumeMounts"]}, volumes)
     scheme = "HTTPS" if "--certs=/certs" in container["args"] else "HTTP"
@@ -94,25 +97,127 @@ def check_objects(where: str, text: str) -> dict:
     for (kind, name), found in objects.items():
         if selector := found.get("spec", {}).get("selector"):
             labels = selector.get("matchLabels", selector)
-            expect(f"{where}: {kind} {name} selects", labels, pod["metadata"]["labels"])
+            expect(f"{where}: {kind} {name} selects", labels, {key: pod["metadata"]["labels"][key] for key in SELECTOR})
         for port in found["spec"]["ports"] if kind == "Service" else []:
             expect(f"{where}: {name}: port {port['name']}", port["port"], ports.get(port["targetPort"]))
     return objects
 
 
-def check_chart() -> dict:
-    def check(where, **values):
-        files = chart.render(values, name="ratequeue", namespace="default")
-        return check_objects(where, "\n---\n".join(text for name, text in files.items() if name.endswith(".yaml")))
+def render(chart: helm.Chart, where: str, release: str = "ratequeue", **values: Any) -> dict:
+    """Renders the chart, checks its objects, and returns them."""
+    files = chart.render(values, name=release, namespace="default")
+    text = "\n---\n".join(text for name, text in files.items() if name.endswith(".yaml"))
+    return check_objects(where, text, values.get("fullnameOverride", release))
 
+
+def stateful_set(objects: dict) -> dict:
+    return next(found["spec"] for (kind, _), found in objects.items() if kind == "StatefulSet")
+
+
+def check_availability(chart: helm.Chart) -> None:
+    """Neither a drain nor an update may cost the quorum."""
+    for replicas in (3, 5):
+        nodes = stateful_set(render(chart, f"helm, {replicas} nodes", replicas=replicas))
+        machines = nodes["template"]["spec"]["topologySpreadConstraints"][0]
+        found = [machines.get(key) for key in ("topologyKey", "maxSkew", "minDomains", "whenUnsatisfiable")]
+        expect("helm: the spread over machines", found, ["kubernetes.io/hostname", 1, replicas, "DoNotSchedule"])
+        expect("helm: the update", nodes["updateStrategy"]["rollingUpdate"], {"maxUnavailable": 1})
+
+    nodes = stateful_set(render(chart, "helm, one machine", oneNodePerMachine=False, updateStrategy={"type": "OnDelete"}))
+    for spread in nodes["template"]["spec"]["topologySpreadConstraints"]:
+        expect("helm, one machine: a constraint", (spread["whenUnsatisfiable"], spread.get("minDomains")), ("ScheduleAnyway", None))
+    expect("helm: OnDelete", nodes["updateStrategy"], {"type": "OnDelete"})
+
+
+def check_pod_values(chart: helm.Chart) -> None:
+    """The conventional values reach the pod."""
+    term = {"matchExpressions": [{"key": "disk", "operator": "Exists"}]}
+    passed = {
+        "imagePullSecrets": [{"name": "registry"}],
+        "nodeSelector": {"pool": "ssd"},
+        "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+        "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}},
+        "topologySpreadConstraints": [{"topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}],
+        "priorityClassName": "critical",
+        "schedulerName": "batch",
+        "runtimeClassName": "sandbox",
+        "serviceAccountName": "limiter",
+    }
+    objects = render(
+        chart,
+        "helm, pod values",
+        enabled=True,
+        image={"repository": "registry.example/ratequeue", "pullPolicy": "Always"},
+        podLabels={"team": "platform", SELECTOR[0]: "ignored"},
+        podAnnotations={"prometheus.io/scrape": "true"},
+        podSecurityContext={"runAsUser": None, "runAsGroup": None, "fsGroup": 1000600000},
+        securityContext={"runAsNonRoot": True},
+        extraEnv=[{"name": "RATEQUEUE_LOG", "value": "debug"}],
+        extraVolumes=[{"name": "key", "secret": {"secretName": "key"}}],
+        extraVolumeMounts=[{"name": "key", "mountPath": "/key"}],
+        **passed,
+    )
+    template = stateful_set(objects)["template"]
+    pod, container = template["spec"], template["spec"]["containers"][0]
+    for key, value in passed.items():
+        expect(f"helm: {key}", pod.get(key), value)
+    expect("helm: podLabels", template["metadata"]["labels"].get("team"), "platform")
+    expect("helm: podAnnotations", template["metadata"].get("annotations"), {"prometheus.io/scrape": "true"})
+    ids = {key: value for key, value in pod["securityContext"].items() if key in ("runAsUser", "runAsGroup", "fsGroup")}
+    expect("helm: podSecurityContext", ids, {"fsGroup": 1000600000})
+    expect("helm: securityContext", [container["securityContext"].get(key) for key in ("runAsNonRoot", "readOnlyRootFilesystem")], [True, True])
+    expect("helm: image", (container["image"], container["imagePullPolicy"]), (f"registry.example/ratequeue:{VERSION}", "Always"))
+    expect("helm: extraEnv", container["env"][-1]["name"], "RATEQUEUE_LOG")
+    expect("helm: extraVolumes", pod["volumes"][-1]["name"], "key")
+
+
+def check_names(chart: helm.Chart) -> None:
+    """A name that the API server would reject fails early, and one that YAML reads as another type works."""
+    for release in ("1st", "rate.queue", "r" * 53):
+        try:
+            chart.render({}, name=release, namespace="default")
+            problems.append(f"helm: the release name {release} is accepted")
+        except helm.HelmError as error:
+            expect(f"helm: the error for {release} names the fix", "fullnameOverride" in str(error), True)
+    render(chart, "helm, numeric release", "2026", fullnameOverride="limits")
+    render(chart, "helm, boolean release", "on")
+
+
+def check_chart() -> dict:
     # An icon is for those who publish charts.
     found = [found["error"] for found in helm.lint(CHART, strict=True)["messages"]]
     problems.extend(f"helm: {error}" for error in found if "icon is recommended" not in error)
     with helm.Chart.load(CHART) as chart:
         expect("Chart.yaml: appVersion", chart.metadata["appVersion"], VERSION)
-        check("helm, plain text", certs="", insecure=True, replicas=5, extraArgs=["--open-metrics"])
-        check("helm, own file", clusterFile=(DEPLOY / "kubernetes/cluster.toml").read_text(), storage={"className": "ssd"})
-        return check("helm")
+        render(chart, "helm, plain text", certs="", insecure=True, replicas=5, extraArgs=["--open-metrics"])
+        render(chart, "helm, own file", clusterFile=(DEPLOY / "kubernetes/cluster.toml").read_text(), storage={"className": "ssd"})
+        render(chart, "helm, image as a string", image=f"registry.example/ratequeue:{VERSION}")
+        check_availability(chart)
+        check_pod_values(chart)
+        check_names(chart)
+        return render(chart, "helm")
+
+
+def check_examples(objects: dict) -> None:
+    """The cert-manager and Prometheus examples fit the default objects."""
+    template = stateful_set(objects)["template"]
+    text = objects["ConfigMap", "ratequeue"]["data"]["cluster.toml"]
+    cluster = tomllib.loads(text)
+    *_, certificate = (found["spec"] for found in yaml.safe_load_all((DEPLOY / "examples/cert-manager.yaml").read_text()))
+    secrets = [volume["secret"]["secretName"] for volume in template["spec"]["volumes"] if "secret" in volume]
+    expect("cert-manager.yaml: the Secret", [certificate["secretName"]], secrets)
+    uris = [f"ratequeue://{cluster['name']}/node/{node['id']}" for node in cluster["regions"]["main"]["nodes"]]
+    expect("cert-manager.yaml: the URIs", certificate["uris"], uris)
+
+    path = DEPLOY / "examples/prometheus.yml"
+    checked = subprocess.run(["promtool", "check", "config", "--syntax-only", path], capture_output=True, text=True)
+    if checked.returncode:
+        problems.append(f"prometheus.yml: {checked.stdout}{checked.stderr}")
+    (job,) = yaml.safe_load(path.read_text())["scrape_configs"]
+    expect("prometheus.yml: the targets", job["static_configs"][0]["targets"], [http for http, _ in addresses(text)])
+
+    for host in ["localhost", "ratequeue-api.default.svc", *(http.split(":")[0] for http, _ in addresses(text))]:
+        expect(f"cert-manager.yaml covers {host}", any(fnmatch.fnmatch(host, name) for name in certificate["dnsNames"]), True)
 
 
 def check_kustomize(charted: dict):
@@ -132,6 +237,7 @@ def check_kustomize(charted: dict):
 def main() -> int:
     check_compose()
     charted = check_chart()
+    check_examples(charted)
     check_kustomize(charted)
     for problem in problems:
         print(f"deploy: {problem}")

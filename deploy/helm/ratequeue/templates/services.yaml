@@ -1,8 +1,9 @@
+{{- $name := include "ratequeue.name" . -}}
 # Gives each pod a stable DNS name, by which the nodes find each other.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote $name }}
   labels: {{ include "ratequeue.labels" . }}
 spec:
   clusterIP: None
@@ -17,7 +18,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-api
+  name: {{ $name }}-api
   labels: {{ include "ratequeue.labels" . }}
 spec:
   selector: {{ include "ratequeue.labels" . }}

@@ -1,13 +1,22 @@
+{{- $name := include "ratequeue.name" . -}}
+{{- if not (hasKey .Values "oneNodePerMachine") -}}
+{{- fail "The chart's defaults are missing. Upgrade with --reset-then-reuse-values instead of --reuse-values." -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ quote $name }}
   labels: {{ include "ratequeue.labels" . }}
 spec:
-  serviceName: {{ .Release.Name }}
+  serviceName: {{ quote $name }}
   replicas: {{ .Values.replicas }}
   # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
+  updateStrategy:
+    type: {{ .Values.updateStrategy.type }}
+    {{- if eq .Values.updateStrategy.type "RollingUpdate" }}
+    rollingUpdate: {{ toJson .Values.updateStrategy.rollingUpdate }}
+    {{- end }}
   # /readyz covers only the region's group. This gives the global group time to catch up during an
   # update. Kubernetes before 1.34 ignores it with Parallel; see docs/operating/containers.md.
   minReadySeconds: 10
@@ -15,38 +24,55 @@ spec:
     matchLabels: {{ include "ratequeue.labels" . }}
   template:
     metadata:
-      labels: {{ include "ratequeue.labels" . }}
+      labels: {{ merge (include "ratequeue.labels" . | fromYaml) (.Values.podLabels | default dict) | toJson }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
+      {{- range list "imagePullSecrets" "serviceAccountName" "priorityClassName" "schedulerName" "runtimeClassName" "nodeSelector" "tolerations" "affinity" }}
+      {{- if get $.Values . }}
+      {{ . }}: {{ get $.Values . | toJson }}
+      {{- end }}
+      {{- end }}
       # Covers --drain, up to 10 s for requests in flight, and a checkpoint.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       # Service links would add environment variables that start with RATEQUEUE_.
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{ include "ratequeue.withoutNulls" .Values.podSecurityContext }}
+      {{- if .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
+      {{- else }}
       topologySpreadConstraints:
-        # Spread pods over machines. They share one only if there are too few.
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          # Ignore machines whose taints exclude these pods.
+          {{- if .Values.oneNodePerMachine }}
+          # A pod from a drained machine waits for an empty one instead of joining another node.
+          minDomains: {{ .Values.replicas }}
           nodeTaintsPolicy: Honor
           whenUnsatisfiable: DoNotSchedule
+          {{- else }}
+          whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
           labelSelector:
             matchLabels: {{ include "ratequeue.labels" . }}
-        # Spread them over zones too, where possible.
+        # Spread the pods over zones too, where possible.
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{ include "ratequeue.labels" . }}
+      {{- end }}
       containers:
         - name: ratequeue
-          image: {{ .Values.image }}
+          {{- if kindIs "string" .Values.image }}
+          image: {{ quote .Values.image }}
+          {{- else }}
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
+          {{- end }}
           args:
             - node
             - --form
@@ -64,12 +90,15 @@ spec:
             {{- range .Values.extraArgs }}
             - {{ quote . }}
             {{- end }}
-          # Also used by `kubectl exec {{ .Release.Name }}-0 -- /ratequeue ...`.
+          # Also used by `kubectl exec {{ $name }}-0 -- /ratequeue ...`.
           env:
             - {name: RATEQUEUE_CLUSTER, value: /etc/ratequeue/cluster.toml}
             - {name: RATEQUEUE_URL, value: "{{ include "ratequeue.scheme" . }}://localhost:7600"}
             {{- if .Values.certs }}
             - {name: RATEQUEUE_CA, value: /certs/ca.crt}
+            {{- end }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
             {{- end }}
           ports:
             - {name: http, containerPort: 7600}
@@ -90,28 +119,31 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           resources: {{ toJson .Values.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+          securityContext: {{ include "ratequeue.withoutNulls" .Values.securityContext }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: cluster, mountPath: /etc/ratequeue, readOnly: true}
             {{- if .Values.certs }}
             - {name: certs, mountPath: /certs, readOnly: true}
             {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - name: cluster
-          configMap: {name: {{ .Release.Name }}}
+          configMap: {name: {{ quote $name }}}
         {{- if .Values.certs }}
         - name: certs
-          secret: {secretName: {{ .Values.certs }}, defaultMode: 0440}
+          secret: {secretName: {{ quote .Values.certs }}, defaultMode: 0440}
+        {{- end }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources: {requests: {storage: {{ .Values.storage.size }}}}
