@@ -46,6 +46,7 @@ lint: setup-test ## Run the formatters, linters and type checkers, and check imp
 	scripts/check/modules.sh
 	scripts/check/circles.py
 	scripts/check/links.py
+	scripts/check/names.py
 	scripts/check/mutants.sh
 	scripts/check/python.sh
 	sdk/python/check.sh lint
@@ -57,7 +58,7 @@ test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility te
 	scripts/test.sh quick
 	$(CARGO) test --workspace --locked --doc --quiet
 	$(MAKE) test-python
-	$(MAKE) --jobs 2 --output-sync test-typescript test-compat test-dashboard
+	$(MAKE) --jobs 2 --output-sync test-typescript test-compat test-dashboard test-docs
 
 test-python:
 	sdk/python/check.sh test
@@ -71,6 +72,10 @@ test-compat:
 
 test-dashboard:
 	dashboard/check.sh test
+
+test-docs:
+	sdk/python/install.sh
+	RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/docs
 
 # Tier 2: slow tests, and those that need root or system packages.
 
@@ -182,10 +187,11 @@ dist: setup-system ## Build and test the release files in target/dist: tarball, 
 	scripts/dist/check.sh
 	scripts/dist/check-wheels.sh
 
-fix: ## Format the code and regenerate docs/openapi.json and docs/reference/metrics.md
+fix: ## Format the code and regenerate the OpenAPI document and the command and metrics references
 	$(CARGO) fmt --all
 	scripts/check/python.sh --fix
 	$(CARGO) run --quiet -- openapi > docs/openapi.json
+	scripts/cli_reference.py target/debug/ratequeue > docs/reference/cli.md
 	UPDATE_GOLDENFILES=1 $(CARGO) test --quiet --lib telemetry::metrics
 
 golden: ## Rewrite the expected output of the golden scripts

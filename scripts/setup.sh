@@ -57,10 +57,10 @@ need_disks() {
   command -v cc >/dev/null || install cc gcc
 }
 
-# For the commands of README.md, which use --json: scripts/readme.py.
+# For the manual's examples, which use --json.
 need_curl() {
   command -v curl >/dev/null || install curl curl
-  curl --help all | grep -q -- '--json' || { say "$(curl --version | head -n 1) is too old for README.md: install 7.82 or newer"; exit 1; }
+  curl --help all | grep -q -- '--json' || { say "$(curl --version | head -n 1) is too old for the examples: install 7.82 or newer"; exit 1; }
 }
 
 # promtool, for the metrics, their alerts and the dashboard. Its package would also start a server, so it is taken out of it.
@@ -151,7 +151,7 @@ need_system() {
 
 case "${1:-}" in
   build) need_cargo ;;
-  test | sdk) need_cargo; need_python; need_node ;;
+  test | sdk) need_cargo; need_python; need_node; need_curl ;;
   browser) need_cargo; need_node; need_browser ;;
   system) need_system; need_cargo; need_python; need_node ;;
   bench) need_cargo; need_peers; need_plots ;;
