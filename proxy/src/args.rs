@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
+use ratequeue_input::duration::{InvalidDuration, parse_ms};
 
 use crate::provider::Provider;
 use crate::resources::{MODEL, is_valid_name};
@@ -78,12 +79,8 @@ fn on_unavailable(text: &str) -> Result<OnUnavailable, &'static str> {
     }
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-    let ms = if text == "0" { Some(0) } else { scaled(text, &units) };
-    ms.filter(|ms| *ms <= DURATION_MS_MAX)
-        .map(Duration::from_millis)
-        .ok_or("expected a time such as 500ms, 30s, 10m or 1h, at most 31d")
+fn duration(text: &str) -> Result<Duration, InvalidDuration> {
+    parse_ms(text, DURATION_MS_MAX).map(Duration::from_millis)
 }
 
 fn size(text: &str) -> Result<u32, &'static str> {

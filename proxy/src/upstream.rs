@@ -145,7 +145,10 @@ fn install_crypto_provider() {
 
 fn read_ca(path: &Path) -> Result<Vec<Certificate>, Error> {
     let invalid = |why: &str| Error::Usage(format!("--upstream-ca {}: {why}", path.display()));
-    let pem = std::fs::read(path).map_err(|error| invalid(&error.to_string()))?;
+    let pem = ratequeue_input::file::read_pem(path).map_err(|error| invalid(&error.to_string()))?;
+    if ratequeue_input::file::is_der(&pem) {
+        return Ok(vec![Certificate::from_der(&pem).map_err(|_| invalid("malformed DER"))?]);
+    }
     let certificates = Certificate::from_pem_bundle(&pem).ok().filter(|all| !all.is_empty());
     certificates.ok_or_else(|| invalid("no certificate in PEM format found"))
 }

@@ -12,12 +12,13 @@ allowed() {
   done < <(sed -n 's/^ratequeue-\([a-z]*\).*/\1/p' "$folder/Cargo.toml")
 }
 allowed codec
+allowed input
 allowed limiter
 allowed storage codec
-allowed api limiter
-allowed tls
+allowed api input limiter
+allowed tls input
 allowed link tls
-allowed proxy api
+allowed proxy api input
 allowed raft codec limiter link storage
 
 # only_in CRATE FOLDER: a third-party crate that one folder alone may name.

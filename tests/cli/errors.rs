@@ -88,7 +88,7 @@ async fn a_connection_that_fails_names_its_cause() {
         ("http://127.0.0.1:1", &["Connection refused"]),
         (&not_http, &["HTTP"]),
         (&not_http.replace("http", "https"), &["does not speak TLS", "http://"]),
-        ("http://127.0.0.1:7600/v1", &["includes the API path", "use http://127.0.0.1:7600"]),
+        ("http://127.0.0.1:1/v1/keys", &["includes the API path", "use http://127.0.0.1:1"]),
     ] {
         let output = run(&["resource", "list"], &[("RATEQUEUE_URL", url)]).await;
         let said = text(&output.stderr);

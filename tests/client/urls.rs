@@ -27,10 +27,10 @@ async fn nodes_are_asked_without_the_proxy_of_the_environment() {
 async fn a_url_that_can_lead_to_no_node_is_refused_at_once() {
     for (url, words) in [
         ("ftp://127.0.0.1:7600", &["ftp://127.0.0.1:7600", "http://"][..]),
-        ("http://127.0.0.1:7600/v1", &["/v1", "path"]),
+        ("http://127.0.0.1:7600/v1/keys", &["/v1", "path"]),
         ("http://127.0.0.1:7600?a=1", &["a=1", "query"]),
         ("http://me:secret@127.0.0.1:7600", &["user", "RATEQUEUE_API_KEY"]),
-        ("127.0.0.1:7600", &["127.0.0.1:7600", "http://127.0.0.1:7600"]),
+        (":7600", &["not a URL", "http://127.0.0.1:7600"]),
     ] {
         let begin = Instant::now();
         let output = run(&["resource", "list"], &[("RATEQUEUE_URL", url)]).await;

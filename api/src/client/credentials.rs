@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ratequeue_input::file::{self, ReadError};
+
 use super::ClientError;
 use super::tls::Trust;
 use crate::secret::Secret;
@@ -27,15 +29,17 @@ pub(super) struct ApiKey {
 }
 
 impl ApiKey {
-    pub fn fixed(key: Option<Secret>) -> Self {
-        Self { file: None, current: Mutex::new(key) }
+    pub fn fixed(key: Option<Secret>) -> Result<Self, ClientError> {
+        let key = key.map_or(Ok(None), |key| check_key(key.expose()));
+        let key = key.map_err(|error| ClientError::Configuration(error.to_string()))?;
+        Ok(Self { file: None, current: Mutex::new(key) })
     }
 
     pub fn from_file(file: &Path) -> Result<Self, ClientError> {
         let key = read_key(file).map_err(|error| {
             ClientError::Configuration(format!("API key file {}: {error}", file.display()))
         })?;
-        Ok(Self { file: reloadable(file), current: Mutex::new(Some(key)) })
+        Ok(Self { file: reloadable(file), current: Mutex::new(key) })
     }
 
     pub fn get(&self) -> Option<Secret> {
@@ -45,14 +49,32 @@ impl ApiKey {
     /// Reads the file again. Returns true if it now holds a key other than `rejected`.
     pub fn reload(&self, rejected: Option<&Secret>) -> bool {
         // An empty or missing file is probably being replaced: keep the current key.
-        let key = self.file.as_deref().and_then(|file| read_key(file).ok());
-        let key = key.filter(|key| !key.expose().is_empty() && Some(key) != rejected);
+        let key = self.file.as_deref().and_then(|file| read_key(file).ok().flatten());
+        let key = key.filter(|key| Some(key) != rejected);
         key.map(|key| *lock(&self.current) = Some(key)).is_some()
     }
 }
 
-fn read_key(file: &Path) -> std::io::Result<Secret> {
-    std::fs::read_to_string(file).map(|text| Secret::new(text.trim().to_owned()))
+/// An unusable API key. The messages never contain the key.
+#[derive(Debug, thiserror::Error)]
+enum InvalidKey {
+    #[error(transparent)]
+    File(#[from] ReadError),
+    #[error("character {0} of the API key is a space, a control character or not ASCII")]
+    Character(usize),
+}
+
+fn read_key(path: &Path) -> Result<Option<Secret>, InvalidKey> {
+    check_key(&file::read_key(path)?)
+}
+
+/// Trims a key and checks that it fits in a header. A blank key is no key.
+fn check_key(key: &str) -> Result<Option<Secret>, InvalidKey> {
+    let key = key.trim_start_matches('\u{feff}').trim();
+    match key.chars().position(|c| !c.is_ascii_graphic()) {
+        Some(index) => Err(InvalidKey::Character(index + 1)),
+        None => Ok((!key.is_empty()).then(|| Secret::new(key.to_owned()))),
+    }
 }
 
 /// The connection pool, which is rebuilt when the CA file changes.

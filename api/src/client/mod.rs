@@ -70,6 +70,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Client {
     connector: Arc<Connector>,
     nodes: Arc<Nodes>,
+    /// The URLs as given. Those without a scheme get `https` once a CA is set.
+    given_urls: Arc<str>,
     batcher: Arc<Batcher>,
     api_key: Arc<ApiKey>,
     warnings: Arc<Warnings>,
@@ -80,21 +82,23 @@ pub struct Client {
 
 impl Client {
     /// Creates a client for a comma-separated list of node URLs. A request is retried for up to
-    /// `timeout`, not counting time in the queue.
+    /// `timeout`, not counting time in the queue. A URL without a scheme uses `http`, or `https`
+    /// after [`Client::with_ca`].
     ///
     /// # Errors
-    /// [`ClientError::Configuration`] if a URL is invalid.
+    /// [`ClientError::Configuration`] if a URL or the API key is invalid.
     pub fn new(
         urls: &str,
         api_key: Option<Secret>,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
-        let urls = urls::parse(urls)?;
+        let (given_urls, urls) = (urls.into(), urls::parse(urls, "http")?);
         Ok(Self {
             connector: Arc::new(Connector::new(Trust::of_urls(&urls), None, CONNECT_TIMEOUT)?),
             nodes: Arc::new(Nodes::new(urls)),
+            given_urls,
             batcher: Arc::default(),
-            api_key: Arc::new(ApiKey::fixed(api_key)),
+            api_key: Arc::new(ApiKey::fixed(api_key)?),
             warnings: Arc::default(),
             timeout,
             failover_timeout: None,
@@ -110,13 +114,14 @@ impl Client {
     pub fn with_ca(self, ca: &Path) -> Result<Self, ClientError> {
         let file = reloadable(ca);
         let connector = Connector::new(Trust::read(ca)?, file, self.connector.connect_timeout)?;
-        for url in self.urls().iter().filter(|url| url.starts_with("http:")) {
+        let nodes = Arc::new(Nodes::new(urls::parse(&self.given_urls, "https")?));
+        for url in nodes.urls().iter().filter(|url| url.starts_with("http:")) {
             self.warnings.emit(&format!(
                 "a CA is configured, but {url} is not an https:// URL: requests and the API key are sent in plain text"
             ));
         }
         // Clients with different credentials must not share batches.
-        Ok(Self { connector: Arc::new(connector), batcher: Arc::default(), ..self })
+        Ok(Self { connector: Arc::new(connector), nodes, batcher: Arc::default(), ..self })
     }
 
     /// An alias of [`Client::with_ca`].

@@ -43,7 +43,10 @@ impl Trust {
         let invalid = |why: &dyn std::fmt::Display| {
             ClientError::Configuration(format!("CA file {}: {why}", path.display()))
         };
-        let pem = std::fs::read(path).map_err(|error| invalid(&error))?;
+        let pem = ratequeue_input::file::read_pem(path).map_err(|error| invalid(&error))?;
+        if ratequeue_input::file::is_der(&pem) {
+            return Ok(Self::Only([CertificateDer::from(pem)].into()));
+        }
         let found: Result<Arc<[_]>, _> = CertificateDer::pem_slice_iter(&pem).collect();
         // The parser's errors quote the file, which could be a private key given by mistake.
         match found.map_err(|_| invalid(&"malformed PEM"))? {

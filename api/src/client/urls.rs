@@ -7,16 +7,31 @@ use super::ClientError;
 const URLS_MAX: usize = 64;
 const EXAMPLE: &str = "use a URL such as http://127.0.0.1:7600, or several separated by commas";
 
-/// Parses comma-separated node URLs. Hosts are lowercased to match leader hints. A path is the
+/// Parses node URLs that are separated by commas or whitespace, and drops empty and repeated ones.
+/// `scheme` applies to those without one. Hosts are lowercased to match leader hints. A path is the
 /// prefix under which a reverse proxy serves the node.
-pub(super) fn parse(urls: &str) -> Result<Vec<String>, ClientError> {
-    let urls: Vec<&str> = urls.split(',').map(|url| url.trim().trim_end_matches('/')).collect();
-    if urls.len() > URLS_MAX {
+pub(super) fn parse(urls: &str, scheme: &str) -> Result<Vec<String>, ClientError> {
+    let invalid = |error: UrlError| ClientError::Configuration(error.to_string());
+    // Checked first, because a password may contain a separator.
+    if urls.contains('@') {
+        return Err(invalid(UrlError::Credentials));
+    }
+    let given = urls.split(|c: char| c == ',' || c.is_whitespace()).filter(|url| !url.is_empty());
+    if given.clone().count() > URLS_MAX {
         return Err(ClientError::Configuration(format!("at most {URLS_MAX} URLs are allowed")));
     }
 
-    let checked = urls.into_iter().map(check).collect::<Result<_, _>>();
-    checked.map_err(|error| ClientError::Configuration(error.to_string()))
+    let mut checked = Vec::new();
+    for url in given {
+        let url = check(url, scheme).map_err(invalid)?;
+        if !checked.contains(&url) {
+            checked.push(url);
+        }
+    }
+    if checked.is_empty() {
+        return Err(invalid(UrlError::NoUrl(urls.to_owned())));
+    }
+    Ok(checked)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -34,11 +49,18 @@ enum UrlError {
     Query(String, String),
 }
 
-fn check(url: &str) -> Result<String, UrlError> {
-    if url.contains('@') {
-        return Err(UrlError::Credentials);
-    }
-    let named = url.to_owned();
+fn check(given: &str, scheme: &str) -> Result<String, UrlError> {
+    let named = given.to_owned();
+    // The URL parser would read a port or a path alone as a host, and `http:/a` as the host `http`.
+    let host = given.split([':', '/']).next().unwrap_or_default();
+    let url = match given.contains("://") {
+        true => given.to_owned(),
+        false if host.bytes().all(|c| c.is_ascii_digit()) || given.contains(":/") => {
+            return Err(UrlError::NoUrl(named));
+        }
+        false => format!("{scheme}://{given}"),
+    };
+    let url = url.as_str();
     let Ok(parsed) = Url::parse(url) else { return Err(UrlError::NoUrl(named)) };
 
     // Keep the authority as given, because parsing drops a default port.
@@ -46,6 +68,8 @@ fn check(url: &str) -> Result<String, UrlError> {
     let end = url.get(from..).and_then(|rest| rest.find(['/', '?', '#']));
     let (place, _) = url.split_at(end.map_or(url.len(), |end| from + end));
     let path = parsed.path().trim_end_matches('/');
+    // The client appends `/v1/...` itself.
+    let path = path.strip_suffix("/v1").unwrap_or(path);
     let node = parsed.origin().ascii_serialization();
     match parsed.scheme() {
         "http" | "https" => {}
@@ -68,6 +92,19 @@ fn check(url: &str) -> Result<String, UrlError> {
 mod tests {
     use super::*;
 
+    fn parse(urls: &str) -> Result<Vec<String>, ClientError> {
+        super::parse(urls, "http")
+    }
+
+    #[test]
+    fn the_forms_of_the_other_clients_are_accepted() {
+        for urls in ["a:1", "http://a:1/v1/", "http://a:1,", " a:1,,A:1\n", "a:1 http://a:1/"] {
+            assert_eq!(parse(urls).unwrap(), ["http://a:1"], "{urls}");
+        }
+        assert_eq!(parse("[::1]:7600/x/v1").unwrap(), ["http://[::1]:7600/x"]);
+        assert_eq!(super::parse("a:1,http://b:1", "https").unwrap(), ["https://a:1", "http://b:1"]);
+    }
+
     #[test]
     fn urls_of_nodes_are_taken() {
         let urls = parse("http://127.0.0.1:7600/, http://node-1:80,http://[::1]:7600").unwrap();
@@ -82,16 +119,17 @@ mod tests {
     fn what_leads_to_no_node_is_refused_with_what_to_do() {
         for (url, words) in [
             ("", &["not a URL", "http://127.0.0.1:7600"][..]),
-            ("http://a:1,,http://b:1", &["not a URL"]),
-            ("127.0.0.1:7600", &["not a URL", "http://127.0.0.1:7600"]),
-            ("localhost:7600", &["unsupported scheme", "http://127.0.0.1:7600"]),
+            (",", &["not a URL"]),
+            ("7600", &["not a URL", "http://127.0.0.1:7600"]),
+            (":7600", &["not a URL"]),
+            ("http:/a:1", &["not a URL"]),
             ("http://", &["not a URL"]),
             ("ftp://a:1", &["unsupported scheme", "http://"]),
-            ("http://a:1/v1/", &["/v1", "use http://a:1"]),
+            ("http://a:1/v2/", &["/v2", "use http://a:1"]),
             ("http://a:1/x/v1/resources", &["use http://a:1/x"]),
             ("http://a:1/?x=1", &["query", "use http://a:1"]),
             ("http://a:1#x", &["fragment", "use http://a:1"]),
-            ("http://me:secret@a:1", &["user", "RATEQUEUE_API_KEY"]),
+            ("http://me:secret,x@a:1", &["user", "RATEQUEUE_API_KEY"]),
         ] {
             let error = parse(url).unwrap_err().to_string();
             assert!(

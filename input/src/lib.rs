@@ -1,0 +1,11 @@
+//! Reads the files and settings that users provide, so that every crate accepts the same forms and
+//! enforces the same bounds.
+//!
+//! No error contains the content of a file, because the file may be a key.
+
+pub mod caps;
+pub mod duration;
+pub mod env;
+pub mod file;
+pub mod number;
+pub mod text;

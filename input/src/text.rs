@@ -1,0 +1,79 @@
+//! Text encodings: UTF-8 with or without a byte order mark, and UTF-16 with one.
+
+use std::borrow::Cow;
+
+/// Bytes that are not text in a supported encoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidText {
+    /// A byte is not valid UTF-8.
+    #[error("line {0} is not valid UTF-8: save the text as UTF-8")]
+    Utf8(usize),
+    /// The text is truncated, or has an unpaired surrogate.
+    #[error("line {0} is not valid UTF-16: save the text as UTF-8")]
+    Utf16(usize),
+    /// The text contains a NUL character.
+    #[error(
+        "line {0} has a NUL byte, as in binary data, UTF-32, or UTF-16 without a byte order mark: \
+         save the text as UTF-8"
+    )]
+    Nul(usize),
+}
+
+/// Decodes text and removes its byte order mark.
+///
+/// # Errors
+/// The bytes are not valid in their encoding, or contain NUL.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, InvalidText> {
+    let text: Cow<'_, str> = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?.into(),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?.into(),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest)
+            .map_err(|error| InvalidText::Utf8(line_at(rest, error.valid_up_to())))?
+            .into(),
+    };
+    match text.find('\0') {
+        Some(offset) => Err(InvalidText::Nul(line_at(text.as_bytes(), offset))),
+        None => Ok(text),
+    }
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, InvalidText> {
+    let invalid = |text: &str| InvalidText::Utf16(line_at(text.as_bytes(), text.len()));
+    let (pairs, odd) = bytes.as_chunks();
+    let mut text = String::with_capacity(pairs.len());
+    for c in char::decode_utf16(pairs.iter().copied().map(unit)) {
+        text.push(c.map_err(|_| invalid(&text))?);
+    }
+    if odd.is_empty() { Ok(text) } else { Err(invalid(&text)) }
+}
+
+/// Returns the number of the line that contains a byte offset, counting from 1.
+#[must_use]
+pub fn line_at(text: &[u8], offset: usize) -> usize {
+    1 + text.iter().take(offset).filter(|byte| **byte == b'\n').count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_supported_encoding_gives_the_same_text() {
+        let text = "a = 'ü'\r\n# 🚦\n";
+        let marked = format!("\u{feff}{text}");
+        let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [text.as_bytes().to_vec(), marked.into_bytes(), little, big] {
+            assert_eq!(decode(&bytes).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn an_invalid_byte_is_reported_with_its_line() {
+        assert_eq!(decode(b"a\nb\n# M\xfcller\n"), Err(InvalidText::Utf8(3)));
+        assert_eq!(decode(b"\xff\xfea\0\n\0b"), Err(InvalidText::Utf16(2)));
+        assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(InvalidText::Utf16(1)));
+        assert_eq!(decode(b"a\0=\0"), Err(InvalidText::Nul(1)));
+        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(InvalidText::Nul(1)));
+    }
+}
