@@ -5,8 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ratequeue_api::cluster::{Founding, NodeView};
+use ratequeue_input::caps::CLUSTER_FILE_BYTES_MAX;
+use ratequeue_input::file::{ReadError, read_text};
 use ratequeue_link::{HostPort, InvalidHost};
 use serde::Deserialize;
+
+use crate::document::{Document, Format, InvalidDocument};
 
 /// The name of the group that spans all regions, and the placement of its resources. No region may
 /// have this name.
@@ -33,10 +37,10 @@ pub struct FileError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum FileProblem {
-    #[error("cannot be read: {0}")]
-    Unreadable(#[from] std::io::Error),
     #[error(transparent)]
-    Syntax(#[from] toml::de::Error),
+    Unreadable(#[from] ReadError),
+    #[error(transparent)]
+    Syntax(#[from] InvalidDocument),
     #[error(transparent)]
     Cluster(#[from] InvalidCluster),
 }
@@ -148,14 +152,19 @@ pub struct GlobalConfig {
 impl ClusterFile {
     /// Reads and validates a cluster file.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        let text = std::fs::read_to_string(path).map_err(FileProblem::from);
-        let file = text.and_then(|text| Self::parse(&text));
+        let text = read_text(path, CLUSTER_FILE_BYTES_MAX).map_err(FileProblem::from);
+        let file = text.and_then(|text| Self::parse_as(&text, Format::detect(path, &text)));
         file.map_err(|why| FileError { path: path.to_owned(), why })
     }
 
     /// Parses and validates the text of a cluster file.
+    #[cfg(any(test, fuzzing))]
     pub fn parse(text: &str) -> Result<Self, FileProblem> {
-        let file: Self = toml::from_str(text)?;
+        Self::parse_as(text, Format::detect(Path::new(""), text))
+    }
+
+    fn parse_as(text: &str, format: Format) -> Result<Self, FileProblem> {
+        let file: Self = Document::parse(text, format)?;
         file.check()?;
         Ok(file)
     }

@@ -20,6 +20,7 @@ mod backup;
 mod cli;
 mod cluster;
 mod config;
+mod document;
 mod exit;
 #[cfg(fuzzing)]
 pub mod fuzz;
@@ -40,7 +41,7 @@ pub fn main() -> ExitCode {
     match cli::run() {
         Ok(exit) => exit.into(),
         Err(failed) => {
-            eprintln!("ratequeue: {}", failed.text);
+            eprintln!("ratequeue: {}", cli::output::printable_lines(&failed.text));
             failed.exit.into()
         }
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use ratequeue_api::client::{Acquisition, Client, ClientError, Held};
 use ratequeue_api::{AcquireRequest, Lease, Load, ReleaseRequest, Released};
+use ratequeue_input::number;
 use tokio::process::{Child, Command};
 
 use super::completions::resource_names;
@@ -70,20 +71,27 @@ enum OnLost {
     Run,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected an integer, or dimensions such as input=1200,output=800")]
-pub struct InvalidLoad;
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidLoad {
+    #[error("expected an integer, or dimensions such as input=1200,output=800")]
+    Syntax,
+    #[error("the dimension {0:?} is given twice")]
+    Twice(String),
+}
 
 pub fn parse_load(text: &str) -> Result<Load, InvalidLoad> {
-    if let Ok(n) = text.parse() {
+    if let Ok(n) = number::parse(text) {
         return Ok(Load::One(n));
     }
-    let pair = |part: &str| {
-        let (name, n) = part.split_once('=')?;
-        Some((name.to_owned(), n.parse().ok()?))
-    };
-    let map: Option<BTreeMap<String, u64>> = text.split(',').map(pair).collect();
-    map.map(Load::Map).ok_or(InvalidLoad)
+    let mut dimensions = BTreeMap::new();
+    for part in text.split(',') {
+        let (name, n) = part.split_once('=').ok_or(InvalidLoad::Syntax)?;
+        let (name, n) = (name.trim(), number::parse(n).map_err(|_| InvalidLoad::Syntax)?);
+        if dimensions.insert(name.to_owned(), n).is_some() {
+            return Err(InvalidLoad::Twice(name.to_owned()));
+        }
+    }
+    Ok(Load::Map(dimensions))
 }
 
 impl Acquire {

@@ -199,7 +199,8 @@ impl Directory {
     fn authority(&self) -> Result<Authority, Failed> {
         let read = |name: &str| {
             let path = self.dir.join(name);
-            fs::read_to_string(&path).map_err(|error| {
+            let pem = ratequeue_input::file::read_pem(&path);
+            pem.map(|pem| String::from_utf8_lossy(&pem).into_owned()).map_err(|error| {
                 let text =
                     format!("{}: {error}. Create a CA with `ratequeue cert ca`", path.display());
                 Failed::new(Exit::Usage, text)

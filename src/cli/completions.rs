@@ -6,6 +6,7 @@
 use clap::{Args, ValueEnum};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
+use ratequeue_input::env;
 
 use super::{FAILOVER_TIMEOUT, block_on, failed, output};
 use crate::cli::connection::Access;
@@ -67,8 +68,7 @@ pub fn resource_names() -> ArgValueCompleter {
         let mut names = Vec::new();
         let listed = block_on(async {
             let access = Access::of_environment();
-            let url =
-                std::env::var("RATEQUEUE_URL").unwrap_or_else(|_| access.default_url().to_owned());
+            let url = env::var("RATEQUEUE_URL").unwrap_or_else(|| access.default_url().to_owned());
             let client = access.client(&url, FAILOVER_TIMEOUT)?;
             names = client.resources(NAMES_MAX, None).await.map_err(failed)?.items;
             Ok(Exit::Done)

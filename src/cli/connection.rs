@@ -1,12 +1,13 @@
 //! Credentials and TLS settings for commands that connect to nodes.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use ratequeue_api::Secret;
 use ratequeue_api::client::Client;
+use ratequeue_input::env;
+use ratequeue_input::file::{ReadError, read_key};
 
 use super::failed;
 use super::output::warn;
@@ -37,14 +38,14 @@ struct ApiKey {
 impl Access {
     /// Reads the settings from the environment, for shell completion.
     pub fn of_environment() -> Self {
-        let api_key = std::env::var("RATEQUEUE_API_KEY").ok();
+        let api_key = env::var("RATEQUEUE_API_KEY");
         let api_key = api_key.and_then(|text| self::api_key(&text).ok());
         Self { api_key, quiet: true, ..Self::trusting(None) }
     }
 
     /// Returns settings without a key that trust `ca`, or else `RATEQUEUE_CA`.
     pub fn trusting(ca: Option<PathBuf>) -> Self {
-        let known = || std::env::var_os("RATEQUEUE_CA").map(PathBuf::from);
+        let known = || env::path("RATEQUEUE_CA");
         Self { api_key: None, ca: ca.or_else(known), quiet: false }
     }
 
@@ -96,19 +97,20 @@ impl Access {
 #[error("{file}: {source}")]
 struct NoKeyFile {
     file: String,
-    source: io::Error,
+    source: ReadError,
 }
 
-/// Parses `KEY` or `@FILE`.
+/// Parses `KEY` or `@FILE`. The client checks the characters, because clap would print the key.
 fn api_key(text: &str) -> Result<ApiKey, NoKeyFile> {
+    let text = text.trim();
     let Some(file) = text.strip_prefix('@') else {
         return Ok(ApiKey { secret: Secret::new(text.to_owned()), file: None });
     };
-    let read = std::fs::read_to_string(file);
+    let read = read_key(Path::new(file));
     let key = read.map_err(|source| NoKeyFile { file: file.to_owned(), source })?;
     // A pipe can be read only once.
     let file = Some(PathBuf::from(file)).filter(|file| file.is_file());
-    Ok(ApiKey { secret: Secret::new(key.trim().to_owned()), file })
+    Ok(ApiKey { secret: Secret::new(key), file })
 }
 
 /// Returns the URL for a node that the node at `source` advertised. It never downgrades from TLS,
@@ -145,8 +147,8 @@ mod tests {
 
     #[test]
     fn an_api_key_may_be_in_a_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key").display().to_string();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key").display().to_string();
         std::fs::write(&path, "rq_1_2\n").unwrap();
         assert_eq!(api_key(&format!("@{path}")).unwrap().secret.expose(), "rq_1_2");
         assert_eq!(api_key("rq_1_2").unwrap().secret.expose(), "rq_1_2");
@@ -155,8 +157,8 @@ mod tests {
 
     #[test]
     fn the_nodes_of_a_file_are_called_over_tls_when_it_says_so_or_a_ca_is_given() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("cluster.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cluster.toml");
         let nodes = "[[regions.eu.nodes]]\nid = 1\nhttp = \"a:1\"\npeer = \"a:2\"\n";
         for (line, ca, scheme) in [
             ("", None, Scheme::Http),

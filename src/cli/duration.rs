@@ -3,51 +3,28 @@
 use std::time::Duration;
 
 use ratequeue_api::caps::{KEY_LIFETIME_MS_MAX, KEY_LIFETIME_MS_MIN};
+use ratequeue_input::duration::parse_ms;
+pub use ratequeue_input::duration::show;
 
 /// An invalid duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDuration {
-    #[error("expected an integer and a unit, such as 250ms, 5s, 2m, 1h or 1d")]
-    Unit,
-    #[error("must be at most 31d")]
-    TooLong,
+    #[error(transparent)]
+    Text(#[from] ratequeue_input::duration::InvalidDuration),
     #[error("must be between {0} and {1}")]
     Range(&'static str, &'static str),
-    #[error("must be an integer, and at most 31d")]
-    Number,
 }
 
-/// Parses a duration such as `250ms`, `5s`, `2m` or `1h`.
+/// Parses a duration of at most 31 days, such as `250ms`, `1.5s` or `1h30m`.
 pub fn parse(text: &str) -> Result<Duration, InvalidDuration> {
-    let max = ratequeue_limiter::caps::DURATION_MS_MAX;
-    match parse_ms(text)? {
-        ms if ms <= max => Ok(Duration::from_millis(ms)),
-        _ => Err(InvalidDuration::TooLong),
-    }
+    Ok(Duration::from_millis(parse_ms(text, ratequeue_limiter::caps::DURATION_MS_MAX)?))
 }
 
 /// Parses the lifetime of an API key, in milliseconds.
 pub fn parse_lifetime(text: &str) -> Result<u64, InvalidDuration> {
     let bounds = KEY_LIFETIME_MS_MIN..=KEY_LIFETIME_MS_MAX;
-    let ms = parse_ms(text)?;
+    let ms = parse_ms(text, u64::MAX)?;
     if bounds.contains(&ms) { Ok(ms) } else { Err(InvalidDuration::Range("1s", "3652d")) }
-}
-
-fn parse_ms(text: &str) -> Result<u64, InvalidDuration> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit_ms: u64 = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ if text == "0" => 1,
-        _ => return Err(InvalidDuration::Unit),
-    };
-
-    let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
-    ms.ok_or(InvalidDuration::Number)
 }
 
 /// Formats a Unix time in milliseconds as a UTC date: `2026-12-18`.
@@ -55,14 +32,6 @@ pub fn date(at_ms: u64) -> String {
     let seconds = i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX);
     let at = time::OffsetDateTime::from_unix_timestamp(seconds);
     at.map_or_else(|_| "after 9999".to_owned(), |at| at.date().to_string())
-}
-
-/// Formats milliseconds in the largest exact unit, in the form that [`parse`] accepts.
-pub fn show(ms: u64) -> String {
-    const UNITS: [(u64, &str); 4] =
-        [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
-    let unit = UNITS.into_iter().find(|(unit, _)| ms > 0 && ms.is_multiple_of(*unit));
-    unit.map_or_else(|| format!("{ms}ms"), |(unit, name)| format!("{}{name}", ms / unit))
 }
 
 /// Formats a measured time: milliseconds below ten seconds, then whole seconds.
@@ -113,7 +82,7 @@ mod tests {
         assert_eq!(parse("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(parse("31d"), Ok(Duration::from_secs(31 * 86_400)));
         assert_eq!(parse("0"), Ok(Duration::ZERO));
-        for bad in ["", "5", "s", "-1s", "1.5s", "5x", "32d", "99999999999999999999s"] {
+        for bad in ["", "5", "s", "-1s", "1,5s", "5x", "32d", "99999999999999999999s"] {
             assert!(parse(bad).is_err(), "{bad}");
         }
     }

@@ -15,9 +15,11 @@ mod lease;
 mod man;
 mod messages;
 pub mod output;
+mod progress;
 mod proxy;
 mod resource;
 mod server;
+mod settings;
 mod stats;
 mod tail;
 mod this_node;
@@ -28,7 +30,7 @@ mod verify_log;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 use ratequeue_api::client::Client;
 use ratequeue_limiter::{BadName, ResourceName};
@@ -123,7 +125,8 @@ fn dispatch() -> Result<Exit, Failed> {
     // Exits if a shell is asking for completions.
     CompleteEnv::with_factory(Cli::command).var(completions::VARIABLE).complete();
 
-    let cli = match Cli::try_parse() {
+    let matches = settings::ignore_blank_variables(Cli::command()).try_get_matches();
+    let cli = match matches.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches)) {
         Ok(cli) => cli,
         Err(error) => return Ok(print_usage(error)),
     };
@@ -166,6 +169,11 @@ fn print_usage(mut error: clap::Error) -> Exit {
     }) {
         let commands = ContextValue::Strings(vec!["dev".to_owned(), "node".to_owned()]);
         error.insert(ContextKind::SuggestedSubcommand, commands);
+    }
+
+    if let Some(name) = settings::variable_of(&Cli::command(), &error) {
+        let tip = format!("the value comes from the environment variable {name}");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
 
     let printed = error.print();

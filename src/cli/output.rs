@@ -17,6 +17,8 @@ pub const PUBLIC: u32 = 0o644;
 pub const NONE: &str = "-";
 /// Distinct warnings remembered, so that each is printed once.
 const WARNINGS_MAX: usize = 1_024;
+/// Maximum number of failed items that a summary names.
+const SUBJECTS_MAX: usize = 50;
 
 static WRITE_FAILED: AtomicBool = AtomicBool::new(false);
 
@@ -64,12 +66,25 @@ pub fn warn(warning: &str) {
 
 /// Formats a value as one line of JSON.
 pub fn json_line(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default()
+    escape_json(&serde_json::to_string(value).unwrap_or_default())
 }
 
 /// Formats a value as indented JSON.
 pub fn json(value: &impl Serialize) -> String {
-    serde_json::to_string_pretty(value).unwrap_or_default() + "\n"
+    escape_json(&serde_json::to_string_pretty(value).unwrap_or_default()) + "\n"
+}
+
+/// Escapes the characters of [`is_unprintable`] that JSON allows in strings. The value is the same.
+fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for c in json.chars() {
+        if c != '\n' && is_unprintable(c) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 /// Formats a table with aligned columns. Control characters are escaped, because names and metadata
@@ -98,11 +113,23 @@ pub fn notes(lines: impl IntoIterator<Item = String>) -> String {
     if lines.is_empty() { lines } else { format!("\n{lines}") }
 }
 
-/// Escapes control characters, as in `\u{1b}`.
+/// Returns true for control characters, and for those that reorder text, break lines or hide.
+fn is_unprintable(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
+        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
+}
+
+/// Like [`printable`], but keeps the line breaks of a message.
+pub fn printable_lines(text: &str) -> String {
+    text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
+}
+
+/// Escapes control and bidirectional formatting characters, as in `\u{1b}`.
 pub fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for c in text.chars() {
-        if c.is_control() {
+        if is_unprintable(c) {
             printable.extend(c.escape_default());
         } else {
             printable.push(c);
@@ -132,16 +159,19 @@ pub struct Failures(Vec<(String, Exit)>);
 impl Failures {
     /// Prints and records a failure.
     pub fn say(&mut self, subject: &str, failed: &Failed) {
-        eprintln!("ratequeue: {subject}: {}", failed.text);
-        self.0.push((subject.to_owned(), failed.exit));
+        let subject = printable(subject);
+        eprintln!("ratequeue: {subject}: {}", printable(&failed.text));
+        self.0.push((subject, failed.exit));
     }
 
     /// Fails with a summary if any item failed. `done` is a participle, such as `applied`.
     pub fn sum_up(self, all: usize, done: &str) -> Result<Exit, Failed> {
         let Some((_, exit)) = self.0.first() else { return Ok(Exit::Done) };
-        let subjects: Vec<&str> = self.0.iter().map(|(subject, _)| subject.as_str()).collect();
+        let mut subjects: Vec<&str> =
+            self.0.iter().take(SUBJECTS_MAX).map(|(subject, _)| subject.as_str()).collect();
+        subjects.extend((self.0.len() > SUBJECTS_MAX).then_some("..."));
         let text =
-            format!("{} of {all} could not be {done}: {}", subjects.len(), subjects.join(", "));
+            format!("{} of {all} could not be {done}: {}", self.0.len(), subjects.join(", "));
         Err(Failed::new(*exit, text))
     }
 }

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use super::cluster::bootstrap::Forming;
 use super::duration::{self, InvalidDuration};
 use super::output::print;
+use super::settings::trimmed;
 use super::this_node::{Described, ThisNode};
 use crate::exit::{Exit, Failed};
 use crate::http::conn::accept;
@@ -89,7 +90,7 @@ struct CommonArgs {
     checkpoint_interval: Duration,
     /// Always export metrics for this resource, even if it is not among the 1,000 busiest
     /// (repeatable, up to 100)
-    #[arg(long = "metrics-pin", env = "RATEQUEUE_METRICS_PIN", value_delimiter = ',', value_parser = ResourceName::new, value_name = "NAME")]
+    #[arg(long = "metrics-pin", env = "RATEQUEUE_METRICS_PIN", value_delimiter = ',', value_parser = |name: &str| ResourceName::new(name.trim()), value_name = "NAME")]
     pinned: Vec<ResourceName>,
     #[command(flatten)]
     auth: AuthArgs,
@@ -106,10 +107,10 @@ struct WebArgs {
     base_path: Option<BasePath>,
     /// Origin at which clients reach this node through a proxy, such as
     /// `https://ratequeue.example` (repeatable)
-    #[arg(long, env = "RATEQUEUE_PUBLIC_ORIGIN", value_delimiter = ',', value_name = "ORIGIN")]
+    #[arg(long, env = "RATEQUEUE_PUBLIC_ORIGIN", value_delimiter = ',', value_parser = trimmed::<Origin>, value_name = "ORIGIN")]
     public_origin: Vec<Origin>,
     /// Allow web pages of this origin to call the API, such as `https://admin.example` (repeatable)
-    #[arg(long, env = "RATEQUEUE_CORS_ORIGIN", value_delimiter = ',', value_name = "ORIGIN")]
+    #[arg(long, env = "RATEQUEUE_CORS_ORIGIN", value_delimiter = ',', value_parser = trimmed::<Origin>, value_name = "ORIGIN")]
     cors_origin: Vec<Origin>,
     /// Trust X-Forwarded-For from this address or network in the audit log (repeatable)
     #[arg(long, env = "RATEQUEUE_TRUSTED_PROXY", value_delimiter = ',', value_parser = network, value_name = "CIDR")]
@@ -123,7 +124,7 @@ fn checkpoint_interval(text: &str) -> Result<Duration, InvalidDuration> {
 }
 
 fn network(text: &str) -> Result<IpNet, &'static str> {
-    let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+    let network = trimmed(text).or_else(|_| trimmed::<IpAddr>(text).map(IpNet::from));
     network.map_err(|_| "expected an IP address, or a network such as 10.0.0.0/8")
 }
 

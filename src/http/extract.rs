@@ -8,18 +8,20 @@ use std::time::Duration;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, Method, header};
 use futures::future::poll_immediate;
 use http_body_util::BodyExt;
 use ratequeue_api::caps::BODY_BYTES_MAX;
-use ratequeue_api::object::Object;
 use ratequeue_api::{ErrorCode, header as names};
 use ratequeue_limiter::{Condition, LeaseId, RequestId, ResourceName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::body;
 use super::problem::Failure;
 use super::relayed::{self, Relayed};
+use super::validate::READ_ONLY;
+use crate::document::relaxed::Rules;
 use crate::node::peer_calls::ApiCall;
 use crate::service::{Caller, Denied, RequestContext, Service};
 
@@ -141,7 +143,7 @@ impl<T: DeserializeOwned> Json<T> {
     /// # Errors
     /// The content type is not JSON, or the body is invalid.
     pub fn of(headers: &HeaderMap, text: &[u8]) -> Result<Self, Failure> {
-        check_content_type(headers)?;
+        check_content_type(headers, text)?;
         Self::parse(text)
     }
 
@@ -150,20 +152,15 @@ impl<T: DeserializeOwned> Json<T> {
     /// # Errors
     /// The text is not valid JSON of this type.
     pub fn parse(text: &[u8]) -> Result<Self, Failure> {
-        let text: &[u8] = if text.is_empty() { b"{}" } else { text };
-        let mut reader = serde_json::Deserializer::from_slice(text);
-        let Object(value) = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
-            let path = error.path().to_string();
-            let at = if path == "." { String::new() } else { format!("{path}: ") };
-            Failure::bad_request(format!("{at}{}", error.inner()))
-        })?;
-        reader.end().map_err(|error| Failure::bad_request(error.to_string()))?;
-        Ok(Self(value))
+        body::parse(text, Rules::BODY, &[]).map(Self)
     }
 }
 
-fn check_content_type(headers: &HeaderMap) -> Result<(), Failure> {
-    let Some(value) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
+/// Checks that a body is declared as JSON. An empty body has no content type.
+fn check_content_type(headers: &HeaderMap, body: &[u8]) -> Result<(), Failure> {
+    let Some(value) = headers.get(header::CONTENT_TYPE).filter(|_| !body.is_empty()) else {
+        return Ok(());
+    };
     let text = value.to_str().unwrap_or_default();
     let essence = text.split(';').next().unwrap_or_default().trim();
     let suffix = essence.rsplit_once('+').map(|(_, suffix)| suffix);
@@ -201,7 +198,18 @@ impl BufferedRequest {
     /// # Errors
     /// The content type is not JSON, or the body is invalid.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        Json::of(&self.parts.headers, &self.body).map(|Json(value)| value)
+        check_content_type(&self.parts.headers, &self.body)?;
+        let rules = if self.parts.method == Method::PATCH { Rules::PATCH } else { Rules::BODY };
+        body::parse(&self.body, rules, &[])
+    }
+
+    /// Parses the body of a PUT. Read-only fields are ignored, so a response can be sent back.
+    ///
+    /// # Errors
+    /// The content type is not JSON, or the body is invalid.
+    pub fn definition<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        check_content_type(&self.parts.headers, &self.body)?;
+        body::parse(&self.body, Rules::BODY, &READ_ONLY)
     }
 
     pub fn into_context(self) -> RequestContext {

@@ -6,6 +6,7 @@
 
 mod audit;
 mod auth;
+mod body;
 pub mod conn;
 mod convert;
 mod extract;
@@ -15,8 +16,10 @@ mod handlers;
 mod openapi;
 mod origin;
 mod problem;
+mod query;
 mod relayed;
 mod response;
+pub mod validate;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -39,7 +42,8 @@ const ALIVE: &str = "alive\n";
 
 /// Builds the router with all routes of a node.
 pub fn router(service: Service) -> Router {
-    let (router, _) = openapi::routes().split_for_parts();
+    let (router, api) = openapi::routes().split_for_parts();
+    query::init(&api);
     let router = router
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
@@ -58,7 +62,10 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
         Ok(key) => {
             let request_id = key.0.as_str().to_owned();
             request.extensions_mut().insert(key);
-            (request_id, auth::guard(&service, request, next).await)
+            match query::check(&request) {
+                Ok(()) => (request_id, auth::guard(&service, request, next).await),
+                Err(failure) => (request_id, failure.into_response()),
+            }
         }
         // An invalid idempotency key cannot serve as the request id.
         Err(failure) => (RequestKey::random_text(), failure.into_response()),

@@ -1,7 +1,6 @@
 //! The authentication flags of a server, and the administrator keys that it creates.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
@@ -12,9 +11,6 @@ use ratequeue_link::ListenAddress;
 use super::run::Running;
 use crate::auth::secret;
 use crate::exit::{Exit, Failed};
-
-/// Bytes that are read from `--admin-key-file`. A key has 84.
-const KEY_FILE_BYTES_MAX: u64 = 1024;
 
 /// Authentication flags.
 #[derive(Debug, Args)]
@@ -64,17 +60,15 @@ impl AuthArgs {
             let text = format!("--admin-key-file {}: {why}", path.display());
             Failed::new(Exit::Usage, secret::redact(&text))
         };
-        let mut text = String::new();
-        File::open(path)
-            .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_string(&mut text))
-            .map_err(|error| invalid(&error.to_string()))?;
-        if secret::parse(text.trim()).is_none() {
+        let text =
+            ratequeue_input::file::read_key(path).map_err(|why| invalid(&why.to_string()))?;
+        if secret::parse(&text).is_none() {
             return Err(invalid(
                 "expected rq_, 16 hex digits, _ and 64 hex digits. Generate a key with: \
                  echo \"rq_$(openssl rand -hex 8)_$(openssl rand -hex 32)\"",
             ));
         }
-        Ok(Some(Secret::new(text.trim().to_owned())))
+        Ok(Some(Secret::new(text)))
     }
 
     /// Prints the first key of a single-node cluster, and the key of `--new-admin-key` as soon as

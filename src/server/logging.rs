@@ -25,7 +25,7 @@ enum InvalidFilter {
 
 /// Starts logging to standard error with the filter in `RATEQUEUE_LOG`.
 pub fn install() -> Result<(), Failed> {
-    let filter = std::env::var("RATEQUEUE_LOG").unwrap_or_else(|_| DEFAULT.to_owned());
+    let filter = ratequeue_input::env::var("RATEQUEUE_LOG").unwrap_or_else(|| DEFAULT.to_owned());
     let filter = parse(&filter)
         .map_err(|why| Failed::new(Exit::Usage, format!("RATEQUEUE_LOG is {filter:?}: {why}")))?;
     let ansi = io::stderr().is_terminal();

@@ -6,6 +6,7 @@
 //!   headers.rs    content types, keys, conditions
 //!   paths.rs      names, queries, methods, paths
 //!   calls.rs      what the four share: refused at the edge, so the log does not grow
+//!   notation.rs   unusual but valid requests
 //!   leases.rs     ids, keys and conditions that the group itself refuses
 //!   wire.rs       bytes that are no HTTP, or too much of it
 //!   start.rs      flags, files, folders and ports with which a node does not start
@@ -26,6 +27,7 @@ mod disk;
 mod harness;
 mod headers;
 mod leases;
+mod notation;
 mod paths;
 mod resources;
 mod start;

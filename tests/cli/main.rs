@@ -14,6 +14,7 @@ mod cert;
 mod errors;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod input;
 mod inspect;
 mod interrupted;
 mod providers;

@@ -50,7 +50,7 @@ impl ClusterArgs {
 impl Target {
     /// Returns the nodes of the selected cluster.
     pub async fn nodes(&self) -> Result<Nodes, Failed> {
-        let in_environment = || std::env::var_os("RATEQUEUE_CLUSTER").map(PathBuf::from);
+        let in_environment = || ratequeue_input::env::path("RATEQUEUE_CLUSTER");
         let file = self
             .cluster
             .clone()
@@ -60,7 +60,7 @@ impl Target {
             return Ok(Nodes::new(file.views(), self.access.clone(), FILE));
         }
 
-        let url = self.url.clone().or_else(|| std::env::var("RATEQUEUE_URL").ok());
+        let url = self.url.clone().or_else(|| ratequeue_input::env::var("RATEQUEUE_URL"));
         self.poll(url.as_deref().unwrap_or(self.access.default_url())).await
     }
 

@@ -1,83 +1,210 @@
 //! `ratequeue resource apply`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
+use futures::{Stream, StreamExt, stream};
+use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ResourceConfig, ResourceDetail};
+use ratequeue_api::{ErrorCode, Problem, Queue, ResourceConfig, ResourceDetail};
+use ratequeue_limiter::{FeedbackSpec, ResourceName};
+use serde::Deserialize;
 
+use super::check::Checker;
 use super::{diff, files, print_changes};
 use crate::cli::output::Failures;
+use crate::cli::progress::Progress;
 use crate::cli::{Server, failed};
 use crate::exit::{Exit, Failed};
 
+/// Maximum number of concurrent requests. The leader commits them in shared log entries.
+const CONCURRENCY: usize = 128;
+/// The number of lookups that one page of the resource list must save to be worth reading.
+const LOOKUPS_PER_PAGE: usize = 200;
+
 /// Create or replace resources from files
 ///
-/// Files are TOML or JSON, with a `[resources.NAME.limits.LIMIT]` table for each limit. The output
-/// of `resource get --json` and `resource list --json` is accepted too. If one resource fails, the
-/// others are still applied.
+/// Files are TOML, JSON or YAML, with a `[resources.NAME.limits.LIMIT]` table for each limit.
+/// Durations may have a unit, as in `window = "1m"`. The output of `resource get --json` and
+/// `resource list --json` is accepted too. If one resource fails, the others are still applied.
 #[derive(Debug, Args)]
 pub struct Apply {
-    /// Files, directories of .toml and .json files, or - for standard input
+    /// Files, directories of .toml, .json and .yaml files, or - for standard input
     #[arg(value_name = "FILE|DIR|-", required_unless_present = "file")]
     paths: Vec<PathBuf>,
     /// Same as the positional argument
     #[arg(short, long, value_name = "FILE|DIR|-")]
     file: Vec<PathBuf>,
-    /// Show the changes without making them
+    /// Validate the files and show the changes without making them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     server: Server,
 }
 
+/// The effect of one definition.
+#[derive(Debug)]
+enum Outcome {
+    Unchanged,
+    Created(Vec<String>),
+    Changed(Vec<String>),
+}
+
 impl Apply {
     pub async fn run(self) -> Result<Exit, Failed> {
         let paths: Vec<PathBuf> = self.paths.iter().chain(&self.file).cloned().collect();
-        let resources = files::read(&paths)?;
+        let files::Definitions { resources } = files::read(&paths)?;
         let client = self.server.client()?;
+        let checker =
+            if self.dry_run { Some(Checker::fetch(&client).await.map_err(failed)?) } else { None };
+        let applier = Applier { client, checker };
+        let mut report = Report::new(resources.len(), self.dry_run);
 
-        let mut failures = Failures::default();
-        for (nth, (name, wanted)) in resources.iter().enumerate() {
-            match self.apply(&client, name, wanted).await {
-                Ok(()) => {}
-                Err(error) if is_unreachable(&error) => {
-                    let left = resources.len() - nth;
-                    let Failed { exit, text } = failed(error);
-                    return Err(Failed::new(
-                        exit,
-                        format!("{text}; {left} of {} resources were not applied", resources.len()),
-                    ));
-                }
-                Err(error) => failures.say(name, &failed(error)),
+        // A dry run has no write that would reveal an outdated list.
+        let new = if self.dry_run { BTreeSet::new() } else { applier.unlisted(&resources).await };
+        let outcomes = stream::iter(&resources).map(async |(name, wanted)| {
+            (name.clone(), applier.resource(name, wanted, new.contains(name.as_str())).await)
+        });
+        report.print(outcomes.buffered(CONCURRENCY)).await?;
+        report.finish()
+    }
+}
+
+struct Applier {
+    client: Client,
+    /// Replaces the writes in a dry run.
+    checker: Option<Checker>,
+}
+
+impl Applier {
+    /// Returns the names that the resource list lacks, which saves a lookup for each. The list may
+    /// be outdated or filtered, so this is only a hint.
+    async fn unlisted<'a>(
+        &self,
+        wanted: &'a BTreeMap<String, ResourceConfig>,
+    ) -> BTreeSet<&'a str> {
+        #[derive(Deserialize)]
+        struct Named {
+            name: String,
+        }
+
+        let mut names: BTreeSet<&str> = wanted.keys().map(String::as_str).collect();
+        let (mut cursor, mut last) = (None, String::new());
+        for _ in 0..wanted.len() / LOOKUPS_PER_PAGE {
+            let page = self.client.resources_as::<Named>(PAGE_ITEMS_MAX, cursor.as_deref()).await;
+            // The lookups report any error.
+            let Ok(page) = page else { break };
+            for Named { name } in page.items {
+                names.remove(name.as_str());
+                last = name;
+            }
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return names;
             }
         }
-        failures.sum_up(resources.len(), "applied")
+        names.retain(|name| *name < last.as_str());
+        names
     }
 
-    async fn apply(
+    async fn resource(
         &self,
-        client: &Client,
         name: &str,
         wanted: &ResourceConfig,
-    ) -> Result<(), ClientError> {
-        let (action, changes) = match client.resource_as(name).await? {
-            Some(current) => match diff::planned(&current, wanted) {
-                changes if changes.is_empty() => {
-                    print_changes(name, "unchanged", &[]);
-                    return Ok(());
-                }
-                changes => ("changed", changes),
-            },
-            None => ("created", diff::created(wanted)),
+        is_probably_new: bool,
+    ) -> Result<Outcome, ClientError> {
+        // A name such as `..` would address another route.
+        ResourceName::new(name).map_err(bad_name)?;
+        let body = without_newer_defaults(wanted);
+        if is_probably_new {
+            match self.client.create_resource::<ResourceDetail>(name, &body).await {
+                Err(error) if error.code() == Some(ErrorCode::VersionConflict) => {}
+                created => return created.map(|_| Outcome::Created(diff::created(wanted))),
+            }
+        }
+
+        let current: Option<ResourceDetail> = self.client.resource_as(name).await?;
+        let outcome = match current.as_ref().map(|current| diff::planned(current, &body)) {
+            Some(changes) if changes.is_empty() => return Ok(Outcome::Unchanged),
+            Some(changes) => Outcome::Changed(changes),
+            None => Outcome::Created(diff::created(wanted)),
         };
-        if self.dry_run {
-            print_changes(name, &format!("would be {action}"), &changes);
+        if let Some(checker) = &self.checker {
+            checker.resource(name, &body, current.as_ref().map(|current| &*current.placement))?;
         } else {
-            client.put_resource_as::<ResourceDetail>(name, wanted).await?;
-            print_changes(name, action, &changes);
+            self.client.put_resource_as::<ResourceDetail>(name, &body).await?;
+        }
+        Ok(outcome)
+    }
+}
+
+fn bad_name(why: impl std::fmt::Display) -> ClientError {
+    ClientError::Problem(Box::new(Problem::new(ErrorCode::BadRequest, format!("{why}."))))
+}
+
+/// Omits the settings that older servers reject, where they have their default value. The output
+/// of `resource get --json` spells them out.
+fn without_newer_defaults(config: &ResourceConfig) -> ResourceConfig {
+    let (mut config, feedback) = (config.clone(), FeedbackSpec::default());
+    config.queue.claim_ms.take_if(|ms| *ms == Queue::default().claim_ms);
+    config.feedback.max_pause_ms.take_if(|ms| *ms == feedback.max_pause_ms);
+    config.feedback.headroom_percent.take_if(|percent| *percent == feedback.headroom_percent);
+    for limit in config.limits.values_mut() {
+        limit.overdraft.take_if(|overdraft| !*overdraft);
+    }
+    config
+}
+
+/// Prints outcomes in order, with progress and a summary of the failures.
+struct Report {
+    total: usize,
+    left: usize,
+    dry_run: bool,
+    progress: Progress,
+    failures: Failures,
+}
+
+impl Report {
+    fn new(total: usize, dry_run: bool) -> Self {
+        let progress = Progress::new(if dry_run { "checked" } else { "processed" }, total);
+        Self { total, left: total, dry_run, progress, failures: Failures::default() }
+    }
+
+    /// Prints each outcome. Stops at the first one for which no node responded.
+    async fn print(
+        &mut self,
+        outcomes: impl Stream<Item = (String, Result<Outcome, ClientError>)>,
+    ) -> Result<(), Failed> {
+        let mut outcomes = std::pin::pin!(outcomes);
+        let would = if self.dry_run { "would be " } else { "" };
+        while let Some((name, outcome)) = outcomes.next().await {
+            self.progress.clear();
+            match outcome {
+                Ok(Outcome::Unchanged) => print_changes(&name, "unchanged", &[]),
+                Ok(Outcome::Created(fields)) => {
+                    print_changes(&name, &format!("{would}created"), &fields);
+                }
+                Ok(Outcome::Changed(changes)) => {
+                    print_changes(&name, &format!("{would}changed"), &changes);
+                }
+                Err(error) if is_unreachable(&error) => return Err(self.aborted(error)),
+                Err(error) => self.failures.say(&name, &failed(error)),
+            }
+            self.left -= 1;
+            self.progress.advance();
         }
         Ok(())
+    }
+
+    fn aborted(&self, error: ClientError) -> Failed {
+        let (Failed { exit, text }, Self { left, total, .. }) = (failed(error), self);
+        // Concurrent requests may have succeeded without being reported.
+        Failed::new(exit, format!("{text}; up to {left} of {total} resources were not applied"))
+    }
+
+    fn finish(self) -> Result<Exit, Failed> {
+        self.failures.sum_up(self.total, "applied")
     }
 }
 

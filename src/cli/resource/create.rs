@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clap::builder::{PossibleValue, PossibleValuesParser, RangedU64ValueParser};
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{ArgGroup, Args};
 use ratequeue_api::resource::Kind;
 use ratequeue_api::{ErrorCode, LimitConfig, ResourceConfig, ResourceDetail};
+use ratequeue_input::number;
 use ratequeue_limiter::caps::LOAD_MAX;
 
 use super::presets::{self, PRESETS};
@@ -36,28 +37,28 @@ pub struct Create {
     #[arg(long, group = "limits", value_parser = preset_names())]
     preset: Option<String>,
     /// Requests per minute
-    #[arg(long, requires = "preset", value_parser = quota(), value_name = "N")]
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     rpm: Option<u64>,
     /// Tokens per minute
-    #[arg(long, requires = "preset", value_parser = quota(), value_name = "N")]
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     tpm: Option<u64>,
     /// Input tokens per minute
-    #[arg(long, requires = "preset", value_parser = quota(), value_name = "N")]
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     itpm: Option<u64>,
     /// Output tokens per minute
-    #[arg(long, requires = "preset", value_parser = quota(), value_name = "N")]
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     otpm: Option<u64>,
     /// Requests per day
-    #[arg(long, requires = "preset", value_parser = quota(), value_name = "N")]
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     rpd: Option<u64>,
     /// Tokens per day
-    #[arg(long, requires = "preset", value_parser = quota(), value_name = "N")]
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     tpd: Option<u64>,
     /// Maximum requests in any window, such as 100/1m; adds a limit named `rate`
     #[arg(long, group = "limits", value_parser = parse_rate, value_name = "N/TIME")]
     rate: Option<LimitConfig>,
     /// Maximum leases held at once; adds a limit named `concurrency`
-    #[arg(long, group = "limits", value_parser = quota(), value_name = "N")]
+    #[arg(long, group = "limits", value_parser = quota, value_name = "N")]
     concurrency: Option<u64>,
     /// Maximum time that a request may wait in the queue
     #[arg(long, value_parser = duration::parse, value_name = "TIME")]
@@ -79,8 +80,12 @@ fn preset_names() -> PossibleValuesParser {
     PossibleValuesParser::new(values)
 }
 
-fn quota() -> RangedU64ValueParser {
-    RangedU64ValueParser::new().range(1..=LOAD_MAX)
+#[derive(Debug, thiserror::Error)]
+#[error("expected an integer in 1..={LOAD_MAX}, such as 90000 or 90,000")]
+struct InvalidQuota;
+
+fn quota(text: &str) -> Result<u64, InvalidQuota> {
+    number::parse(text).ok().filter(|quota| (1..=LOAD_MAX).contains(quota)).ok_or(InvalidQuota)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +94,7 @@ struct InvalidRate;
 
 fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
     let (quota, window) = text.split_once('/').ok_or(InvalidRate)?;
-    let quota = quota.parse().ok().filter(|quota| (1..=LOAD_MAX).contains(quota));
+    let (quota, window) = (self::quota(quota).ok(), window.trim());
     let one = if window.starts_with(char::is_alphabetic) { "1" } else { "" };
     let window = duration::parse(&format!("{one}{window}")).ok().filter(|time| !time.is_zero());
 

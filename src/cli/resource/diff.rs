@@ -9,9 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::output::NONE;
-
-/// Fields of a response that are not settings.
-pub const READ_ONLY: [&str; 5] = ["name", "version", "effective_index", "paused", "warnings"];
+use crate::http::validate::READ_ONLY;
 
 /// Values by dotted path, such as `limits.tpm.quota`.
 type Fields = BTreeMap<String, Value>;

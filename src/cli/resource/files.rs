@@ -1,160 +1,199 @@
-//! Resource files: TOML or JSON, including the output of `resource get` and `resource list`.
+//! Resource files in TOML, JSON or YAML, including the output of `resource get` and `resource list`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ratequeue_api::ResourceConfig;
-use ratequeue_api::object::unique;
+use ratequeue_api::object::Object;
+use ratequeue_input::caps::{RESOURCE_FILE_BYTES_MAX, RESOURCE_JSON_BYTES_MAX};
+use ratequeue_input::file::{self, ReadError};
+use ratequeue_input::text;
 use serde::Deserialize;
-use serde_json::Value;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
 
-use super::diff::READ_ONLY;
+use crate::cli::output::{printable, warn};
+use crate::document::{Document, Format, InvalidDocument};
 use crate::exit::{Exit, Failed};
+use crate::http::validate::READ_ONLY;
 
 /// Maximum number of directory entries, of any type.
 const ENTRIES_MAX: usize = 10_000;
 
-#[derive(Debug, thiserror::Error)]
-enum InvalidResources {
-    #[error(transparent)]
-    Toml(#[from] toml::de::Error),
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-    #[error("a resource in the list has no name")]
-    NoName,
-    #[error("{name}: {why}")]
-    Resource { name: String, why: serde_json::Error },
-    #[error("{0} is defined twice")]
-    Twice(String),
+/// The definitions in a set of files, by name.
+#[derive(Debug, Default)]
+pub struct Definitions {
+    pub resources: BTreeMap<String, ResourceConfig>,
 }
 
+/// The top level of a file. Its values are converted one by one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
-    #[serde(deserialize_with = "unique")]
-    resources: BTreeMap<String, ResourceConfig>,
+#[expect(dead_code, reason = "only checks the shape")]
+struct Sections {
+    resources: BTreeMap<String, IgnoredAny>,
 }
 
 /// Reads files and directories. `-` is standard input. A name may be defined only once.
-pub fn read(paths: &[PathBuf]) -> Result<BTreeMap<String, ResourceConfig>, Failed> {
-    let mut resources = BTreeMap::new();
+pub fn read(paths: &[PathBuf]) -> Result<Definitions, Failed> {
+    let mut all = Definitions::default();
     for path in paths {
         for file in files_of(path)? {
-            let is_stdin = file.as_os_str() == "-";
-            let text = if is_stdin {
-                std::io::read_to_string(std::io::stdin())
-            } else {
-                std::fs::read_to_string(&file)
-            };
-            let text = text.map_err(|error| cannot(&file, error.to_string()))?;
-
-            for (name, resource) in
-                parse(&text, is_json(&file, &text)).map_err(|why| cannot(&file, why.to_string()))?
-            {
-                if resources.insert(name.clone(), resource).is_some() {
-                    return Err(cannot(&file, format!("{name} is also defined in another file")));
-                }
-            }
+            let (text, format) = load(&file).map_err(|why| cannot(&file, why))?;
+            let found = parse(&text, format).map_err(|why| cannot(&file, why))?;
+            merge(&mut all.resources, found.resources, &file)?;
         }
     }
-    Ok(resources)
+    Ok(all)
 }
 
-fn cannot(path: &Path, why: String) -> Failed {
+fn merge<T>(
+    all: &mut BTreeMap<String, T>,
+    found: BTreeMap<String, T>,
+    file: &Path,
+) -> Result<(), Failed> {
+    for (name, definition) in found {
+        if all.insert(name.clone(), definition).is_some() {
+            return Err(cannot(file, format!("{name} is also defined in another file")));
+        }
+    }
+    Ok(())
+}
+
+fn cannot(path: &Path, why: impl std::fmt::Display) -> Failed {
     let name = if path.as_os_str() == "-" {
         "standard input".to_owned()
     } else {
         path.display().to_string()
     };
-    Failed::new(Exit::Usage, format!("{name}: {why}"))
+    Failed::new(Exit::Usage, printable(&format!("{name}: {why}")))
 }
 
-/// Returns the file itself, or a directory's resource files in name order.
+/// Returns the file itself, or a directory's resource files in name order. Hidden entries are
+/// ignored, and other entries that are not applied are reported.
 fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failed> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
 
-    let mut files = Vec::new();
-    let entries = std::fs::read_dir(path).map_err(|error| cannot(path, error.to_string()))?;
-    for (number, entry) in entries.enumerate() {
+    let mut entries = Vec::new();
+    for (number, entry) in std::fs::read_dir(path).map_err(|why| cannot(path, why))?.enumerate() {
         if number >= ENTRIES_MAX {
             let why =
                 format!("directory has more than {ENTRIES_MAX} entries: split it into several");
             return Err(cannot(path, why));
         }
-        let file = entry.map_err(|error| cannot(path, error.to_string()))?.path();
-        if file.extension().is_some_and(|kind| kind == "toml" || kind == "json") {
-            files.push(file);
+        let entry = entry.map_err(|why| cannot(path, why))?;
+        if !entry.file_name().as_encoded_bytes().starts_with(b".") {
+            entries.push(entry.path());
         }
     }
-    files.sort();
-    if files.is_empty() {
-        return Err(cannot(path, "directory has no .toml or .json files".to_owned()));
+    entries.sort();
+    entries.retain(|entry| {
+        let why = match Format::of_extension(entry) {
+            _ if entry.is_dir() => "it is a directory; pass it as an argument to apply it",
+            None => "it is not a .toml, .json, .yaml or .yml file",
+            Some(_) => return true,
+        };
+        warn(&format!("skipped {}: {why}", entry.display()));
+        false
+    });
+    if entries.is_empty() {
+        return Err(cannot(path, "directory has no .toml, .json, .yaml or .yml files"));
     }
-    Ok(files)
+    Ok(entries)
 }
 
-/// Detects JSON by the extension or else by the start of the text, where `[` opens a table name in
-/// TOML and a list of objects in JSON.
-fn is_json(file: &Path, text: &str) -> bool {
-    if let Some(kind) = file.extension() {
-        return kind == "json";
+fn load(path: &Path) -> Result<(String, Format), ReadError> {
+    let limit = |format| match format {
+        Format::Json => RESOURCE_JSON_BYTES_MAX,
+        Format::Toml | Format::Yaml => RESOURCE_FILE_BYTES_MAX,
+    };
+    let max = Format::of_extension(path).map_or(RESOURCE_JSON_BYTES_MAX, limit);
+    let bytes = if path.as_os_str() == "-" {
+        file::read_from(std::io::stdin(), max)?
+    } else {
+        file::read(path, max)?
+    };
+    let text = text::decode(&bytes)?;
+    let format = Format::detect(path, &text);
+    if bytes.len() as u64 > limit(format) {
+        return Err(ReadError::TooLarge(limit(format)));
     }
-    let text = text.trim_start();
-    let list = text.strip_prefix('[').map(str::trim_start);
-    text.starts_with('{') || list.is_some_and(|list| list.starts_with(['{', ']']))
+    Ok((text.into_owned(), format))
 }
 
-fn parse(text: &str, is_json: bool) -> Result<BTreeMap<String, ResourceConfig>, InvalidResources> {
-    if !is_json {
-        return Ok(toml::from_str::<File>(text)?.resources);
+fn parse(text: &str, format: Format) -> Result<Definitions, InvalidDocument> {
+    let mut found = Definitions::default();
+    let documents = Document::parse_all(text, format)?;
+    if documents.is_empty() {
+        return Err(InvalidDocument::new(None, "the file has no resources"));
     }
-    let is_printed = |value: &Value| value.is_array() || value.get("name").is_some();
-    match serde_json::from_str::<Value>(text) {
-        Ok(value) if is_printed(&value) => printed(value),
-        // Parse the text again, to report line numbers and duplicate names.
-        Ok(_) | Err(_) => Ok(serde_json::from_str::<File>(text)?.resources),
-    }
-}
-
-/// Parses the `--json` output of one resource or a list.
-fn printed(value: Value) -> Result<BTreeMap<String, ResourceConfig>, InvalidResources> {
-    let items = if let Value::Array(items) = value { items } else { vec![value] };
-    let mut resources = BTreeMap::new();
-    for mut item in items {
-        let name =
-            item.get("name").and_then(Value::as_str).ok_or(InvalidResources::NoName)?.to_owned();
-        if let Some(fields) = item.as_object_mut() {
-            fields.retain(|field, _| !READ_ONLY.contains(&field.as_str()));
-        }
-
-        let resource = ResourceConfig::deserialize(item);
-        let resource =
-            resource.map_err(|why| InvalidResources::Resource { name: name.clone(), why })?;
-        if resources.insert(name.clone(), resource).is_some() {
-            return Err(InvalidResources::Twice(name));
-        }
-    }
-    Ok(resources)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn standard_input_is_told_by_how_it_begins() {
-        for (text, json) in [
-            ("{\"resources\":{}}", true),
-            ("  [ {\"name\":\"a\"} ]", true),
-            ("[]", true),
-            ("[resources.a]", false),
-            ("[\"resources\".a]", false),
-            ("# text\n[resources.a]", false),
-            ("", false),
-        ] {
-            assert_eq!(is_json(Path::new("-"), text), json, "{text}");
+    for document in &documents {
+        let root = &document.root;
+        if let Some(items) = root.as_array() {
+            for (index, item) in items.iter().enumerate() {
+                found.add_named(document, item, &[&index.to_string()])?;
+            }
+        } else if root.get("name").is_some() && root.get("regions").is_none() {
+            found.add_named(document, root, &[])?;
+        } else {
+            document.convert::<Sections>(root, &[])?;
+            let section = |name| root.get(name).and_then(Value::as_object).into_iter().flatten();
+            for (name, value) in section("resources") {
+                add(&mut found.resources, document, name, value, &["resources", name])?;
+            }
         }
     }
+    Ok(found)
+}
+
+impl Definitions {
+    /// Adds a definition that contains its name, as `--json` prints it.
+    fn add_named(
+        &mut self,
+        document: &Document<'_>,
+        item: &Value,
+        path: &[&str],
+    ) -> Result<(), InvalidDocument> {
+        let name = item.get("name").and_then(Value::as_str);
+        let name = name.ok_or_else(|| document.error_at(path, "the resource has no name"))?;
+        let fields = item.as_object().into_iter().flatten();
+        let settings = fields.filter(|(field, _)| !READ_ONLY.contains(&field.as_str()));
+        let settings: Map<_, _> =
+            settings.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let added = add(&mut self.resources, document, name, &settings.into(), path);
+        added.map_err(|error| error.about(name))
+    }
+}
+
+fn add<T: serde::de::DeserializeOwned>(
+    all: &mut BTreeMap<String, T>,
+    document: &Document<'_>,
+    name: &str,
+    value: &Value,
+    path: &[&str],
+) -> Result<(), InvalidDocument> {
+    let Object(definition) = document.convert(value, path).map_err(|error| {
+        let rest = rest_of_name(value).filter(|_| document.format == Format::Toml);
+        rest.map_or(error, |rest| {
+            let section = path.first().unwrap_or(&"resources");
+            let hint = format!("quote a name that contains a dot: [{section}.\"{name}.{rest}\"]");
+            document.error_at(path, hint)
+        })
+    })?;
+    if all.insert(name.to_owned(), definition).is_some() {
+        return Err(document.error_at(path, format!("{name} is defined twice")));
+    }
+    Ok(())
+}
+
+/// Returns the keys between a table and the `limits` nested in it. TOML reads
+/// `[resources.gpt-4.1.limits.tpm]` as a table `1` in the resource `gpt-4`.
+fn rest_of_name(table: &Value) -> Option<String> {
+    let mut entries = table.as_object()?.iter().filter(|(key, _)| *key != "limits");
+    entries.find_map(|(key, inner)| match inner.get("limits") {
+        Some(_) => Some(key.clone()),
+        None => rest_of_name(inner).map(|rest| format!("{key}.{rest}")),
+    })
 }

@@ -1,6 +1,7 @@
 //! `ratequeue resource`.
 
 mod apply;
+mod check;
 mod create;
 mod delete;
 mod diff;
@@ -18,7 +19,7 @@ use ratequeue_api::detail::LimitDetail;
 
 pub use self::list::all;
 pub use self::pause::describe as describe_pause;
-use super::output::{cell, print};
+use super::output::{cell, print, printable};
 use super::{duration, failed};
 use crate::exit::{Exit, Failed};
 
@@ -60,8 +61,9 @@ async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
 }
 
 fn print_changes(name: &str, action: &str, changes: &[String]) {
-    let changes: String = changes.iter().map(|change| format!("  {change}\n")).collect();
-    print(&format!("{name}: {action}\n{changes}"));
+    let changes: String =
+        changes.iter().map(|change| format!("  {}\n", printable(change))).collect();
+    print(&format!("{}: {action}\n{changes}", printable(name)));
 }
 
 /// Column titles for [`limit_cells`].

@@ -70,7 +70,9 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
         path.insert(0, "limits".to_owned());
     }
 
+    let integer = ratequeue_input::number::parse(text).ok();
     let value = match serde_json::from_str(text) {
+        _ if integer.is_some() => integer.into(),
         Ok(value @ (Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_))) => value,
         _ if key.ends_with("_ms") => duration::ms(duration::parse(text)?).into(),
         _ => text.into(),

@@ -189,5 +189,5 @@ fn load(lease: &Lease) -> String {
 }
 
 fn metadata(lease: &Lease) -> String {
-    pairs(lease.metadata.iter().flatten())
+    crate::cli::output::printable(&pairs(lease.metadata.iter().flatten()))
 }

@@ -74,7 +74,7 @@ pub async fn put(
     precondition: Precondition,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: ResourceConfig = request.json()?;
+    let body: ResourceConfig = request.definition()?;
     let spec = convert::resource_spec(&body).map_err(|failure| failure.about(resource.as_str()))?;
     let put = PutResource { request: key, resource, spec, condition: Condition::Any };
 

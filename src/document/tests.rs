@@ -1,0 +1,93 @@
+use std::path::Path;
+
+use ratequeue_api::ResourceConfig;
+use serde_json::json;
+
+use super::Format::{Json, Toml, Yaml};
+use super::*;
+
+fn error(text: &str, format: Format) -> String {
+    Document::parse::<ResourceConfig>(text, format).unwrap_err().to_string()
+}
+
+#[test]
+fn the_extension_or_else_the_content_selects_the_format() {
+    for (name, text, format) in [
+        ("-", "{\"resources\":{}}", Json),
+        ("-", "  [ {\"name\":\"a\"} ]", Json),
+        ("-", "[]", Json),
+        ("-", "[resources.a]", Toml),
+        ("-", "[\"resources\".a]", Toml),
+        ("-", "# note: text\n[resources.a]", Toml),
+        ("-", "resources.\"user:a\".placement = 'eu'", Toml),
+        ("-", "", Toml),
+        ("-", "# a = 1\nresources:\n", Yaml),
+        ("-", "---\nname: a", Yaml),
+        ("LIMITS.JSON", "nonsense", Json),
+        ("limits.json.txt", "{}", Json),
+        ("limits.YML", "{a: 1}", Yaml),
+        ("cluster.yaml", "name = 'a'", Toml),
+        ("limits.toml", "a: 1", Toml),
+    ] {
+        assert_eq!(Format::detect(Path::new(name), text), format, "{name}: {text}");
+    }
+}
+
+#[test]
+fn all_formats_accept_the_same_notations() {
+    let expected = json!({"limits": {"no": {"kind": "rate", "quota": 2000, "window_ms": 90_000}}});
+    for (format, text) in [
+        (Toml, "[limits.no]\r\nkind = 'rate'\r\nquota = 2000.0\r\nwindow_ms = '1m30s'"),
+        (Yaml, "queue:\nlimits:\n  no:\n    <<: {kind: rate}\n    quota: 2_000\n    window: 1.5m"),
+        (Json, r#"{"limits":{"no":{"kind":"rate","quota":2e3,"window":"90 s"}},"lease":null}"#),
+    ] {
+        let config: ResourceConfig = Document::parse(text, format).unwrap();
+        assert_eq!(json!(config), expected, "{text}");
+    }
+}
+
+#[test]
+fn an_error_names_its_line_and_cause() {
+    for (format, text, parts) in [
+        (Toml, "[limits.a]\nkind = 'rate'\nqouta = 1", ["line 3", "limits.a.qouta", "`quota`"]),
+        (Toml, "\n[limits.a]\nkind = 'rate'", ["line 2", "limits.a", "missing field `quota`"]),
+        (Toml, "[limits.a]\nquota = 1\nquota = 2", ["line 3", "TOML", "quota is given twice"]),
+        (Toml, "[limits.a]\nwindow = 60", ["line 2", "with a unit", "window_ms"]),
+        (Toml, "[limits.a]\nwindow_ms = '1y'", ["line 2", "window_ms", "at most 31d"]),
+        (Toml, "[limits.a]\nwindow = '1s'\nwindow_ms = 5", ["line 1", "duplicate", "window_ms"]),
+        (Toml, "[limits.a]\nburst = nan", ["line 2", "NaN", "finite"]),
+        (Toml, "\n[limits.a/b]", ["line 2", "TOML", "Quote a name"]),
+        (Json, "{\"limits\":\n{\"a\":\n{\"quota\": 2.5}}}", ["line 3", "a.quota", "whole number"]),
+        (Json, "{\"limits\":\n{\"a\":\n{\"quota\": 2,}}}", ["line 3", "JSON", "trailing comma"]),
+        (Json, "{\"limits\":{\"a\":{},\n\"a\":{}}}", ["line 2", "JSON", "a is given twice"]),
+        (Json, "{\"limits\":\n{\"a\":null}}", ["line 2", "limits.a", "null"]),
+        (Yaml, "limits:\n  a:\n    quota: 90,000\n", ["line 3", "a.quota", "whole number"]),
+        (Yaml, "limits:\n  a: {}\n  a: {}\n", ["line 3", "duplicate", "`a`"]),
+        (Yaml, "\nlimits: !include a.yaml\n", ["line 2", "YAML", "tag"]),
+    ] {
+        let error = error(text, format);
+        assert!(parts.iter().all(|part| error.contains(part)), "{text}: {error}");
+    }
+}
+
+#[test]
+fn nesting_aliases_and_messages_are_bounded() {
+    let list = "[".repeat(40) + &"]".repeat(40);
+    for (format, text) in
+        [(Json, list.clone()), (Toml, format!("a = {list}")), (Yaml, format!("a: {list}"))]
+    {
+        assert!(error(&text, format).contains("more than 32 levels"), "{format:?}");
+    }
+
+    let mut options = tree::yaml_options();
+    assert_eq!(options.alias_limits.max_total_replayed_events, 1_000_000);
+    // A lower limit keeps the test short.
+    options.alias_limits.max_total_replayed_events = 1_000;
+    let doubling = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
+    let text = format!("a0: &a0 x\n{}", doubling.collect::<String>());
+    let expanded = serde_saphyr::from_str_with_options::<Value>(&text, options);
+    assert!(expanded.unwrap_err().to_string().contains("alias"));
+
+    let long = error(&format!("[limits.a]\nkind = \"\\n{}\"", "x".repeat(200_000)), Toml);
+    assert!(long.len() < 600 && long.ends_with("...") && !long.contains('\n'), "{long}");
+}

@@ -1,0 +1,253 @@
+//! Files, flags and variables in the forms that users write them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Output;
+
+use serde_json::{Value, json};
+
+use super::harness::{Client, Node, Start, Tree, concurrency, run};
+use super::{against, ended, fed, node, said, text};
+
+const TOML: &str = "[resources.a.limits.tpm]\nkind = 'rate'\nquota = 900\nwindow_ms = 60000\n";
+const YAML: &str =
+    "resources:\n  a:\n    limits:\n      tpm: {kind: rate, quota: 900, window: 1m}\n";
+const JSON: &str = r#"{"resources": {"a": {"limits": {"tpm": {"kind": "rate", "quota": 900, "window_ms": 6e4}}}}}"#;
+
+async fn apply(client: &Client, path: &Path, flags: &[&str]) -> Output {
+    against(client, &[&["resource", "apply", path.to_str().unwrap()], flags].concat()).await
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[tokio::test]
+async fn every_form_of_a_resource_file_gives_the_same_resource() {
+    let (node, tree) = (Node::start().await, Tree::new());
+    ended(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
+    for (name, bytes) in [
+        ("a.yaml", YAML.into()),
+        ("a.YML", format!("---\n{YAML}---\n").replace('\n', "\r\n").into()),
+        ("utf16.yaml", utf16(YAML)),
+        ("bom.json", format!("\u{feff}{JSON}").into()),
+        ("utf16.json", utf16(JSON)),
+        ("LIMITS.JSON", JSON.into()),
+        ("limits.json.txt", JSON.into()),
+        ("limits.txt", YAML.into()),
+        ("units.toml", TOML.replace("60000", "'1m'").replace("900", "900.0").into()),
+    ] {
+        let path = tree.path().join(name);
+        fs::write(&path, bytes).unwrap();
+        assert_eq!(ended(&apply(&node.client, &path, &[]).await, 0), "a: unchanged\n", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
+    let (node, tree) = (Node::start().await, Tree::new());
+    let slot = r#"{"kind": "concurrency", "quota": 1}"#;
+    let twice = format!("{{\"name\": \"a\", \"limits\": {{\"s\": {slot},\n\"s\": {slot}}}}}");
+    let comma = "[\n{\"name\": \"a\",\n\"limits\": {},}\n]";
+    let dotted = TOML.replace(".a.", ".gpt-4.1.");
+    let aliases: String = (1..9).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
+    for (name, bytes, words) in [
+        ("twice.json", twice.as_bytes(), &["line 2", "s is given twice"][..]),
+        ("comma.json", comma.as_bytes(), &["line 3", "trailing comma"]),
+        ("dotted.toml", dotted.as_bytes(), &["line 1", "[resources.\"gpt-4.1\"]"]),
+        ("latin.toml", b"\n# f\xfcr alle\n", &["line 2", "UTF-8"]),
+        ("alias.yaml", aliases.as_bytes(), &["line 1", "YAML"]),
+        ("empty.yaml", b"# nothing\n", &["no resources"]),
+    ] {
+        let path = tree.path().join(name);
+        fs::write(&path, bytes).unwrap();
+        said(&apply(&node.client, &path, &[]).await, 2, &[&[name], words].concat());
+    }
+}
+
+#[tokio::test]
+async fn a_directory_reports_skipped_entries_and_ignores_hidden_ones() {
+    let (node, tree) = (Node::start().await, Tree::new());
+    // The layout of a mounted ConfigMap.
+    for directory in ["..data", "sub"] {
+        fs::create_dir(tree.path().join(directory)).unwrap();
+    }
+    tree.file("..data/a.toml", TOML);
+    std::os::unix::fs::symlink("..data/a.toml", tree.path().join("a.toml")).unwrap();
+    tree.file("b.YAML", &YAML.replace("  a:", "  b:"));
+    tree.file("._a.toml", "\0\u{5}");
+    tree.file("notes.txt", "");
+
+    let output = apply(&node.client, tree.path(), &[]).await;
+    let warnings = said(&output, 0, &["notes.txt: it is not a", "sub: it is a directory"]);
+    assert_eq!(warnings.lines().count(), 2, "{warnings}");
+    assert!(["a: created", "b: created"].iter().all(|line| text(&output.stdout).contains(line)));
+}
+
+#[tokio::test]
+async fn a_dry_run_reaches_the_verdict_of_the_real_run() {
+    let (node, tree) = (node().await, Tree::new());
+    let rate = |name: &str| json!({name: {"kind": "rate", "quota": 1}});
+    let resources = json!({
+        "good": {"limits": concurrency(1)},
+        "no-window": {"limits": rate("tpm")},
+        "capitals": {"limits": rate("TPM")},
+        "no-limits": {"limits": {}},
+        "ttl": {"limits": concurrency(1), "lease": {"default_ttl_ms": 9, "max_ttl_ms": 1}},
+        "mars": {"limits": concurrency(1), "placement": "mars"},
+        "r": {"limits": concurrency(1), "placement": "global"},
+        "..": {"limits": concurrency(1)},
+    });
+    let file = tree.file("all.json", &json!({"resources": resources}).to_string());
+    let summary = "7 of 8 could not be applied: .., capitals, mars, no-limits, no-window, r, ttl";
+    let words = [summary, "limits.tpm.window_ms", "limits.TPM", "global", "placement-conflict"];
+
+    let index = node.client.applied_index().await;
+    let dry = apply(&node.client, &file, &["--dry-run"]).await;
+    said(&dry, 1, &words);
+    assert_eq!(node.client.applied_index().await, index);
+    let real = apply(&node.client, &file, &[]).await;
+    said(&real, 1, &words);
+    assert_eq!(text(&dry.stdout).replace("would be ", ""), text(&real.stdout));
+}
+
+#[tokio::test]
+async fn a_large_apply_keeps_its_order_shares_log_entries_and_shows_progress() {
+    let node = Node::start().await;
+    let client = &node.client;
+    client.create("r100", concurrency(1)).await;
+    client.create("r101", concurrency(2)).await;
+    let names: Vec<String> = (0..200).map(|n| format!("r{n:03}")).collect();
+    let file: Vec<Value> =
+        names.iter().map(|name| json!({"name": name, "limits": concurrency(1)})).collect();
+
+    let index = client.applied_index().await;
+    let output = fed(client, &["resource", "apply", "-"], &json!(file).to_string()).await;
+    said(&output, 0, &["20 of 200", "200 of 200"]);
+    assert!(client.applied_index().await - index < 199);
+    let printed = text(&output.stdout);
+    let expected = names.iter().map(|name| match name.as_str() {
+        "r100" => format!("{name}: unchanged"),
+        "r101" => format!("{name}: changed"),
+        _ => format!("{name}: created"),
+    });
+    assert!(printed.lines().filter(|line| !line.starts_with(' ')).eq(expected), "{printed}");
+    let list = client.get("/v1/resources?limit=1000").await;
+    assert_eq!(list.body["items"].as_array().unwrap().len(), 200);
+}
+
+#[tokio::test]
+async fn every_file_has_a_size_limit() {
+    let tree = Tree::new();
+    let large = tree.path().join("large.toml");
+    fs::File::create(&large).unwrap().set_len(1 << 30).unwrap();
+    let (large, data) = (large.to_str().unwrap(), tree.path().join("data"));
+    let dev = ["dev", "--http", "127.0.0.1:0", "--data", data.to_str().unwrap()];
+    let proxy = ["proxy", "--upstream", "https://127.0.0.1:1", "--resource", "r"];
+    let proxy = [&proxy[..], &["--listen", "127.0.0.1:0"]].concat();
+    for (args, limit) in [
+        (vec!["resource", "apply", large], "16 MiB"),
+        (vec!["resource", "apply", "/dev/zero"], "64 MiB"),
+        (vec!["cert", "ca", "--cluster", large], "1 MiB"),
+        (vec!["resource", "list", "--ca", "/dev/zero"], "4 MiB"),
+        (vec!["resource", "list", "--api-key", "@/dev/zero"], "16 KiB"),
+        ([&dev[..], &["--auth", "--admin-key-file", large]].concat(), "16 KiB"),
+        ([&proxy[..], &["--upstream-ca", large]].concat(), "4 MiB"),
+    ] {
+        said(&run(&args, &[("RATEQUEUE_URL", "127.0.0.1:1")]).await, 2, &["too large", limit]);
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_file_may_be_yaml_in_utf16() {
+    let tree = Tree::new();
+    let (file, dir) = (tree.path().join("cluster.yaml"), tree.path().join("certs"));
+    let yaml = "name: demo\nregions:\n  eu:\n    nodes:\n    - {id: 7, http: 'a:1', peer: 'a:2'}\n";
+    fs::write(&file, utf16(yaml)).unwrap();
+    for kind in ["ca", "node"] {
+        let args =
+            ["cert", kind, "--cluster", file.to_str().unwrap(), "--dir", dir.to_str().unwrap()];
+        ended(&run(&args, &[]).await, 0);
+    }
+    assert!(dir.join("node-7.crt").exists());
+}
+
+#[tokio::test]
+async fn an_api_key_is_trimmed_and_an_invalid_one_is_not_printed() {
+    let tree = Tree::new();
+    let key = format!("rq_{}_{}", "1".repeat(16), "2".repeat(64));
+    let file = tree.path().join("key");
+    fs::write(&file, utf16(&format!("{key}\r\n"))).unwrap();
+    let start = Start::dev().env("RATEQUEUE_AUTH", "on");
+    let node = start.env("RATEQUEUE_ADMIN_KEY_FILE", file.to_str().unwrap()).run().await;
+
+    let url = node.url();
+    let show = async |key: &str| {
+        run(&["key", "show"], &[("RATEQUEUE_URL", &url), ("RATEQUEUE_API_KEY", key)]).await
+    };
+    ended(&show(&format!(" {key}\n")).await, 0);
+    ended(&show(&format!("@{}\n", file.display())).await, 0);
+    let error = said(&show(&format!("{key}\n{key}")).await, 2, &["character 85 of the API key"]);
+    assert!(!error.contains("2222"), "{error}");
+}
+
+#[tokio::test]
+async fn a_blank_variable_is_unset_and_an_invalid_one_is_named() {
+    let blank = ["CERTS", "AUTH", "LOG", "BASE_PATH", "CHECKPOINT_INTERVAL", "METRICS_PIN"];
+    let start = Start::dev().env("RATEQUEUE_CORS_ORIGIN", "https://a.example, https://b.example\n");
+    let start = blank.iter().fold(start, |start, name| start.env(&format!("RATEQUEUE_{name}"), ""));
+    let node = start.run().await;
+
+    let (url, address) = (node.url(), node.client.address());
+    for url in [address, format!("{url}/v1"), format!("{url},\n")] {
+        let blank = [("RATEQUEUE_CA", ""), ("RATEQUEUE_API_KEY", " "), ("RATEQUEUE_CLUSTER", "")];
+        let env = [&blank[..], &[("RATEQUEUE_URL", &url)]].concat();
+        ended(&run(&["resource", "list"], &env).await, 0);
+        ended(&run(&["cluster", "status"], &env).await, 0);
+    }
+    let invalid = run(&["dev"], &[("RATEQUEUE_HTTP", "nowhere")]).await;
+    said(&invalid, 2, &["environment variable RATEQUEUE_HTTP"]);
+}
+
+#[tokio::test]
+async fn flags_take_common_notations_and_reject_ambiguous_ones() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let create = ["resource", "create", "r", "--rate", "1,000 / 1h30m", "--max-wait", "2 min 5 s"];
+    ended(&against(client, &create).await, 0);
+    let resource = client.get("/v1/resources/r").await.body;
+    let limit = &resource["limits"]["rate"];
+    assert_eq!([&limit["quota"], &limit["window_ms"]], [1_000, 5_400_000]);
+    assert_eq!(resource["queue"]["max_wait_ms"], 125_000);
+
+    for (flag, value, words) in [
+        ("--wait", "1y", "at most 31d"),
+        ("--wait", "1M", "month"),
+        ("--load", "1,5", "an integer"),
+        ("--load", "a=1,a=2", "given twice"),
+    ] {
+        said(&against(client, &["acquire", "r", flag, value, "--", "true"]).await, 64, &[words]);
+    }
+    said(&against(client, &["resource", "set", "r", "rate.quota=2.000"]).await, 2, &["quota"]);
+}
+
+#[tokio::test]
+async fn control_and_bidirectional_characters_are_escaped() {
+    let node = node().await;
+    let client = &node.client;
+    let name = "\x1b[31m\u{202e}x\nb: unchanged";
+    client.granted("r", json!({"metadata": {"note": name}})).await;
+    let limits = json!({name: concurrency(1)["slots"]});
+    let file = json!({"resources": {name: {"limits": limits}, "a": {"limits": limits}}});
+    for output in [
+        fed(client, &["resource", "apply", "-"], &file.to_string()).await,
+        fed(client, &["resource", "apply", "-"], &json!({name: 1}).to_string()).await,
+        against(client, &["lease", "release", name]).await,
+        against(client, &["lease", "list", "r"]).await,
+        against(client, &["lease", "list", "r", "--json"]).await,
+    ] {
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert!(printed.contains("202e") && printed.contains("\\nb: unchanged"), "{printed}");
+        assert!(!printed.contains(['\x1b', '\u{202e}']), "{printed:?}");
+    }
+}
