@@ -8,6 +8,7 @@ use ratequeue_limiter::caps::{
     PRIORITY_DEFAULT, PRIORITY_MAX,
 };
 use ratequeue_limiter::{LimitName, Metadata};
+use serde::de::value::StrDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, Unexpected, Visitor};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -117,7 +118,8 @@ impl<'de> Visitor<'de> for LoadVisitor {
         let mut map = BTreeMap::new();
         let mut sum = 0u64;
         while let Some(name) = access.next_key::<String>()? {
-            LimitName::new(&name).map_err(A::Error::custom)?;
+            // Unlike `LimitName::new`, this allows `queue`, which is reserved only for new limits.
+            LimitName::deserialize(StrDeserializer::<A::Error>::new(&name))?;
             let n = match access.next_value::<Load>()? {
                 Load::One(n) => n,
                 Load::Map(_) => {

@@ -17,12 +17,20 @@ use ratequeue_limiter::{
     Load, Patch, Phase, QueuePatch, QueueSpec, Released, ResourcePatch, ResourceSpec, ResourceView,
     TrueUp, WorkOutcome,
 };
+use serde::Deserialize;
+use serde::de::value;
 
 use super::problem::Failure;
 use crate::service::{Updated, wire_pause};
 
 fn limit_name(name: &str) -> Result<LimitName, Failure> {
     LimitName::new(name).map_err(|bad| Failure::bad_request(format!("limits.{name}: {bad}")))
+}
+
+/// Parses a dimension, or the name of a limit that exists already. Unlike a new limit it may be
+/// called `queue`, which an earlier release allowed.
+fn existing_name(name: &str) -> Result<LimitName, value::Error> {
+    LimitName::deserialize(value::StrDeserializer::new(name))
 }
 
 fn invalid(error: InvalidResource) -> Failure {
@@ -55,7 +63,7 @@ fn cost(limit: &str, text: &str) -> Result<Cost, Failure> {
     match text {
         "one" => Ok(Cost::One),
         "load" => Ok(Cost::Load),
-        dimension => match LimitName::new(dimension) {
+        dimension => match existing_name(dimension) {
             Ok(name) => Ok(Cost::Dimension(name)),
             Err(bad) => Err(Failure::bad_request(format!(
                 "limits.{limit}.cost must be one, load or a dimension: {bad}."
@@ -135,7 +143,10 @@ pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure>
     let mut limits = BTreeMap::new();
     for (name, change) in &change.limits {
         let patch = change.as_ref().map(|change| limit_patch(name, change)).transpose()?;
-        limits.insert(limit_name(name)?, patch);
+        // A patch without a kind cannot create a limit.
+        let may_create = change.as_ref().is_some_and(|change| change.kind.is_some());
+        let existing = existing_name(name).ok().filter(|_| !may_create);
+        limits.insert(existing.map_or_else(|| limit_name(name), Ok)?, patch);
     }
 
     let queue = patch(change.queue, |queue| QueuePatch {
@@ -222,7 +233,7 @@ pub fn report(report: ReleaseOptions) -> Result<(Option<Load>, Feedback), Failur
     let mut observed = BTreeMap::new();
     for (name, observation) in &report.observed {
         let bad = |bad| Failure::bad_request(format!("observed.{name}: {bad}."));
-        observed.insert(LimitName::new(name).map_err(bad)?, observation.remaining);
+        observed.insert(existing_name(name).map_err(bad)?, observation.remaining);
     }
     let feedback = Feedback { outcome, retry_after_ms: report.retry_after_ms, observed };
     Ok((report.used.map(load).transpose()?, feedback))
@@ -233,8 +244,7 @@ pub fn load(load: WireLoad) -> Result<Load, Failure> {
     match load {
         WireLoad::One(n) => Ok(Load::Scalar(n)),
         WireLoad::Map(map) => {
-            let named =
-                map.into_iter().map(|(name, n)| LimitName::new(&name).map(|name| (name, n)));
+            let named = map.into_iter().map(|(name, n)| existing_name(&name).map(|name| (name, n)));
             let map: BTreeMap<_, _> = named
                 .collect::<Result<_, _>>()
                 .map_err(|bad| Failure::bad_request(format!("load: {bad}")))?;

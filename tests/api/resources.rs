@@ -390,3 +390,25 @@ async fn changing_a_limit_carries_over_what_is_used() {
     client.acquire("r", json!({"load": 2})).await.problem(429, "limit-exceeded");
     client.granted("r", json!({"load": 1})).await;
 }
+
+#[tokio::test]
+async fn queue_is_reserved_only_as_the_name_of_a_new_limit() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let limit = json!({"kind": "rate", "quota": 9, "window_ms": 60_000, "cost": "queue"});
+    client.create("r", json!({"jobs": limit})).await;
+    let held = client.granted("r", json!({"load": {"queue": 4}})).await;
+    assert_eq!(held.body["charged"], json!({"jobs": 4}));
+
+    client.patch("/v1/resources/r", json!({"limits": {"queue": null}})).await.is(200);
+    let create = client.patch("/v1/resources/r", json!({"limits": {"queue": limit}})).await;
+    create.problem(400, "bad-request").says(&["limits.queue"]);
+}
+
+#[tokio::test]
+async fn an_unknown_path_gets_a_hint() {
+    let node = NodeInside::start().await;
+    for (path, hint) in [("/v1/resources/r/", "trailing slash"), ("/v1/resources/a/b", "%2F")] {
+        node.client.get(path).await.problem(404, "not-found").says(&[hint]);
+    }
+}

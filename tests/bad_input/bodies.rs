@@ -26,7 +26,7 @@ async fn acquires() {
         (json!({"load": {"input": {"deep": 1}}}), &["load", "whole number"]),
         (json!({"load": {"Input": 1}}), &["load", "a-z 0-9 _"]),
         (json!({"load": {"one": 1}}), &["load", "not be one, load, line or queue"]),
-        (json!({"load": {"queue": 1}}), &["load", "not be one, load, line or queue"]),
+        (json!({"load": {"line": 1}}), &["load", "not be one, load, line or queue"]),
         (json!({"load": {"a": 9_007_199_254_740_992_u64, "b": 1}}), &["load", "sum"]),
         (json!({"load": dimensions}), &["load", "16 dimensions"]),
         (json!({"wait_ms": -1}), &["wait_ms", "0 to 2678400000"]),

@@ -52,7 +52,8 @@ pub struct NodeReport {
     /// Its wall clock in Unix milliseconds.
     #[serde(default)]
     pub now_ms: Option<u64>,
-    /// The expiry of its peer certificate in Unix milliseconds, or `null` without one.
+    /// The earliest expiry of its certificates, including its CA's, in Unix milliseconds, or `null`
+    /// without any.
     #[serde(default)]
     pub certificate_ends_ms: Option<u64>,
     /// Its file descriptor usage, or `null` if the system does not report it.
