@@ -59,6 +59,8 @@ class Settings:
     """A response takes latency_s plus token_s for each output token."""
     gzip: bool = False
     """Compress responses that are not streams."""
+    reject_after_s: float | None = None
+    """From this many seconds after the first request, respond with 429 and a Retry-After of one second."""
     script: list[Json] = field(default_factory=list)
     """Responses for the next requests, which charge nothing: {"status", "headers", "body": JSON or text}."""
 
@@ -314,6 +316,8 @@ class Connection:
         maximum = maximum or body.get("generationConfig", {}).get("maxOutputTokens") or 0
         reserved = costs(prompt, maximum)
         delay = max(limit.delay(reserved[name], now) for name, limit in limits.items())
+        if settings.reject_after_s is not None and now >= settings.reject_after_s:
+            delay = 1
         if delay > 0:
             account.counts["rejected"] += 1
             oversized = any(reserved[name] > limit.quota for name, limit in limits.items())

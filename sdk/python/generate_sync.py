@@ -24,6 +24,7 @@ NAMES = {
     "AsyncHTTPTransport": "HTTPTransport",
     "AsyncLeasedTransport": "LeasedTransport",
     "AsyncRateQueueTransport": "RateQueueTransport",
+    "AsyncRouter": "Router",
     "AsyncioRunner": "ThreadRunner",
     "_as_sync": "_as_async",
     "loops": "threads",

@@ -64,8 +64,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="The cost of the asyncio client beside bare httpx")
     parser.add_argument("--rounds", type=int, default=2000)
     rounds = parser.parse_args().rounds
-    with tempfile.TemporaryDirectory(prefix="ratequeue-") as folder:
-        node = Node(Path(folder))
+    with tempfile.TemporaryDirectory(prefix="ratequeue-") as directory:
+        node = Node(Path(directory))
         node.start()
         try:
             return int(asyncio.run(measure(node.url, rounds)) > RATIO_MAX)

@@ -23,6 +23,10 @@ class Account:
         name = uuid.uuid4().hex
         self.url = f"{mock_url}/{name}"
         self._control_url = f"{mock_url}/_accounts/{name}"
+        self.reset(**settings)
+
+    def reset(self, **settings: Any) -> None:
+        """Replaces the settings and clears the counts."""
         self._control("PUT", json.dumps(settings).encode())
 
     def counts(self) -> Any:

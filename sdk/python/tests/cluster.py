@@ -34,8 +34,8 @@ class Cluster:
     Those that are ``named`` know each other as ``localhost``.
     """
 
-    def __init__(self, folder: Path, regions: Optional[Mapping[str, int]] = None, named: bool = False) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, regions: Optional[Mapping[str, int]] = None, named: bool = False) -> None:
+        self._directory = directory
         regions = regions or {"eu": 3}
         count = sum(regions.values())
         high, low = (os.getpid() & 0xFFFF).to_bytes(2, "big")
@@ -47,7 +47,7 @@ class Cluster:
             shift = 0
         http, peer = _HTTP + shift, _PEER + shift
         self.urls = {n: f"http://{ip}:{http + n}" for n in range(1, count + 1)}
-        self.file = folder / "cluster.toml"
+        self.file = directory / "cluster.toml"
         text = 'name = "test"\n'
         ids = iter(self.urls)
         for region, size in regions.items():
@@ -79,9 +79,9 @@ class Cluster:
             time.sleep(0.05)
 
     def start_node(self, n: int) -> None:
-        data = str(self._folder / f"data-{n}")
+        data = str(self._directory / f"data-{n}")
         args = ["node", "--cluster", str(self.file), "--id", str(n), "--data", data]
-        self._processes[n] = Process(args, self._folder / f"output-{n}")
+        self._processes[n] = Process(args, self._directory / f"output-{n}")
 
     def leader(self, resource: str) -> Optional[int]:
         """Finds the node that leads the group of a resource now: it answers, and names itself as the leader."""

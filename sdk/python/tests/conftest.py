@@ -69,8 +69,8 @@ def make(client: ratequeue.Client) -> Callable[..., str]:
 @pytest.fixture
 def own_node() -> Iterator[Node]:
     """A node that the test may stop and kill."""
-    with tempfile.TemporaryDirectory(prefix="ratequeue-") as folder:
-        node = Node(Path(folder))
+    with tempfile.TemporaryDirectory(prefix="ratequeue-") as directory:
+        node = Node(Path(directory))
         node.start()
         try:
             yield node

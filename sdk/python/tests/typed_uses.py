@@ -41,6 +41,13 @@ def acquires(client: ratequeue.Client, response: object) -> None:
     with ratequeue.try_acquire("r", 5, patience=0.5) as maybe:
         if maybe is not None:
             maybe.report(1)
+    with client.acquire(["a", "b"], lane="tenant", timeout="5s") as lease:
+        print(lease.resource.upper(), lease.lane.upper())
+    client.templates.put(
+        "users",
+        {"limits": {"rpd": {"kind": "rate", "quota": 5, "period": "day"}}, "lanes": {"*": {"max": {"rpd": 1}}}},
+        match="user:*",
+    )
     asked: ratequeue.Acquire[ratequeue.Lease] = client.acquire("r")
     held: ratequeue.Lease = asked.open()
     held.extend()
@@ -135,7 +142,9 @@ def mistakes(client: ratequeue.Client, own: rq.AsyncClient) -> None:
     ratequeue.acquire("r", load="5")  # wrong
     ratequeue.acquire("r", laod=5)  # wrong
     ratequeue.acquire("r", on_unavailable="alow")  # wrong
-    ratequeue.acquire("r", timeout="5s")  # wrong
+    ratequeue.acquire("r", timeout=[5])  # wrong
+    ratequeue.acquire("r", lane=5)  # wrong
+    client.resources.patch("r", {"lanes": {"a": {"wieght": 2}}})  # wrong
     ratequeue.acquire("r", metadata={"job": 5})  # wrong
     ratequeue.acquire("r", on_wait=lambda position: None)  # wrong
     ratequeue.acquire(5)  # wrong

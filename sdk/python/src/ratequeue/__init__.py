@@ -7,7 +7,7 @@
     with ratequeue.acquire("partner-api") as lease:
         ...
 
-The asyncio API is in :mod:`ratequeue.aio`. All durations are in seconds.
+The asyncio API is in :mod:`ratequeue.aio`. A number for a duration is in seconds.
 """
 
 from __future__ import annotations
@@ -15,9 +15,12 @@ from __future__ import annotations
 import atexit
 
 from . import presets
+from ._core.durations import Duration
 from ._core.local import Local, local
 from ._core.resource import (
     FeedbackSettings,
+    LaneChanges,
+    LaneSettings,
     LeaseSettings,
     LimitChanges,
     LimitSettings,
@@ -28,12 +31,12 @@ from ._core.resource import (
 from ._core.wire import Load
 from ._limited import current_lease
 from ._runtime.signals import exit_on_signals
-from ._sync.client import Client, Resources
+from ._sync.client import Client, Resources, Templates
 from ._sync.functions import acquire, limited, try_acquire
 from ._sync.functions import shared as _shared
 from ._sync.lease import Acquire, Lease
 from ._version import __version__
-from ._wrap.clients import wrap
+from ._wrap.clients import wrap, wrap_pool
 from ._wrap.context import options
 from .errors import (
     AuthError,
@@ -56,7 +59,10 @@ __all__ = [
     "Client",
     "ConfigurationError",
     "Conflict",
+    "Duration",
     "FeedbackSettings",
+    "LaneChanges",
+    "LaneSettings",
     "Lease",
     "LeaseLost",
     "LeaseSettings",
@@ -74,6 +80,7 @@ __all__ = [
     "ResourceChanges",
     "ResourceSettings",
     "Resources",
+    "Templates",
     "Unavailable",
     "WaitTimeout",
     "__version__",
@@ -86,6 +93,7 @@ __all__ = [
     "presets",
     "try_acquire",
     "wrap",
+    "wrap_pool",
 ]
 
 

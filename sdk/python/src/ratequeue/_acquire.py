@@ -9,10 +9,11 @@ from typing import Any, Callable, Generic, Optional, TypeVar
 
 from . import _limited
 from ._core import wire
+from ._core.durations import Duration
 from ._core.effects import MakeFlow
 from ._core.flows import Attempt
 from ._core.settings import OnUnavailable, OnWait, check_on_unavailable
-from ._core.wire import AcquireRequest, Load
+from ._core.wire import AcquireRequest, Load, Target
 from ._lease import BaseLease
 from ._runtime import transport
 from ._runtime.runner import Runner
@@ -29,22 +30,23 @@ class BaseAcquire(Generic[R, L]):
         self,
         runners: Callable[[], R],
         on_rejected: Callable[[RateQueueError], L],
-        resource: str,
+        resource: Target,
         load: Load,
-        timeout: Optional[float],
+        timeout: Optional[Duration],
         priority: int,
-        ttl: Optional[float],
+        ttl: Optional[Duration],
         idempotency_key: Optional[str],
         on_unavailable: Optional[OnUnavailable],
         metadata: Optional[Mapping[str, str]],
         on_wait: Optional[OnWait],
-        retry_timeout: Optional[float],
+        retry_timeout: Optional[Duration],
+        lane: Optional[str] = None,
     ) -> None:
         self._find_runners = runners
         self._on_rejected = on_rejected
         # Validation and the idempotency key are deferred until the acquire is used.
         self._make_request = functools.partial(
-            wire.acquire_request, resource, load, timeout, priority, ttl, idempotency_key, metadata, retry_timeout
+            wire.acquire_request, resource, load, timeout, priority, ttl, idempotency_key, metadata, retry_timeout, lane
         )
         self._on_unavailable = None if on_unavailable is None else check_on_unavailable(on_unavailable)
         self._on_wait = on_wait

@@ -16,6 +16,7 @@ from typing import Any, Generic, Optional, Protocol, TypeVar
 
 from . import _usage
 from ._core import wire
+from ._core.durations import Duration
 from ._core.effects import Flow, MakeFlow
 from ._core.feedback import Feedback, Outcome, checked
 from ._core.flows import Core, Grant
@@ -84,7 +85,7 @@ class LeaseState(Generic[E]):
             feedback = unacknowledged.without_refund(self.request.load).merged(self._deferred)
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
-            warn_once(("usage", self.request.resource), message, self.request.resource)
+            warn_once(("usage", self.grant.view.resource), message, self.grant.view.resource)
         return self.core.release(self.grant.view, feedback, self.valid_until, self.lost.is_set())
 
     def begin_release(self) -> Optional[MakeFlow]:
@@ -171,8 +172,13 @@ class BaseLease(Generic[E]):
 
     @property
     def resource(self) -> str:
-        """The name of the resource."""
+        """The name of the resource. For a pool, this is the member that granted the lease."""
         return self._state.grant.view.resource
+
+    @property
+    def lane(self) -> str:
+        """The name of the lane."""
+        return str(self._state.request.fields.get("lane", wire.DEFAULT_LANE))
 
     @property
     def lost(self) -> E:
@@ -320,7 +326,7 @@ class BaseLease(Generic[E]):
         if was_held is False:
             self.lost.set()
 
-    def _extend_flow(self, ttl: Optional[float]) -> Flow[None]:
+    def _extend_flow(self, ttl: Optional[Duration]) -> Flow[None]:
         self.check()
         return self._renewer.extend(None if ttl is None else wire.milliseconds("ttl", ttl, 1))
 

@@ -10,6 +10,7 @@ from contextvars import ContextVar
 from typing import Any, Callable, Optional, TypedDict, Union
 
 from ._core import wire
+from ._core.durations import Duration
 from ._core.settings import OnUnavailable, OnWait, Urls, check_on_unavailable
 from ._core.wire import Load
 from ._lease import BaseLease
@@ -20,19 +21,22 @@ AsyncFunction = Callable[..., Coroutine[Any, Any, Any]]
 
 LoadOf = Union[Load, Callable[..., Load]]
 """A load, or a function of the decorated function's arguments that returns one."""
+LaneOf = Union[str, Callable[..., Optional[str]], None]
+"""A lane, or a function that returns one. It receives the same arguments as a function for the load."""
 
 
 class Options(TypedDict, total=False):
     """The options of :meth:`ratequeue.Client.acquire` that can apply to many calls."""
 
-    timeout: Optional[float]
+    timeout: Optional[Duration]
     priority: int
-    ttl: Optional[float]
+    lane: LaneOf
+    ttl: Optional[Duration]
     on_unavailable: OnUnavailable
     metadata: Optional[Mapping[str, str]]
     on_wait: Optional[OnWait]
-    patience: Optional[float]
-    retry_timeout: Optional[float]
+    patience: Optional[Duration]
+    retry_timeout: Optional[Duration]
 
 
 class SharedOptions(Options, total=False):
@@ -51,6 +55,8 @@ def checked(caller: str, options: Mapping[str, Any], shared: bool = True) -> dic
             raise TypeError(f"{caller} got an unexpected keyword argument {name!r}")
     get = options.get
     wire.acquire_request("r", 1, get("timeout"), get("priority", 5), get("ttl"), None, get("metadata"), get("patience"))
+    if get("lane") is not None and not callable(options["lane"]):
+        wire.check_lane(options["lane"])
     if get("retry_timeout") is not None:
         wire.check_retry_timeout(options["retry_timeout"])
     if options.get("on_unavailable") is not None:
@@ -60,6 +66,12 @@ def checked(caller: str, options: Mapping[str, Any], shared: bool = True) -> dic
 
 def load_of(load: LoadOf, args: Any, kwargs: Any) -> Load:
     return load(*args, **kwargs) if callable(load) else load
+
+
+def options_of(options: Mapping[str, Any], args: Any, kwargs: Any) -> dict[str, Any]:
+    """Returns the options of one call, in which a function for the lane is replaced by its result."""
+    lane = options.get("lane")
+    return {**options, "lane": lane(*args, **kwargs) if callable(lane) else lane}
 
 
 def name_of(function: Any) -> str:

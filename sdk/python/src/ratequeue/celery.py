@@ -20,7 +20,7 @@ from typing import Any, Callable, NoReturn, Optional, Union
 from celery.exceptions import Reject, Retry
 
 from . import _limited
-from ._core.wire import Load
+from ._core.wire import Load, Target
 from ._sync.client import Client
 from ._sync.decorator import holding
 from ._sync.functions import acquire
@@ -34,10 +34,12 @@ VISIBILITY_SHARE = 0.4
 class RateQueueTask:
     """A mixin that must precede ``celery.Task`` in the bases of a task class."""
 
-    ratequeue_resource: str = ""
-    """The resource to acquire."""
+    ratequeue_resource: Target = ""
+    """The resource to acquire, or a list of resources of which the first to be free is used."""
     ratequeue_load: Union[Load, Callable[..., Load]] = 1
     """The load, or a ``staticmethod`` that computes it from the task's arguments."""
+    ratequeue_lane: _limited.LaneOf = None
+    """The lane, or a ``staticmethod`` that computes it from the task's arguments."""
     ratequeue_timeout: Optional[float] = 5.0
     """Seconds for which a worker waits in the queue."""
     ratequeue_retry: float = 5.0
@@ -55,13 +57,12 @@ class RateQueueTask:
         task: Any = self
         call: Any = super().__call__  # type: ignore[misc]
         options = _limited.checked("ratequeue_options", self.ratequeue_options, shared=self.ratequeue_client is None)
-        acquire_lease = acquire if self.ratequeue_client is None else self.ratequeue_client.acquire
-
-        def acquiring(load: Load) -> Any:
-            return acquire_lease(self.ratequeue_resource, load, timeout=self.ratequeue_timeout, **options)
+        acquire_lease: Any = acquire if self.ratequeue_client is None else self.ratequeue_client.acquire
 
         # Read from the class, so that a plain function is not bound as a method.
         load: _limited.LoadOf = type(self).ratequeue_load
+        lane = self.ratequeue_lane if isinstance(self.ratequeue_lane, str) else type(self).ratequeue_lane
+        options = {"lane": lane, "timeout": self.ratequeue_timeout, **options}
         ran: list[bool] = []
 
         def run(*args: Any, **kwargs: Any) -> Any:
@@ -69,7 +70,7 @@ class RateQueueTask:
             return call(*args, **kwargs)
 
         try:
-            return holding(acquiring, load)(run)(*args, **kwargs)
+            return holding(acquire_lease, self.ratequeue_resource, load, options)(run)(*args, **kwargs)
         except (Rejected, WaitTimeout, QueueFull, Unavailable) as error:
             # An error from the task's own body is not a reason to requeue it.
             if ran or task.request.called_directly:

@@ -44,7 +44,7 @@ class _Blocked(RateQueueError):
         self.retry_after = retry_after
         """Estimated seconds until a retry can succeed, or None."""
         self.violated = tuple(violated)
-        """Names of the exhausted limits, or ``queue`` if only earlier waiters block the request."""
+        """The exhausted limits (``lane:NAME`` for a lane's ceiling), or ``queue`` if only earlier waiters block it."""
 
 
 class Rejected(_Blocked):
@@ -60,7 +60,7 @@ class WaitTimeout(_Blocked, TimeoutError):
 
 
 class QueueFull(_Blocked):
-    """The acquire cannot be granted now, and the queue is full."""
+    """The acquire cannot be granted now, and the queue is full, or the maximum number of lanes or instances is reached."""
 
 
 class LoadTooLarge(RateQueueError):
@@ -117,12 +117,13 @@ class ConfigurationError(RateQueueError):
 
 
 class NotFound(ConfigurationError):
-    """The resource does not exist."""
+    """The resource or template does not exist."""
 
 
 class Conflict(ConfigurationError):
     """The request conflicts with the current state and had no effect.
 
     ``code`` is ``"version-conflict"`` (the resource has changed, or already exists), ``"placement-conflict"`` (it is in
-    another region) or ``"idempotency-conflict"`` (the key was used for a different request).
+    another region), ``"idempotency-conflict"`` (the key was used for a different request), ``"template-conflict"`` (the
+    ``match`` is taken, or would change) or ``"template-in-use"`` (an instance has a lease).
     """

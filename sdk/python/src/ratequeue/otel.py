@@ -3,6 +3,7 @@
 Each acquire is a ``ratequeue.acquire`` span that ends with the grant or the failure. It has the attributes
 ``ratequeue.resource``, ``ratequeue.priority`` and ``ratequeue.load`` (the total), and after a grant ``ratequeue.lease_id``,
 ``ratequeue.waited_s`` and ``ratequeue.degraded``. A rejection is not a span error; it sets ``ratequeue.refused`` to its code.
+``ratequeue.lane`` is set unless the lane is the default. For a pool, the resource is the winner, or else all members.
 """
 
 from __future__ import annotations
@@ -11,10 +12,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Callable, Optional
 
+from ._core.responses import LeaseView
 from ._core.wire import AcquireRequest
 from .errors import QueueFull, RateQueueError, Rejected, WaitTimeout
 
-Granted = Callable[[str, float, bool], None]
+Granted = Callable[[LeaseView, bool], None]
 
 
 def tracer() -> Any:
@@ -28,20 +30,23 @@ def tracer() -> Any:
 def acquiring(tracer: Any, request: AcquireRequest) -> Iterator[Granted]:
     """Wraps an acquire in a span if there is a tracer, and yields a function that records the grant."""
     if tracer is None:
-        yield lambda lease_id, waited, degraded: None
+        yield lambda lease, degraded: None
         return
     load = request.load if isinstance(request.load, int) else sum(request.load.values())
     attributes = {
-        "ratequeue.resource": request.resource,
+        "ratequeue.resource": request.name,
         "ratequeue.priority": request.fields["priority"],
         "ratequeue.load": load,
     }
+    if "lane" in request.fields:
+        attributes["ratequeue.lane"] = request.fields["lane"]
     rejection: Optional[RateQueueError] = None
     with tracer.start_as_current_span("ratequeue.acquire", attributes=attributes) as span:
 
-        def granted(lease_id: str, waited: float, degraded: bool) -> None:
-            span.set_attribute("ratequeue.lease_id", lease_id)
-            span.set_attribute("ratequeue.waited_s", waited)
+        def granted(lease: LeaseView, degraded: bool) -> None:
+            span.set_attribute("ratequeue.resource", lease.resource)
+            span.set_attribute("ratequeue.lease_id", lease.id)
+            span.set_attribute("ratequeue.waited_s", lease.waited)
             span.set_attribute("ratequeue.degraded", degraded)
 
         try:

@@ -12,6 +12,7 @@ import copy
 from typing import Optional, cast
 
 from ._core.resource import ResourceSettings
+from ._core.wire import LOAD_MAX, is_integer
 from ._providers.profiles import data
 from .errors import ConfigurationError
 
@@ -36,7 +37,7 @@ def anthropic(*, rpm: Optional[int] = None, itpm: Optional[int] = None, otpm: Op
 
 
 def gemini(*, rpm: Optional[int] = None, tpm: Optional[int] = None, rpd: Optional[int] = None) -> ResourceSettings:
-    """Returns a resource for a Gemini model. ``tpm`` counts only input tokens, as Gemini does."""
+    """Returns a resource for a Gemini model. ``tpm`` counts only input tokens, and ``rpd`` resets at midnight Pacific time."""
     return _expand("gemini", rpm=rpm, tpm=tpm, rpd=rpd)
 
 
@@ -53,11 +54,11 @@ def _expand(name: str, **quotas: Optional[int]) -> ResourceSettings:
     for limit, quota in quotas.items():
         if quota is None:
             continue
-        if type(quota) is not int or not 1 <= quota <= 2**53:
+        if not is_integer(quota, 1, LOAD_MAX):
             raise ConfigurationError(f"{limit} is {quota!r}: expected an integer from 1 to 2**53")
-        template = preset["limits"][limit]
-        burst = max(1, quota * template.pop("burst_ms") // template["window_ms"])
-        limits[limit] = {**template, "quota": quota, "burst": burst}
+        settings = limits[limit] = {**preset["limits"][limit], "quota": int(quota)}
+        if "burst_ms" in settings:
+            settings["burst"] = max(1, settings["quota"] * settings.pop("burst_ms") // settings["window_ms"])
     if not limits:
         raise ConfigurationError(f"the preset {name} needs at least one of {', '.join(quotas)}")
     return cast(ResourceSettings, {"limits": limits, **preset["settings"]})

@@ -33,6 +33,7 @@ from typing import Optional
 import httpx
 import pytest
 
+from ._core.environment import variable
 from .errors import ConfigurationError
 
 START_TIMEOUT = 20.0
@@ -42,7 +43,7 @@ _URL = re.compile(r"http://\S+?:\d+")
 
 def find_binary() -> str:
     """Returns the path of the server binary. Raises :class:`ConfigurationError` if there is none."""
-    named = os.environ.get("RATEQUEUE_BIN")
+    named = variable("RATEQUEUE_BIN")
     if named:
         if not os.access(named, os.X_OK):
             raise ConfigurationError(f"RATEQUEUE_BIN is {named!r}, which is not an executable")
@@ -118,8 +119,12 @@ class Process:
 class Node:
     """A single node on a free port, with its data in the given directory."""
 
-    def __init__(self, folder: Path) -> None:
-        self._directory = folder
+    def __init__(self, directory: Optional[Path] = None, *, folder: Optional[Path] = None) -> None:
+        """``folder`` is an older name for ``directory``."""
+        directory = directory or folder
+        if directory is None:
+            raise TypeError("Node() requires a directory")
+        self._directory = directory
         self.url = ""
         """The node's URL, which stays the same across restarts."""
         self.process: Optional[Process] = None

@@ -10,7 +10,7 @@ import httpx
 
 from .. import _limited
 from .._core.wire import Load
-from .._wrap import httpx_like
+from .._wrap import context, httpx_like
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import ConfigurationError, RateQueueError
 from .client import AsyncClient
@@ -74,16 +74,23 @@ class _LeasedStream:
 
 
 async def _send(policy: Policy, transport: Any, request: Any) -> Any:
+    if policy.pooled and (handed := context.handed.get()):
+        planned, granted = handed.pop()
+        return await _exchange(policy.client(AsyncClient, shared), planned, granted, transport, request)
     try:
         attempt = httpx_like.attempt(policy, request)
         if attempt is None:
             return await transport.handle_async_request(request)
         client: AsyncClient = policy.client(AsyncClient, shared)
-        lease = await client.acquire(attempt.resource, attempt.load, **policy.options()).open()
+        lease = await client.acquire(attempt.resource, attempt.load, **attempt.options).open()
     except RateQueueError as error:
         httpx_like.prevent_sdk_retry(error, policy, request)
         raise
+    return await _exchange(client, attempt, lease, transport, request)
 
+
+async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
+    """Sends a request under a lease, which is released when the response ends."""
     response = None
     try:
         response = await transport.handle_async_request(request)

@@ -10,16 +10,19 @@ from typing import Any, Optional
 import httpx
 
 from ..errors import ConfigurationError
+from .environment import BOM, read_text
 from .log import log, warn_once
 
 _API_KEY = re.compile(r"[!-~]+\Z")
-_KEY_FILE_MAX = 64 * 1024
+KEY_FILE_MAX = 16 << 10
+CA_FILE_MAX = 4 << 20
 
 
 class ApiKey:
     """An API key, given literally or as ``@path``."""
 
     def __init__(self, source: Optional[str]) -> None:
+        source = source.replace(BOM, "").strip() if isinstance(source, str) else source
         self._path = os.path.abspath(source[1:]) if isinstance(source, str) and source.startswith("@") else None
         self.value = None if source is None else _checked(source if self._path is None else _read(self._path))
 
@@ -45,10 +48,18 @@ def _checked(key: object) -> str:
 
 def _read(path: str) -> str:
     try:
-        with open(path, encoding="ascii") as file:
-            return file.read(_KEY_FILE_MAX)
+        return read_text(path, KEY_FILE_MAX)
     except (OSError, ValueError) as error:
         raise ConfigurationError(f"api_key: {path} cannot be read: {error}") from None
+
+
+def _certificates(text: str) -> str:
+    """Returns the text of a PEM file as OpenSSL reads it: ASCII without indentation."""
+    pem = "".join(f"{line.strip()}\n" for line in text.splitlines() if line.isascii())
+    # With an empty string, the context would trust the system's certificates.
+    if "-----BEGIN " not in pem:
+        raise ValueError("it contains no PEM certificate")
+    return pem
 
 
 class Trust:
@@ -97,7 +108,7 @@ class Trust:
     def _load(self) -> ssl.SSLContext:
         try:
             if self._ca is not None:
-                return ssl.create_default_context(cafile=self._ca)
+                return ssl.create_default_context(cadata=_certificates(read_text(self._ca, CA_FILE_MAX)))
             # httpx honors SSL_CERT_FILE.
             return httpx.create_ssl_context(verify=self._verify, trust_env=self._verify is not False)
         except (OSError, ValueError) as error:

@@ -147,23 +147,24 @@ class Core:
     ) -> Flow[Grant]:
         cause: Optional[Unavailable] = None
         while True:
-            if self.clock() >= self._down(request.resource):
+            if self.clock() >= self._down(request.name):
                 try:
                     grant = yield from self._acquire(request, attempt, began, budget, wire.HOLD_MS_FALLBACK)
                 except Unavailable as unavailable:
                     cause = unavailable
                     with self._lock:
-                        self._down_until.store(request.resource, self.clock() + DOWN_FOR)
+                        self._down_until.store(request.name, self.clock() + DOWN_FOR)
                 else:
-                    if isinstance(choice, Local) and self.known.claim_refresh(request.resource):
-                        yield Background(functools.partial(self._read_limits, request.resource))
+                    for resource in request.resources:
+                        if isinstance(choice, Local) and self.known.claim_refresh(resource):
+                            yield Background(functools.partial(self._read_limits, resource))
                     return grant
 
             degraded = yield from self._fall_back(request, began, choice, cause)
             if degraded is not None:
                 if cause is not None:
                     how = "with a local limit" if isinstance(choice, Local) else "without a limit"
-                    log.warning("%s is unavailable, continuing %s: %s", request.resource, how, cause)
+                    log.warning("%s is unavailable, continuing %s: %s", request.name, how, cause)
                 # A node may have granted the request too, or may still grant it.
                 yield from self._abandon_in_background(request, attempt)
                 return degraded
@@ -188,17 +189,15 @@ class Core:
                 if lease.state == "held":
                     break
                 if lease.deferred and request.wait <= 0:
-                    message = f"{request.resource}: the grant arrived late, its load no longer fits, and timeout is 0."
+                    message = f"{request.name}: the grant arrived late, its load no longer fits, and timeout is 0."
                     raise Rejected(message, retry_after=lease.retry_after)
                 if self.clock() > deadline - LAST_POLL:
-                    raise WaitTimeout(
-                        f"{request.resource}: still queued after {request.wait:g} s. Use a longer timeout."
-                    )
+                    raise WaitTimeout(f"{request.name}: still queued after {request.wait:g} s. Use a longer timeout.")
 
                 yield Progress(lease.position, lease.retry_after)
                 if interrupted is not None and interrupted.url == response.url:
                     # The node is healthy, so a gateway closed the poll, and would do so again after the same time.
-                    log.debug("%s: %s", request.resource, interrupted)
+                    log.debug("%s: %s", request.name, interrupted)
                     shorter = int(interrupted.lived * HOLD_AFTER_INTERRUPT * 1000)
                     hold_ms_max = min(hold_ms_max, max(wire.HOLD_MS_MIN, shorter))
                     if interrupted.lived < wire.HOLD_MS_MIN / 1000:
@@ -263,12 +262,12 @@ class Core:
     def _lease(self, request: AcquireRequest, response: Response) -> LeaseView:
         """Parses the lease in the response to an acquire, and routes its later requests to the resource's leader."""
         lease = responses.lease(response)
-        if lease.resource != request.resource:
+        if lease.resource not in request.resources:
             raise RateQueueError(
-                f"{response.url} returned a lease of {lease.resource!r} for an acquire of {request.resource!r}",
+                f"{response.url} returned a lease of {lease.resource!r} for an acquire of {request.name!r}",
                 status=response.status,
             )
-        leader = self.nodes.first(wire.resource_subject(request.resource))
+        leader = self.nodes.first(request.subject)
         self.nodes.prefer(wire.lease_subject(lease.id), leader, self.clock())
         return lease
 
@@ -303,7 +302,7 @@ class Core:
             yield from self.send(wire.release(attempt.lease_id, {"used": request.nothing_used}), budget)
             attempt.clear()
         except RateQueueError as error:
-            log.debug("nothing to abandon for %s: %s", request.resource, error)
+            log.debug("nothing to abandon for %s: %s", request.name, error)
 
     def _abandon_in_background(self, request: AcquireRequest, attempt: Attempt) -> Flow[None]:
         if attempt.needs_cleanup:
@@ -322,20 +321,23 @@ class Core:
     ) -> Flow[Optional[Grant]]:
         """Grants without the server. Returns None if it waited until the cluster may be tried again."""
         if not isinstance(choice, Local):
-            return _degraded(request, 0.0, None)
+            return _degraded(request, request.resources[0], 0.0, None)
 
-        unavailable = f"{request.resource}: the cluster is unavailable"
-        limiter, wait_max = self._limiter(request.resource, choice)
-        if limiter is None:
+        unavailable = f"{request.name}: the cluster is unavailable"
+        limiters = {name: found for name in request.resources if (found := self._limiter(name, choice)) is not None}
+        if not limiters:
             raise cause or Unavailable(
                 f"{unavailable} and the limits are unknown. Retry later, or pass limits to local()."
             )
 
-        until = began + min(request.wait, wait_max)
+        until = began + min(request.wait, max(map(self._wait_max, limiters)))
         while True:
-            wait, charged = limiter.acquire(request.load, self.clock())
-            if wait <= 0:
-                return _degraded(request, self.clock() - began, functools.partial(limiter.release, charged))
+            wait = float("inf")
+            for name, limiter in limiters.items():
+                delay, charged = limiter.acquire(request.load, self.clock())
+                if delay <= 0:
+                    return _degraded(request, name, self.clock() - began, functools.partial(limiter.release, charged))
+                wait = min(wait, delay)
             if wait == float("inf"):
                 raise cause or Unavailable(
                     f"{unavailable} and the load exceeds this process's share. Retry later, or use a larger fraction."
@@ -347,23 +349,27 @@ class Core:
             if left <= 0:
                 raise WaitTimeout(f"{unavailable} and the wait for the local limit timed out.", retry_after=wait)
 
-            down_for = self._down(request.resource) - self.clock()
+            down_for = self._down(request.name) - self.clock()
             if down_for <= 0:
                 return None
             yield Sleep(min(wait, left, down_for))
 
-    def _limiter(self, resource: str, choice: Local) -> tuple[Optional[LocalLimiter], float]:
-        """Returns the local limiter of a resource (None if its limits are unknown) and the longest wait in seconds."""
+    def _limiter(self, resource: str, choice: Local) -> Optional[LocalLimiter]:
+        """Returns the local limiter of a resource, or None if its limits are unknown."""
         view = self.known.get(resource) or {}
         limits = supported(resource, view.get("limits", {})) or choice.limits
         if not limits:
-            return None, 0.0
+            return None
         with self._lock:
             limiter = self._limiters.get(resource) or LocalLimiter()
             self._limiters.store(resource, limiter)
             limiter.resize(limits, choice.fraction)
-        wait_ms_max = (view.get("queue") or {}).get("max_wait_ms")
-        return limiter, float("inf") if wait_ms_max is None else wait_ms_max / 1000
+        return limiter
+
+    def _wait_max(self, resource: str) -> float:
+        """Returns the longest wait of a resource in seconds, as last known."""
+        wait_ms_max = ((self.known.get(resource) or {}).get("queue") or {}).get("max_wait_ms")
+        return float("inf") if wait_ms_max is None else wait_ms_max / 1000
 
     def limits(self, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
         """Returns the limits of a resource. Only the first use waits for the server."""
@@ -377,7 +383,7 @@ class Core:
     def _read_limits(self, resource: str) -> Flow[None]:
         """Reads a resource into the cache. Failures are logged, not raised."""
         try:
-            view = responses.view((yield from self.send(admin.get(resource), 1.0)))
+            view = responses.view((yield from self.send(admin.RESOURCES.get(resource), 1.0)))
         except AuthError as error:
             self.known.expire_in(resource, FRESH_FOR)
             message = "cannot read the limits of %s, which local() and rate-limit headers need: %s"
@@ -486,8 +492,8 @@ def _valid_until(response: Response) -> float:
     return response.sent + ttl - margin(ttl)
 
 
-def _degraded(request: AcquireRequest, waited: float, free: Optional[Callable[[], None]]) -> Grant:
-    view = LeaseView(f"degraded.{request.key}", request.resource, "held", 0, {}, float("inf"), waited, 0, 0.0)
+def _degraded(request: AcquireRequest, resource: str, waited: float, free: Optional[Callable[[], None]]) -> Grant:
+    view = LeaseView(f"degraded.{request.key}", resource, "held", 0, {}, float("inf"), waited, 0, 0.0)
     return Grant(view, float("inf"), degraded=True, free=free)
 
 

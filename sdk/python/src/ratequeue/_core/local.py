@@ -1,7 +1,8 @@
 """The in-process limiter behind ``on_unavailable=local(fraction)``.
 
 Each process enforces its own share of the limits, so ``fraction`` should be 1 / (number of processes). A rate admits at most
-``quota * fraction`` in any window. A token bucket is treated as such a window too, which is stricter.
+``quota * fraction`` in any window. A token bucket or a calendar period is treated as such a window too, which is stricter.
+The settings of lanes do not apply.
 """
 
 from __future__ import annotations
@@ -16,12 +17,13 @@ from typing import Any, Optional, Union
 
 from ..errors import ConfigurationError
 from .log import warn_once
-from .resource import LimitSettings
-from .wire import Load, is_number
+from .resource import LimitSettings, window_ms
+from .wire import LOAD_MAX, Load, is_integer, is_number
 
 DENOMINATOR_MAX = 10**9
 POLL_INTERVAL = 0.05
 """Seconds between checks of an exhausted concurrency limit."""
+_ALIASES = {"input_tokens": "input", "output_tokens": "output"}
 
 
 @dataclass(frozen=True)
@@ -50,15 +52,15 @@ def _checked(limits: Optional[Mapping[str, Any]]) -> Optional[Mapping[str, Mappi
     for name, limit in limits.items() if isinstance(limits, Mapping) and limits else [("", {})]:
         if not _is_supported(limit):
             raise ConfigurationError(
-                f"local: limits[{name!r}] is {limit!r}: expected kind and quota, and window_ms for a rate"
+                f"local: limits[{name!r}] is {limit!r}: expected kind and quota, and window_ms or period for a rate"
             )
     return {name: dict(limit) for name, limit in limits.items()}
 
 
 def _is_supported(limit: Any) -> bool:
-    kind = limit.get("kind") if isinstance(limit, Mapping) else None
-    required = {"rate": ("quota", "window_ms"), "concurrency": ("quota",)}.get(str(kind), ())
-    return bool(required) and all(isinstance(limit.get(key), int) for key in required)
+    if not isinstance(limit, Mapping) or not is_integer(limit.get("quota"), 0, LOAD_MAX):
+        return False
+    return limit.get("kind") == "concurrency" or (limit.get("kind") == "rate" and window_ms(limit) is not None)
 
 
 def supported(resource: str, limits: Mapping[str, Any]) -> Mapping[str, Mapping[str, Any]]:
@@ -76,7 +78,7 @@ def cost(limit: Mapping[str, Any], load: Load) -> int:
         return 1
     if kind == "load":
         return load if isinstance(load, int) else sum(load.values())
-    return 0 if isinstance(load, int) else load.get(kind, 0)
+    return 0 if isinstance(load, int) else load.get(kind, load.get(_ALIASES.get(kind, kind), 0))
 
 
 class _Limit:
@@ -88,8 +90,8 @@ class _Limit:
 
     def resize(self, view: Mapping[str, Any], fraction: Fraction) -> None:
         self.view = view
-        self.window = view.get("window_ms", 0) / 1000
-        self.quota = math.floor(view["quota"] * fraction)
+        self.window = (window_ms(view) or 0) / 1000
+        self.quota = math.floor(int(view["quota"]) * fraction)
 
     @property
     def is_rate(self) -> bool:

@@ -3,7 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Literal, Optional, TypedDict
+from typing import Any, Literal, Optional, TypedDict
+
+Algorithm = Literal["sliding_window", "token_bucket", "fixed_window"]
+Period = Literal["minute", "hour", "day", "week", "month"]
+
+_PERIOD_MS = {"minute": 60_000, "hour": 3_600_000, "day": 86_400_000, "week": 604_800_000, "month": 2_678_400_000}
+
+
+def window_ms(limit: Mapping[str, Any]) -> Optional[int]:
+    """Returns the window of a rate limit, or the nominal length of its calendar period; None if it has neither."""
+    window = limit.get("window_ms") or _PERIOD_MS.get(str(limit.get("period")))
+    return int(window) if isinstance(window, (int, float)) else None
 
 
 class _Limit(TypedDict):
@@ -16,8 +27,12 @@ class LimitSettings(_Limit, total=False):
     """One limit of a resource. Omitted fields take the server's defaults."""
 
     window_ms: int
-    """Window length in milliseconds. Required for a rate."""
-    algorithm: Literal["sliding_window", "token_bucket"]
+    """Window length in milliseconds. A rate requires this or ``period``."""
+    period: Period
+    """The calendar period at whose start a ``fixed_window`` resets. A week starts on Monday."""
+    time_zone: str
+    """The IANA time zone of ``period`` (default ``"UTC"``)."""
+    algorithm: Algorithm
     burst: int
     """Capacity of a token bucket."""
     overdraft: bool
@@ -59,6 +74,19 @@ class FeedbackSettings(TypedDict, total=False):
     """Share of a limit's quota that is kept free below an observed ``remaining``: 0 (default) to 50."""
 
 
+class LaneSettings(TypedDict, total=False):
+    """The settings of one lane, or under the name ``"*"`` of each other lane."""
+
+    weight: int
+    """Share of the granted load while lanes compete: 1 (default) to 1,000."""
+    max: Mapping[str, int]
+    """The most that the lane may use, by limit name."""
+    reserve: Mapping[str, int]
+    """The units that other lanes cannot take, by limit name."""
+    max_waiting: int
+    """Maximum number of waiters in the lane."""
+
+
 class _Resource(TypedDict):
     limits: Mapping[str, LimitSettings]
 
@@ -71,6 +99,7 @@ class ResourceSettings(_Resource, total=False):
     queue: QueueSettings
     lease: LeaseSettings
     feedback: FeedbackSettings
+    lanes: Mapping[str, LaneSettings]
 
 
 class LimitChanges(TypedDict, total=False):
@@ -79,17 +108,29 @@ class LimitChanges(TypedDict, total=False):
     kind: Literal["rate", "concurrency"]
     quota: int
     window_ms: Optional[int]
-    algorithm: Optional[Literal["sliding_window", "token_bucket"]]
+    period: Optional[Period]
+    time_zone: Optional[str]
+    algorithm: Optional[Algorithm]
     burst: Optional[int]
     overdraft: Optional[bool]
     cost: Optional[str]
     true_up: Optional[Literal["both", "debit_only", "none"]]
 
 
+class LaneChanges(TypedDict, total=False):
+    """Changes to one lane. None restores the default, or removes a ceiling or a reserve."""
+
+    weight: Optional[int]
+    max: Optional[Mapping[str, Optional[int]]]
+    reserve: Optional[Mapping[str, Optional[int]]]
+    max_waiting: Optional[int]
+
+
 class ResourceChanges(TypedDict, total=False):
-    """A JSON merge patch for a resource. Omitted fields are unchanged, and a limit set to None is removed."""
+    """A JSON merge patch for a resource. Omitted fields are unchanged, and a limit or lane set to None is removed."""
 
     limits: Mapping[str, Optional[LimitChanges]]
     queue: Optional[QueueSettings]
     lease: Optional[LeaseSettings]
     feedback: Optional[FeedbackSettings]
+    lanes: Optional[Mapping[str, Optional[LaneChanges]]]

@@ -117,6 +117,7 @@ def page(response: Response) -> tuple[list[dict[str, Any]], Optional[str]]:
 
 _ADVICE = {
     "unauthenticated": "Pass api_key or set RATEQUEUE_API_KEY.",
+    "queue-full": "Try again after retry_after.",
     "forbidden": "Use an API key with the required scope.",
     "load-exceeds-capacity": "Split the work into smaller loads, or raise the limit.",
     "lease-ended": "Acquire again, with a new idempotency_key if you passed one.",
@@ -129,10 +130,9 @@ _ADVICE_BY_STATE = {
 }
 # The server's details for these codes refer to the HTTP API, so they are replaced.
 _DETAILS = {
-    "resource-not-found": "The resource does not exist. Create it with client.resources.put.",
+    "resource-not-found": "The resource does not exist. Create it with client.resources.put, or a template for it.",
     "limit-exceeded": "The load cannot be granted now and timeout is 0. Set a timeout to wait, or try again after retry_after.",
     "paused": "The resource is paused and timeout is 0. Set a timeout to wait, or try again after retry_after.",
-    "queue-full": "The queue is full. Try again after retry_after, or raise the resource's queue.max_waiting.",
     "wait-timeout": "The lease was not granted in time. Use a longer timeout, or raise the resource's queue.max_wait_ms.",
 }
 _BLOCKED = {"limit-exceeded": Rejected, "paused": Paused, "queue-full": QueueFull, "wait-timeout": WaitTimeout}
@@ -144,6 +144,9 @@ _BY_CODE: dict[str, type[RateQueueError]] = {
     "lease-not-found": LeaseLost,
     "resource-not-found": NotFound,
     "resource-deleted": NotFound,
+    "template-not-found": NotFound,
+    "template-conflict": Conflict,
+    "template-in-use": Conflict,
     "version-conflict": Conflict,
     "placement-conflict": Conflict,
     "idempotency-conflict": Conflict,

@@ -14,6 +14,8 @@ from .. import otel
 from .._version import __version__
 from ..errors import ConfigurationError
 from .credentials import ApiKey, Trust
+from .durations import Duration
+from .environment import variable
 from .local import Local
 from .log import warn_once
 from .wire import check_retry_timeout
@@ -66,7 +68,7 @@ class Settings:
 def settings(
     base_url: Urls,
     api_key: Optional[str],
-    retry_timeout: float,
+    retry_timeout: Duration,
     on_unavailable: OnUnavailable,
     verify: Any,
     tracer: Any,
@@ -74,8 +76,8 @@ def settings(
     ca: CaFile = None,
 ) -> Settings:
     """Validates the arguments of a client. Raises :class:`ConfigurationError`."""
-    check_retry_timeout(retry_timeout)
-    ca = ca or os.environ.get("RATEQUEUE_CA") or None
+    retry_timeout = check_retry_timeout(retry_timeout)
+    ca = ca or variable("RATEQUEUE_CA")
     has_ca = ca is not None or not isinstance(verify, bool)
     found = urls(base_url, "https" if has_ca else "http")
     for url in found:
@@ -94,7 +96,7 @@ def settings(
         trust = Trust(None, verify)
 
     if api_key is None:
-        api_key = os.environ.get("RATEQUEUE_API_KEY") or None
+        api_key = variable("RATEQUEUE_API_KEY")
     if proxy is not None:
         try:
             httpx.Proxy(proxy)
@@ -114,7 +116,7 @@ def split_urls(base_url: Union[str, Sequence[str]]) -> tuple[str, ...]:
 def urls(base_url: Urls, default_scheme: str = "http") -> tuple[str, ...]:
     """Returns the normalized node URLs from the argument, from ``RATEQUEUE_URL``, or the default."""
     if base_url is None:
-        base_url = os.environ.get("RATEQUEUE_URL") or DEFAULT_ADDRESS
+        base_url = variable("RATEQUEUE_URL") or DEFAULT_ADDRESS
     found = tuple(dict.fromkeys(_url(part, default_scheme) for part in split_urls(base_url) if part))
     if not 1 <= len(found) <= URLS_MAX:
         raise ConfigurationError(f"base_url: expected 1 to {URLS_MAX} URLs")
@@ -130,7 +132,7 @@ def _url(text: str, default_scheme: str) -> str:
         url = httpx.URL(text if "://" in text else f"{default_scheme}://{text}")
     except httpx.InvalidURL:
         url = httpx.URL("")
-    if url.scheme not in ("http", "https") or not url.host or not 0 < (url.port or 80) < 2**16:
+    if url.scheme not in ("http", "https") or not url.host or not (url.port is None or 0 < url.port < 2**16):
         raise ConfigurationError(
             f"invalid node URL {text!r}: expected http://127.0.0.1:7600 or 127.0.0.1:7600, several separated by commas"
         )

@@ -7,15 +7,19 @@ import math
 import numbers
 import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Optional, Union
 from urllib.parse import quote
 
 from ..errors import ConfigurationError, RateQueueError
+from . import durations
+from .durations import Duration
 
 Load = Union[int, Mapping[str, int]]
 """The size of an acquire: an integer, or one integer per dimension."""
+Target = Union[str, Sequence[str]]
+"""A resource, or a pool: several resources in order of preference, of which the first to be free grants the lease."""
 
 HOLD_MS_MAX = 5_000
 """Duration of a long poll. The server drops a waiter after 15 s of silence. This plus twice
@@ -29,6 +33,9 @@ FEATURE_NOT_ENABLED = "feature-not-enabled"
 LOAD_MAX = 2**53
 DIMENSIONS_MAX = 16
 METADATA_MAX = 16
+POOL_MAX = 16
+LANE_MAX = 128
+DEFAULT_LANE = "default"
 DURATION_MS_MAX = 31 * 24 * 3600 * 1000
 _NAME = re.compile(r"[A-Za-z0-9._:@/+=~\[\]-]{1,256}\Z")
 _DIMENSION = re.compile(r"[a-z][a-z0-9_]{0,31}\Z")
@@ -102,7 +109,8 @@ class NoResponse:
 class AcquireRequest:
     """A validated acquire. Its key and body are the same in every attempt and poll."""
 
-    resource: str
+    resources: tuple[str, ...]
+    """One resource, or the members of a pool."""
     key: str
     load: Load
     fields: Mapping[str, Any]
@@ -112,16 +120,27 @@ class AcquireRequest:
     retry_timeout: Optional[float] = None
     """Overrides the client's ``retry_timeout``."""
 
+    @property
+    def name(self) -> str:
+        """The resource or the pool, for messages."""
+        return ", ".join(self.resources)
+
+    @property
+    def subject(self) -> str:
+        """The routing key. All members of a pool have the same leader."""
+        return resource_subject(self.resources[0])
+
     def http(self, hold_ms: int) -> Request:
-        item = {"resource": self.resource, "key": self.key, **self.fields}
+        pool: dict[str, Any] = {"any_of": self.resources} if len(self.resources) > 1 else {}
+        item = {**(pool or {"resource": self.resources[0]}), "key": self.key, **self.fields}
         return Request(
             "POST",
-            f"{resource_path(self.resource)}/acquire",
-            json.dumps({**self.fields, "hold_ms": hold_ms}).encode(),
+            "/v1/acquire" if pool else f"{resource_path(self.resources[0])}/acquire",
+            json.dumps({**pool, **self.fields, "hold_ms": hold_ms}).encode(),
             {"idempotency-key": self.key},
             hold_ms / 1000,
             self.http(0) if hold_ms else None,
-            resource_subject(self.resource),
+            self.subject,
             None if hold_ms else BatchItem("/v1/acquire:batch", json.dumps(item)),
         )
 
@@ -132,21 +151,25 @@ class AcquireRequest:
 
 
 def acquire_request(
-    resource: str,
+    resource: Target,
     load: Load,
-    timeout: Optional[float],
+    timeout: Optional[Duration],
     priority: int,
-    ttl: Optional[float],
+    ttl: Optional[Duration],
     key: Optional[str],
     metadata: Optional[Mapping[str, str]],
-    retry_timeout: Optional[float] = None,
+    retry_timeout: Optional[Duration] = None,
+    lane: Optional[str] = None,
 ) -> AcquireRequest:
     """Validates the arguments of an acquire. Raises :class:`ConfigurationError` that names the invalid one."""
-    check_name(resource)
+    resources = check_target(resource)
     wait_ms = DURATION_MS_MAX if timeout is None else milliseconds("timeout", timeout, 0)
-    if not isinstance(priority, int) or isinstance(priority, bool) or not 0 <= priority <= 9:
+    if not is_integer(priority, 0, 9):
         raise ConfigurationError(f"priority is {priority!r}: expected an integer from 0 (first) to 9 (last)")
-    fields: dict[str, Any] = {"load": check_load("load", load), "wait_ms": wait_ms, "priority": priority}
+    fields: dict[str, Any] = {"load": check_load("load", load), "wait_ms": wait_ms, "priority": int(priority)}
+    # Older servers reject the field, so the default is left out.
+    if lane is not None and check_lane(lane) != DEFAULT_LANE:
+        fields["lane"] = lane
     if ttl is not None:
         fields["ttl_ms"] = milliseconds("ttl", ttl, 1)
     if metadata:
@@ -155,14 +178,35 @@ def acquire_request(
         key = new_key()
     elif not isinstance(key, str) or not _KEY.match(key):
         raise ConfigurationError("idempotency_key: expected 1 to 128 visible ASCII characters")
-    if retry_timeout is not None:
-        check_retry_timeout(retry_timeout)
-    return AcquireRequest(resource, key, fields["load"], fields, wait_ms / 1000, retry_timeout)
+    retry_seconds = None if retry_timeout is None else check_retry_timeout(retry_timeout)
+    return AcquireRequest(resources, key, fields["load"], fields, wait_ms / 1000, retry_seconds)
 
 
-def check_retry_timeout(seconds: float) -> None:
+def check_retry_timeout(duration: Duration) -> float:
+    seconds: float = durations.seconds(duration)
     if not is_number(seconds) or not seconds > 0:
-        raise ConfigurationError(f"retry_timeout (patience) is {seconds!r}: expected a positive number of seconds")
+        raise ConfigurationError(
+            f"retry_timeout (patience) is {duration!r}: expected a positive number of seconds, or text such as '1m30s'"
+        )
+    return seconds
+
+
+def check_target(target: Target) -> tuple[str, ...]:
+    """Returns the names of a resource or a pool. Raises :class:`ConfigurationError`."""
+    if not isinstance(target, Sequence) or isinstance(target, (str, bytes)):
+        return (check_name(target),)
+    names = tuple(map(check_name, target))
+    if not 1 <= len(names) <= POOL_MAX or len(set(names)) < len(names):
+        raise ConfigurationError(f"invalid pool {target!r}: expected 1 to {POOL_MAX} different resource names")
+    return names
+
+
+def check_lane(lane: str) -> str:
+    if not isinstance(lane, str) or not _NAME.match(lane) or len(lane) > LANE_MAX:
+        raise ConfigurationError(
+            f"invalid lane {lane!r}: expected a string of 1 to {LANE_MAX} characters from A-Z a-z 0-9 . _ : @ / + = ~ - [ ]"
+        )
+    return lane
 
 
 def _check_metadata(metadata: Mapping[str, str]) -> dict[str, str]:
@@ -178,10 +222,10 @@ def new_key() -> str:
     return secrets.token_hex(16)
 
 
-def check_name(resource: str) -> str:
+def check_name(resource: str, kind: str = "resource") -> str:
     if not isinstance(resource, str) or not _NAME.match(resource) or resource in (".", ".."):
         raise ConfigurationError(
-            f"invalid resource name {resource!r}: expected 1 to 256 characters from A-Z a-z 0-9 . _ : @ / + = ~ - [ ], "
+            f"invalid {kind} name {resource!r}: expected 1 to 256 characters from A-Z a-z 0-9 . _ : @ / + = ~ - [ ], "
             "not percent-encoded, and neither '.' nor '..'"
         )
     return resource
@@ -208,9 +252,9 @@ def check_load(argument: str, load: Load) -> Load:
 
 
 def check_amount(argument: str, amount: int, alternative: str = "") -> int:
-    if not isinstance(amount, int) or isinstance(amount, bool) or not 0 <= amount <= LOAD_MAX:
+    if not is_integer(amount, 0, LOAD_MAX):
         raise ConfigurationError(f"{argument} is {amount!r}: expected an integer from 0 to 2**53{alternative}")
-    return amount
+    return int(amount)
 
 
 def total(load: Load) -> int:
@@ -222,11 +266,19 @@ def is_number(value: Any) -> bool:
     return isinstance(value, numbers.Real) and not isinstance(value, bool)
 
 
-def milliseconds(argument: str, seconds: float, min_ms: int) -> int:
-    """Converts seconds to milliseconds, rounding up. Raises :class:`ConfigurationError` if they are out of range."""
+def is_integer(value: Any, minimum: int, maximum: int) -> bool:
+    """Returns True for a number in the range that has an integer value, such as 2000.0 or a NumPy integer."""
+    return is_number(value) and bool(minimum <= value <= maximum and value == int(value))
+
+
+def milliseconds(argument: str, duration: Duration, min_ms: int) -> int:
+    """Converts a duration to milliseconds, rounding up. Raises :class:`ConfigurationError` if it is out of range."""
+    seconds: float = durations.seconds(duration)
     ms = math.ceil(round(seconds * 1000, 6)) if is_number(seconds) and 0 <= seconds <= DURATION_MS_MAX else -1
     if not min_ms <= ms <= DURATION_MS_MAX:
-        raise ConfigurationError(f"{argument} is {seconds!r}: expected seconds, from {min_ms / 1000:g} to 31 days")
+        raise ConfigurationError(
+            f"{argument} is {duration!r}: expected seconds or text such as '1m30s', from {min_ms / 1000:g} to 31 days"
+        )
     return ms
 
 

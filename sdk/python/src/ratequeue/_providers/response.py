@@ -10,6 +10,7 @@ from typing import Any, Optional
 
 from .._core.feedback import Outcome
 from .._core.log import warn_once
+from .._core.resource import window_ms
 from .._usage import Tally
 from .profiles import COUNT_MAX, parse_object, select, tokens, utf8_length
 from .request import ProviderRequest
@@ -166,7 +167,7 @@ def _number(text: Optional[str]) -> Optional[float]:
 def _windows(limits: Limits, costs: list[str]) -> dict[str, int]:
     """Returns the window of each rate limit that has one of the costs."""
     return {
-        name: limit["window_ms"]
+        name: window
         for name, limit in limits.items()
-        if limit.get("kind") == "rate" and limit.get("cost") in costs
+        if limit.get("kind") == "rate" and limit.get("cost") in costs and (window := window_ms(limit)) is not None
     }

@@ -8,6 +8,7 @@ import weakref
 from collections import OrderedDict
 from typing import Any, Callable, Generic, Optional, Protocol, TypeVar
 
+from .._core.environment import variable
 from .._core.settings import Urls, split_urls
 
 CLIENTS_MAX = 64
@@ -40,9 +41,9 @@ class SharedClients(Generic[C]):
         if base_url is not None and not isinstance(base_url, str):
             base_url = split_urls(base_url)
         else:
-            base_url = base_url or os.environ.get("RATEQUEUE_URL") or None
-        api_key = api_key or os.environ.get("RATEQUEUE_API_KEY") or None
-        ca = os.environ.get("RATEQUEUE_CA") or None
+            base_url = base_url or variable("RATEQUEUE_URL")
+        api_key = api_key or variable("RATEQUEUE_API_KEY")
+        ca = variable("RATEQUEUE_CA")
         key = (base_url, api_key, ca)
         with self._lock:
             if key in self._clients:

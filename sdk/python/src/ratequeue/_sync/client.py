@@ -12,10 +12,11 @@ from .. import _limited, _twins
 from .._acquire import reraise, return_none
 from .._core import admin, responses
 from .._core.admin import Resource
+from .._core.durations import Duration
 from .._core.flows import Core
 from .._core.resource import ResourceChanges, ResourceSettings
 from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
-from .._core.wire import Load, Request, Response, check_name
+from .._core.wire import Load, Request, Response, Target, check_name
 from .._limited import LoadOf
 from .._runtime.threads import SyncRunners
 from .decorator import F, holding
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class Resources:
-    """Manages resources. ``docs/reference/api-resources.md`` describes their fields.
+    """Manages resources. Definitions and results have the JSON shape of the HTTP API.
 
     Every method can also raise :class:`Unavailable` and :class:`AuthError`.
     """
@@ -47,24 +48,24 @@ class Resources:
         ``if_version`` requires that version, and ``create_only`` requires that the resource does not exist. Raises
         :class:`Conflict` if the condition fails or the resource is in another region, and :class:`ConfigurationError`.
         """
-        return self._client._read(admin.put(name, resource, if_version, create_only))
+        return self._client._read(admin.RESOURCES.put(name, resource, if_version, create_only))
 
     def get(self, name: str) -> Resource:
         """Returns a resource. Raises :class:`NotFound`."""
-        return self._client._read(admin.get(name))
+        return self._client._read(admin.RESOURCES.get(name))
 
     def patch(self, name: str, changes: ResourceChanges, *, if_version: Optional[int] = None) -> Resource:
         """Applies a JSON merge patch, in which None removes a field, and returns the resource.
 
         Raises :class:`NotFound` and the errors of :meth:`put`.
         """
-        return self._client._read(admin.patch(name, changes, if_version))
+        return self._client._read(admin.RESOURCES.patch(name, changes, if_version))
 
     def delete(self, name: str) -> None:
         """Deletes a resource and its leases. Its waiters get an error. Raises :class:`NotFound`."""
-        self._client._read(admin.delete(name))
+        self._client._read(admin.RESOURCES.delete(name))
 
-    def pause(self, name: str, duration: Optional[float] = None, *, reason: Optional[str] = None) -> Resource:
+    def pause(self, name: str, duration: Optional[Duration] = None, *, reason: Optional[str] = None) -> Resource:
         """Stops all grants for ``duration`` seconds, or until :meth:`resume`, and returns the resource.
 
         Waiters stay in the queue, and held leases are unaffected. Raises :class:`NotFound`.
@@ -75,9 +76,62 @@ class Resources:
         """Ends a pause, and returns the resource. Raises :class:`NotFound`."""
         return self._client._read(admin.resume(name))
 
+    def list(self, *, prefix: Optional[str] = None, template: Optional[str] = None) -> Iterator[Resource]:
+        """Iterates over the resources in name order, fetching pages as needed.
+
+        ``prefix`` selects the names that start with it, and ``template`` the instances of that template.
+        """
+        return self._client._pages(functools.partial(admin.RESOURCES.page, prefix=prefix, template=template))
+
+
+class Templates:
+    """Manages templates. The first acquire of a name that matches a template creates a resource from it, an *instance*.
+
+    Every method can also raise :class:`Unavailable` and :class:`AuthError`.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    def put(
+        self,
+        name: str,
+        template: ResourceSettings,
+        *,
+        match: Optional[str] = None,
+        if_version: Optional[int] = None,
+        create_only: bool = False,
+    ) -> Resource:
+        """Creates or replaces a template, and returns it. Existing instances follow at once and keep their usage.
+
+        ``match`` is a prefix and ``*``, such as ``"user:*"``. It may instead be a field of ``template``. The conditions and
+        errors are those of :meth:`Resources.put`.
+        """
+        body = template if match is None else {**template, "match": match}
+        return self._view(admin.TEMPLATES.put(name, body, if_version, create_only))
+
+    def get(self, name: str) -> Resource:
+        """Returns a template, with the number of its ``instances``. Raises :class:`NotFound`."""
+        return self._view(admin.TEMPLATES.get(name))
+
+    def patch(self, name: str, changes: ResourceChanges, *, if_version: Optional[int] = None) -> Resource:
+        """Applies a JSON merge patch, and returns the template. Raises :class:`NotFound` and the errors of :meth:`put`."""
+        return self._view(admin.TEMPLATES.patch(name, changes, if_version))
+
+    def delete(self, name: str, *, force: bool = False) -> None:
+        """Deletes a template and its instances.
+
+        Raises :class:`NotFound`, and without ``force`` :class:`Conflict` if an instance has a lease.
+        """
+        self._view(admin.TEMPLATES.delete(name, force))
+
     def list(self) -> Iterator[Resource]:
-        """Iterates over all resources in name order, fetching pages as needed."""
-        return self._client._pages(admin.page)
+        """Iterates over all templates in name order, fetching pages as needed."""
+        return self._client._pages(admin.TEMPLATES.page)
+
+    def _view(self, request: Request) -> Resource:
+        # Not cached: a resource may have the same name.
+        return responses.view(self._client._send(request))
 
 
 class Client:
@@ -107,31 +161,32 @@ class Client:
         base_url: Urls = None,
         *,
         api_key: Optional[str] = None,
-        patience: float = RETRY_TIMEOUT,
+        patience: Duration = RETRY_TIMEOUT,
         on_unavailable: OnUnavailable = "deny",
         verify: Any = True,
         tracer: Any = None,
         proxy: Optional[str] = None,
         ca: CaFile = None,
-        retry_timeout: Optional[float] = None,
+        retry_timeout: Optional[Duration] = None,
     ) -> None:
         retry_timeout = patience if retry_timeout is None else retry_timeout
         self._setup(settings(base_url, api_key, retry_timeout, on_unavailable, verify, tracer, proxy, ca))
 
     def acquire(
         self,
-        resource: str,
+        resource: Target,
         load: Load = 1,
         *,
-        timeout: Optional[float] = None,
+        timeout: Optional[Duration] = None,
         priority: int = 5,
-        ttl: Optional[float] = None,
+        lane: Optional[str] = None,
+        ttl: Optional[Duration] = None,
         idempotency_key: Optional[str] = None,
         on_unavailable: Optional[OnUnavailable] = None,
         metadata: Optional[Mapping[str, str]] = None,
         on_wait: Optional[OnWait] = None,
-        patience: Optional[float] = None,
-        retry_timeout: Optional[float] = None,
+        patience: Optional[Duration] = None,
+        retry_timeout: Optional[Duration] = None,
     ) -> Acquire[Lease]:
         """Acquires a lease for the duration of a block. See :func:`ratequeue.acquire`."""
         return Acquire(
@@ -147,20 +202,22 @@ class Client:
             metadata,
             on_wait,
             patience if retry_timeout is None else retry_timeout,
+            lane,
         )
 
     def try_acquire(
         self,
-        resource: str,
+        resource: Target,
         load: Load = 1,
         *,
         priority: int = 5,
-        ttl: Optional[float] = None,
+        lane: Optional[str] = None,
+        ttl: Optional[Duration] = None,
         idempotency_key: Optional[str] = None,
         on_unavailable: Optional[OnUnavailable] = None,
         metadata: Optional[Mapping[str, str]] = None,
-        patience: Optional[float] = TRY_RETRY_TIMEOUT,
-        retry_timeout: Optional[float] = None,
+        patience: Optional[Duration] = TRY_RETRY_TIMEOUT,
+        retry_timeout: Optional[Duration] = None,
     ) -> Acquire[Optional[Lease]]:
         """Acquires without waiting. See :func:`ratequeue.try_acquire`."""
         return Acquire(
@@ -176,20 +233,26 @@ class Client:
             metadata,
             None,
             patience if retry_timeout is None else retry_timeout,
+            lane,
         )
 
-    def limited(self, resource: str, load: LoadOf = 1, **options: Unpack[_limited.Options]) -> Callable[[F], F]:
+    def limited(self, resource: Target, load: LoadOf = 1, **options: Unpack[_limited.Options]) -> Callable[[F], F]:
         """Returns a decorator that holds a lease around each call. See :func:`ratequeue.limited`."""
         given = _limited.checked("limited()", options, shared=False)
-        return holding(lambda load: self.acquire(resource, load, **given), load)
+        return holding(self.acquire, resource, load, given)
 
     @property
     def resources(self) -> Resources:
         """The methods that manage resources."""
         return Resources(self)
 
+    @property
+    def templates(self) -> Templates:
+        """The methods that manage templates."""
+        return Templates(self)
+
     def stats(self, resource: str) -> dict[str, Any]:
-        """Returns the statistics of a resource: ``queue_depth``, ``held``, ``limits``, ``throughput``, ``wait_ms``, ...
+        """Returns the statistics of a resource: ``queue_depth``, ``held``, ``limits``, ``lanes``, ``throughput``, ...
 
         They come from the node that responds, and may be stale. Raises :class:`NotFound`.
         """

@@ -4,17 +4,20 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Mapping
 from typing import Any, Callable, TypeVar
 
 from .. import _limited
-from .._core.wire import Load
+from .._core.wire import Target
 from .._limited import LoadOf, SyncFunction
 from .lease import Acquire, Lease
 
 F = TypeVar("F", bound=SyncFunction)
 
 
-def holding(acquire: Callable[[Load], Acquire[Lease]], load: LoadOf) -> Callable[[F], F]:
+def holding(
+    acquire: Callable[..., Acquire[Lease]], resource: Target, load: LoadOf, options: Mapping[str, Any]
+) -> Callable[[F], F]:
     """Returns a decorator that acquires a lease for each call of a function."""
 
     def decorate(function: F) -> F:
@@ -22,7 +25,7 @@ def holding(acquire: Callable[[Load], Acquire[Lease]], load: LoadOf) -> Callable
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            with acquire(_limited.load_of(load, args, kwargs)):
+            with acquire(resource, _limited.load_of(load, args, kwargs), **_limited.options_of(options, args, kwargs)):
                 return function(*args, **kwargs)
 
         return wrapper  # type: ignore[return-value]

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Callable, Optional
 
 from .. import _limited
 from .._acquire import reraise, return_none
+from .._core.durations import Duration
 from .._core.settings import TRY_RETRY_TIMEOUT, OnUnavailable, OnWait, Urls
-from .._core.wire import Load
+from .._core.wire import Load, Target
 from .._limited import LoadOf
 from .._runtime.shared import SharedClients
 from .client import Client
@@ -23,27 +24,31 @@ shared: SharedClients[Client] = SharedClients(Client)
 
 
 def acquire(
-    resource: str,
+    resource: Target,
     load: Load = 1,
     *,
-    timeout: Optional[float] = None,
+    timeout: Optional[Duration] = None,
     priority: int = 5,
-    ttl: Optional[float] = None,
+    lane: Optional[str] = None,
+    ttl: Optional[Duration] = None,
     api_key: Optional[str] = None,
     base_url: Urls = None,
     idempotency_key: Optional[str] = None,
     on_unavailable: OnUnavailable = "deny",
     metadata: Optional[Mapping[str, str]] = None,
     on_wait: Optional[OnWait] = None,
-    patience: Optional[float] = None,
-    retry_timeout: Optional[float] = None,
+    patience: Optional[Duration] = None,
+    retry_timeout: Optional[Duration] = None,
 ) -> Acquire[Lease]:
     """Acquires a lease for the duration of a block, waiting in the resource's queue until it is granted.
 
+    ``resource``: a name, or a pool: a list of up to 16 names in order of preference. The first of them to be free grants the
+    lease and becomes ``lease.resource``.
     ``load``: the size of the work, as an integer or as one integer per dimension.
     ``timeout``: seconds to wait in the queue. 0 does not wait, and None waits for the resource's ``queue.max_wait_ms`` (one
     minute by default). Unreachable nodes can add up to 5 s.
     ``priority``: 0 (first) to 9 (last).
+    ``lane``: the tenant or kind of traffic. Lanes of the same priority share the resource fairly.
     ``ttl``: seconds after which the lease expires if this process dies. The resource sets the default and the maximum. The
     lease is renewed in the background.
     ``api_key``, ``base_url``: as for :class:`Client`.
@@ -57,6 +62,8 @@ def acquire(
     a coroutine function.
     ``retry_timeout``: seconds for which requests are retried while the cluster is unavailable. Default: the client's (20).
     ``patience`` is an older name for it.
+
+    A duration may also be a ``timedelta``, or text such as ``"1m30s"``.
 
     The block receives a :class:`Lease`, and leaving it releases the lease. Ctrl-C or a cancellation during the wait leaves the
     queue. To hold a lease without a block, use :meth:`Acquire.open`.
@@ -79,22 +86,24 @@ def acquire(
         metadata,
         on_wait,
         patience if retry_timeout is None else retry_timeout,
+        lane,
     )
 
 
 def try_acquire(
-    resource: str,
+    resource: Target,
     load: Load = 1,
     *,
     priority: int = 5,
-    ttl: Optional[float] = None,
+    lane: Optional[str] = None,
+    ttl: Optional[Duration] = None,
     api_key: Optional[str] = None,
     base_url: Urls = None,
     idempotency_key: Optional[str] = None,
     on_unavailable: OnUnavailable = "deny",
     metadata: Optional[Mapping[str, str]] = None,
-    patience: Optional[float] = TRY_RETRY_TIMEOUT,
-    retry_timeout: Optional[float] = None,
+    patience: Optional[Duration] = TRY_RETRY_TIMEOUT,
+    retry_timeout: Optional[Duration] = None,
 ) -> Acquire[Optional[Lease]]:
     """Acquires without waiting. The block receives the lease, or None if it cannot be granted now.
 
@@ -113,14 +122,15 @@ def try_acquire(
         metadata,
         None,
         patience if retry_timeout is None else retry_timeout,
+        lane,
     )
 
 
-def limited(resource: str, load: LoadOf = 1, **options: Unpack[_limited.SharedOptions]) -> Callable[[F], F]:
+def limited(resource: Target, load: LoadOf = 1, **options: Unpack[_limited.SharedOptions]) -> Callable[[F], F]:
     """Returns a decorator that holds a lease around each call of a function (with asyncio, of a coroutine function).
 
-    ``load`` may be a function of the call's arguments. The options are those of :func:`acquire` except ``idempotency_key``, and
-    are validated at once. Inside the function, :func:`current_lease` returns the lease.
+    ``load`` and ``lane`` may be functions of the call's arguments. The options are those of :func:`acquire` except
+    ``idempotency_key``, and are validated at once. Inside the function, :func:`current_lease` returns the lease.
     """
     given = _limited.checked("limited()", options)
-    return holding(lambda load: acquire(resource, load, **given), load)
+    return holding(acquire, resource, load, given)

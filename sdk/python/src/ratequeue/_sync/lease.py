@@ -9,6 +9,7 @@ from typing import Optional, TypeVar
 
 from .. import otel
 from .._acquire import BaseAcquire, start_attempt
+from .._core.durations import Duration
 from .._core.flows import Grant
 from .._core.wire import AcquireRequest
 from .._lease import BaseLease
@@ -48,8 +49,8 @@ class Lease(BaseLease[threading.Event]):
 
         self._end_release(was_held)
 
-    def extend(self, ttl: Optional[float] = None) -> None:
-        """Moves the deadline to one TTL from now. ``ttl``, in seconds, replaces the lease's TTL.
+    def extend(self, ttl: Optional[Duration] = None) -> None:
+        """Moves the deadline to one TTL from now. ``ttl`` replaces the lease's TTL.
 
         Leases are renewed automatically, so this is needed only before work that blocks the whole process. Raises
         :class:`LeaseLost`, :class:`Unavailable` if no node responds before the lease expires, and :class:`ConfigurationError`.
@@ -75,7 +76,7 @@ class Acquire(BaseAcquire[SyncRunners, L]):
         try:
             with otel.acquiring(core.settings.tracer, request) as granted:
                 grant = runner.run(core.open(request, attempt, self._on_unavailable), self._on_wait)
-                granted(grant.view.id, grant.view.waited, grant.degraded)
+                granted(grant.view, grant.degraded)
             lease = Lease(runner, request, grant)
             lease._renewer.start()
         except BaseException as error:

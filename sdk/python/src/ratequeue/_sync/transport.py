@@ -11,7 +11,7 @@ import httpx
 
 from .. import _limited
 from .._core.wire import Load
-from .._wrap import httpx_like
+from .._wrap import context, httpx_like
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import ConfigurationError, RateQueueError
 from .client import Client
@@ -75,16 +75,23 @@ class _LeasedStream:
 
 
 def _send(policy: Policy, transport: Any, request: Any) -> Any:
+    if policy.pooled and (handed := context.handed.get()):
+        planned, granted = handed.pop()
+        return _exchange(policy.client(Client, shared), planned, granted, transport, request)
     try:
         attempt = httpx_like.attempt(policy, request)
         if attempt is None:
             return transport.handle_request(request)
         client: Client = policy.client(Client, shared)
-        lease = client.acquire(attempt.resource, attempt.load, **policy.options()).open()
+        lease = client.acquire(attempt.resource, attempt.load, **attempt.options).open()
     except RateQueueError as error:
         httpx_like.prevent_sdk_retry(error, policy, request)
         raise
+    return _exchange(client, attempt, lease, transport, request)
 
+
+def _exchange(client: Client, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
+    """Sends a request under a lease, which is released when the response ends."""
     response = None
     try:
         response = transport.handle_request(request)

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import copy
 import sys
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
 
 from .. import _limited
-from .._core.wire import Load
+from .._core.wire import Load, check_target
 from ..errors import ConfigurationError, RateQueueError
 from . import httpx_like
-from .policy import Policy
+from .deployments import Deployments, Member
+from .policy import MODEL, Policy
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -46,7 +48,8 @@ def wrap(
     from the SDK and the URL.
     ``load``: a load, or a function of the HTTP request that returns one. By default input and output tokens are estimated from
     the request, and plain HTTP has a load of 1.
-    ``client``: the RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`.
+    ``client``: the RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`;
+    ``lane`` may be a function of the HTTP request.
 
     The lease is held until the response is read or closed. Token usage, rate-limit headers and retryable 429s are reported to
     the server. A request raises the errors of :func:`ratequeue.acquire`, which the SDK does not retry.
@@ -62,6 +65,72 @@ def wrap(
         )
     wrapped: T = limit(target, policy)
     return wrapped
+
+
+def wrap_pool(
+    targets: Mapping[str, T],
+    /,
+    *,
+    provider: Optional[str] = None,
+    load: Union[Load, Callable[[Any], Load], None] = None,
+    client: Union[Client, AsyncClient, None] = None,
+    **options: Unpack[_limited.SharedOptions],
+) -> T:
+    """Returns a client that sends each request through whichever of several deployments is free first.
+
+        client = ratequeue.wrap_pool({"azure-east": AzureOpenAI(...), "azure-west": AzureOpenAI(...), "openai": OpenAI()})
+
+    ``targets``: up to 16 clients by resource name, in order of preference. All are of ``openai`` or all of ``anthropic``, and
+    all blocking or all async. The result has the type of the first. The other arguments are those of :func:`wrap`.
+
+    After a 408, 429, 5xx or connection error, a request moves to a deployment that it has not tried. When none is left, or none
+    grants a lease within a minute, it starts over, up to ``max_retries`` times. A retryable 429 also pauses that resource for
+    all clients. Only requests that generate or embed are pooled; the others, such as files and batches, use the first client.
+
+    Raises :class:`ConfigurationError` for unsupported clients or an invalid argument.
+    """
+    # Imported on first use, to keep httpx out of "import ratequeue".
+    from .._async.pool import AsyncRouter
+    from .._sync.pool import Router
+
+    if not isinstance(targets, Mapping):
+        raise ConfigurationError(
+            f"wrap_pool got a {type(targets).__name__}: expected a dict of clients by resource name"
+        )
+    check_target([name.replace(MODEL, "model") if isinstance(name, str) else name for name in targets])
+    kinds = [
+        (package, limit, router)
+        for package, limit in (("openai", _limit_openai), ("anthropic", _limit_anthropic))
+        for base, router in (("SyncAPIClient", Router), ("AsyncAPIClient", AsyncRouter))
+        if all(_is_instance(target, f"{package}._base_client", (base,)) for target in targets.values())
+    ]
+    if not kinds:
+        found = ", ".join(type(target).__qualname__ for target in targets.values())
+        raise ConfigurationError(
+            f"cannot pool {found}: expected clients that are all of openai or all of anthropic, and all blocking or all "
+            "async. For other clients, acquire a list of resources and use lease.resource"
+        )
+    package, limit, make_router = kinds[0]
+
+    def pool(originals: Mapping[str, Any]) -> Any:
+        policies = {name: Policy("wrap_pool", name, load, provider, client, options) for name in originals}
+        members = {}
+        for name, policy in policies.items():
+            policy.pooled = True
+            limited = limit(originals[name], policy)
+            members[name] = Member(limited, policy.provider(str(limited.base_url)))
+        first = next(iter(originals))
+        router: Any = make_router(Deployments(package, policies[first], members))
+
+        front = limit(originals[first], policies[first])
+        front.request, front.close = router.request, router.close
+        front.copy = front.with_options = lambda **changes: pool(
+            {name: _sdk_copy(original, **changes) for name, original in originals.items()}
+        )
+        return front
+
+    pooled: T = pool(dict(targets))
+    return pooled
 
 
 def _is_instance(target: object, module: str, names: tuple[str, ...]) -> bool:
@@ -127,7 +196,11 @@ def _limit_requests(original: Any, policy: Policy) -> Any:
 
 def _limit_openai(original: Any, policy: Policy) -> Any:
     policy.sdk = "azure" if _is_instance(original, "openai", ("AzureOpenAI", "AsyncAzureOpenAI")) else "openai"
-    clone = original.copy(http_client=_limit_httpx(original._client, policy))
+    return _sdk_copy(original, http_client=_limit_httpx(original._client, policy))
+
+
+def _sdk_copy(original: Any, **changes: Any) -> Any:
+    clone = original.copy(**changes)
     # The SDK's copy() forgets these, and would then build other URLs for Azure.
     for name in ("_azure_deployment", "_azure_endpoint"):
         if hasattr(original, name):

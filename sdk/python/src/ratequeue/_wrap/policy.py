@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import time
 from collections.abc import Mapping
 from typing import Any, Optional
@@ -34,6 +35,8 @@ class Policy:
         client: Any,
         options: Mapping[str, Any],
     ) -> None:
+        if isinstance(resource, (list, tuple)):
+            raise ConfigurationError(f"{caller} takes one resource. For several deployments, use ratequeue.wrap_pool")
         check_name(resource.replace(MODEL, "model") if isinstance(resource, str) else resource)
         if load is not None and not callable(load):
             check_load("load", load)
@@ -50,6 +53,8 @@ class Policy:
         self._average_output = float(profiles.data()["estimate"]["initial_output"])
         self.sdk: Optional[str] = None
         """The provider of the wrapped SDK, if there is one."""
+        self.pooled = False
+        """True for a member of a pool, which may be handed the lease for a request."""
 
     def client(self, kind: type[Any], shared: Any) -> Any:
         """Returns the RateQueue client of a kind, blocking or asyncio. ``shared`` returns that kind's shared client."""
@@ -58,9 +63,6 @@ class Policy:
         if isinstance(self._client, kind):
             return self._client
         return self._client._as_async() if hasattr(self._client, "_as_async") else self._client._as_sync()
-
-    def options(self) -> dict[str, Any]:
-        return {**self._options, **context.current.get()}
 
     def provider(self, url: str) -> str:
         if self._provider is not None:
@@ -73,16 +75,14 @@ class Policy:
         """Plans one HTTP attempt. Returns None if the resource name needs a model and the request has none."""
         request = ProviderRequest(profiles.named(self.provider(url)), method, urlsplit(url).path, body)
         resource = self._resource
-        if MODEL in resource:
-            model = request.model()
-            if not model:
-                if method == "POST":
-                    warn_once(("no model", resource), "a request has no model for %r, so it is not limited", resource)
-                return None
-            resource = resource.replace(MODEL, model)
-        if self._load is None:
-            return Attempt(self, request, resource, request.load(self._average_output))
-        return Attempt(self, request, resource, _limited.load_of(self._load, (original,), {}))
+        if MODEL in resource and not request.model():
+            if method == "POST":
+                warn_once(("no model", resource), "a request has no model for %r, so it is not limited", resource)
+            return None
+        given = self._load
+        load = request.load(self._average_output) if given is None else _limited.load_of(given, (original,), {})
+        options = _limited.options_of({**self._options, **context.current.get()}, (original,), {})
+        return Attempt(self, request, resource, load, options)
 
     def record_output(self, tokens: int) -> None:
         # Not locked: a lost update only delays the average by one sample.
@@ -92,11 +92,16 @@ class Policy:
 class Attempt:
     """One HTTP attempt: its resource and load, and the feedback that its response gives to its lease."""
 
-    def __init__(self, policy: Policy, request: ProviderRequest, resource: str, load: Load) -> None:
+    def __init__(
+        self, policy: Policy, request: ProviderRequest, resource: str, load: Load, options: dict[str, Any]
+    ) -> None:
         self._policy = policy
         self._request = request
-        self.resource = resource
+        self.resource = self.fill(resource)
         self.load = load
+        self.options = options
+        """The options of the acquire."""
+        self.has_usage = request.has_usage
         # A load of 1 counts requests, so tokens must not be reported against it.
         self._counts_requests = load == 1 and bool(request.format)
         self._limits: Limits = {}
@@ -105,7 +110,17 @@ class Attempt:
 
     def again(self) -> Attempt:
         """Returns the next attempt of the same request."""
-        return Attempt(self._policy, self._request, self.resource, self.load)
+        return Attempt(self._policy, self._request, self.resource, self.load, self.options)
+
+    def on(self, resource: str, provider: str) -> Attempt:
+        """Returns an attempt of the same request at another deployment of the same API."""
+        request = copy.copy(self._request)
+        request.profile = profiles.named(provider)
+        return Attempt(self._policy, request, resource, self.load, self.options)
+
+    def fill(self, resource: str) -> str:
+        """Puts the request's model into a resource name."""
+        return resource.replace(MODEL, self._request.model() or MODEL) if MODEL in resource else resource
 
     def receive(self, status: int, headers: Mapping[str, str]) -> ProviderResponse:
         self.response = ProviderResponse(self._request, status, headers)

@@ -48,7 +48,7 @@ class _Held:
     def __init__(self, policy: Policy, attempt: Attempt) -> None:
         self._attempt = attempt
         self._client: Client = policy.client(Client, shared)
-        self._lease = self._client.acquire(attempt.resource, attempt.load, **policy.options()).open()
+        self._lease = self._client.acquire(attempt.resource, attempt.load, **attempt.options).open()
 
     def receive(self, status: int, headers: Any) -> ProviderResponse:
         reader = self._attempt.receive(status, headers)

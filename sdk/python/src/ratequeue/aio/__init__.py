@@ -15,13 +15,13 @@ connections. They are closed by :meth:`AsyncClient.aclose`, or when the loop shu
 from __future__ import annotations
 
 from .. import presets
-from .._async.client import AsyncClient, Resources
+from .._async.client import AsyncClient, Resources, Templates
 from .._async.functions import acquire, limited, try_acquire
 from .._async.lease import Acquire, Lease
 from .._core.local import Local, local
 from .._core.wire import Load
 from .._limited import current_lease
-from .._wrap.clients import wrap
+from .._wrap.clients import wrap, wrap_pool
 from .._wrap.context import options
 from ..errors import (
     AuthError,
@@ -55,6 +55,7 @@ __all__ = [
     "RateQueueError",
     "Rejected",
     "Resources",
+    "Templates",
     "Unavailable",
     "WaitTimeout",
     "acquire",
@@ -65,4 +66,5 @@ __all__ = [
     "presets",
     "try_acquire",
     "wrap",
+    "wrap_pool",
 ]

@@ -1,0 +1,92 @@
+"""Settings as people write them: durations, URLs, numbers, environment variables, and key and CA files."""
+
+import json
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+import ratequeue
+from ratequeue._core import settings, wire
+from ratequeue.testing import Node
+
+CASES = json.loads((Path(__file__).parents[2] / "conformance" / "settings.json").read_text())
+SLOTS = {"limits": {"slots": {"kind": "concurrency", "quota": 1}}}
+ENCODINGS = ["utf-8", "utf-16-le", "utf-16-be"]
+
+
+@pytest.mark.parametrize(("text", "ms"), CASES["durations"])
+def test_durations(text, ms):
+    if ms is None:
+        with pytest.raises(ratequeue.ConfigurationError, match=r"timeout is .*1m30s.*31 days"):
+            wire.milliseconds("timeout", text, 0)
+    else:
+        assert wire.milliseconds("timeout", text, 0) == ms
+
+
+@pytest.mark.parametrize(("text", "urls"), CASES["urls"])
+def test_urls(text, urls):
+    if urls is None:
+        with pytest.raises(ratequeue.ConfigurationError):
+            settings.urls(text)
+    else:
+        assert list(settings.urls(text)) == urls
+
+
+def test_durations_and_numbers_reach_the_server(ratequeue_node, make):
+    name = make(limits=ratequeue.presets.openai(tpm=9e4)["limits"])
+    with ratequeue.Client(ratequeue_node.url, retry_timeout="20s") as client:
+        with client.acquire(name, 2000.0, priority=2.0, timeout=timedelta(seconds=5), ttl="1m30s") as lease:
+            assert lease.charged == {"tpm": 2000}
+            assert 60 < lease.expires_in <= 90
+            lease.extend("10 min")
+            assert 90 < lease.expires_in <= 600
+        assert 60_000 < client.resources.pause(name, "1h")["paused"]["remaining_ms"] <= 3_600_000
+
+
+@pytest.mark.parametrize("blank", ["", " \r\n"])
+def test_a_blank_variable_is_unset(blank, monkeypatch):
+    for name in ("RATEQUEUE_URL", "RATEQUEUE_API_KEY", "RATEQUEUE_CA"):
+        monkeypatch.setenv(name, blank)
+    found = settings.settings(None, None, 1, "deny", True, None)
+    assert (found.urls, found.api_key.value) == (("http://127.0.0.1:7600",), None)
+
+
+@pytest.mark.parametrize("encoding", ENCODINGS)
+def test_a_key_file_from_windows(encoding, auth_node, tmp_path, monkeypatch):
+    file = tmp_path / "key"
+    file.write_bytes(f"\ufeff{auth_node.admin_key}\r\n".encode(encoding))
+    for source in (f" @{file}\r\n", f"\ufeff{auth_node.admin_key}\r"):
+        monkeypatch.setenv("RATEQUEUE_API_KEY", source)
+        with ratequeue.Client(auth_node.url) as client:
+            assert client.resources.put("windows", SLOTS)["name"] == "windows"
+
+
+@pytest.mark.parametrize("encoding", ENCODINGS)
+def test_a_ca_file_from_windows(encoding, tls_node, tmp_path):
+    indented = "".join(f"  {line}\r\n" for line in Path(tls_node.ca).read_text().splitlines())
+    file = tmp_path / "ca.crt"
+    file.write_bytes(f"\ufeff# Z\u00fcrich\r\n{indented}".encode(encoding))
+    with ratequeue.Client(tls_node.url, ca=file) as client:
+        assert client.resources.put("windows", SLOTS)["name"] == "windows"
+
+
+def test_an_oversized_or_empty_file_is_rejected(tmp_path):
+    file = tmp_path / "file"
+    file.write_bytes(b"a" * ((4 << 20) + 1))
+    with pytest.raises(ratequeue.ConfigurationError, match="larger than 16 KiB"):
+        ratequeue.Client("127.0.0.1:1", api_key=f"@{file}")
+    with pytest.raises(ratequeue.ConfigurationError, match="larger than 4096 KiB"):
+        ratequeue.Client("127.0.0.1:1", ca=file)
+    file.write_bytes(b"")
+    with pytest.raises(ratequeue.ConfigurationError, match="no PEM certificate"):
+        ratequeue.Client("127.0.0.1:1", ca=file)
+
+
+def test_programs_for_the_first_release_still_work(client, make, tmp_path):
+    with pytest.raises(ratequeue.ConfigurationError) as missing:
+        client.resources.get("missing")
+    with pytest.raises(ratequeue.ConfigurationError) as conflict:
+        client.resources.put(make(), SLOTS, create_only=True)
+    assert (missing.type, conflict.type) == (ratequeue.NotFound, ratequeue.Conflict)
+    assert vars(Node(folder=tmp_path)) == vars(Node(tmp_path))
