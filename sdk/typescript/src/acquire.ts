@@ -2,10 +2,10 @@
 
 import { type Cluster, leaseCall, leaseSubject, PollInterrupted, resourceCall } from "./cluster.js";
 import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
-import { endsAcquire, leaseOf, OVERLOADED } from "./replies.js";
+import { endsAcquire, foreign, leaseOf, OVERLOADED } from "./replies.js";
 import { after, now, onAbort, sleep } from "./time.js";
 import { type Call, LONG_POLLS_MAX, type Reply } from "./transport.js";
-import type { AcquireOptions, LeaseView, Load } from "./types.js";
+import type { AcquireOptions, LeaseView, Load, Target } from "./types.js";
 import * as validate from "./validate.js";
 
 /**
@@ -73,6 +73,11 @@ export class LongPolls {
 
 export class Acquisition {
   readonly began = now();
+  /** One resource, or the members of a pool. */
+  readonly resources: [string, ...string[]];
+  /** The resource or the pool, for messages. */
+  readonly name: string;
+  readonly lane: string;
   readonly load: Load;
   readonly timeoutMs: number;
   readonly ttlMs: number | undefined;
@@ -87,17 +92,24 @@ export class Acquisition {
   constructor(
     private readonly cluster: Cluster,
     private readonly polls: LongPolls,
-    readonly resource: string,
+    target: Target,
     options: AcquireOptions,
     readonly signal: AbortSignal,
   ) {
     const { load = 1, timeoutMs = Infinity, priority, ttlMs, metadata, idempotencyKey } = options;
+    this.resources = validate.checkTarget(target);
+    this.name = this.resources.join(", ");
+    this.lane = validate.checkLane(options.lane ?? "default");
     this.load = validate.checkLoad("load", load);
     this.timeoutMs =
       timeoutMs === Infinity ? validate.DURATION_MS_MAX : validate.checkDuration("timeoutMs", timeoutMs, 0);
     this.ttlMs = ttlMs === undefined ? undefined : validate.checkDuration("ttlMs", ttlMs, 1);
     this.#onWait = options.onWait;
-    const call = resourceCall("POST", resource, "/acquire", {
+    const isPool = this.resources.length > 1;
+    const call = resourceCall("POST", this.resources[0], "/acquire", {
+      any_of: isPool ? this.resources : undefined,
+      // Older servers reject the field, so the default is left out.
+      lane: this.lane === "default" ? undefined : this.lane,
       load: this.load,
       wait_ms: this.timeoutMs,
       priority: priority === undefined ? undefined : validate.checkInteger("priority", priority, 0, 9),
@@ -105,7 +117,11 @@ export class Acquisition {
       metadata: metadata === undefined ? undefined : validate.checkMetadata(metadata),
     });
     this.key = validate.checkIdempotencyKey(idempotencyKey ?? (call.headers?.["idempotency-key"] as string));
-    this.#call = { ...call, headers: { "idempotency-key": this.key } };
+    this.#call = {
+      ...call,
+      path: isPool ? "/v1/acquire" : call.path,
+      headers: { "idempotency-key": this.key },
+    };
   }
 
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
@@ -125,13 +141,11 @@ export class Acquisition {
         const view = this.#read(reply);
         if (view.state === "held") return await this.#confirm(view, validUntil(reply));
         if (view.deferred && this.timeoutMs === 0) {
-          const message = `${this.resource}: the grant arrived late, and its load no longer fits.`;
+          const message = `${this.name}: the grant arrived late, and its load no longer fits.`;
           throw new Rejected(message, { retryAfterMs: view.retry_after_ms });
         }
         if (now() > deadline - LAST_POLL_MS) {
-          throw new WaitTimeout(
-            `${this.resource}: still queued after ${this.timeoutMs} ms. Raise timeoutMs.`,
-          );
+          throw new WaitTimeout(`${this.name}: still queued after ${this.timeoutMs} ms. Raise timeoutMs.`);
         }
 
         const retryAfterMs = view.retry_after_ms ?? 0;
@@ -168,7 +182,7 @@ export class Acquisition {
 
       const { status, requestId, code } = error;
       if (this.#leaseId !== undefined) {
-        throw new Unavailable(`${this.resource}: lost contact while queued. ${error.message}`, { requestId });
+        throw new Unavailable(`${this.name}: lost contact while queued. ${error.message}`, { requestId });
       }
       if (code === OVERLOADED && this.timeoutMs === 0) {
         throw new Rejected(error.message, { code, status, requestId });
@@ -180,6 +194,7 @@ export class Acquisition {
   #read(reply: Reply): LeaseView {
     try {
       const view = leaseOf(reply);
+      if (!this.resources.includes(view.resource)) throw foreign(reply);
       this.#leaseId = view.id;
       this.cluster.nodes.prefer(leaseSubject(view.id), this.cluster.nodes.first(this.#call.subject));
       return view;
@@ -201,10 +216,10 @@ export class Acquisition {
         );
       } catch (error) {
         if (!(error instanceof Unavailable)) throw error;
-        if (left <= 0) throw new Unavailable(`${this.resource}: cannot confirm the lease. ${error.message}`);
+        if (left <= 0) throw new Unavailable(`${this.name}: cannot confirm the lease. ${error.message}`);
       }
     }
-    if (until <= now()) throw new LeaseLost(`${this.resource}: the lease expired before use. Raise ttlMs.`);
+    if (until <= now()) throw new LeaseLost(`${this.name}: the lease expired before use. Raise ttlMs.`);
     this.signal.throwIfAborted();
     return { view, validUntil: until };
   }

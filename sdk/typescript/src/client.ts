@@ -1,5 +1,6 @@
 import { Acquisition, HOLD_MS, LongPolls } from "./acquire.js";
 import { Cluster } from "./cluster.js";
+import type { Deployment } from "./deployments.js";
 import { Blocked, ConfigurationError } from "./errors.js";
 import { Fallback } from "./fallback.js";
 import { type Fetch, type FetchOptions, limitedFetch } from "./fetch.js";
@@ -8,14 +9,17 @@ import { Lease } from "./lease.js";
 import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { Settings } from "./settings.js";
+import { Templates } from "./templates.js";
 import { onAbort } from "./time.js";
-import type { AcquireOptions, ClientOptions, TryAcquireOptions } from "./types.js";
+import type { AcquireOptions, ClientOptions, Target, TryAcquireOptions } from "./types.js";
 import { checkDuration, checkOnUnavailable, checkOptions } from "./validate.js";
 
 const TRY_PATIENCE_MS = 1000;
 /** Time that `close` waits for releases. */
 const CLOSE_MS = 2000;
-const TRY_OPTIONS = "load priority ttlMs idempotencyKey metadata signal onUnavailable patienceMs".split(" ");
+const TRY_OPTIONS = "load priority lane ttlMs idempotencyKey metadata signal onUnavailable patienceMs".split(
+  " ",
+);
 const OPTIONS = [...TRY_OPTIONS, "timeoutMs", "onWait"];
 
 type Work<T> = (lease: Lease) => T | Promise<T>;
@@ -23,6 +27,7 @@ type Work<T> = (lease: Lease) => T | Promise<T>;
 /** A client of one RateQueue cluster. Create one per process and share it. */
 export class RateQueue implements AsyncDisposable {
   readonly resources: Resources;
+  readonly templates: Templates;
   readonly #cluster: Cluster;
   readonly #cache: ResourceCache;
   readonly #fallback: Fallback;
@@ -35,15 +40,16 @@ export class RateQueue implements AsyncDisposable {
     this.#cache = new ResourceCache(this.#cluster);
     this.#fallback = new Fallback(this.#cache, (message) => this.#cluster.warn(message));
     this.resources = new Resources(this.#cluster, this.#cache);
+    this.templates = new Templates(this.#cluster);
   }
 
   /** Waits for a lease. Bind it with `await using`, or call `release`. */
-  acquire(resource: string, options?: AcquireOptions): Promise<Lease>;
+  acquire(resource: Target, options?: AcquireOptions): Promise<Lease>;
   /** Waits for a lease, runs `work`, and releases the lease when `work` returns or throws. */
-  acquire<T>(resource: string, work: Work<T>): Promise<T>;
-  acquire<T>(resource: string, options: AcquireOptions, work: Work<T>): Promise<T>;
+  acquire<T>(resource: Target, work: Work<T>): Promise<T>;
+  acquire<T>(resource: Target, options: AcquireOptions, work: Work<T>): Promise<T>;
   async acquire<T>(
-    resource: string,
+    resource: Target,
     options: AcquireOptions | Work<T> = {},
     work?: Work<T>,
   ): Promise<Lease | T> {
@@ -59,7 +65,7 @@ export class RateQueue implements AsyncDisposable {
   }
 
   /** Returns a lease if one is available now, and null otherwise. */
-  async tryAcquire(resource: string, options: TryAcquireOptions = {}): Promise<Lease | null> {
+  async tryAcquire(resource: Target, options: TryAcquireOptions = {}): Promise<Lease | null> {
     checkOptions(options, TRY_OPTIONS);
     const patienceMs = options.patienceMs ?? TRY_PATIENCE_MS;
     try {
@@ -73,9 +79,12 @@ export class RateQueue implements AsyncDisposable {
   /**
    * Returns a `fetch` function that holds a lease for each request, and reports usage and the
    * provider's rate limits. `{model}` in the resource name is filled from the request body.
+   *
+   * Given deployments by resource name, it sends each request to the first that is free, and moves
+   * on to another after a 408, 429, 5xx or connection error.
    */
-  fetch(resource: string, options: FetchOptions = {}): Fetch {
-    const acquire = (name: string, each: AcquireOptions) => this.#open(name, each);
+  fetch(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions = {}): Fetch {
+    const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
     return limitedFetch({ acquire, cluster: this.#cluster, cache: this.#cache }, resource, options);
   }
 
@@ -92,7 +101,7 @@ export class RateQueue implements AsyncDisposable {
     return this.close();
   }
 
-  async #open(resource: string, options: AcquireOptions): Promise<Lease> {
+  async #open(resource: Target, options: AcquireOptions): Promise<Lease> {
     if (this.#closed) throw this.#closed;
     options.signal?.throwIfAborted();
     const cancel = new AbortController();
@@ -107,7 +116,7 @@ export class RateQueue implements AsyncDisposable {
     }
   }
 
-  async #run(resource: string, options: AcquireOptions, signal: AbortSignal): Promise<Lease> {
+  async #run(resource: Target, options: AcquireOptions, signal: AbortSignal): Promise<Lease> {
     const { settings } = this.#cluster;
     const choice = checkOnUnavailable(options.onUnavailable ?? settings.onUnavailable);
     const patienceMs = checkDuration("patienceMs", options.patienceMs ?? settings.patienceMs, 1);

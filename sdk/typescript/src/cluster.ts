@@ -222,8 +222,16 @@ function connectionError(url: string, { failure, reason }: NoReply): Unavailable
 
 export function resourceCall(method: string, name: string, suffix = "", body?: object): Call {
   const path = `/v1/resources/${encodeURIComponent(checkResource(name))}${suffix}`;
-  const headers: Record<string, string> = method === "GET" ? {} : { "idempotency-key": randomUUID() };
-  return { method, path, subject: `resource ${name}`, body, headers };
+  return { method, path, subject: `resource ${name}`, body, headers: keyFor(method) };
+}
+
+export function templateCall(method: string, name: string, suffix = "", body?: object): Call {
+  const path = `/v1/templates/${encodeURIComponent(checkResource(name, "template"))}${suffix}`;
+  return { method, path, subject: `template ${name}`, body, headers: keyFor(method) };
+}
+
+function keyFor(method: string): Record<string, string> {
+  return method === "GET" ? {} : { "idempotency-key": randomUUID() };
 }
 
 export function leaseCall(id: string, action: "extend" | "release", body: object): Call {

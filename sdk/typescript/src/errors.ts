@@ -31,7 +31,7 @@ export class RateQueueError extends Error {
 export class Blocked extends RateQueueError {
   /** Estimated time until a retry can succeed. */
   readonly retryAfterMs: number | undefined;
-  /** The exhausted limits, or `queue` if only other waiters are ahead. */
+  /** The exhausted limits (`lane:NAME` for a lane's ceiling), or `queue` if only other waiters are ahead. */
   readonly violated: readonly string[];
 
   constructor(message: string, details: ErrorDetails = {}) {
@@ -47,7 +47,7 @@ export class Rejected extends Blocked {}
 /** The wait ended before the lease was granted. The queue position is gone. */
 export class WaitTimeout extends Blocked {}
 
-/** A limit is exhausted and the queue is full. */
+/** The queue is full, or the maximum number of lanes or instances is reached. */
 export class QueueFull extends Blocked {}
 
 /** The load exceeds what a limit can ever admit. Waiting does not help. */
@@ -81,10 +81,10 @@ export class Unavailable extends RateQueueError {
 /** The API key is missing, invalid, or lacks the scope. */
 export class AuthError extends RateQueueError {}
 
-/** The resource does not exist. */
+/** The resource or template does not exist. */
 export class NotFound extends RateQueueError {}
 
-/** The request conflicts with a version, a placement or an earlier use of its idempotency key. */
+/** The request conflicts with a version, a placement, a template or an earlier use of its idempotency key. */
 export class Conflict extends RateQueueError {}
 
 /** An argument or a setting is invalid. */

@@ -1,6 +1,7 @@
-/** `onUnavailable`: granting leases in this process while no node responds. */
+/** `onUnavailable`: granting leases in this process while no node responds. Lane settings do not apply. */
 
 import { type Acquisition, type Grant, HOLD_MS } from "./acquire.js";
+import { windowOf } from "./durations.js";
 import { Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
@@ -15,6 +16,7 @@ const DOWN_MS = 5000;
 const CONCURRENCY_POLL_MS = 50;
 
 type Choice = Exclude<OnUnavailable, "deny">;
+type Local = Exclude<Choice, "allow">;
 
 export class Fallback {
   readonly #outages = new Recent<{ until: number; error: Unavailable }>();
@@ -26,48 +28,77 @@ export class Fallback {
   ) {}
 
   async acquire(acquisition: Acquisition, choice: Choice, patienceMs: number): Promise<Grant> {
-    const { resource } = acquisition;
+    const { name } = acquisition;
     for (;;) {
-      let outage = this.#outages.get(resource);
+      let outage = this.#outages.get(name);
       if (!outage || now() >= outage.until) {
         try {
           // Short polls notice a hung node sooner.
           const grant = await acquisition.run(Math.min(patienceMs, FALLBACK_AFTER_MS), HOLD_MS.min);
-          if (choice !== "allow") void this.cache.refresh(resource);
+          if (choice !== "allow") for (const each of acquisition.resources) void this.cache.refresh(each);
           return grant;
         } catch (error) {
           if (!(error instanceof Unavailable)) throw error;
-          if (now() >= (this.#outages.get(resource)?.until ?? 0)) {
+          if (now() >= (this.#outages.get(name)?.until ?? 0)) {
             const mode = choice === "allow" ? "without limits" : "with local limits";
-            this.warn(`the cluster is unavailable, so ${resource} continues ${mode}: ${error.message}`);
+            this.warn(`the cluster is unavailable, so ${name} continues ${mode}: ${error.message}`);
           }
           outage = { until: now() + DOWN_MS, error };
-          this.#outages.set(resource, outage);
+          this.#outages.set(name, outage);
         }
       }
 
-      const releaseLocal = choice === "allow" ? () => {} : await this.#local(acquisition, choice, outage);
-      if (releaseLocal) {
+      const { resources, lane, key, began } = acquisition;
+      const local =
+        choice === "allow"
+          ? { resource: resources[0], releaseLocal: () => {} }
+          : await this.#local(acquisition, choice, outage);
+      if (local) {
         acquisition.abandon();
-        const waited_ms = now() - acquisition.began;
-        const view = { id: `degraded.${acquisition.key}`, resource, state: "held", waited_ms };
+        const { resource, releaseLocal } = local;
+        const view = { id: `degraded.${key}`, resource, lane, state: "held", waited_ms: now() - began };
         return { view, validUntil: Infinity, releaseLocal };
       }
     }
   }
 
-  /** Waits for the local limits. Returns undefined when it is time to try the cluster again. */
+  /** Waits for the local limits of any resource. Returns undefined when it is time to try the cluster again. */
   async #local(
-    { resource, load, began, timeoutMs, signal }: Acquisition,
-    choice: Exclude<Choice, "allow">,
+    { name, resources, load, began, timeoutMs, signal }: Acquisition,
+    choice: Local,
     outage: { until: number; error: Unavailable },
-  ): Promise<(() => void) | undefined> {
+  ): Promise<{ resource: string; releaseLocal: () => void } | undefined> {
+    const deny = (why: string) => new Unavailable(`${name}: ${why}. ${outage.error.message}`, outage.error);
+    const known = resources.flatMap((resource) => this.#share(resource, choice, load) ?? []);
+    if (known.length === 0) throw deny("no limits are known for the local fallback");
+    const shares = known.filter(({ charges }) => charges.every(({ amount, quota }) => amount <= quota));
+    if (shares.length === 0) throw deny("the load exceeds the local share");
+
+    const deadline = began + Math.min(timeoutMs, Math.max(...shares.map((share) => share.waitMsMax)));
+    for (;;) {
+      let retryAfterMs = Infinity;
+      for (const { resource, charges } of shares) {
+        retryAfterMs = Math.min(retryAfterMs, Math.max(...charges.map((each) => each.usage.waitMs(each))));
+        if (retryAfterMs > 0) continue;
+        const releases = charges.map((charge) => charge.usage.charge(charge));
+        const releaseLocal = () => {
+          for (const release of releases) release();
+        };
+        return { resource, releaseLocal };
+      }
+      const message = `${name}: the cluster is unavailable and the local share is exhausted.`;
+      if (timeoutMs === 0) throw new Rejected(message, { retryAfterMs });
+      if (now() >= deadline) throw new WaitTimeout(message, { retryAfterMs });
+      if (now() >= outage.until) return undefined;
+      await sleep(Math.min(retryAfterMs, deadline - now(), outage.until - now()), signal);
+    }
+  }
+
+  /** Returns the charges of a load on this process's share of a resource, if its limits are known. */
+  #share(resource: string, choice: Local, load: Load) {
     const view = this.cache.known(resource);
     const limits = view?.limits ?? choice.limits;
-    const deny = (why: string) =>
-      new Unavailable(`${resource}: ${why}. ${outage.error.message}`, outage.error);
-    if (!limits) throw deny("no limits are known for the local fallback");
-
+    if (!limits) return undefined;
     const usages = this.#usage.get(resource) ?? new Map<string, Usage>();
     this.#usage.set(resource, usages);
     const charges = Object.entries(limits).map(([name, limit]) => {
@@ -75,26 +106,10 @@ export class Fallback {
       usages.set(`${limit.kind} ${name}`, usage);
       // The epsilon makes 1/49 of 49 equal 1.
       const quota = Math.floor(limit.quota * choice.local + 1e-9);
-      const windowMs = limit.kind === "concurrency" ? undefined : limit.window_ms;
+      const windowMs = limit.kind === "concurrency" ? undefined : windowOf(limit);
       return { usage, quota, windowMs, amount: cost(limit, load) };
     });
-    if (charges.some(({ amount, quota }) => amount > quota)) throw deny("the load exceeds the local share");
-
-    const deadline = began + Math.min(timeoutMs, view?.queue?.max_wait_ms ?? Infinity);
-    for (;;) {
-      const retryAfterMs = Math.max(...charges.map((charge) => charge.usage.waitMs(charge)));
-      if (retryAfterMs <= 0) {
-        const releases = charges.map((charge) => charge.usage.charge(charge));
-        return () => {
-          for (const release of releases) release();
-        };
-      }
-      const message = `${resource}: the cluster is unavailable and the local share is exhausted.`;
-      if (timeoutMs === 0) throw new Rejected(message, { retryAfterMs });
-      if (now() >= deadline) throw new WaitTimeout(message, { retryAfterMs });
-      if (now() >= outage.until) return undefined;
-      await sleep(Math.min(retryAfterMs, deadline - now(), outage.until - now()), signal);
-    }
+    return { resource, charges, waitMsMax: view?.queue?.max_wait_ms ?? Infinity };
   }
 }
 
@@ -105,7 +120,7 @@ interface Charge {
   windowMs: number | undefined;
 }
 
-/** Local use of one limit. A token bucket is treated as a sliding window, which is stricter. */
+/** Local use of one limit. Every rate is treated as a sliding window, which is stricter. */
 class Usage {
   #used = 0;
   readonly #log: { at: number; amount: number }[] = [];

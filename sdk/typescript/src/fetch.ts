@@ -2,6 +2,7 @@
 
 import { Buffer } from "node:buffer";
 import type { Cluster } from "./cluster.js";
+import { addressed, type Deployment, membersOf } from "./deployments.js";
 import {
   Blocked,
   ConfigurationError,
@@ -17,8 +18,8 @@ import { type Body, estimate, kindOf, modelOf, OutputAverage } from "./providers
 import { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
 import { parseJson } from "./transport.js";
-import type { AcquireOptions, Load } from "./types.js";
-import { checkOptions, checkResource, invalid } from "./validate.js";
+import type { AcquireOptions, Load, Target } from "./types.js";
+import { checkDuration, checkOptions, checkResource, invalid, isObject } from "./validate.js";
 
 export type Fetch = (input: string | URL | Request, init?: RequestInit) => Promise<Response>;
 
@@ -31,25 +32,38 @@ export interface FetchOptions extends Omit<AcquireOptions, "load" | "idempotency
   fetch?: Fetch | undefined;
 }
 
-const OPTIONS = "provider load fetch priority ttlMs timeoutMs metadata onUnavailable patienceMs onWait".split(
-  " ",
-);
+const OPTIONS =
+  "provider load fetch priority lane ttlMs timeoutMs metadata onUnavailable patienceMs onWait".split(" ");
 const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane"];
+/** Time that a request waits for the other deployments. They may be paused, and the one that failed may recover. */
+const FAILOVER_WAIT_MS = 60_000;
 
 /** @internal */
 export interface Context {
-  acquire(resource: string, options: AcquireOptions): Promise<Lease>;
+  acquire(target: Target, options: AcquireOptions): Promise<Lease>;
   cluster: Cluster;
   cache: ResourceCache;
 }
 
+/** One request of the application, which a pool may send several times. */
+interface Job {
+  /** The resources that may grant it, each with the function that sends it there. */
+  routes: Map<string, (lease: Lease) => Promise<Response>>;
+  options: AcquireOptions;
+}
+
 /** @internal */
-export function limitedFetch(context: Context, template: string, options: FetchOptions): Fetch {
+export function limitedFetch(
+  context: Context,
+  target: string | Readonly<Record<string, Deployment>>,
+  options: FetchOptions,
+): Fetch {
   checkOptions(options, OPTIONS);
-  checkResource(typeof template === "string" ? template.replaceAll("{model}", "model") : template);
+  const members = isObject(target) ? membersOf(target) : [];
+  const templates = isObject(target) ? Object.keys(target) : [checkTemplate(target)];
   const { provider: name, load: customLoad, fetch: customFetch, ...acquireOptions } = options;
   const fixedProvider = name === undefined ? undefined : providerNamed(name);
-  const needsModel = template.includes("{model}");
+  const needsModel = templates.some((template) => template.includes("{model}"));
   const averages = new Recent<OutputAverage>();
 
   return async (input, given = {}) => {
@@ -62,14 +76,15 @@ export function limitedFetch(context: Context, template: string, options: FetchO
     const method = (given.method ?? request?.method ?? "GET").toUpperCase();
     const headers = new Headers(given.headers ?? request?.headers);
     const userAgent = headers.get("user-agent") ?? "";
-    const priority = headers.get("ratequeue-priority");
+    const [priority, lane] = CONTROL_HEADERS.map((header) => headers.get(header));
     const init = { ...given };
     if (CONTROL_HEADERS.some((header) => headers.has(header))) {
       for (const header of CONTROL_HEADERS) headers.delete(header);
       init.headers = headers;
     }
 
-    const provider = fixedProvider ?? providerNamed(detect(url, userAgent));
+    const providerOf = (each: URL) => fixedProvider ?? providerNamed(detect(each, userAgent));
+    const provider = providerOf(url);
     const kind = kindOf(provider, method, url.pathname);
     const wantsBody = kind !== undefined || needsModel || typeof customLoad === "function";
     const mayBuffer = kind !== undefined || /json/i.test(headers.get("content-type") ?? "");
@@ -77,38 +92,90 @@ export function limitedFetch(context: Context, template: string, options: FetchO
     const model = modelOf(method, url.pathname, body.json);
     if (needsModel && model === undefined) return send(input, init);
 
-    const resource = template.replaceAll("{model}", () => model ?? "");
-    const average = averages.get(resource) ?? new OutputAverage();
-    averages.set(resource, average);
+    const fill = (template = "") => template.replaceAll("{model}", () => model ?? "");
+    const average = averages.get(fill(templates[0])) ?? new OutputAverage();
+    averages.set(fill(templates[0]), average);
     const estimated = estimate(provider, kind, body, average);
     const load =
       typeof customLoad === "function"
         ? customLoad({ method, url, body: body.json })
         : (customLoad ?? estimated.load);
+    const plan = { load, metered: kind !== undefined, average: estimated.averaged ? average : undefined };
+    const route = (to: URL, sendOnce: () => Promise<Response>) => (lease: Lease) =>
+      new Exchange(context, lease, { ...plan, provider: providerOf(to) }).run(sendOnce);
+    const signal = given.signal ?? request?.signal;
 
-    let lease: Lease;
-    try {
-      if (priority !== null && !/^\d$/.test(priority))
-        throw invalid("RateQueue-Priority", priority, "0 to 9");
-      lease = await context.acquire(resource, {
-        ...acquireOptions,
-        load,
-        priority: priority === null ? acquireOptions.priority : Number(priority),
-        signal: given.signal ?? request?.signal,
-      });
-    } catch (error) {
+    const reject = (error: unknown) => {
       // The Vercel AI SDK ignores `x-should-retry`, but passes a thrown error on without retrying.
       if (!(error instanceof RateQueueError) || /\bai-sdk[/-]/.test(userAgent)) throw error;
       return rejection(provider, error);
-    }
-    const plan = {
-      provider,
-      load,
-      metered: kind !== undefined,
-      average: estimated.averaged ? average : undefined,
     };
-    return new Exchange(context, lease, plan).run(() => send(input, init));
+    const job: Job = { routes: new Map(), options: { ...acquireOptions, load, signal } };
+    try {
+      if (priority != null && !/^\d$/.test(priority)) throw invalid("RateQueue-Priority", priority, "0 to 9");
+      if (priority) job.options.priority = Number(priority);
+      if (lane) job.options.lane = lane;
+      const source = members.length > 0 ? addressed(members, url) : undefined;
+      if (!source || !kind) {
+        // A request that generates nothing may refer to a file or a batch of its deployment.
+        if (source) init.headers = source.adopt(source, url, headers).headers;
+        job.routes.set(
+          fill(source?.template ?? templates[0]),
+          route(url, () => send(input, init)),
+        );
+      } else {
+        const repeatable = { ...init, method, body: init.body ?? body.text ?? null, signal: signal ?? null };
+        for (const member of members) {
+          const moved = member.adopt(source, url, headers);
+          job.routes.set(
+            fill(member.template),
+            route(moved.url, () => send(moved.url.href, { ...repeatable, headers: moved.headers })),
+          );
+        }
+      }
+    } catch (error) {
+      return reject(error);
+    }
+    return run(context, job, reject);
   };
+}
+
+function checkTemplate(template: string): string {
+  if (Array.isArray(template)) throw invalid("pool", template, "{ resource: { baseURL, headers }, ... }");
+  checkResource(typeof template === "string" ? template.replaceAll("{model}", "model") : template);
+  return template;
+}
+
+/** Tries each route at most once. The SDK's own retry then starts over with all of them. */
+async function run(context: Context, job: Job, reject: (error: unknown) => Response): Promise<Response> {
+  let { options } = job;
+  let failed: Promise<Response> | undefined;
+  const discard = () => void failed?.then((response) => response.body?.cancel()).catch(() => {});
+  for (;;) {
+    let lease: Lease;
+    try {
+      lease = await context.acquire([...job.routes.keys()], options);
+    } catch (error) {
+      if (failed && (error instanceof Blocked || error instanceof LoadTooLarge)) return failed;
+      discard();
+      return reject(error);
+    }
+    discard();
+
+    const send = job.routes.get(lease.resource) as (lease: Lease) => Promise<Response>;
+    job.routes.delete(lease.resource);
+    const response = send(lease);
+    if (job.routes.size === 0) return response;
+    const isRetryable = await response.then(
+      ({ status }) => status === 408 || status === 429 || status >= 500,
+      () => !options.signal?.aborted,
+    );
+    if (!isRetryable) return response;
+    failed = response;
+    const { timeoutMs = Infinity } = options;
+    const givenMs = timeoutMs === Infinity ? Infinity : checkDuration("timeoutMs", timeoutMs, 0);
+    options = { ...options, timeoutMs: Math.min(givenMs, FAILOVER_WAIT_MS) };
+  }
 }
 
 const NO_BODY: Body = { json: undefined, bytes: 0 };
@@ -129,7 +196,7 @@ async function readBody(request: Request | undefined, init: RequestInit, mayBuff
   } else {
     text = (await request?.clone().text()) ?? "";
   }
-  return { json: parseJson(text), bytes: Buffer.byteLength(text) };
+  return { json: parseJson(text), bytes: Buffer.byteLength(text), text };
 }
 
 /** Reports a RateQueue error in the provider's format, so that the SDK raises it once with its cause. */

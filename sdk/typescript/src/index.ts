@@ -1,6 +1,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 export { RateQueue } from "./client.js";
+export type { Deployment } from "./deployments.js";
 export {
   AuthError,
   Blocked,
@@ -19,4 +20,5 @@ export type { Fetch, FetchOptions } from "./fetch.js";
 export type { Lease } from "./lease.js";
 export { presets } from "./presets.js";
 export type { Resources } from "./resources.js";
+export type { Templates } from "./templates.js";
 export type * from "./types.js";

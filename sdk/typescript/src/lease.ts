@@ -1,6 +1,6 @@
 import type { Holder } from "./holder.js";
 import { now } from "./time.js";
-import type { Feedback, Load } from "./types.js";
+import type { Duration, Feedback, Load } from "./types.js";
 import { checkDuration, checkLoad, feedbackFields } from "./validate.js";
 
 const dropped = new FinalizationRegistry<Holder>((holder) => {
@@ -12,7 +12,9 @@ const dropped = new FinalizationRegistry<Holder>((holder) => {
 /** A held lease. It is extended in the background until it is released. */
 export class Lease implements AsyncDisposable {
   readonly id: string;
+  /** For a pool, the member that granted the lease. */
   readonly resource: string;
+  readonly lane: string;
   /** The units charged, by limit. */
   readonly charged: Readonly<Record<string, number>>;
   /** Time spent in the queue. */
@@ -28,6 +30,7 @@ export class Lease implements AsyncDisposable {
     const { view, releaseLocal } = holder.grant;
     this.id = view.id;
     this.resource = view.resource;
+    this.lane = view.lane ?? "default";
     this.charged = view.charged ?? {};
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;
@@ -76,7 +79,7 @@ export class Lease implements AsyncDisposable {
   }
 
   /** Extends the lease now. A given `ttlMs` also applies to later heartbeats. */
-  async extend(ttlMs?: number): Promise<void> {
+  async extend(ttlMs?: Duration): Promise<void> {
     await this.#holder.extend(ttlMs === undefined ? undefined : checkDuration("ttlMs", ttlMs, 1));
   }
 

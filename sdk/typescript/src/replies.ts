@@ -21,11 +21,14 @@ const CLASSES = new Map<string, typeof errors.RateQueueError>([
   ["lease-not-found", errors.LeaseLost],
   ["resource-not-found", errors.NotFound],
   ["resource-deleted", errors.NotFound],
+  ["template-not-found", errors.NotFound],
   ["unauthenticated", errors.AuthError],
   ["forbidden", errors.AuthError],
   ["version-conflict", errors.Conflict],
   ["placement-conflict", errors.Conflict],
   ["idempotency-conflict", errors.Conflict],
+  ["template-conflict", errors.Conflict],
+  ["template-in-use", errors.Conflict],
 ]);
 
 /** Returns true if the error proves that the acquire has no lease and no queue position. */

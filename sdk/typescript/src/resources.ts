@@ -1,11 +1,10 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { foreign, objectOf } from "./replies.js";
+import { condition, ifMatch, listPath, pages } from "./management.js";
+import { objectOf } from "./replies.js";
 import type { ResourceCache } from "./resource-cache.js";
 import type { Call } from "./transport.js";
-import type { LeaseView, Patch, Resource, ResourceView, Stats } from "./types.js";
-import { checkDuration, checkInteger, checkOptions, invalid } from "./validate.js";
-
-const PAGE_SIZE = 1000;
+import type { Duration, LeaseView, Patch, Resource, ResourceView, Stats } from "./types.js";
+import { checkDuration, checkOptions, invalid } from "./validate.js";
 
 /** Management of resources. Definitions have the JSON shape of the HTTP API. */
 export class Resources {
@@ -24,9 +23,7 @@ export class Resources {
     resource: Resource,
     options: { ifVersion?: number; createOnly?: boolean } = {},
   ): Promise<ResourceView> {
-    checkOptions(options, ["ifVersion", "createOnly"]);
-    const condition = options.createOnly ? { "if-none-match": "*" } : ifMatch(options.ifVersion);
-    return this.#view(name, resourceCall("PUT", name, "", resource), condition);
+    return this.#view(name, resourceCall("PUT", name, "", resource), condition(options));
   }
 
   /** Applies a JSON merge patch. */
@@ -51,7 +48,7 @@ export class Resources {
   }
 
   /** Stops all grants for `forMs`, or until `resume`. Held leases are unaffected. */
-  async pause(name: string, options: { forMs?: number; reason?: string } = {}): Promise<ResourceView> {
+  async pause(name: string, options: { forMs?: Duration; reason?: string } = {}): Promise<ResourceView> {
     checkOptions(options, ["forMs", "reason"]);
     const for_ms = options.forMs === undefined ? undefined : checkDuration("forMs", options.forMs, 1);
     return this.#view(name, resourceCall("POST", name, "/pause", { for_ms, reason: options.reason }));
@@ -65,37 +62,21 @@ export class Resources {
     return objectOf(await this.#cluster.call(resourceCall("GET", name, "/stats"))) as Stats;
   }
 
-  /** Iterates over all resources in name order. */
-  list(): AsyncGenerator<ResourceView> {
-    return this.#pages({ method: "GET", path: `/v1/resources?limit=${PAGE_SIZE}`, subject: "list" });
+  /** Iterates over the resources in name order: all, those with a `prefix`, or the instances of a `template`. */
+  list(filters: { prefix?: string; template?: string } = {}): AsyncGenerator<ResourceView> {
+    checkOptions(filters, ["prefix", "template"]);
+    return pages(this.#cluster, { method: "GET", path: listPath("/v1/resources", filters), subject: "list" });
   }
 
   /** Iterates over the held leases and then the queue of a resource. */
   async *leases(name: string, state?: "held" | "waiting"): AsyncGenerator<LeaseView> {
     if (![undefined, "held", "waiting"].includes(state)) throw invalid("state", state, "held or waiting");
-    yield* this.#pages<LeaseView>(
-      resourceCall("GET", name, `/leases?limit=${PAGE_SIZE}${state ? `&state=${state}` : ""}`),
-    );
+    yield* pages<LeaseView>(this.#cluster, resourceCall("GET", name, listPath("/leases", { state })));
   }
 
-  async #view(name: string, call: Call, condition: Record<string, string> = {}): Promise<ResourceView> {
-    const view = objectOf(await this.#cluster.call({ ...call, headers: { ...call.headers, ...condition } }));
+  async #view(name: string, call: Call, headers: Record<string, string> = {}): Promise<ResourceView> {
+    const view = objectOf(await this.#cluster.call({ ...call, headers: { ...call.headers, ...headers } }));
     this.#cache.store(name, view);
     return structuredClone(view) as unknown as ResourceView;
   }
-
-  async *#pages<T>(call: Call): AsyncGenerator<T> {
-    for (let path = call.path; ; ) {
-      const reply = await this.#cluster.call({ ...call, path });
-      const { items, next_cursor } = objectOf(reply);
-      if (!Array.isArray(items)) throw foreign(reply);
-      yield* items;
-      if (typeof next_cursor !== "string") return;
-      path = `${call.path}&cursor=${encodeURIComponent(next_cursor)}`;
-    }
-  }
-}
-
-function ifMatch(version: number | undefined): Record<string, string> {
-  return version === undefined ? {} : { "if-match": `"${checkInteger("ifVersion", version)}"` };
 }

@@ -1,13 +1,15 @@
 /** Client settings from options and the environment. */
 
-import { readFileSync } from "node:fs";
 import process from "node:process";
 import { ConfigurationError, messageOf } from "./errors.js";
+import { readText } from "./files.js";
 import type { ClientOptions, OnUnavailable } from "./types.js";
 import { checkDuration, checkOnUnavailable, checkOptions, invalid } from "./validate.js";
 
-const URL_DEFAULT = "http://127.0.0.1:7600";
+const URL_DEFAULT = "127.0.0.1:7600";
 const URLS_MAX = 64;
+const KEY_FILE_MAX = 16 << 10;
+const CA_FILE_MAX = 4 << 20;
 /** Well below the 60 s for which the server retains an idempotency key. */
 const PATIENCE_MS = 20_000;
 
@@ -21,16 +23,16 @@ export class Settings {
 
   constructor(options: ClientOptions) {
     checkOptions(options, ["url", "apiKey", "ca", "patienceMs", "onUnavailable", "logger"]);
-    const ca = options.ca ?? (process.env.RATEQUEUE_CA || undefined);
-    const key = options.apiKey ?? (process.env.RATEQUEUE_API_KEY || undefined);
+    const ca = options.ca ?? variable("RATEQUEUE_CA");
+    const key = options.apiKey ?? variable("RATEQUEUE_API_KEY");
     if (typeof (key ?? "") !== "string") throw new ConfigurationError("Invalid apiKey: expected a string.");
     if (typeof (ca ?? "") !== "string") throw new ConfigurationError("Invalid ca: expected a file path.");
 
-    this.urls = parseUrls(options.url ?? (process.env.RATEQUEUE_URL || undefined), ca !== undefined);
+    this.urls = parseUrls(options.url ?? variable("RATEQUEUE_URL"), ca !== undefined);
     this.patienceMs = checkDuration("patienceMs", options.patienceMs ?? PATIENCE_MS, 1);
     this.onUnavailable = checkOnUnavailable(options.onUnavailable ?? "deny");
     this.logger = options.logger ?? console;
-    this.apiKey = new Credential(() => (key === undefined ? undefined : readKey(key)));
+    this.apiKey = new Credential(() => (key === undefined ? undefined : readKey(key.trim())));
     this.ca = new Credential(() => (ca === undefined ? undefined : readCa(ca)));
 
     const plain = this.urls.find((url) => url.startsWith("http:"));
@@ -64,22 +66,29 @@ class Credential {
   }
 }
 
-function readFile(option: string, path: string): string {
+/** Returns a variable without surrounding whitespace, or undefined if it is unset or blank. */
+function variable(name: string): string | undefined {
+  return process.env[name]?.trim() || undefined;
+}
+
+function readFile(option: string, path: string, bytesMax: number): string {
   try {
-    return readFileSync(path, "utf8");
+    return readText(path, bytesMax);
   } catch (error) {
     throw new ConfigurationError(`Cannot read the ${option} file: ${messageOf(error)}`);
   }
 }
 
 function readKey(source: string): string {
-  const key = (source.startsWith("@") ? readFile("apiKey", source.slice(1)) : source).trim();
+  const key = (source.startsWith("@") ? readFile("apiKey", source.slice(1), KEY_FILE_MAX) : source).trim();
   if (/^[!-~]+$/.test(key)) return key;
   throw new ConfigurationError("Invalid apiKey: expected visible ASCII characters without spaces.");
 }
 
 function readCa(path: string): string {
-  const pem = readFile("ca", path);
+  // OpenSSL does not read an indented certificate.
+  const lines = readFile("ca", path, CA_FILE_MAX).split("\n");
+  const pem = lines.map((line) => line.trim()).join("\n");
   if (pem.includes("-----END CERTIFICATE-----")) return pem;
   throw new ConfigurationError(`The ca file ${path} contains no PEM certificate.`);
 }
@@ -100,7 +109,7 @@ function parseUrl(text: string, secure: boolean): string {
   const full = text.includes("://") ? text : `${secure ? "https" : "http"}://${text}`;
   const url = URL.canParse(full) ? new URL(full) : undefined;
   if (!url || !["http:", "https:"].includes(url.protocol) || url.port === "0" || /[?#]/.test(text)) {
-    throw invalid("url", text, `a URL such as ${URL_DEFAULT}, without a query or fragment`);
+    throw invalid("url", text, `a URL such as http://${URL_DEFAULT}, without a query or fragment`);
   }
   // A path is the prefix under which a gateway serves the node.
   const prefix = url.pathname.replace(/\/+$/, "").replace(/\/v1$/, "");

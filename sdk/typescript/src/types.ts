@@ -3,6 +3,12 @@
 /** The weight of an acquire: an integer, or one integer per dimension. */
 export type Load = number | Readonly<Record<string, number>>;
 
+/** A resource, or a pool: up to 16 resources in order of preference, of which the first to be free grants. */
+export type Target = string | readonly string[];
+
+/** Milliseconds, or text with units such as `"1m30s"`. */
+export type Duration = number | string;
+
 /** Behavior of an acquire while no node responds. */
 export type OnUnavailable =
   | "deny"
@@ -22,7 +28,7 @@ export interface ClientOptions {
   /** Path of a PEM file with the only certificate authorities to trust. Default: `RATEQUEUE_CA`. */
   ca?: string | undefined;
   /** How long a request is retried while no node completes it. Default: 20 s. */
-  patienceMs?: number | undefined;
+  patienceMs?: Duration | undefined;
   /** Default: `deny`. */
   onUnavailable?: OnUnavailable | undefined;
   /** Receives warnings. Default: `console`. */
@@ -34,8 +40,10 @@ export interface TryAcquireOptions {
   load?: Load | undefined;
   /** 0 (first) to 9 (last). Default: 5. */
   priority?: number | undefined;
+  /** The tenant or kind of traffic. Lanes of the same priority share the resource fairly. */
+  lane?: string | undefined;
   /** Time to live, renewed by heartbeats. Default: the resource's `lease.default_ttl_ms`. */
-  ttlMs?: number | undefined;
+  ttlMs?: Duration | undefined;
   /** Identifies this one acquire. Default: a random key. */
   idempotencyKey?: string | undefined;
   /** At most 16 pairs of strings that are listed with the lease. */
@@ -45,12 +53,12 @@ export interface TryAcquireOptions {
   /** Overrides the client's setting. */
   onUnavailable?: OnUnavailable | undefined;
   /** Overrides the client's setting. `tryAcquire` defaults to 1 s. */
-  patienceMs?: number | undefined;
+  patienceMs?: Duration | undefined;
 }
 
 export interface AcquireOptions extends TryAcquireOptions {
   /** Maximum time in the queue. Default and upper bound: the resource's `queue.max_wait_ms`. */
-  timeoutMs?: number | undefined;
+  timeoutMs?: Duration | undefined;
   /** Called after each poll that finds the request still queued. */
   onWait?: ((status: { position: number; retryAfterMs: number }) => void) | undefined;
 }
@@ -72,12 +80,26 @@ export interface Limit {
   kind: Open<"rate" | "concurrency">;
   quota: number;
   window_ms?: number;
-  algorithm?: Open<"sliding_window" | "token_bucket">;
+  /** In place of `window_ms`: the calendar period at whose start a `fixed_window` resets. */
+  period?: Open<"minute" | "hour" | "day" | "week" | "month">;
+  /** The IANA time zone of `period`. Default: `UTC`. */
+  time_zone?: string;
+  algorithm?: Open<"sliding_window" | "token_bucket" | "fixed_window">;
   burst?: number;
   overdraft?: boolean;
   /** `one`, `load`, or the name of a dimension. */
   cost?: Open<"one" | "load">;
   true_up?: Open<"both" | "debit_only" | "none">;
+}
+
+export interface Lane {
+  /** Share of the granted load while lanes compete: 1 (default) to 1,000. */
+  weight?: number;
+  /** The most that the lane may use, by limit name. */
+  max?: Record<string, number>;
+  /** The units that other lanes cannot take, by limit name. */
+  reserve?: Record<string, number>;
+  max_waiting?: number;
 }
 
 export interface Resource {
@@ -86,9 +108,24 @@ export interface Resource {
   queue?: { max_waiting?: number; max_wait_ms?: number; claim_ms?: number };
   lease?: { default_ttl_ms?: number; max_ttl_ms?: number };
   feedback?: { max_pause_ms?: number; headroom_percent?: number };
+  /** Settings by lane name. `*` applies to each other lane. */
+  lanes?: Record<string, Lane>;
 }
 
-/** A JSON merge patch: `null` restores a default or removes a limit. */
+export interface Template extends Resource {
+  /** A prefix and `*`, such as `user:*`. */
+  match: string;
+}
+
+export interface TemplateView extends Template {
+  name: string;
+  version: number;
+  /** The number of instances that exist now. */
+  instances: number;
+  warnings?: string[];
+}
+
+/** A JSON merge patch: `null` restores a default or removes a limit or a lane. */
 export type Patch<T> = {
   [K in keyof T]?: (NonNullable<T[K]> extends object ? Patch<NonNullable<T[K]>> : T[K]) | null;
 };
@@ -103,6 +140,8 @@ export interface Paused {
 export interface ResourceView extends Resource {
   name: string;
   version: number;
+  /** The template of which this is an instance. */
+  template?: string;
   paused?: Paused;
   warnings?: string[];
 }
@@ -118,6 +157,13 @@ export interface Stats {
   >;
   throughput: { granted_per_s: number; released_per_s: number; rejected_per_s: number };
   wait_ms: { p50: number; p90: number; p99: number } | null;
+  /** The configured and the busiest lanes. `granted` and `granted_load` cover the last 10 s. */
+  lanes?: Record<
+    string,
+    { weight: number; queue_depth: number; held: number; granted: number; granted_load: number }
+  >;
+  /** The time until each calendar limit resets. */
+  resets_in_ms?: Record<string, number>;
   paused?: Paused;
   [field: string]: unknown;
 }
@@ -137,5 +183,9 @@ export interface LeaseView {
   retry_after_ms?: number;
   load?: Load;
   priority?: number;
+  /** Absent for the default lane. */
+  lane?: string;
+  /** The members of a pool in whose queues the request still waits. */
+  any_of?: string[];
   metadata?: Record<string, string>;
 }

@@ -1,12 +1,15 @@
 /** Validation of arguments. Every function throws `ConfigurationError`. */
 
 import { inspect } from "node:util";
+import { parseDuration, windowOf } from "./durations.js";
 import { ConfigurationError } from "./errors.js";
-import type { Feedback, Load, OnUnavailable } from "./types.js";
+import type { Duration, Feedback, Load, OnUnavailable, Target } from "./types.js";
 
 export const DURATION_MS_MAX = 31 * 24 * 3600 * 1000;
 const LOAD_MAX = 2 ** 53;
 const PAIRS_MAX = 16;
+const POOL_MAX = 16;
+const LANE = /^[A-Za-z0-9._:@/+=~[\]-]{1,128}$/;
 const RESOURCE = /^(?!\.\.?$)[A-Za-z0-9._:@/+=~[\]-]{1,256}$/;
 const DIMENSION = /^(?!(one|load|line|queue)$)[a-z][a-z0-9_]{0,31}$/;
 
@@ -26,9 +29,24 @@ export function checkOptions(options: unknown, known: readonly string[]): void {
   if (unknown !== undefined) throw invalid("option", unknown, `one of ${known.join(", ")}`);
 }
 
-export function checkResource(name: string): string {
+export function checkResource(name: string, kind = "resource"): string {
   if (typeof name === "string" && RESOURCE.test(name)) return name;
-  throw invalid("resource name", name, "1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]");
+  throw invalid(`${kind} name`, name, "1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]");
+}
+
+/** Returns the names of a resource or a pool. */
+export function checkTarget(target: Target): [string, ...string[]] {
+  const names: string[] = Array.isArray(target) ? target : [target];
+  const [first, ...others] = names.map((name) => checkResource(name));
+  if (first !== undefined && names.length <= POOL_MAX && new Set(names).size === names.length) {
+    return [first, ...others];
+  }
+  throw invalid("pool", target, `1 to ${POOL_MAX} different resource names`);
+}
+
+export function checkLane(lane: string): string {
+  if (typeof lane === "string" && LANE.test(lane)) return lane;
+  throw invalid("lane", lane, "a string of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]");
 }
 
 export function checkInteger(name: string, value: unknown, min = 0, max = LOAD_MAX): number {
@@ -36,9 +54,10 @@ export function checkInteger(name: string, value: unknown, min = 0, max = LOAD_M
   throw invalid(name, value, `an integer from ${min} to ${max === LOAD_MAX ? "2^53" : max}`);
 }
 
-export function checkDuration(name: string, value: number, min: number): number {
-  if (typeof value === "number" && value >= min && value <= DURATION_MS_MAX) return Math.ceil(value);
-  throw invalid(name, value, `milliseconds from ${min} to 31 days`);
+export function checkDuration(name: string, value: Duration, min: number): number {
+  const ms = typeof value === "string" ? parseDuration(value) : value;
+  if (typeof ms === "number" && ms >= min && ms <= DURATION_MS_MAX) return Math.ceil(ms);
+  throw invalid(name, value, `milliseconds or text such as "1m30s", from ${min} ms to 31 days`);
 }
 
 /** Returns a copy, so that later changes by the caller do not alter a retried request. */
@@ -82,7 +101,7 @@ export function checkOnUnavailable(choice: OnUnavailable): OnUnavailable {
   if (limits.length === 0) throw invalid("onUnavailable.limits", choice.limits, "at least one limit");
   for (const [name, limit] of limits) {
     checkInteger(`limits.${name}.quota`, limit?.quota, 1);
-    if (limit.kind !== "concurrency") checkInteger(`limits.${name}.window_ms`, limit.window_ms, 1);
+    if (limit.kind !== "concurrency") checkInteger(`limits.${name}.window_ms`, windowOf(limit), 1);
   }
   return choice;
 }

@@ -107,7 +107,7 @@ export function connect(t: TestContext, url: string | string[], options: ClientO
 interface Counts {
   requests: number;
   active: number;
-  last: { headers: Record<string, string>; body: string };
+  last: { target: string; headers: Record<string, string>; body: string };
 }
 
 export async function startProvider() {

@@ -1,11 +1,12 @@
 /** Translation of a provider's status, headers and error body into feedback. */
 
+import { windowOf } from "../durations.js";
 import type { Feedback, Limit } from "../types.js";
 import { type LimitFilter, type Provider, strings } from "./profile.js";
 
 const DELAY_MS_MAX = 86_400_000;
 
-export type Limits = Readonly<Record<string, Pick<Limit, "kind" | "cost" | "window_ms">>>;
+export type Limits = Readonly<Record<string, Pick<Limit, "kind" | "cost" | "window_ms" | "period">>>;
 type Observed = Record<string, { remaining: number }>;
 
 /** Maps the rate-limit headers to the resource's limits. */
@@ -47,7 +48,7 @@ export function classify(
 function matching(limits: Limits, { costs }: LimitFilter, fits: (windowMs: number) => boolean): string[] {
   return Object.entries(limits)
     .filter(([, limit]) => limit.kind === "rate" && costs.includes(limit.cost ?? "load"))
-    .filter(([, limit]) => fits(limit.window_ms ?? 0))
+    .filter(([, limit]) => fits(windowOf(limit) ?? Number.NaN))
     .map(([name]) => name);
 }
 

@@ -13,6 +13,7 @@ export type Kind = "generate" | "embed" | undefined;
 export interface Body {
   json: unknown;
   bytes: number;
+  text?: string;
 }
 
 export function kindOf(provider: Provider, method: string, path: string): Kind {

@@ -1,0 +1,83 @@
+/** Several deployments of one API, and the rewriting of a request from one to another. */
+
+import { ConfigurationError } from "./errors.js";
+import { checkOptions, checkTarget, isObject } from "./validate.js";
+
+export interface Deployment {
+  /** The part of a request's URL that differs between deployments. It may have a query. */
+  baseURL: string;
+  /** Credentials and other headers of this deployment. Optional for the one that the SDK addresses. */
+  headers?: Readonly<Record<string, string>> | undefined;
+}
+
+/** Headers that identify an account, and so never go to another deployment. */
+const ACCOUNT_HEADERS =
+  "authorization cookie api-key x-api-key x-goog-api-key openai-organization openai-project".split(" ");
+
+/** @internal */
+export class Member {
+  readonly #base: URL;
+  readonly #path: string;
+  readonly #headers: Headers;
+
+  constructor(
+    /** The resource name, which may contain `{model}`. */
+    readonly template: string,
+    deployment: Deployment,
+  ) {
+    // No message quotes a value, which may be a credential.
+    const invalid = (field: string, expected: string) =>
+      new ConfigurationError(`Invalid ${field} of ${template}: expected ${expected}.`);
+    if (!isObject(deployment)) throw invalid("deployment", "{ baseURL, headers }");
+    checkOptions(deployment, ["baseURL", "headers"]);
+    const { baseURL, headers = {} } = deployment;
+    if (!URL.canParse(baseURL) || !/^https?:/i.test(baseURL))
+      throw invalid("baseURL", "an HTTP or HTTPS URL");
+    this.#base = new URL(baseURL);
+    this.#path = this.#base.pathname.replace(/\/+$/, "");
+    try {
+      if (!Object.values(headers).every((value) => typeof value === "string")) throw new TypeError();
+      this.#headers = new Headers(headers);
+    } catch {
+      throw invalid("headers", "header names with string values");
+    }
+  }
+
+  /** Returns the length of the base URL's path if `url` is below it, and -1 otherwise. */
+  match(url: URL): number {
+    const isBelow = url.origin === this.#base.origin && `${url.pathname}/`.startsWith(`${this.#path}/`);
+    return isBelow ? this.#path.length : -1;
+  }
+
+  /** Rewrites a request that was addressed to `source` for this deployment. */
+  adopt(source: Member, url: URL, given: Headers): { url: URL; headers: Headers } {
+    const target = new URL(
+      this.#base.origin + this.#path + url.pathname.slice(source.#path.length) + url.search,
+    );
+    const headers = new Headers(given);
+    if (source !== this) {
+      for (const name of [...ACCOUNT_HEADERS, "host", ...source.#headers.keys()]) headers.delete(name);
+      for (const name of ["key", ...source.#base.searchParams.keys()]) target.searchParams.delete(name);
+    }
+    for (const [name, value] of this.#headers) headers.set(name, value);
+    for (const [name, value] of this.#base.searchParams) target.searchParams.set(name, value);
+    return { url: target, headers };
+  }
+}
+
+/** @internal */
+export function membersOf(pool: Readonly<Record<string, Deployment>>): Member[] {
+  checkTarget(Object.keys(pool).map((name) => name.replaceAll("{model}", "model")));
+  return Object.entries(pool).map(([name, deployment]) => new Member(name, deployment));
+}
+
+/**
+ * Returns the member with the longest base URL that a request is below.
+ * @internal
+ */
+export function addressed(members: readonly Member[], url: URL): Member {
+  const longest = Math.max(0, ...members.map((member) => member.match(url)));
+  const member = members.find((each) => each.match(url) === longest);
+  if (member) return member;
+  throw new ConfigurationError(`${url.origin}${url.pathname} is not below the baseURL of any deployment.`);
+}
