@@ -2,7 +2,8 @@
 
 The last argument is a JSON array of cases, which run concurrently. A case has "name", "api", "base_url", "resource"
 (null: do not wrap), "workers", "seconds", "stream", "include_usage" and "max_tokens". Each worker runs one job after
-another, and starts none after "seconds". The output is one JSON object: {name: {"done": N, "failed": N}}.
+another, and starts none after "seconds". A case may also have "pool", {resource: base URL}, which replaces "resource".
+The output is one JSON object: {name: {"done": N, "failed": N}}.
 """
 
 from __future__ import annotations
@@ -22,8 +23,11 @@ import ratequeue
 
 
 async def run_case(case: dict[str, Any]) -> dict[str, int]:
-    client = (AsyncOpenAI if case["api"] == "openai" else AsyncAnthropic)(api_key="mock", base_url=case["base_url"])
-    if case["resource"]:
+    sdk = AsyncOpenAI if case["api"] == "openai" else AsyncAnthropic
+    client = sdk(api_key="mock", base_url=case["base_url"])
+    if "pool" in case:
+        client = ratequeue.wrap_pool({name: client.copy(base_url=url) for name, url in case["pool"].items()})
+    elif case["resource"]:
         client = ratequeue.wrap(client, case["resource"])
     create = client.chat.completions.create if case["api"] == "openai" else client.messages.create
     arguments = {name: case[name] for name in ("max_tokens", "stream") if case[name]}

@@ -1,9 +1,11 @@
 """Measures 30 workers against a rate-limited mock provider, with and without RateQueue.
 
-    RATEQUEUE_BIN=target/release/ratequeue python sdk/python/bench/providers.py [--chart FILE.svg]
+    RATEQUEUE_BIN=target/release/ratequeue python sdk/python/bench/providers.py [--chart FILE.svg | --pool]
 
 Starts a node and the mock on loopback and contacts nothing else. Each case has its own resource and mock account, so all
 run side by side, in real time. Prints a Markdown table, and exits with 1 if a case misses its target.
+
+With --pool, the workers share three deployments instead, of which the preferred one starts to reject every request.
 
 An external --worker gets a JSON array of cases as its last argument; see provider_worker.py for the protocol.
 """
@@ -53,6 +55,14 @@ class Scenario:
     max_tokens: Optional[int] = 500
     stream: bool = False
     include_usage: bool = False
+    headroom: bool = True
+    """False removes the preset's headroom, which keeps 5 % of the quota unused."""
+
+    def resource(self) -> ratequeue.ResourceSettings:
+        resource: ratequeue.ResourceSettings = getattr(ratequeue.presets, self.api)(**QUOTAS[self.api])
+        if not self.headroom:
+            resource["feedback"]["headroom_percent"] = 0
+        return resource
 
     @property
     def label(self) -> str:
@@ -70,6 +80,12 @@ SCENARIOS = [
     Scenario("Streams with usage", "anthropic", 0.85, of_requests=0.01, max_tokens=4096, stream=True),
     Scenario("Streams with max_tokens 4096", "openai", 0.75, of_requests=0.01, max_tokens=4096, stream=True),
 ]
+POOLS = [
+    Scenario("Preset", "openai", 0.92),
+    Scenario("Preset without headroom", "openai", 0.95, headroom=False),
+]
+OUTAGE_AFTER = 30
+"""Seconds after which the first deployment of a pool responds only with 429."""
 
 
 @dataclass
@@ -147,24 +163,75 @@ def listening(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+def start(stack: ExitStack) -> tuple[Node, ratequeue.Client, str]:
+    """Starts a node and the mock. Returns the node, a client for it, and the mock's URL."""
+    node = Node(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ratequeue-"))))
+    node.start()
+    stack.callback(node.kill)
+    os.environ.update(RATEQUEUE_URL=node.url, NO_PROXY="127.0.0.1", no_proxy="127.0.0.1")
+    return node, stack.enter_context(ratequeue.Client(node.url)), stack.enter_context(provider.serving())
+
+
+def run_workers(stack: ExitStack, commands: list[list[str]], seconds: int) -> dict[str, Any]:
+    """Runs worker processes side by side, and returns their results by case."""
+    results = {}
+    for child in [stack.enter_context(process(command, subprocess.PIPE)) for command in commands]:
+        output, _ = child.communicate(timeout=seconds + 600)
+        if child.returncode:
+            raise RuntimeError(f"a worker exited with {child.returncode}")
+        results.update(json.loads(output))
+    time.sleep(2)  # The node updates its metrics in the background.
+    return results
+
+
+def run_pools(scenarios: list[Scenario], arguments: argparse.Namespace) -> bool:
+    """Prints a table of pools. Returns True if no job failed and each healthy deployment reached its share."""
+    seconds = arguments.minutes * 60
+    with ExitStack() as stack:
+        node, client, mock = start(stack)
+        pools, described = [], []
+        for number, scenario in enumerate(scenarios):
+            cases = []
+            for member, outage in enumerate((OUTAGE_AFTER, None, None)):
+                name = f"pool-{number}-{member}"
+                account = provider.Account(mock, seed=arguments.seed + member, reject_after_s=outage)
+                client.resources.put(name, scenario.resource())
+                cases.append(Case(scenario, name, account, name))
+            members = [case.describe(case.account.url, case.name, seconds) for case in cases]
+            described.append({**members[0], "pool": {member["name"]: member["base_url"] for member in members}})
+            pools.append(cases)
+        results = run_workers(stack, [[*(shlex.split(arguments.worker) or WORKER), json.dumps(described)]], seconds)
+
+        print(
+            "| Scenario | Jobs | Failed jobs | 429s of the failing one | 429s of the others | Their shares | Target |"
+        )
+        print("|---|--:|--:|--:|--:|--:|---|")
+        verdicts = []
+        for failing, *healthy in pools:
+            for case in (failing, *healthy):
+                case.measure(node.url, seconds)
+            jobs = results[failing.name]
+            verdicts.append(not jobs["failed"] and all(case.share >= case.scenario.min_share for case in healthy))
+            shares = ", ".join(f"{case.share * 100:.1f} %" for case in healthy)
+            cells = [jobs["done"], jobs["failed"], failing.rejected, sum(case.rejected for case in healthy), shares]
+            print(
+                f"| {failing.scenario.label} | {' | '.join(map(str, cells))} | {'met' if verdicts[-1] else 'missed'} |"
+            )
+        return all(verdicts)
+
+
 def run(scenarios: list[Scenario], arguments: argparse.Namespace) -> list[tuple[Case, Case]]:
     """Returns the baseline and the limited case of each scenario."""
     seconds = arguments.minutes * 60
     with ExitStack() as stack:
-        node = Node(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ratequeue-"))))
-        node.start()
-        stack.callback(node.kill)
-        os.environ.update(RATEQUEUE_URL=node.url, NO_PROXY="127.0.0.1", no_proxy="127.0.0.1")
-        client = stack.enter_context(ratequeue.Client(node.url))
-        mock = stack.enter_context(provider.serving())
-
+        node, client, mock = start(stack)
         pairs, baselines, limited = [], [], []
         for number, scenario in enumerate(scenarios):
             name = f"case-{number}"
             settings = {**scenario.mock, "seed": arguments.seed + number}
             baseline = Case(scenario, f"baseline-{number}", provider.Account(mock, **settings), None)
             case = Case(scenario, name, provider.Account(mock, **settings), name)
-            client.resources.put(name, getattr(ratequeue.presets, scenario.api)(**QUOTAS[scenario.api]))
+            client.resources.put(name, scenario.resource())
             pairs.append((baseline, case))
             baselines.append(baseline.describe(baseline.account.url, None, seconds))
             if arguments.client == "proxy":
@@ -174,13 +241,7 @@ def run(scenarios: list[Scenario], arguments: argparse.Namespace) -> list[tuple[
 
         # The baselines have their own process, so that their retries do not delay the limited workers.
         commands = [[*WORKER, json.dumps(baselines)], [*(shlex.split(arguments.worker) or WORKER), json.dumps(limited)]]
-        results = {}
-        for child in [stack.enter_context(process(command, subprocess.PIPE)) for command in commands]:
-            output, _ = child.communicate(timeout=seconds + 600)
-            if child.returncode:
-                raise RuntimeError(f"a worker exited with {child.returncode}")
-            results.update(json.loads(output))
-        time.sleep(2)  # The node updates its metrics in the background.
+        results = run_workers(stack, commands, seconds)
         for case in (case for pair in pairs for case in pair):
             case.failed = results[case.name]["failed"]
             case.measure(node.url, seconds)
@@ -229,14 +290,22 @@ def main() -> int:
     parser.add_argument("--minutes", type=int, default=3, choices=range(2, 31), metavar="2..30", help="default: 3")
     parser.add_argument("--only", type=re.compile, default="", metavar="REGEX", help="select scenarios by their label")
     parser.add_argument("--seed", type=int, default=1, help="seed of the mock's output lengths")
-    parser.add_argument("--chart", type=Path, metavar="FILE", help="write an SVG chart")
+    what = parser.add_mutually_exclusive_group()
+    what.add_argument("--chart", type=Path, metavar="FILE", help="write an SVG chart")
+    what.add_argument("--pool", action="store_true", help="measure a pool of three deployments, of which one fails")
     how = parser.add_mutually_exclusive_group()
     how.add_argument("--client", choices=("wrap", "proxy"), default="wrap", help="how the Python SDKs are limited")
     how.add_argument("--worker", default="", metavar="COMMAND", help="run the limited cases with another program")
     arguments = parser.parse_args()
-    scenarios = [scenario for scenario in SCENARIOS if arguments.only.search(scenario.label)]
+    scenarios = [
+        scenario for scenario in (POOLS if arguments.pool else SCENARIOS) if arguments.only.search(scenario.label)
+    ]
     if not scenarios:
         parser.error("--only matches no scenario")
+    if arguments.pool and arguments.client == "proxy":
+        parser.error("the proxy has one upstream, so it cannot use a pool")
+    if arguments.pool:
+        return 0 if run_pools(scenarios, arguments) else 1
 
     pairs = run(scenarios, arguments)
     print(table(pairs))

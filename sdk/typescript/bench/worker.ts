@@ -10,6 +10,8 @@ interface Case {
   api: "openai" | "anthropic";
   base_url: string;
   resource: string;
+  /** Base URLs by resource. It replaces `resource`. */
+  pool?: Record<string, string>;
   workers: number;
   seconds: number;
   stream: boolean;
@@ -19,8 +21,18 @@ interface Case {
 
 const rq = new RateQueue();
 
-function jobOf({ api, base_url, resource, stream, include_usage, max_tokens }: Case): () => Promise<void> {
-  const options = { apiKey: "mock", baseURL: base_url, fetch: rq.fetch(resource) };
+function jobOf({
+  api,
+  base_url,
+  resource,
+  pool,
+  stream,
+  include_usage,
+  max_tokens,
+}: Case): () => Promise<void> {
+  const deployments = Object.entries(pool ?? {}).map(([name, baseURL]) => [name, { baseURL }]);
+  const fetch = rq.fetch(pool ? Object.fromEntries(deployments) : resource);
+  const options = { apiKey: "mock", baseURL: base_url, fetch };
   const client = api === "openai" ? new OpenAI(options) : new Anthropic(options);
   return async () => {
     const content = "abcd".repeat(200 + Math.floor(Math.random() * 801));
