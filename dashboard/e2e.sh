@@ -18,6 +18,8 @@ if [ ! -x "$CHROMIUM" ]; then
   fi
 fi
 
+[ -x "${NGINX:-/usr/sbin/nginx}" ] || ../scripts/setup.sh browser
+
 command -v npm >/dev/null || { say "npm is missing: install Node.js 20.19 or newer"; exit 1; }
 RATEQUEUE_BINARY=$(realpath "${RATEQUEUE_BINARY:-../target/debug/ratequeue}")
 [ -x "$RATEQUEUE_BINARY" ] || { say "no ratequeue binary: run cargo build, or set RATEQUEUE_BINARY"; exit 1; }

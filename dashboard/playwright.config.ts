@@ -11,7 +11,12 @@ export default defineConfig({
     // The system's browser, so that none is downloaded. In a container root runs it, and then it has no sandbox.
     launchOptions: {
       executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
-      args: process.getuid?.() === 0 ? ["--no-sandbox"] : [],
+      args: [
+        "--no-proxy-server",
+        // The host name of the nginx example.
+        "--host-resolver-rules=MAP ratequeue.example 127.0.0.1",
+        ...(process.getuid?.() === 0 ? ["--no-sandbox"] : []),
+      ],
     },
     viewport: { width: 1440, height: 900 },
     screenshot: "only-on-failure",

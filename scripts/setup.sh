@@ -105,6 +105,11 @@ need_browser() {
   [ -n "${CHROMIUM:-}" ] || command -v chromium >/dev/null || install chromium chromium
 }
 
+# The browser tests start their own nginx.
+need_nginx() {
+  PATH=$PATH:/usr/sbin command -v nginx >/dev/null || { no_services; install nginx nginx; }
+}
+
 # Redis and etcd, to be measured beside. What cannot be installed is left out. Their packages would start them.
 need_peers() {
   command -v redis-server >/dev/null && command -v etcdctl >/dev/null && command -v wrk >/dev/null && return
@@ -144,15 +149,15 @@ need_root() {
 need_system() {
   need_root
   say "installs these Debian packages if they are missing: libfaketime iproute2 nftables e2fsprogs curl"
-  say "chromium redis-server kubernetes-client binutils systemd, and promtool from prometheus"
+  say "chromium nginx redis-server kubernetes-client binutils systemd, and promtool from prometheus"
   need_faketime; need_ip; need_regions; need_mount; need_disks; need_curl; need_promtool
-  need_browser; need_packaging; need_redis
+  need_browser; need_nginx; need_packaging; need_redis
 }
 
 case "${1:-}" in
   build) need_cargo ;;
   test | sdk) need_cargo; need_python; need_node; need_curl ;;
-  browser) need_cargo; need_node; need_browser ;;
+  browser) need_cargo; need_node; need_browser; need_nginx ;;
   system) need_system; need_cargo; need_python; need_node ;;
   bench) need_cargo; need_peers; need_plots ;;
   *) say "usage: scripts/setup.sh build|test|system|browser|sdk|bench"; exit 2 ;;

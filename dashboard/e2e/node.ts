@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { type Site, serveDist } from "./site.ts";
 
-const BINARY = resolve(process.env.RATEQUEUE_BINARY ?? "../target/debug/ratequeue");
+export const BINARY = resolve(process.env.RATEQUEUE_BINARY ?? "../target/debug/ratequeue");
 
 export class Node {
   output = "";
@@ -16,12 +16,13 @@ export class Node {
   constructor(
     readonly args: string[],
     public url = "",
+    readonly binary = BINARY,
   ) {
     this.process = this.#spawn();
   }
 
   #spawn(): ChildProcess {
-    const child = spawn(BINARY, this.args, { stdio: ["ignore", "pipe", "pipe"] });
+    const child = spawn(this.binary, this.args, { stdio: ["ignore", "pipe", "pipe"] });
     const keep = (chunk: Buffer) => {
       this.output += chunk.toString();
     };
@@ -74,7 +75,7 @@ export async function until<T>(look: () => Promise<T | null | undefined | false>
   throw new Error(`it did not come about: ${look} ${last ?? ""}`);
 }
 
-async function freePorts(n: number): Promise<number[]> {
+export async function freePorts(n: number): Promise<number[]> {
   const servers = Array.from({ length: n }, () => createServer().listen(0, "127.0.0.1"));
   await Promise.all(servers.map((server) => new Promise((done) => server.once("listening", done))));
   const ports = servers.map((server) => (server.address() as { port: number }).port);

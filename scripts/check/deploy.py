@@ -10,6 +10,7 @@ target/deploy is not up to date.
 import fnmatch
 import json
 import pathlib
+import re
 import subprocess
 import sys
 import tomllib
@@ -220,6 +221,14 @@ def check_examples(objects: dict) -> None:
         expect(f"cert-manager.yaml covers {host}", any(fnmatch.fnmatch(host, name) for name in certificate["dnsNames"]), True)
 
 
+def check_nginx() -> None:
+    """The manual may show only the configuration that the browser tests run."""
+    example = (DEPLOY / "examples/nginx.conf").read_text()
+    page = (ROOT / "docs/operating/reverse-proxy.md").read_text()
+    if any(block != example for block in re.findall(r"^```nginx\n(.*?)^```", page, re.MULTILINE | re.DOTALL)):
+        problems.append("reverse-proxy.md: the nginx block differs from deploy/examples/nginx.conf")
+
+
 def check_kustomize(charted: dict):
     """Its objects are those that the chart makes with its defaults."""
     built = subprocess.run(["kubectl", "kustomize", DEPLOY / "kubernetes"], capture_output=True, text=True)
@@ -236,6 +245,7 @@ def check_kustomize(charted: dict):
 
 def main() -> int:
     check_compose()
+    check_nginx()
     charted = check_chart()
     check_examples(charted)
     check_kustomize(charted)
