@@ -13,6 +13,7 @@ interface Call {
   wait_ms?: number;
   ttl_ms?: number;
   priority?: number;
+  lane?: string;
   metadata?: Record<string, string>;
 }
 
@@ -59,8 +60,32 @@ export class Worker {
     await read(await send(this.#resource(name), "PUT", { limits, ...more }));
   }
 
-  /** Deletes every resource, with the leases that wait for it. */
+  async putTemplate(
+    name: string,
+    match: string,
+    limits: Record<string, unknown>,
+    more: Record<string, unknown> = {},
+  ): Promise<void> {
+    await read(await send(`${this.url}/v1/templates/${name}`, "PUT", { match, limits, ...more }));
+  }
+
+  async get<T>(path: string): Promise<T> {
+    return read(await fetch(this.url + path));
+  }
+
+  /** Joins the queues of a pool without waiting for the grant. */
+  async acquireAny(names: string[]): Promise<Held> {
+    return read(await send(`${this.url}/v1/acquire`, "POST", { any_of: names, wait_ms: 60_000, hold_ms: 0 }));
+  }
+
+  /** Deletes every template and resource, with the leases that wait for it. */
   async deleteAll(): Promise<void> {
+    const templates = await this.get<{ items: { name: string }[] }>("/v1/templates").catch(() => ({
+      items: [],
+    }));
+    for (const { name } of templates.items) {
+      await send(`${this.url}/v1/templates/${name}?force=true`, "DELETE", undefined);
+    }
     const { items } = await read<{ items: { name: string }[] }>(await fetch(`${this.url}/v1/resources`));
     await Promise.all(items.map(({ name }) => send(this.#resource(name), "DELETE", undefined)));
     if (items.length > 0) await this.deleteAll();

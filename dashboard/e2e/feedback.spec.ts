@@ -1,6 +1,5 @@
-import { execFileSync } from "node:child_process";
 import { perMinute, slots } from "./client.ts";
-import { expect, live, resourceUrl, row, test } from "./fixtures.ts";
+import { expect, live, resourceUrl, row, shell, test } from "./fixtures.ts";
 
 test("the buttons pause and resume a resource", async ({ page, worker, home }) => {
   await worker.put("paused", slots(5));
@@ -35,7 +34,7 @@ test("a provider's 429, timeouts and usage are shown", async ({ page, worker, ho
   await expect(load.locator(".legend")).toHaveText(/reserved [1-9].*used [1-9]/);
 });
 
-test("a preset creates a resource, and its curl snippet gets a lease", async ({ page, home }, info) => {
+test("a preset creates a resource, and its curl snippet gets a lease", async ({ page, home }) => {
   await page.goto(`${home}/#/new`);
   await page.getByText("Preset anthropic").click();
   await page.getByLabel("Name").fill("claude");
@@ -44,6 +43,5 @@ test("a preset creates a resource, and its curl snippet gets a lease", async ({ 
   await expect(page.locator("[data-limit]")).toHaveCount(3);
 
   const snippet = await page.locator("pre", { hasText: "Idempotency-Key" }).textContent();
-  const script = `mkdir -p "$0" && cd "$0"\n${snippet}\necho "$status"`;
-  expect(execFileSync("bash", ["-c", script, info.outputPath()], { encoding: "utf8" })).toBe("200\n");
+  expect(await shell(`${snippet}\necho "$status"`)).toBe("200\n");
 });

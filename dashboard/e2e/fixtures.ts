@@ -1,5 +1,7 @@
 // A node, a worker, and a page whose console is watched.
 
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
 import { test as base, expect, type Page } from "@playwright/test";
 import { Worker } from "./client.ts";
 import { type Cluster, oneNode } from "./node.ts";
@@ -65,6 +67,12 @@ export function resourceUrl(home: string, name: string): string {
 
 export async function live(page: Page): Promise<void> {
   await expect(page.locator(".badge")).toHaveClass(/link-live/);
+}
+
+/** Runs a script in the test's output directory, and returns what it printed. */
+export async function shell(script: string): Promise<string> {
+  const args = ["-c", `mkdir -p "$0" && cd "$0"\n${script}`, test.info().outputPath()];
+  return (await promisify(execFile)("bash", args, { timeout: 20_000 })).stdout;
 }
 
 export function row(page: Page, name: string) {

@@ -18,6 +18,13 @@ test("an empty node says what to do next, and the form does it", async ({ page, 
   );
 });
 
+test("an empty overview shows the first resource without a reload", async ({ page, worker, home }) => {
+  await page.goto(home);
+  await expect(page.getByText("No resources yet")).toBeVisible();
+  await worker.put("first", slots(1));
+  await expect(row(page, "first")).toBeVisible();
+});
+
 test("a queue grows while workers wait, and shrinks when a quota is raised in the page", async ({
   page,
   worker,
@@ -76,7 +83,7 @@ test("search, filters and order", async ({ page, worker, home }) => {
   await expect(names).toHaveText(["alpha", "beta", "gamma"]);
 
   // What is made elsewhere appears, and what is deleted goes. The focus stays where it is.
-  await names.getByText("gamma").focus();
+  await names.filter({ hasText: "gamma" }).focus();
   await worker.put("delta", slots(1));
   await worker.acquire("delta");
   await expect(names).toHaveText(["alpha", "beta", "delta", "gamma"]);
@@ -107,4 +114,8 @@ test("names and metadata of strangers are text", async ({ page, worker, home }) 
     "<img src=x onerror=alert(1)>",
   );
   expect(await page.locator("main img, main script").count()).toBe(0);
+  await expect(page.locator(".tag", { hasText: "javascript:" }).first()).toHaveText(
+    "javascript: \\u{202e}abc",
+  );
+  expect(await page.content()).not.toContain("\u202e");
 });

@@ -11,6 +11,8 @@ import { ClusterPage } from "./views/cluster/page.tsx";
 import { CreatePage } from "./views/create/page.tsx";
 import { OverviewPage } from "./views/overview/page.tsx";
 import { ResourcePage } from "./views/resource/page.tsx";
+import { TemplatesPage } from "./views/templates/list.tsx";
+import { TemplatePage } from "./views/templates/page.tsx";
 
 function NavLink({ to, on, children }: { to: string; on: boolean; children: ComponentChildren }) {
   return (
@@ -54,6 +56,9 @@ function Header({ view }: { view: Route["view"] }) {
           <NavLink to="#/" on={view === "overview" || view === "resource"}>
             Overview
           </NavLink>
+          <NavLink to="#/templates" on={view === "templates" || view === "template"}>
+            Templates
+          </NavLink>
           <NavLink to="#/cluster" on={view === "cluster"}>
             Cluster
           </NavLink>
@@ -78,6 +83,10 @@ function View({ of }: { of: Route }) {
       return <OverviewPage key={key} />;
     case "resource":
       return <ResourcePage key={`${of.name}@${key}`} name={of.name} />;
+    case "templates":
+      return <TemplatesPage key={key} />;
+    case "template":
+      return <TemplatePage key={`${of.name}@${key}`} name={of.name} />;
     case "cluster":
       return <ClusterPage key={key} />;
     case "new":
@@ -94,8 +103,14 @@ function View({ of }: { of: Route }) {
 }
 
 function title(of: Route): string {
-  const names = { overview: "Overview", cluster: "Cluster", new: "New resource", unknown: "Not found" };
-  return `${of.view === "resource" ? of.name : names[of.view]} · RateQueue`;
+  const names = {
+    overview: "Overview",
+    templates: "Templates",
+    cluster: "Cluster",
+    new: "New resource",
+    unknown: "Not found",
+  };
+  return `${"name" in of ? of.name : names[of.view]} · RateQueue`;
 }
 
 export function App() {

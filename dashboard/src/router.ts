@@ -1,10 +1,13 @@
 // Views by the part of the address after `#`, so that the server has one page only.
 
 import { signal } from "@preact/signals";
+import { escapeBidi } from "./words/escape.ts";
 
 export type Route =
   | { view: "overview" }
   | { view: "resource"; name: string }
+  | { view: "templates" }
+  | { view: "template"; name: string }
   | { view: "cluster" }
   | { view: "new" }
   | { view: "unknown"; path: string };
@@ -14,9 +17,13 @@ export function parseRoute(hash: string): Route {
   if (path === "/") return { view: "overview" };
   if (path === "/cluster") return { view: "cluster" };
   if (path === "/new") return { view: "new" };
-  if (path.startsWith("/r/") && path.length > 3) {
+  if (path === "/templates") return { view: "templates" };
+  if (/^\/[rt]\/./.test(path)) {
     try {
-      return { view: "resource", name: decodeURIComponent(path.slice(3)) };
+      return {
+        view: path[1] === "r" ? "resource" : "template",
+        name: escapeBidi(decodeURIComponent(path.slice(3))),
+      };
     } catch {
       return { view: "unknown", path };
     }
@@ -26,6 +33,10 @@ export function parseRoute(hash: string): Route {
 
 export function resourceHref(name: string): string {
   return `#/r/${encodeURIComponent(name)}`;
+}
+
+export function templateHref(name: string): string {
+  return `#/t/${encodeURIComponent(name)}`;
 }
 
 export const route = signal<Route>({ view: "overview" });

@@ -1,14 +1,17 @@
 import { expect, test } from "vitest";
 import { Backoff } from "../src/api/backoff.ts";
 import { EventStream, type Link, parse } from "../src/api/events.ts";
+import type { Mode } from "../src/api/slots.ts";
 
 interface Script {
   status?: number;
   text?: string;
+  /** Keeps the response open until the client aborts it. */
+  open?: boolean;
 }
 
 /** A stream against a server that answers one script after the other; it is closed after the last. */
-async function play(scripts: Script[]) {
+async function play(scripts: Script[], mode: Mode = "stream") {
   const asked: (string | null)[] = [];
   const rereads: string[] = [];
   const kinds: string[] = [];
@@ -19,6 +22,13 @@ async function play(scripts: Script[]) {
     const script = scripts.shift();
     if (scripts.length === 0) setTimeout(() => stream.close());
     if (!script) throw new TypeError("refused");
+    if (script.open) {
+      const start = (body: ReadableStreamDefaultController) => {
+        body.enqueue(new TextEncoder().encode(script.text));
+        init.signal?.addEventListener("abort", () => body.error(new Error("aborted")));
+      };
+      return new Response(new ReadableStream({ start }));
+    }
     return new Response(script.text ?? "", { status: script.status ?? 200 });
   }) as unknown as typeof globalThis.fetch;
 
@@ -35,6 +45,7 @@ async function play(scripts: Script[]) {
         await new Promise((resolve) => setTimeout(resolve));
       },
       backoff: new Backoff(100, 1_000, () => 0.5),
+      slot: { mode, join: () => () => {} },
     },
   );
   await stream.run();
@@ -51,6 +62,15 @@ test("a lost stream resumes after the last event, and reads nothing again", asyn
   expect(seen.rereads).toEqual(["start"]);
   expect(seen.kinds).toEqual(["granted", "granted"]);
   expect(seen.links.slice(0, 4)).toEqual(["connecting", "live", "lost", "live"]);
+});
+
+test("a tab without a slot disconnects and resumes, and stays live without reading again", async () => {
+  const polls = ["eu:5:0", "eu:6:0"].map((id) => ({ text: READY + event(id), open: true }));
+  const seen = await play([...polls, { open: true }], "poll");
+  expect(seen.asked).toEqual([null, "eu:5:0", "eu:6:0"]);
+  expect(seen.rereads).toEqual(["start"]);
+  expect(seen.kinds).toEqual(["granted", "granted"]);
+  expect(seen.links).not.toContain("lost");
 });
 
 test("a gap is read again, and the stream goes on", async () => {

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { cases } from "../../sdk/conformance/presets.json";
 import type { Resource, ResourceStats } from "../src/api/types.ts";
-import { draftOf, type LimitDraft, preview } from "../src/words/limits.ts";
+import { type Edits, type LimitDraft, preview } from "../src/words/change.ts";
 import { EMPTY_DRAFT, make, nameError, SHAPES } from "../src/words/shapes.ts";
 import { curlPut, python, shellWord } from "../src/words/snippets.ts";
 
@@ -39,10 +39,8 @@ const STATS: ResourceStats = {
   },
 };
 
-function drafts(change: Record<string, Partial<LimitDraft>>): Record<string, LimitDraft> {
-  return Object.fromEntries(
-    Object.entries(RESOURCE.limits).map(([name, limit]) => [name, { ...draftOf(limit), ...change[name] }]),
-  );
+function drafts(limits: Record<string, Partial<LimitDraft>>): Edits {
+  return { limits: new Map(Object.entries(limits)) };
 }
 
 test("a preview says what would be free and whether the head would fit", () => {
@@ -64,21 +62,44 @@ test("a preview warns of a limit below what is used", () => {
 test("nothing changed is no change, and nonsense is told", () => {
   expect(preview(RESOURCE, drafts({}), STATS).lines).toEqual([]);
   for (const quota of ["", "0", "-1", "1.5", "1,5", "0,5", "1 5", "9007199254740993", "many"]) {
-    expect(preview(RESOURCE, drafts({ slots: { quota } }), STATS).errors.slots).toBe(
-      "The quota is a whole number from 1.",
+    expect(preview(RESOURCE, drafts({ slots: { quota } }), STATS).errors.get("slots")?.quota).toMatch(
+      /whole number from 1|maximum is 2\^53/,
     );
   }
+});
+
+test("a patch has only the edited fields, and clears those of the old algorithm", () => {
+  const rpd = {
+    kind: "rate",
+    algorithm: "fixed_window",
+    quota: 9,
+    period: "week",
+    time_zone: "Asia/Tokyo",
+  } as const;
+  const resource = { ...RESOURCE, limits: { ...RESOURCE.limits, rpd }, lanes: { web: { weight: 2 } } };
+  const patchOf = (edits: Record<string, Partial<LimitDraft>>) =>
+    preview(resource, drafts(edits), null).patch;
+
+  expect(patchOf({ rpd: { quota: "10" }, tpm: { window: "60 s" } })).toEqual({
+    limits: { rpd: { quota: 10 } },
+  });
+  expect(patchOf({ rpd: { algorithm: "sliding_window", window: "7d" } }).limits).toEqual({
+    rpd: { algorithm: "sliding_window", window_ms: 604_800_000, period: null, time_zone: null },
+  });
+  expect(patchOf({ tpm: { algorithm: "fixed_window" } }).limits).toEqual({
+    tpm: { algorithm: "fixed_window", window_ms: null, period: "day", time_zone: "UTC" },
+  });
 });
 
 test("the form makes what the server takes", () => {
   const [llm] = SHAPES;
   if (!llm) throw new Error("no shape");
-  const made = make(llm, { name: "a/b[c]", placement: "", values: { tpm: "1000" }, maxWaitS: "0" });
+  const made = make(llm, { name: "a/b[c]", placement: "", values: { tpm: "1000" }, maxWait: "0" });
   expect(made.errors).toEqual({});
   expect(made.body.queue).toEqual({ max_wait_ms: 0 });
   expect(made.body.limits.tpm?.quota).toBe(1000);
   expect(
-    make(llm, { name: "a b", placement: "", values: { rpm: "x" }, maxWaitS: "1" }).errors,
+    make(llm, { name: "a b", placement: "", values: { rpm: "x" }, maxWait: "1 s" }).errors,
   ).toHaveProperty("rpm");
   expect(nameError("a b")).not.toBe("");
   expect(nameError("..")).not.toBe("");

@@ -1,6 +1,7 @@
 // Calls of the API: the key, percent-encoding, and problems as errors.
 
 import { signal } from "@preact/signals";
+import { parseEscaped } from "../words/escape.ts";
 import type { Problem } from "./types.ts";
 
 const KEY = "ratequeue-key";
@@ -72,7 +73,11 @@ export function headers(more: Record<string, string> = {}): Headers {
 async function problemOf(response: Response): Promise<Problem> {
   const fallback = { status: response.status, code: "", title: response.statusText, detail: "" };
   try {
-    return { ...fallback, ...((await response.json()) as Partial<Problem>), status: response.status };
+    return {
+      ...fallback,
+      ...(parseEscaped(await response.text()) as Partial<Problem>),
+      status: response.status,
+    };
   } catch {
     return { ...fallback, detail: `The node returned ${response.status}.` };
   }
@@ -114,7 +119,7 @@ export async function call<T>(path: string, options: Options = {}): Promise<Answ
   if (!response.ok) return refuse(response);
   keyRefused.value = false;
 
-  const body = response.status === 204 ? undefined : await response.json();
+  const body = response.status === 204 ? undefined : parseEscaped(await response.text());
   return { body: body as T, logIndex: response.headers.get("RateQueue-Log-Index") };
 }
 
@@ -137,6 +142,10 @@ export function query(parameters: Record<string, Value | string[]>): string {
 
 export function resourcePath(name: string, rest = ""): string {
   return `/v1/resources/${encodeURIComponent(name)}${rest}`;
+}
+
+export function templatePath(name: string): string {
+  return `/v1/templates/${encodeURIComponent(name)}`;
 }
 
 export function leasePath(id: string, rest = ""): string {

@@ -1,8 +1,10 @@
 // The event stream: read by fetch, since an EventSource can send no Authorization header.
 
 import { createParser, type EventSourceMessage } from "eventsource-parser";
+import { parseEscaped } from "../words/escape.ts";
 import { Backoff } from "./backoff.ts";
 import { ApiError, BASE, failureWords, headers, keyVersion, query, refuse } from "./client.ts";
+import { type Slot, TabSlot } from "./slots.ts";
 import type { LogEvent } from "./types.ts";
 
 export type Link =
@@ -16,6 +18,8 @@ export interface StreamOptions {
   onEvent: (event: LogEvent) => void;
   /** What was derived from earlier events no longer holds: read it again. Also at the first start. */
   onReread: (why: "start" | "gap" | "lagged") => void;
+  /** Receives the log index of each group after which a new stream begins. */
+  onStart?: (at: Record<string, number>) => void;
   onLink: (link: Link) => void;
 }
 
@@ -25,10 +29,18 @@ const SILENCE_MS = 35_000;
 /** Who is too slow does not get faster by coming back at once. */
 const LAGGED_PAUSE_MS = 1_000;
 
+/** A tab without a slot stays connected for `POLL_OPEN_MS`, and resumes after `POLL_PAUSE_MS`. */
+const POLL_OPEN_MS = 300;
+const POLL_PAUSE_MS = 2_000;
+const SLEEP_MS = 60_000;
+
+const LIVE: Link = { state: "live" };
+
 interface Host {
   fetch: typeof fetch;
   pause: (ms: number, signal: AbortSignal) => Promise<void>;
   backoff: Backoff;
+  slot: Slot;
 }
 
 function pause(ms: number, signal: AbortSignal): Promise<void> {
@@ -51,10 +63,18 @@ export class EventStream {
   #restart: "start" | "lagged" = "start";
   #lostSince: number | null = null;
   #wake: (() => void) | null = null;
+  #attempt: AbortController | null = null;
+  /** True from a deliberate disconnect until the stream has resumed. */
+  #yielded = false;
 
   constructor(
     private readonly options: StreamOptions,
-    private readonly host: Host = { fetch: (...args) => fetch(...args), pause, backoff: new Backoff() },
+    private readonly host: Host = {
+      fetch: (...args) => fetch(...args),
+      pause,
+      backoff: new Backoff(),
+      slot: new TabSlot(),
+    },
   ) {}
 
   /** Runs until it is closed. */
@@ -64,9 +84,24 @@ export class EventStream {
     // A new key is worth a new attempt at once.
     const unsubscribe = keyVersion.subscribe(() => this.#wake?.());
 
+    const { slot } = this.host;
+    const leave = slot.join(() => (this.#wake ? this.#wake() : this.#yield()));
+
     while (!this.#stop.signal.aborted) {
-      const why = await this.#connect().catch((error: unknown) => this.#failed(error));
+      if (slot.mode === "sleep") {
+        // Reading everything again is cheaper than replaying a long absence.
+        this.#lastId = "";
+        await this.#pauseOrWake(SLEEP_MS);
+        continue;
+      }
+      const resumes = this.#yielded && this.#lastId !== "";
+      this.#yielded = false;
+      const why = await this.#connect(resumes).catch((error: unknown) => this.#failed(error));
       if (this.#stop.signal.aborted) break;
+      if (this.#yielded) {
+        if (slot.mode === "poll") await this.#pauseOrWake(POLL_PAUSE_MS);
+        continue;
+      }
       if (this.#lagged) {
         await this.#pauseOrWake(LAGGED_PAUSE_MS);
         continue;
@@ -76,11 +111,18 @@ export class EventStream {
       onLink({ state: "lost", since: this.#lostSince, why, retryAt: Date.now() + ms });
       await this.#pauseOrWake(ms);
     }
+    leave();
     unsubscribe();
   }
 
   close(): void {
     this.#stop.abort();
+  }
+
+  /** Frees the connection without reporting a lost link. */
+  #yield(): void {
+    this.#yielded = true;
+    this.#attempt?.abort();
   }
 
   #failed(error: unknown): string {
@@ -99,9 +141,12 @@ export class EventStream {
     this.#wake = null;
   }
 
-  /** One connection, until it ends. Answers why. */
-  async #connect(): Promise<string> {
+  /** Runs one connection, and returns why it ended. `resumes` means that it continues after `#yield`. */
+  async #connect(resumes: boolean): Promise<string> {
     const attempt = new AbortController();
+    const isNew = this.#lastId === "";
+    this.#attempt = attempt;
+    let poll: ReturnType<typeof setTimeout> | undefined;
     const end = () => attempt.abort();
     this.#stop.signal.addEventListener("abort", end, { once: true });
     let watch = setTimeout(end, SILENCE_MS);
@@ -109,8 +154,9 @@ export class EventStream {
       const response = await this.#open(attempt.signal);
       if (!response.ok || !response.body) return await refuse(response);
       this.#opened();
+      if (this.host.slot.mode === "poll") poll = setTimeout(() => this.#yield(), POLL_OPEN_MS);
 
-      const parser = createParser({ onEvent: (message) => this.#message(message) });
+      const parser = createParser({ onEvent: (message) => this.#message(message, resumes, isNew) });
       const reader = response.body.getReader();
       const decoder = new TextDecoder();
       while (!this.#lagged) {
@@ -123,6 +169,7 @@ export class EventStream {
       return "The node closed the stream.";
     } finally {
       clearTimeout(watch);
+      clearTimeout(poll);
       this.#stop.signal.removeEventListener("abort", end);
       attempt.abort();
     }
@@ -141,10 +188,10 @@ export class EventStream {
     this.#lostSince = null;
     this.#restart = this.#lagged ? "lagged" : "start";
     this.#lagged = false;
-    this.options.onLink({ state: "live" });
+    this.options.onLink(LIVE);
   }
 
-  #message(message: EventSourceMessage): void {
+  #message(message: EventSourceMessage, resumes: boolean, isNew: boolean): void {
     if (this.#lagged) return;
     if (message.event === "lagged") {
       // The server closes the stream; the next one starts from now.
@@ -155,7 +202,8 @@ export class EventStream {
     if (message.id) this.#lastId = message.id;
     if (message.event === "ready") {
       // From here on nothing is missed, so what is read now and what follows join without a seam.
-      this.options.onReread(this.#restart);
+      if (!resumes) this.options.onReread(this.#restart);
+      if (isNew) this.options.onStart?.(JSON.parse(message.data).at);
       return;
     }
     if (message.event === "gap") {
@@ -170,7 +218,7 @@ export class EventStream {
 /** An event, or null for a line that is none: a newer server may say more than this page knows. */
 export function parse(data: string): LogEvent | null {
   try {
-    const event = JSON.parse(data) as LogEvent;
+    const event = parseEscaped(data) as LogEvent;
     return typeof event.kind === "string" ? event : null;
   } catch {
     return null;

@@ -2,14 +2,35 @@
 
 export type Load = number | Record<string, number>;
 
+export type Algorithm = "sliding_window" | "token_bucket" | "fixed_window";
+export type Period = "minute" | "hour" | "day" | "week" | "month";
+
 export interface Limit {
   kind: "rate" | "concurrency";
   quota: number;
   window_ms?: number | null;
-  algorithm?: "sliding_window" | "token_bucket" | null;
+  algorithm?: Algorithm | null;
+  period?: Period | null;
+  time_zone?: string | null;
   burst?: number | null;
   cost?: string | null;
-  overdraft?: boolean;
+  overdraft?: boolean | null;
+}
+
+export interface Lane {
+  weight: number;
+  max?: Record<string, number>;
+  reserve?: Record<string, number>;
+  max_waiting?: number;
+}
+
+/** `granted` and `granted_load` are totals of the last 10 s. */
+export interface LaneStats {
+  weight: number;
+  queue_depth: number;
+  held: number;
+  granted: number;
+  granted_load: number;
 }
 
 export interface Pause {
@@ -28,6 +49,15 @@ export interface Resource {
   version: number;
   effective_index: number;
   paused?: Pause | null;
+  lanes?: Record<string, Lane>;
+  /** Set for an instance of a template. */
+  template?: string;
+}
+
+export interface Template extends Resource {
+  /** A prefix followed by `*`. */
+  match: string;
+  instances: number;
 }
 
 export interface LimitStats {
@@ -35,7 +65,7 @@ export interface LimitStats {
   used: number;
   remaining: number;
   utilization: number;
-  capacity?: number;
+  capacity?: number | undefined;
 }
 
 export interface Head {
@@ -61,6 +91,10 @@ export interface ResourceStats {
   skipped?: number;
   /** Totals of the last 10 s. */
   recent?: { timed_out: number; throttled: number; usage_warnings: number };
+  /** The configured and the busiest lanes. Absent if only the default lane is in use. */
+  lanes?: Record<string, LaneStats>;
+  /** The time until the next reset of each calendar limit. */
+  resets_in_ms?: Record<string, number>;
 }
 
 export interface Lease {
@@ -78,6 +112,10 @@ export interface Lease {
   load?: Load | null;
   priority?: number | null;
   metadata?: Record<string, string> | null;
+  /** Absent for the default lane. */
+  lane?: string;
+  /** The resources of a pool in whose queues the lease waits. */
+  any_of?: string[];
 }
 
 export interface Page<T> {
@@ -145,6 +183,8 @@ export interface LogEvent {
   id?: string;
   load?: Load;
   priority?: number;
+  lane?: string;
+  any_of?: string[];
   fencing_token?: number;
   waited_ms?: number;
   reason?: string;

@@ -3,7 +3,7 @@
 
 import type { Head, LogEvent, Pause, Resource, Series, StatsRange } from "../api/types.ts";
 import { clock } from "./clock.ts";
-import { RecentCount } from "./recent.ts";
+import { LastMinute } from "./recent.ts";
 import { Ring } from "./ring.ts";
 
 export class Row {
@@ -17,7 +17,7 @@ export class Row {
   rejectedAtMs = 0;
   paused: Pause | null = null;
   /** Set once the server has a series for the resource. */
-  failures: { timeouts: RecentCount; throttled: RecentCount } | null = null;
+  recent: Record<"timeouts" | "throttled" | "wait", LastMinute> | null = null;
   #ring: Ring | null = null;
   readonly lower: string;
 
@@ -39,6 +39,22 @@ export class Row {
     return this.#ring !== null;
   }
 
+  /** Counts the timeouts or the provider's 429s of the last minute. Null if the state is unknown. */
+  failures(kind: "timeouts" | "throttled", nowSecond: number): number | null {
+    return this.depth === null ? null : (this.recent?.[kind].total(nowSecond) ?? 0);
+  }
+
+  isFailing(nowSecond: number): boolean {
+    return Boolean(this.failures("timeouts", nowSecond) || this.failures("throttled", nowSecond));
+  }
+
+  /** Returns the highest p99 wait of the last minute, or the wait of the first waiter if that is longer. */
+  waitMs(nowSecond: number): number | null {
+    if (this.depth === null) return null;
+    const waiting = this.depth > 0 ? (this.head?.waited_ms ?? 0) : 0;
+    return Math.max(waiting, this.recent?.wait.highest(nowSecond) ?? 0);
+  }
+
   rate(nowSecond: number): number | null {
     if (this.#ring) return this.#ring.rate(nowSecond);
     return this.depth === null ? null : 0;
@@ -52,7 +68,16 @@ export function compareNames(a: string, b: string): number {
   return collator.compare(a, b) || (a < b ? -1 : a > b ? 1 : 0);
 }
 
+/** Clients create instances of templates, so only this many active ones get a row. */
+export const INSTANCE_ROWS_MAX = 2_000;
+/** An instance loses its row after this long without a lease or an event. */
+const INSTANCE_IDLE_MS = 60_000;
+
 export class Board {
+  /** The prefixes of all templates. */
+  prefixes = new Set<string>();
+  /** The rows of instances. They have no `spec`. */
+  readonly instances = new Set<Row>();
   readonly rows = new Map<string, Row>();
   /** The same rows in the order of their names. */
   readonly byName: Row[] = [];
@@ -61,6 +86,7 @@ export class Board {
 
   upsert(spec: Resource): Row {
     const row = this.rows.get(spec.name) ?? this.#add(new Row(spec.name, spec.placement, spec));
+    this.instances.delete(row);
     row.spec = spec;
     row.placement = spec.placement;
     row.paused = spec.paused ?? null;
@@ -74,6 +100,34 @@ export class Board {
     return row;
   }
 
+  #matchesTemplate(name: string): boolean {
+    if (this.prefixes.size === 0) return false;
+    for (let end = 0; end <= name.length; end++) if (this.prefixes.has(name.slice(0, end))) return true;
+    return false;
+  }
+
+  #addInstance(name: string, placement: string): Row | undefined {
+    if (this.instances.size >= INSTANCE_ROWS_MAX) return undefined;
+    const row = this.#add(new Row(name, placement, null));
+    this.instances.add(row);
+    return row;
+  }
+
+  /** Turns a row into that of an instance, once the server reports it as one. */
+  markInstance(name: string): void {
+    const row = this.rows.get(name);
+    if (!row) return;
+    row.spec = null;
+    this.instances.add(row);
+  }
+
+  /** Removes the rows of idle instances, which the server forgets without an event. */
+  dropIdleInstances(now: number): void {
+    for (const row of this.instances) {
+      if (!row.depth && !row.held && !row.paused && now - row.atMs > INSTANCE_IDLE_MS) this.remove(row.name);
+    }
+  }
+
   /** Takes rows away that a fresh list no longer has. */
   keepOnly(names: Set<string>): void {
     for (const row of this.rows.values()) {
@@ -83,7 +137,10 @@ export class Board {
   }
 
   remove(name: string): void {
-    if (!this.rows.delete(name)) return;
+    const row = this.rows.get(name);
+    if (!row) return;
+    this.rows.delete(name);
+    this.instances.delete(row);
     this.byName.splice(this.#placeOf(name), 1);
     this.shape += 1;
   }
@@ -110,7 +167,11 @@ export class Board {
     }
 
     const known = this.rows.get(name);
-    const row = known ?? this.#add(new Row(name, event.group, null));
+    const isInstance = !known && event.kind !== "limit_changed" && this.#matchesTemplate(name);
+    const row =
+      known ??
+      (isInstance ? this.#addInstance(name, event.group) : this.#add(new Row(name, event.group, null)));
+    if (!row) return null;
     // Two events of one resource come in the order of the log.
     row.depth = event.queue_depth ?? row.depth;
     row.held = event.held ?? row.held;
@@ -118,14 +179,18 @@ export class Board {
     if (event.kind === "paused" || event.kind === "resumed") row.paused = event.paused ?? null;
     if (event.kind === "rejected" || event.kind === "timed_out") row.rejectedAtMs = event.at_ms;
     row.ring.record(Math.floor(event.at_ms / 1_000), row.depth ?? 0, event.kind === "granted" ? 1 : 0);
-    return !known || event.kind === "limit_changed" ? name : null;
+    return (!known && !isInstance) || event.kind === "limit_changed" ? name : null;
   }
 
   /** Takes over what the server has counted. Where an event is newer than that, the event stands. */
   take(stats: StatsRange, first: boolean): void {
     const endSecond = Math.floor(stats.end_ms / 1_000) - 1;
     for (const [name, series] of Object.entries(stats.resources)) {
-      const row = this.rows.get(name);
+      let row = this.rows.get(name);
+      if (!row && isActive(series) && this.#matchesTemplate(name)) {
+        row = this.#addInstance(name, series.group ?? "");
+        if (row) row.atMs = stats.end_ms;
+      }
       if (row) takeSeries(row, series, stats.end_ms, endSecond, first);
     }
   }
@@ -150,6 +215,10 @@ export class Board {
   }
 }
 
+function isActive(series: Series): boolean {
+  return [series.queue_depth, series.held, series.granted].some((column) => column.some(Boolean));
+}
+
 function lastKnown(column: (number | null)[] | undefined): number | null {
   for (let i = (column?.length ?? 0) - 1; i >= 0; i--) {
     const value = column?.[i];
@@ -165,9 +234,10 @@ function takeSeries(row: Row, series: Series, endMs: number, endSecond: number, 
     row.held = lastKnown(series.held) ?? row.held;
   }
   row.paused = series.paused ?? null;
-  row.failures ??= { timeouts: new RecentCount(), throttled: new RecentCount() };
-  row.failures.timeouts.fill(endSecond, series.timed_out);
-  row.failures.throttled.fill(endSecond, series.throttled);
+  row.recent ??= { timeouts: new LastMinute(), throttled: new LastMinute(), wait: new LastMinute() };
+  row.recent.wait.fill(endSecond, series.wait_p99_ms);
+  row.recent.timeouts.fill(endSecond, series.timed_out);
+  row.recent.throttled.fill(endSecond, series.throttled);
   if (first) row.ring.fill(endSecond, series.queue_depth, series.granted);
   if (series.utilization) row.utilization = fullestOf(series.utilization) ?? row.utilization;
 }

@@ -1,22 +1,44 @@
+import { readJournal } from "../api/journal.ts";
 import type { LogEvent } from "../api/types.ts";
+import { changed } from "./ticker.ts";
 
-/** The newest decisions about a resource, bounded. */
+export const DECISIONS_SHOWN = 40;
+/** Log entries to search, in widening steps, so that a busy resource does not load the whole journal. */
+const LOOK_BACK = [256, 4_096, 65_536, Number.POSITIVE_INFINITY];
+
+function compare(a: LogEvent, b: LogEvent): number {
+  return a.log_index - b.log_index || a.ordinal - b.ordinal;
+}
+
+/** The newest events of a resource, in log order. */
 export class Decisions {
   #events: LogEvent[] = [];
-  /** All since the page was opened. */
-  count = 0;
 
-  constructor(private readonly most = 200) {}
-
+  /** Adds an event, which may be old or known already. */
   add(event: LogEvent): void {
-    this.count += 1;
-    this.#events.push(event);
-    // Cut in pieces: one at a time would move all of them each time.
-    if (this.#events.length > this.most * 2) this.#events = this.#events.slice(-this.most);
+    const before = this.#events.findLastIndex((known) => compare(known, event) <= 0);
+    const known = this.#events[before];
+    if (known && compare(known, event) === 0) return;
+    this.#events.splice(before + 1, 0, event);
+    if (this.#events.length > DECISIONS_SHOWN) this.#events.shift();
   }
 
   /** The newest first. */
-  newest(n: number): LogEvent[] {
-    return this.#events.slice(-n).reverse();
+  newest(): LogEvent[] {
+    return this.#events.toReversed();
+  }
+
+  /** Loads the events up to log index `to`, where the live stream begins. */
+  async backfill(resource: string, group: string, to: number, signal: AbortSignal): Promise<void> {
+    for (const entries of LOOK_BACK) {
+      let found = 0;
+      const add = (event: LogEvent) => {
+        found += 1;
+        this.add(event);
+        changed();
+      };
+      const exhausted = await readJournal({ resource, group, from: to - entries, to }, add, signal);
+      if (exhausted || found >= DECISIONS_SHOWN) return;
+    }
   }
 }

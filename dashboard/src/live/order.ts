@@ -33,11 +33,12 @@ interface Scored {
   score: number;
 }
 
-/** Hot is where callers wait, then what is nearly full, then what is used much. */
-function heat(row: Row, rate: number): number {
+/** Ranks failures first, then long queues, then utilization, then throughput. */
+function heat(row: Row, rate: number, second: number): number {
   const waiting = row.depth ?? 0;
   const full = Math.min(1, row.utilization?.ratio ?? 0);
   return (
+    (row.isFailing(second) ? 100 : 0) +
     (row.paused ? 10 : 0) +
     (waiting > 0 ? 10 + Math.log2(1 + waiting) * 10 : 0) +
     full * 5 +
@@ -55,7 +56,7 @@ function score(row: Row, sort: Sort, second: number): number {
     case "utilization":
       return row.utilization?.ratio ?? -1;
     case "hottest":
-      return heat(row, Math.max(0, rate));
+      return heat(row, Math.max(0, rate), second);
     case "name":
       return 0;
   }

@@ -3,7 +3,7 @@
 import { signal } from "@preact/signals";
 import { ApiError, failureWords, get, query, resourcePath } from "../api/client.ts";
 import { EventStream, type Link } from "../api/events.ts";
-import type { LogEvent, Page, Resource, StatsRange } from "../api/types.ts";
+import type { LogEvent, Page, Resource, StatsRange, Template } from "../api/types.ts";
 import { Board } from "./board.ts";
 import { clock } from "./clock.ts";
 import { cluster, readCluster, readNodes } from "./cluster.ts";
@@ -16,8 +16,8 @@ const PAGE = 1_000;
 /** More names would make a long URL; nobody sees more rows at once. */
 const POLLED_MOST = 60;
 
-/** An older node has no series: the events alone then say what happens. */
-function noSeries(error: unknown): null {
+/** Maps the error for a route that an older node lacks to null. */
+function unsupported(error: unknown): null {
   if (error instanceof ApiError && error.problem.code === "not-found") return null;
   throw error;
 }
@@ -90,14 +90,35 @@ export class Overview {
     }
   }
 
+  async #readTemplates(): Promise<void> {
+    const prefixes = new Set<string>();
+    let cursor: string | null = null;
+    do {
+      const path: string = `/v1/templates${query({ limit: PAGE, cursor })}`;
+      const page: Page<Template> | null = await get<Page<Template>>(path, this.#stop.signal).catch(
+        unsupported,
+      );
+      for (const template of page?.items ?? []) prefixes.add(template.match.slice(0, -1));
+      cursor = page?.next_cursor ?? null;
+    } while (cursor);
+    this.board.prefixes = prefixes;
+  }
+
+  #take(spec: Resource): void {
+    if (spec.template) this.board.markInstance(spec.name);
+    else this.board.upsert(spec);
+  }
+
   async #readList(): Promise<Set<string>> {
+    await this.#readTemplates();
+    const instances = this.board.prefixes.size > 0 ? "false" : undefined;
     const names = new Set<string>();
     let cursor: string | null = null;
     do {
-      const path: string = `/v1/resources${query({ limit: PAGE, cursor })}`;
+      const path: string = `/v1/resources${query({ limit: PAGE, cursor, instances })}`;
       const page: Page<Resource> = await get(path, this.#stop.signal);
       for (const spec of page.items) {
-        this.board.upsert(spec);
+        this.#take(spec);
         names.add(spec.name);
       }
       this.unreachable.value = page.unreachable ?? [];
@@ -119,7 +140,7 @@ export class Overview {
       region: this.region,
       after_ms: afterMs,
     })}`;
-    const stats = await get<StatsRange>(path, this.#stop.signal).catch(noSeries);
+    const stats = await get<StatsRange>(path, this.#stop.signal).catch(unsupported);
     if (!stats) return;
     clock.note(stats.end_ms);
     this.#seriesEnd = stats.end_ms;
@@ -142,6 +163,7 @@ export class Overview {
       await this.#readWanted();
       await this.#readVisible();
       await this.#readFar();
+      this.board.dropIdleInstances(clock.now());
       // The second in which the stream began was half over when the series were read.
       if (!this.#settled && Date.now() - this.#readAt > POLL_MS) {
         this.#settled = true;
@@ -199,7 +221,7 @@ export class Overview {
 
   async readOne(name: string): Promise<void> {
     try {
-      this.board.upsert(await get<Resource>(resourcePath(name), this.#stop.signal));
+      this.#take(await get<Resource>(resourcePath(name), this.#stop.signal));
     } catch (error) {
       if (error instanceof ApiError && error.status === 404) this.board.remove(name);
     }

@@ -2,8 +2,8 @@ import type { Column } from "../api/types.ts";
 
 const SPAN_S = 60;
 
-/** A count over the last minute, from per-second buckets that may be read more than once. */
-export class RecentCount {
+/** The per-second values of the last minute, from buckets that may be read more than once. */
+export class LastMinute {
   #bySecond = new Map<number, number>();
 
   /** Records a column whose last bucket is `endSecond`. */
@@ -20,5 +20,12 @@ export class RecentCount {
     let sum = 0;
     for (const [second, value] of this.#bySecond) if (second >= nowSecond - SPAN_S) sum += value;
     return sum;
+  }
+
+  highest(nowSecond: number): number {
+    let most = 0;
+    for (const [second, value] of this.#bySecond)
+      if (second >= nowSecond - SPAN_S) most = Math.max(most, value);
+    return most;
   }
 }

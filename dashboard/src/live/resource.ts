@@ -1,4 +1,4 @@
-// What the page of a resource knows: its limits, who waits and holds, and what was decided while the page is open.
+// What the page of a resource knows: its limits, who waits and holds, and its recent events.
 
 import { batch, signal } from "@preact/signals";
 import {
@@ -12,6 +12,7 @@ import {
   resourcePath,
 } from "../api/client.ts";
 import { EventStream, type Link } from "../api/events.ts";
+import { readJournal } from "../api/journal.ts";
 import type { Lease, LogEvent, Page, Resource, ResourceStats } from "../api/types.ts";
 import { clock } from "./clock.ts";
 import { cluster } from "./cluster.ts";
@@ -44,6 +45,8 @@ export class ResourceModel {
   readonly snapshot = signal<Snapshot | null>(null);
   readonly link = signal<Link>({ state: "connecting" });
   readonly error = signal<{ text: string; missing: boolean } | null>(null);
+  /** The time of the newest known change of the definition. */
+  readonly changedAt = signal<{ index: number; atMs: number } | null>(null);
   readonly decisions = new Decisions();
   /** How many of each list are read. */
   readonly limits = { waiting: LISTED, held: LISTED };
@@ -87,7 +90,9 @@ export class ResourceModel {
       resources: [this.name],
       region: this.region,
       onEvent: (event) => this.#apply(event),
-      onReread: () => this.#now(),
+      onReread: () => this.refresh(),
+      // History is optional, and a lost node shows in the stream.
+      onStart: (at) => void this.#readPast(at).catch(() => {}),
       onLink: (link) => {
         this.link.value = link;
       },
@@ -95,9 +100,23 @@ export class ResourceModel {
     void this.#stream.run();
   }
 
+  async #readPast(at: Record<string, number>): Promise<void> {
+    const { name } = this;
+    const { placement: group = "", effective_index: index = 0 } = this.resource.value ?? {};
+    await this.decisions.backfill(name, group, at[group] ?? 0, this.#stop.signal);
+    const range = { resource: name, group, from: index, to: index };
+    await readJournal(range, (event) => this.#noteChange(event), this.#stop.signal);
+  }
+
+  #noteChange({ kind, log_index: index, at_ms: atMs }: LogEvent): void {
+    if (kind !== "limit_changed" || index < (this.changedAt.value?.index ?? 0)) return;
+    this.changedAt.value = { index, atMs };
+  }
+
   #apply(event: LogEvent): void {
     clock.note(event.at_ms);
     this.decisions.add(event);
+    this.#noteChange(event);
     if (event.kind === "limit_changed") void this.readResource();
     if (event.kind === "deleted") {
       this.error.value = { text: "The resource was deleted.", missing: true };
@@ -129,8 +148,10 @@ export class ResourceModel {
   async #round(): Promise<void> {
     if (this.#stop.signal.aborted) return;
     if (!document.hidden) await this.read();
+    // A change of its template reaches an instance without an event.
+    if (!document.hidden && this.resource.value?.template) await this.readResource();
     const stats = this.snapshot.value?.stats;
-    const waits = stats?.queue_depth || stats?.paused || stats?.recent?.throttled;
+    const waits = stats?.queue_depth || stats?.paused || stats?.recent?.throttled || stats?.lanes;
     const next = this.#stale ? this.#untilNext() : waits ? WHILE_WAITING_MS : WHILE_IDLE_MS;
     if (!this.#stop.signal.aborted) this.#schedule(next);
   }
@@ -189,16 +210,10 @@ export class ResourceModel {
     if (this.limits[state] > before) this.#now();
   }
 
-  /** Changes limits in place. Answers the log index at which that took effect. */
-  async patch(body: unknown, version: number): Promise<{ index: string | null; version: number }> {
-    const answer = await call<Resource>(resourcePath(this.name), {
-      method: "PATCH",
-      body,
-      headers: { "If-Match": `"${version}"`, "Idempotency-Key": idempotencyKey() },
-    });
-    this.resource.value = answer.body;
+  /** Reads the definition and the usage again, after a change. */
+  refresh(): void {
+    void this.readResource();
     this.#now();
-    return { index: answer.logIndex ?? String(answer.body.effective_index), version: answer.body.version };
   }
 
   pause(forMs: number | undefined, reason: string | undefined): Promise<void> {

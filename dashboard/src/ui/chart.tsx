@@ -12,6 +12,10 @@ export interface Line {
   color: ColorName;
   values: Column;
   filled?: boolean;
+  /** Draws a wide, pale line, which stays visible under a later line with the same values. */
+  wide?: boolean;
+  /** Marks each value with a point, because one between two gaps has no line. */
+  sparse?: boolean;
 }
 
 interface Props {
@@ -60,12 +64,15 @@ function options(props: Props, width: number, onCursor: (index: number | null) =
       ...props.lines.map(
         (line): uPlot.Series => ({
           label: line.label,
-          stroke: colors[line.color],
-          width: 1.5,
+          stroke: line.wide ? faint(colors[line.color], 0.5) : colors[line.color],
+          width: line.wide ? 5 : 1.5,
           fill: line.filled ? faint(colors[line.color], 0.1) : "transparent",
-          points: { show: false },
-          // Percentiles are there only for seconds in which something was granted.
-          spanGaps: !line.filled,
+          points: {
+            show: line.sparse ?? false,
+            size: line.wide ? 7 : 3,
+            width: 0,
+            fill: line.wide ? faint(colors[line.color], 0.5) : colors[line.color],
+          },
         }),
       ),
     ],

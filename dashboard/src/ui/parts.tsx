@@ -11,21 +11,32 @@ interface MeterProps {
   /** In a table: what the column is called, where there is no head of columns. */
   name?: string;
   role?: "cell";
+  /** Keeps the bar's color when it is nearly full, for a ratio that is no warning. */
+  neutral?: boolean;
 }
 
 /** How full something is: the text says it, the bar below (in the style sheet) adds to it. */
-export function Meter({ ratio, label, name, role }: MeterProps) {
+export function Meter({ ratio, label, name, role, neutral }: MeterProps) {
   const share = Math.max(0, Math.min(1, ratio ?? 0));
   return (
     <span
       role={role}
-      class={`meter ${share >= 0.8 ? "high" : ""}`}
+      class={`meter ${share >= 0.8 && !neutral ? "high" : ""}`}
       data-name={name}
       style={{ "--share": share }}
     >
       {label !== undefined && <span class="meter-name">{label}</span>}
       {percent(ratio)}
     </span>
+  );
+}
+
+/** A numeric table cell. On a narrow screen, which hides the column heads, it shows its label. */
+export function Figure({ label, text, warm }: { label: string; text: string; warm?: boolean }) {
+  return (
+    <td class={warm ? "right num warm" : "right num"} data-label={label}>
+      {text}
+    </td>
   );
 }
 

@@ -1,7 +1,8 @@
 // Why somebody waits, in words. Everything here is pure.
 
-import type { Head, Lease, Limit, LimitStats, Pause, ResourceStats } from "../api/types.ts";
+import type { Head, Lease, Limit, LimitStats, Pause, Resource, ResourceStats } from "../api/types.ts";
 import { count, countdown, plural } from "./format.ts";
+import { reserved } from "./lanes.ts";
 
 /** A piece of a sentence; `code` is a name of the user's. */
 export type Piece = string | { code: string };
@@ -13,10 +14,17 @@ export function plain(sentence: Sentence): string {
   return sentence.map((piece) => (typeof piece === "string" ? piece : `\`${piece.code}\``)).join("");
 }
 
+/** `violated` names a lane's ceiling by this prefix and the name of the limit. */
+const CEILING = "lane:";
+
+function limitOf(violated: string): string {
+  return violated.startsWith(CEILING) ? violated.slice(CEILING.length) : violated;
+}
+
 function names(limits: string[]): Sentence {
   return limits.flatMap((name, i) => {
     const before = i === 0 ? "" : i === limits.length - 1 ? " and " : ", ";
-    return before ? [before, code(name)] : [code(name)];
+    return [before, name === limitOf(name) ? "" : "the lane's ", code(limitOf(name))].filter(Boolean);
   });
 }
 
@@ -42,11 +50,12 @@ function concurrencySentence(name: string, head: Head, stats: LimitStats, most: 
 }
 
 function when(head: Head, limits: Record<string, Limit>): string {
-  const waitsForRelease = head.violated.some((name) => limits[name]?.kind === "concurrency");
+  const waitsForRelease = head.violated.some((name) => limits[limitOf(name)]?.kind === "concurrency");
   const alone = head.violated.length === 1;
   if (head.fits_at_release || waitsForRelease) {
     if (!alone) return "; it fits once enough is released and the rate limits allow it";
     const need = head.needs[head.violated[0] ?? ""] ?? 1;
+    if (head.violated[0]?.startsWith(CEILING)) return "; it fits once that lane releases enough";
     return need > 1 ? "; it fits once enough is released" : "; the next release grants the first request";
   }
   if (head.fits_in_ms == null) return "";
@@ -63,19 +72,30 @@ export function briefly(head: Head): Sentence {
 }
 
 /** What keeps the first in the queue from being granted. One sentence a limit; the last says when it ends. */
-export function blocking(stats: ResourceStats, limits: Record<string, Limit>): Sentence[] {
+export function blocking(
+  stats: ResourceStats,
+  limits: Record<string, Limit>,
+  lanes?: Resource["lanes"],
+): Sentence[] {
   const { head } = stats;
   if (!head) return [];
   if (head.violated.length === 0) return [["The first request is about to be granted"]];
 
   const sentences = head.violated.map((name): Sentence => {
+    if (name !== limitOf(name))
+      return ["The first request's lane has reached its maximum of ", code(limitOf(name))];
     const limit = limits[name];
     const now = stats.limits[name];
     if (!now) return [code(name), " blocks the first request"];
     const most = capacity(now, limit);
-    return limit?.kind === "concurrency"
-      ? concurrencySentence(name, head, now, most)
-      : rateSentence(name, head, now, most);
+    const sentence = (limit?.kind === "concurrency" ? concurrencySentence : rateSentence)(
+      name,
+      head,
+      now,
+      most,
+    );
+    const reserves = reserved(lanes, name);
+    return reserves > 0 ? [...sentence, ` (lanes reserve ${count(reserves)})`] : sentence;
   });
   sentences[sentences.length - 1]?.push(when(head, limits));
   return sentences;
@@ -121,8 +141,10 @@ export function turn(lease: Lease, head: Head | null | undefined, passed: number
 }
 
 /** What the others wait for, and how long the last of them may. `last`: the end of the queue, where it is known. */
-export function behindHead(depth: number, last: string): string {
+export function behindHead(depth: number, last: string, hasLanes = false): string {
   if (depth < 2) return "";
+  if (hasLanes)
+    return `${count(depth - 1)} more ${depth === 2 ? "waits" : "wait"}; lanes take turns by weight.`;
   const said = depth === 2 ? "1 more waits behind it" : `${count(depth - 1)} more wait behind it, in order`;
   return last ? `${said}; the last gets its turn in ${last}.` : `${said}.`;
 }
@@ -135,6 +157,11 @@ export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | und
     return head.violated.length
       ? ["first: waits for ", ...names(head.violated)]
       : ["first: about to be granted"];
+  }
+  if (queue.some((other) => other.lane !== lease.lane)) {
+    // Arrival order holds only within a lane.
+    const own = queue.slice(0, queue.indexOf(lease)).filter((other) => other.lane === lease.lane).length;
+    return own === 0 ? ["first in its lane"] : [`behind ${count(own)} in its lane`];
   }
   const ahead = queue.slice(0, position - 1);
   const higher = ahead.filter((other) => (other.priority ?? 5) < (lease.priority ?? 5)).length;

@@ -104,6 +104,14 @@ export function clockTime(ms: number): string {
   return `${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`;
 }
 
+const day = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
+
+/** `14:02:10` for a time of today, otherwise `Mar 3, 14:02:10`. */
+export function moment(ms: number, now = Date.now()): string {
+  const isToday = new Date(ms).toDateString() === new Date(now).toDateString();
+  return isToday ? clockTime(ms) : `${day.format(ms)}, ${clockTime(ms)}`;
+}
+
 /** The part of a lease id that tells it apart: all ids of a group begin alike. */
 export function shortId(id: string): string {
   const text = id.slice(id.lastIndexOf(".") + 1);

@@ -5,7 +5,7 @@ import type { Limit } from "../api/types.ts";
 
 export interface Preset {
   description: string;
-  limits: Record<string, Omit<Limit, "quota"> & { window_ms: number; burst_ms: number }>;
+  limits: Record<string, Omit<Limit, "quota"> & { burst_ms?: number }>;
   settings: { queue: { max_wait_ms: number }; feedback?: Record<string, number> };
 }
 
@@ -17,8 +17,11 @@ export function presetLimits(preset: Preset, quotas: Record<string, number>): Re
   for (const [name, { burst_ms, ...template }] of Object.entries(preset.limits)) {
     const quota = quotas[name];
     if (!quota) continue;
-    const burst = Number((BigInt(quota) * BigInt(burst_ms)) / BigInt(template.window_ms));
-    limits[name] = { ...template, quota, burst: Math.max(1, burst) };
+    const limit: Limit = { ...template, quota };
+    if (burst_ms && template.window_ms) {
+      limit.burst = Math.max(1, Number((BigInt(quota) * BigInt(burst_ms)) / BigInt(template.window_ms)));
+    }
+    limits[name] = limit;
   }
   return limits;
 }

@@ -1,7 +1,8 @@
 // The common shapes of a resource, and what a form makes of them. Everything here is pure.
 
 import type { Limit } from "../api/types.ts";
-import { amount } from "./limits.ts";
+import { parseAmount, parseDuration } from "./input.ts";
+import { PERIODS } from "./limits.ts";
 import { PRESETS, type Preset, presetLimits } from "./presets.ts";
 
 export interface ShapeField {
@@ -37,10 +38,10 @@ const PROVIDERS = Object.entries(PRESETS).map(
     title: preset.description,
     text: `Preset ${id}`,
     name: `${id}/model`,
-    fields: Object.keys(preset.limits).map((key) => ({
+    fields: Object.entries(preset.limits).map(([key, { period, time_zone }]) => ({
       key,
       ...(QUOTAS[key] ?? { label: key, value: "" }),
-      hint: "Empty: no limit.",
+      hint: `${period ? `Resets ${PERIODS[period]} (${time_zone ?? "UTC"}). ` : ""}Empty: no limit.`,
       optional: true,
     })),
     settings: preset.settings,
@@ -102,10 +103,10 @@ export interface Draft {
   name: string;
   placement: string;
   values: Record<string, string>;
-  maxWaitS: string;
+  maxWait: string;
 }
 
-export const EMPTY_DRAFT: Draft = { name: "", placement: "", values: {}, maxWaitS: "600" };
+export const EMPTY_DRAFT: Draft = { name: "", placement: "", values: {}, maxWait: "10 min" };
 
 export interface Made {
   body: { placement?: string; limits: Record<string, Limit>; queue?: { max_wait_ms: number } };
@@ -122,16 +123,16 @@ export function make(shape: Shape, draft: Draft): Made {
   for (const field of shape.fields) {
     const text = draft.values[field.key] ?? field.value;
     if (field.optional && text.trim() === "") continue;
-    const value = amount(text);
-    if (value === null) errors[field.key] = "A whole number from 1.";
-    else values[field.key] = value;
+    const amount = parseAmount(text);
+    if (amount.error !== undefined) errors[field.key] = amount.error;
+    else values[field.key] = amount.value;
   }
 
   const body: Made["body"] = { limits: shape.limits(values), ...shape.settings };
   if (Object.keys(values).length === 0) errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
   if (draft.placement) body.placement = draft.placement;
-  const wait = draft.maxWaitS.trim() === "0" ? 0 : amount(draft.maxWaitS);
-  if (wait === null || wait > 31 * 86_400) errors.maxWaitS = "Whole seconds, up to 31 days.";
-  else body.queue = { ...body.queue, max_wait_ms: wait * 1_000 };
+  const wait = parseDuration(draft.maxWait);
+  if (wait.error !== undefined) errors.maxWait = wait.error;
+  else body.queue = { ...body.queue, max_wait_ms: wait.value };
   return { body, errors };
 }

@@ -7,13 +7,13 @@ export function shellWord(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
-function pathOf(name: string): string {
-  return `/v1/resources/${encodeURIComponent(name)}`;
+function pathOf(name: string, collection = "resources"): string {
+  return `/v1/${collection}/${encodeURIComponent(name)}`;
 }
 
-export function curlPut(origin: string, name: string, body: unknown): string {
+export function curlPut(origin: string, name: string, body: unknown, collection?: "templates"): string {
   const json = JSON.stringify(body, null, 1).replace(/\n\s*/g, " ");
-  return `curl -X PUT ${shellWord(origin + pathOf(name))} \\\n  --json ${shellWord(json)}`;
+  return `curl -X PUT ${shellWord(origin + pathOf(name, collection))} \\\n  --json ${shellWord(json)}`;
 }
 
 export function curlAcquire(origin: string, name: string, load: Load, waitMs: number): string {

@@ -1,4 +1,5 @@
 import { cluster } from "../../live/cluster.ts";
+import { Field } from "../../ui/field.tsx";
 import { type Draft, SHAPES, type Shape } from "../../words/shapes.ts";
 
 interface Props {
@@ -9,34 +10,6 @@ interface Props {
   onShape: (shape: Shape) => void;
   onDraft: (draft: Draft) => void;
   onSubmit: (event: Event) => void;
-}
-
-interface FieldProps {
-  label: string;
-  value: string;
-  hint: string;
-  error: string | undefined;
-  numeric?: boolean;
-  placeholder?: string;
-  onInput: (value: string) => void;
-}
-
-function Field({ label, value, hint, error, numeric, placeholder, onInput }: FieldProps) {
-  return (
-    <label class="field">
-      <span>{label}</span>
-      <input
-        inputMode={numeric ? "numeric" : "text"}
-        autocomplete="off"
-        spellcheck={false}
-        aria-invalid={error ? "true" : undefined}
-        value={value}
-        placeholder={placeholder ?? ""}
-        onInput={(event) => onInput(event.currentTarget.value)}
-      />
-      {error ? <span class="field-error">{error}</span> : <span class="hint">{hint}</span>}
-    </label>
-  );
 }
 
 function Placement({ draft, onDraft }: Pick<Props, "draft" | "onDraft">) {
@@ -101,12 +74,11 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
         ))}
       </div>
       <Field
-        label="Maximum wait in the queue (s)"
-        value={draft.maxWaitS}
-        hint="With 0, a request that does not fit is rejected."
-        error={errors.maxWaitS}
-        numeric
-        onInput={(maxWaitS) => onDraft({ ...draft, maxWaitS })}
+        label="Maximum wait in the queue"
+        value={draft.maxWait}
+        hint="Such as 30 s or 1h30m. With 0, a request that does not fit is rejected."
+        error={errors.maxWait}
+        onInput={(maxWait) => onDraft({ ...draft, maxWait })}
       />
       <Placement draft={draft} onDraft={onDraft} />
       <div class="actions">

@@ -4,6 +4,7 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { cluster, watchCluster } from "../../live/cluster.ts";
 import type { Filter, Sort, State } from "../../live/order.ts";
 import { Overview } from "../../live/overview.ts";
+import { tick } from "../../live/ticker.ts";
 import { shownLink } from "../../ui/link-badge.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { FirstSteps } from "./first-steps.tsx";
@@ -49,7 +50,8 @@ export function OverviewPage() {
   const loading = overview.loading.value;
   const error = overview.error.value;
   const waiting = loading && overview.board.rows.size === 0;
-  const empty = !loading && !error && overview.board.rows.size === 0;
+  const empty = !loading && !error && overview.board.rows.size === 0 && overview.board.prefixes.size === 0;
+  if (empty) tick.value; // The first resource may arrive as an event.
 
   return (
     <>

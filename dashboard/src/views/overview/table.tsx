@@ -2,7 +2,7 @@
 
 import type { RefObject } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import type { Row } from "../../live/board.ts";
+import { INSTANCE_ROWS_MAX, type Row } from "../../live/board.ts";
 import { clock } from "../../live/clock.ts";
 import { cluster } from "../../live/cluster.ts";
 import { arrange, type Filter, type Sort, stateOf } from "../../live/order.ts";
@@ -13,11 +13,11 @@ import { Empty, Meter, Words } from "../../ui/parts.tsx";
 import { Spark } from "../../ui/spark.tsx";
 import { useMedia, useWindowRange } from "../../ui/virtual.ts";
 import { briefly, pauseWords } from "../../words/blocks.ts";
-import { compact, count, rate } from "../../words/format.ts";
+import { compact, count, duration, rate } from "../../words/format.ts";
 
 /** As in the style sheet. */
 const ROW = 56;
-const ROW_NARROW = 148;
+const ROW_NARROW = 152;
 /** Rows that change places under the eye can not be read. */
 const REORDER_MS = 2_000;
 
@@ -30,6 +30,40 @@ const STATE_WORDS = {
   idle: "Idle",
   unknown: "Unknown",
 };
+
+function Legend() {
+  return (
+    <ul class="legend status-legend" aria-label="Status colors">
+      {(["failing", "paused", "waiting", "full", "busy", "idle"] as const).map((status) => (
+        <li key={status}>
+          <span class={`dot state-${status}`} aria-hidden="true" />
+          {STATE_WORDS[status]}
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+interface FailureProps {
+  row: Row;
+  kind: "timeouts" | "throttled";
+  name: string;
+  second: number;
+}
+
+function FailureCell({ row, kind, name, second }: FailureProps) {
+  const failures = row.failures(kind, second);
+  return (
+    <div
+      role="cell"
+      class={`cell-figure ${failures ? "failing" : "zero"}`}
+      data-name={name}
+      data-figure={kind}
+    >
+      {compact(failures)}
+    </div>
+  );
+}
 
 interface RowProps {
   row: Row;
@@ -45,11 +79,10 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
   const state = stateOf(row, now);
   const granted = state === "unknown" ? null : row.rate(Math.floor(now / 1_000));
   const second = Math.floor(now / 1_000);
-  const timeouts = state === "unknown" ? null : (row.failures?.timeouts.total(second) ?? 0);
-  const throttled = state === "unknown" ? null : (row.failures?.throttled.total(second) ?? 0);
+  const waitMs = row.waitMs(second);
   const blocked = state === "waiting" && row.head ? briefly(row.head) : null;
   const reason = row.paused ? [pauseWords(row.paused, 0)] : blocked;
-  const status = row.paused ? "paused" : timeouts || throttled ? "failing" : state;
+  const status = row.paused ? "paused" : row.isFailing(second) ? "failing" : state;
   return (
     <div
       role="row"
@@ -66,7 +99,7 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
           aria-label={STATE_WORDS[status]}
         />
         <a href={resourceHref(row.name)} title={row.name}>
-          {row.name}
+          <bdi dir="ltr">{row.name}</bdi>
         </a>
         {(placed || reason) && (
           <span class="place">
@@ -96,22 +129,11 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
       <div role="cell" class={`cell-figure ${row.held ? "" : "zero"}`} data-name="Held" data-figure="held">
         {compact(row.held)}
       </div>
-      <div
-        role="cell"
-        class={`cell-figure ${timeouts ? "failing" : "zero"}`}
-        data-name="Timeouts"
-        data-figure="timeouts"
-      >
-        {compact(timeouts)}
+      <div role="cell" class={`cell-figure ${waitMs ? "" : "zero"}`} data-name="Wait p99" data-figure="wait">
+        {waitMs === 0 ? "0" : duration(waitMs)}
       </div>
-      <div
-        role="cell"
-        class={`cell-figure ${throttled ? "failing" : "zero"}`}
-        data-name="429s"
-        data-figure="throttled"
-      >
-        {compact(throttled)}
-      </div>
+      <FailureCell row={row} kind="timeouts" name="Timeouts" second={second} />
+      <FailureCell row={row} kind="throttled" name="429s" second={second} />
       <Meter
         role="cell"
         name="Fullest limit"
@@ -183,34 +205,47 @@ export function Table({ overview, filter, sort, loading }: Props) {
   overview.visible = shown.filter((row) => row.depth !== null || overview.region).map((row) => row.name);
 
   return (
-    <div class="table" role="table" aria-label="Resources" aria-rowcount={rows.length + 1}>
-      <div role="rowgroup">
-        <div role="row" class="row-head" aria-rowindex={1}>
-          <span role="columnheader">Resource</span>
-          <span role="columnheader">Waiting</span>
-          <span role="columnheader">Granted</span>
-          <span role="columnheader">Held</span>
-          <span role="columnheader">Timeouts</span>
-          <span role="columnheader">429s</span>
-          <span role="columnheader">Fullest limit</span>
+    <div class="table">
+      <div role="table" aria-label="Resources" aria-rowcount={rows.length + 1}>
+        <div role="rowgroup">
+          <div role="row" class="row-head" aria-rowindex={1}>
+            <span role="columnheader">Resource</span>
+            <span role="columnheader">Waiting</span>
+            <span role="columnheader">Granted</span>
+            <span role="columnheader">Held</span>
+            <span role="columnheader">Wait p99</span>
+            <span role="columnheader">Timeouts</span>
+            <span role="columnheader">429s</span>
+            <span role="columnheader">Fullest limit</span>
+          </div>
+        </div>
+        {rows.length === 0 && (
+          <Empty title="No resource matches">
+            <p>Search for something else, or show all regions and states.</p>
+          </Empty>
+        )}
+        <div role="rowgroup" ref={body} class="rows" style={{ height: `${rows.length * height}px` }}>
+          {shown.map((row, i) => (
+            <ResourceRow key={i} row={row} index={first + i} height={height} placed={placed} />
+          ))}
         </div>
       </div>
-      {rows.length === 0 && (
-        <Empty title="No resource matches">
-          <p>Search for something else, or show all regions and states.</p>
-        </Empty>
-      )}
-      <div role="rowgroup" ref={body} class="rows" style={{ height: `${rows.length * height}px` }}>
-        {shown.map((row, i) => (
-          <ResourceRow key={i} row={row} index={first + i} height={height} placed={placed} />
-        ))}
+      <div class="table-foot">
+        <Legend />
+        <p class="note">
+          {count(rows.length)} of {count(overview.board.rows.size)} shown. Wait, timeouts and the provider's
+          429s cover the last minute.
+          {shown.some((row) => row.depth === null) &&
+            " A dash means unknown: the region is unreachable, or tracks only busier resources."}
+          {overview.board.prefixes.size > 0 && (
+            <>
+              {" "}
+              Only active instances of <a href="#/templates">templates</a> are listed, up to{" "}
+              {count(INSTANCE_ROWS_MAX)}.
+            </>
+          )}
+        </p>
       </div>
-      <p class="note table-foot">
-        {count(rows.length)} of {count(overview.board.rows.size)} shown. Timeouts and the provider's 429s
-        count the last minute.
-        {shown.some((row) => row.depth === null) &&
-          " A dash means unknown: the region is unreachable, or tracks only busier resources."}
-      </p>
     </div>
   );
 }

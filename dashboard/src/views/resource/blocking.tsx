@@ -30,7 +30,8 @@ export function Blocking({ model, resource }: Props) {
     ? { ...head, fits_in_ms: head.fits_in_ms == null ? null : Math.max(0, head.fits_in_ms - passed) }
     : head;
   const stats = { ...snapshot.stats, head: later ?? null };
-  const sentences = blocking(stats, resource.limits);
+  const sentences = blocking(stats, resource.limits, resource.lanes);
+  const hasLanes = Object.values(stats.lanes ?? {}).filter((lane) => lane.queue_depth > 0).length > 1;
   const last = snapshot.waiting.next_cursor ? undefined : snapshot.waiting.items.at(-1);
   return (
     <section class={`card blocking ${head || paused ? "waits" : "clear"}`} aria-label="Why requests wait">
@@ -50,7 +51,9 @@ export function Blocking({ model, resource }: Props) {
               </p>
             )}
         {!head && !paused && stats.queue_depth > 0 && <p>This node does not report the cause.</p>}
-        {head && <p class="then">{behindHead(stats.queue_depth, last ? turn(last, later, passed) : "")}</p>}
+        {head && (
+          <p class="then">{behindHead(stats.queue_depth, last ? turn(last, later, passed) : "", hasLanes)}</p>
+        )}
         {alerts(stats).map((line) => (
           <p key={line} class="then warn-text">
             {line}

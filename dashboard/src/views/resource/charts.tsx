@@ -57,11 +57,11 @@ function figures(history: History): Figures {
       line("rejected", "red", folded(perSecond(series.rejected, stepMs), "mean")),
     ],
     wait: [
-      line("p99", "violet", folded(series.wait_p99_ms, "most")),
-      line("p50", "accent", folded(series.wait_p50_ms, "mean")),
+      { ...line("p99", "violet", folded(series.wait_p99_ms, "most")), sparse: true, wide: true },
+      { ...line("p50", "accent", folded(series.wait_p50_ms, "mean")), sparse: true },
     ],
     load: [
-      line("reserved", "violet", folded(perMinute(series.load_reserved, stepMs), "mean")),
+      { ...line("reserved", "violet", folded(perMinute(series.load_reserved, stepMs), "mean")), wide: true },
       { ...line("used", "accent", folded(perMinute(series.load_used, stepMs), "mean")), filled: true },
     ],
     throttled: [line("429s", "red", folded(perSecond(series.throttled ?? [], stepMs), "mean"))],

@@ -1,4 +1,4 @@
-// What was decided while the page is open, the newest first.
+// The recent events of a resource, newest first.
 
 import { useState } from "preact/hooks";
 import type { LogEvent } from "../../api/types.ts";
@@ -6,15 +6,13 @@ import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Empty } from "../../ui/parts.tsx";
 import { decisionWords, toneOf } from "../../words/decisions.ts";
-import { clockTime, count, shortId } from "../../words/format.ts";
-
-const SHOWN = 40;
+import { moment, shortId } from "../../words/format.ts";
 
 function Decision({ event }: { event: LogEvent }) {
   return (
     <tr>
       <td class="num muted" title={`log index ${event.log_index}`}>
-        {clockTime(event.at_ms)}
+        {moment(event.at_ms)}
       </td>
       <td>
         <span class={`tone ${toneOf(event.kind)}`}>{event.kind.replace("_", " ")}</span>
@@ -28,12 +26,11 @@ function Decision({ event }: { event: LogEvent }) {
 export function DecisionList({ model }: { model: ResourceModel }) {
   const [held, hold] = useState<LogEvent[] | null>(null);
   tick.value;
-  const shown = held ?? model.decisions.newest(SHOWN);
+  const shown = held ?? model.decisions.newest();
   return (
     <section class="card list" aria-label="Recent decisions">
       <div class="section-head">
         <h2>Recent decisions</h2>
-        <span class="muted num">{count(model.decisions.count)} since the page opened</span>
         <span class="grow" />
         <button
           type="button"
@@ -45,8 +42,8 @@ export function DecisionList({ model }: { model: ResourceModel }) {
         </button>
       </div>
       {shown.length === 0 ? (
-        <Empty title="No events since the page opened">
-          <p>Grants, rejections and releases appear here as they happen.</p>
+        <Empty title="No recent events">
+          <p>A node retains only its latest events. New ones appear here as they happen.</p>
         </Empty>
       ) : (
         <div class="scroll" tabIndex={0} role="region" aria-label="Decisions">

@@ -1,56 +1,41 @@
-// Changes limits in place: what is typed, what it would do, and where in the log it took effect.
+// The "Change limits" dialog of a resource or a template, with a preview of the effect.
 
 import { useState } from "preact/hooks";
-import { ApiError, failureWords } from "../../api/client.ts";
-import type { Resource } from "../../api/types.ts";
-import type { ResourceModel } from "../../live/resource.ts";
+import { ApiError, call, failureWords, get, idempotencyKey } from "../../api/client.ts";
+import type { Resource, ResourceStats } from "../../api/types.ts";
 import { Dialog } from "../../ui/dialog.tsx";
+import { Field } from "../../ui/field.tsx";
 import { Problem } from "../../ui/parts.tsx";
+import { draftOf, type Edits, type LimitDraft, preview } from "../../words/change.ts";
 import { count } from "../../words/format.ts";
-import { draftOf, type LimitDraft, limitWords, preview } from "../../words/limits.ts";
-
-interface FieldProps {
-  label: string;
-  value: string;
-  onInput: (value: string) => void;
-  hint?: string;
-}
-
-function Field({ label, value, onInput, hint }: FieldProps) {
-  return (
-    <label class="field">
-      <span>{label}</span>
-      <input
-        inputMode="numeric"
-        autocomplete="off"
-        value={value}
-        placeholder={hint ?? ""}
-        onInput={(event) => onInput(event.currentTarget.value)}
-      />
-    </label>
-  );
-}
+import { exactDuration } from "../../words/input.ts";
+import { LimitFields } from "./limit-fields.tsx";
 
 interface Props {
-  model: ResourceModel;
+  /** The API path of the resource or template. */
+  path: string;
   resource: Resource;
+  stats: ResourceStats | null;
+  /** A remark on the reach of the change. */
+  note: string | undefined;
   onClose: () => void;
-  onDone: (said: string) => void;
+  onDone: (message: string) => void;
 }
 
-export function EditLimits({ model, resource, onClose, onDone }: Props) {
-  // What is edited is the version that was there at the opening; If-Match refuses another.
+export function EditLimits({ path, resource, stats, note, onClose, onDone }: Props) {
+  // Edits apply to the version at the opening, and If-Match rejects any other.
   const [base, setBase] = useState(resource);
-  const [drafts, setDrafts] = useState<Record<string, LimitDraft>>(() => draftsOf(resource));
+  const [edits, setEdits] = useState<Edits>({ limits: new Map() });
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState("");
-  const change = preview(base, drafts, model.snapshot.value?.stats ?? null);
-  const ready = change.lines.length > 0 && Object.keys(change.errors).length === 0;
+  const change = preview(base, edits, stats);
+  const ready = change.lines.length > 0 && change.errors.size === 0 && !change.maxWaitError;
 
-  const set = (name: string, field: keyof LimitDraft, value: string) => {
-    const draft = drafts[name];
-    if (draft) setDrafts({ ...drafts, [name]: { ...draft, [field]: value } });
-  };
+  const edit = (name: string, fields: Partial<LimitDraft>) =>
+    setEdits((old) => ({
+      ...old,
+      limits: new Map(old.limits).set(name, { ...old.limits.get(name), ...fields }),
+    }));
 
   const apply = async (event: Event) => {
     event.preventDefault();
@@ -58,57 +43,47 @@ export function EditLimits({ model, resource, onClose, onDone }: Props) {
     setBusy(true);
     setError("");
     try {
-      const done = await model.patch(change.patch, base.version);
-      onDone(`Version ${count(done.version)} took effect at log index ${count(Number(done.index))}.`);
+      const { body } = await call<Resource>(path, {
+        method: "PATCH",
+        body: change.patch,
+        headers: { "If-Match": `"${base.version}"`, "Idempotency-Key": idempotencyKey() },
+      });
+      onDone(`Version ${count(body.version)} took effect at log index ${count(body.effective_index)}.`);
       onClose();
     } catch (failure) {
-      setError(failureWords(failure));
-      if (failure instanceof ApiError && failure.status === 412) {
-        await model.readResource();
-        if (model.resource.value) setBase(model.resource.value);
-        setError(
-          "The resource was changed in the meantime. The preview now compares with its latest version.",
-        );
-      }
+      const conflict = failure instanceof ApiError && failure.status === 412;
+      const latest = conflict ? await get<Resource>(path).catch(() => null) : null;
+      if (latest) setBase(latest);
+      setError(
+        latest
+          ? "The limits were changed in the meantime. The preview now compares with the latest version."
+          : failureWords(failure),
+      );
       setBusy(false);
     }
   };
 
   return (
     <Dialog title={`Change limits of ${resource.name}`} onClose={onClose} wide>
-      <form onSubmit={apply}>
-        {Object.entries(base.limits).map(([name, limit]) => {
-          const draft = drafts[name];
-          if (!draft) return null;
-          return (
-            <fieldset key={name} class="limit-edit">
-              <legend>
-                <code>{name}</code> <span class="muted">{limitWords(limit)}</span>
-              </legend>
-              <Field
-                label={limit.kind === "rate" ? "Quota" : "At once"}
-                value={draft.quota}
-                onInput={(value) => set(name, "quota", value)}
-              />
-              {limit.kind === "rate" && (
-                <Field
-                  label="Window (ms)"
-                  value={draft.window_ms}
-                  onInput={(value) => set(name, "window_ms", value)}
-                />
-              )}
-              {limit.algorithm === "token_bucket" && (
-                <Field
-                  label="Burst"
-                  hint="same as the quota"
-                  value={draft.burst}
-                  onInput={(value) => set(name, "burst", value)}
-                />
-              )}
-              {change.errors[name] && <p class="field-error">{change.errors[name]}</p>}
-            </fieldset>
-          );
-        })}
+      <form class="edit" onSubmit={apply}>
+        {note && <p class="muted">{note}</p>}
+        {Object.entries(base.limits).map(([name, limit]) => (
+          <LimitFields
+            key={name}
+            name={name}
+            limit={limit}
+            draft={draftOf(limit, edits.limits.get(name))}
+            errors={change.errors.get(name)}
+            onEdit={(fields) => edit(name, fields)}
+          />
+        ))}
+        <Field
+          label="Maximum wait"
+          value={edits.maxWait ?? exactDuration(base.queue.max_wait_ms)}
+          hint="With 0, a request that does not fit is rejected."
+          error={change.maxWaitError}
+          onInput={(maxWait) => setEdits((old) => ({ ...old, maxWait }))}
+        />
         <div class="preview" aria-live="polite">
           <h3>Preview</h3>
           {change.lines.length === 0 ? (
@@ -133,8 +108,4 @@ export function EditLimits({ model, resource, onClose, onDone }: Props) {
       </form>
     </Dialog>
   );
-}
-
-function draftsOf(resource: Resource): Record<string, LimitDraft> {
-  return Object.fromEntries(Object.entries(resource.limits).map(([name, limit]) => [name, draftOf(limit)]));
 }

@@ -4,9 +4,9 @@ import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Confirm } from "../../ui/dialog.tsx";
 import { Empty } from "../../ui/parts.tsx";
-import { age, clockTime, count, duration, load, shortId } from "../../words/format.ts";
+import { age, clockTime, count, duration, load } from "../../words/format.ts";
+import { LeaseCell } from "./lease-cell.tsx";
 import { type Column, LeaseTable, More } from "./lease-table.tsx";
-import { Metadata } from "./metadata.tsx";
 
 const COLUMNS: Column[] = [
   { label: "Lease" },
@@ -26,7 +26,7 @@ export function Holders({ model }: { model: ResourceModel }) {
   const passed = Date.now() - snapshotAt;
   const leftOf = (lease: Lease) => Math.max(0, (lease.expires_in_ms ?? 0) - passed);
   return (
-    <section class="card list" aria-label="Held">
+    <section class="card list wide-list" aria-label="Held">
       <div class="section-head">
         <h2>Held</h2>
         <span class="muted num">{count(snapshot?.stats.held)}</span>
@@ -42,11 +42,7 @@ export function Holders({ model }: { model: ResourceModel }) {
           leases={held}
           cells={(lease) => (
             <>
-              <td class="main">
-                <code title={lease.id}>{shortId(lease.id)}</code>
-                <span class="why">waited {duration(lease.waited_ms)}</span>
-                <Metadata of={lease.metadata} />
-              </td>
+              <LeaseCell lease={lease}>waited {duration(lease.waited_ms)}</LeaseCell>
               <td class="right num" data-label="Load">
                 {load(lease.load)}
               </td>

@@ -8,8 +8,9 @@ import { useBoxRange, useMedia } from "../../ui/virtual.ts";
 import { count } from "../../words/format.ts";
 
 /** As in the style sheet. */
-const ROW = 80;
-const ROW_NARROW = 128;
+const ROW = 32;
+const ROW_NARROW = 96;
+const BOX_MAX = 16 * ROW;
 
 export interface Column {
   label: string;
@@ -30,11 +31,22 @@ function Gap({ rows, height }: { rows: number; height: number }) {
 
 export function LeaseTable({ label, columns, leases, cells }: Props) {
   const box = useRef<HTMLDivElement>(null);
-  const narrow = useMedia("(max-width: 560px)");
+  const narrow = useMedia("(max-width: 760px)");
   const height = narrow ? ROW_NARROW : ROW;
+  // The box grows but never shrinks, so that the page below it keeps still while leases come and go.
+  const tallest = useRef(0);
+  tallest.current = Math.max(tallest.current, leases.length);
+  const boxHeight = Math.min(BOX_MAX, tallest.current * height) + (narrow ? 0 : ROW);
   const { first, end } = useBoxRange(box, height, leases.length);
   return (
-    <div ref={box} class="scroll" tabIndex={0} role="region" aria-label={label}>
+    <div
+      ref={box}
+      class="scroll flat"
+      style={{ height: `${boxHeight}px` }}
+      tabIndex={0}
+      role="region"
+      aria-label={label}
+    >
       <table class="stack leases" aria-rowcount={leases.length + 1}>
         <thead>
           <tr aria-rowindex={1}>

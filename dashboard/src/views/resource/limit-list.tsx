@@ -1,19 +1,43 @@
-import type { Resource } from "../../api/types.ts";
-import type { ResourceModel } from "../../live/resource.ts";
+import type { Limit, LimitStats, Resource } from "../../api/types.ts";
+import type { Snapshot } from "../../live/resource.ts";
+import { tick } from "../../live/ticker.ts";
 import { Meter } from "../../ui/parts.tsx";
 import { capacity } from "../../words/blocks.ts";
-import { count } from "../../words/format.ts";
+import { count, duration, moment } from "../../words/format.ts";
 import { costWords, limitWords, queueWords } from "../../words/limits.ts";
 
-export function LimitList({ model, resource }: { model: ResourceModel; resource: Resource }) {
-  const stats = model.snapshot.value?.stats;
+function Usage({ limit, now }: { limit: Limit; now: LimitStats | undefined }) {
+  const most = now ? capacity(now, limit) : (limit.burst ?? limit.quota);
+  return (
+    <div class="limit-use">
+      <span>
+        <b class="num">{count(now?.used)}</b> of {count(most)} {limit.kind === "rate" ? "used" : "held"}
+      </span>
+      <Meter ratio={now ? now.used / Math.max(1, most) : null} />
+    </div>
+  );
+}
+
+function NextReset({ at }: { at: number }) {
+  tick.value;
+  // Periods start on a whole minute, so rounding removes the delay of the response.
+  const exact = Math.round(at / 60_000) * 60_000;
+  return (
+    <p class="why">
+      Next reset in {duration(at - Date.now())}, at {moment(exact).slice(0, -3)} your time
+    </p>
+  );
+}
+
+/** The limits of a resource with their usage. A template has no `snapshot`, not even a null one. */
+export function LimitList({ resource, snapshot }: { resource: Resource; snapshot?: Snapshot | null }) {
   return (
     <section class="card limits" aria-label="Limits">
       <h2>Limits</h2>
       <ul>
         {Object.entries(resource.limits).map(([name, limit]) => {
-          const now = stats?.limits[name];
-          const most = now ? capacity(now, limit) : (limit.burst ?? limit.quota);
+          const now = snapshot?.stats.limits[name];
+          const resetsIn = limit.period && snapshot?.stats.resets_in_ms?.[name];
           return (
             <li key={name} data-limit={name}>
               <div class="limit-head">
@@ -22,13 +46,8 @@ export function LimitList({ model, resource }: { model: ResourceModel; resource:
                   {limitWords(limit)}
                 </span>
               </div>
-              <div class="limit-use">
-                <span>
-                  <b class="num">{count(now?.used)}</b> of {count(most)}{" "}
-                  {limit.kind === "rate" ? "used" : "held"}
-                </span>
-                <Meter ratio={now ? now.used / Math.max(1, most) : null} />
-              </div>
+              {snapshot !== undefined && <Usage limit={limit} now={now} />}
+              {snapshot && resetsIn != null && <NextReset at={snapshot.readAt + resetsIn} />}
             </li>
           );
         })}

@@ -1,15 +1,19 @@
 // One resource: why callers wait, how full its limits are, who holds, who waits, and what was decided.
 
 import { useEffect, useMemo, useState } from "preact/hooks";
+import { resourcePath } from "../../api/client.ts";
 import { cluster, readCluster } from "../../live/cluster.ts";
 import { ResourceModel } from "../../live/resource.ts";
+import { templateHref } from "../../router.ts";
 import { shownLink } from "../../ui/link-badge.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
+import { moment } from "../../words/format.ts";
 import { Blocking } from "./blocking.tsx";
 import { Charts } from "./charts.tsx";
 import { DecisionList } from "./decision-list.tsx";
 import { EditLimits } from "./edit-limits.tsx";
 import { Holders } from "./holders.tsx";
+import { LaneList } from "./lane-list.tsx";
 import { LimitList } from "./limit-list.tsx";
 import { PauseButton } from "./pause.tsx";
 import { QueueList } from "./queue-list.tsx";
@@ -33,7 +37,17 @@ function useModel(name: string): ResourceModel {
   return model;
 }
 
-function Missing({ name }: { name: string }) {
+function Missing({ name, template }: { name: string; template: string | undefined }) {
+  if (template) {
+    return (
+      <Empty title="The instance no longer exists">
+        <p class="break">
+          An idle instance is forgotten. The next acquire of <code>{name}</code> creates it again from the
+          template <a href={templateHref(template)}>{template}</a>.
+        </p>
+      </Empty>
+    );
+  }
   return (
     <Empty title="Resource not found">
       <p class="break">
@@ -54,13 +68,15 @@ function Missing({ name }: { name: string }) {
 export function ResourcePage({ name }: { name: string }) {
   const model = useModel(name);
   const [editing, setEditing] = useState(false);
-  const [changedAt, setChangedAt] = useState<string | null>(null);
+  const [done, setDone] = useState<string | null>(null);
 
   const resource = model.resource.value;
   const error = model.error.value;
-  if (error?.missing) return <Missing name={name} />;
+  if (error?.missing) return <Missing name={name} template={resource?.template} />;
   if (error && !resource) return <Problem text={`${error.text} Retrying.`} />;
   if (!resource) return <p class="note">Loading…</p>;
+  const snapshot = model.snapshot.value;
+  const changedAt = model.changedAt.value;
 
   return (
     <>
@@ -69,8 +85,15 @@ export function ResourcePage({ name }: { name: string }) {
       </nav>
       <div class="page-head">
         <h1 class="break">{resource.name}</h1>
-        <p class="facts">
+        <p class="facts break">
           {resource.placement} · version {resource.version}
+          {changedAt?.index === resource.effective_index && `, since ${moment(changedAt.atMs)}`}
+          {resource.template && (
+            <>
+              {" "}
+              · from the template <a href={templateHref(resource.template)}>{resource.template}</a>
+            </>
+          )}
         </p>
         <span class="grow" />
         <PauseButton model={model} />
@@ -78,30 +101,37 @@ export function ResourcePage({ name }: { name: string }) {
           Change limits
         </button>
       </div>
-      {changedAt && (
+      {done && (
         <p class="done" role="status">
-          {changedAt}
+          {done}
         </p>
       )}
       <div class="hero">
         <Blocking model={model} resource={resource} />
-        <LimitList model={model} resource={resource} />
+        <LimitList resource={resource} snapshot={snapshot} />
       </div>
+      <LaneList resource={resource} stats={snapshot?.stats} />
       <Charts key={model.region} name={name} region={model.region} />
-      <div class="pair leases-pair">
-        <QueueList model={model} />
-        <Holders model={model} />
-      </div>
+      <QueueList model={model} />
+      <Holders model={model} />
       <div class="pair">
         <DecisionList model={model} />
         <UseIt resource={resource} />
       </div>
       {editing && (
         <EditLimits
-          model={model}
+          path={resourcePath(name)}
           resource={resource}
+          stats={snapshot?.stats ?? null}
+          note={
+            resource.template &&
+            `This creates an override: later changes of the template ${resource.template} no longer apply to it.`
+          }
           onClose={() => setEditing(false)}
-          onDone={setChangedAt}
+          onDone={(message) => {
+            setDone(message);
+            model.refresh();
+          }}
         />
       )}
     </>

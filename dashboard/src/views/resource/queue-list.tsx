@@ -7,9 +7,9 @@ import { tick } from "../../live/ticker.ts";
 import { Confirm } from "../../ui/dialog.tsx";
 import { Empty, Words } from "../../ui/parts.tsx";
 import { turn, whyWaiting } from "../../words/blocks.ts";
-import { age, count, load, shortId } from "../../words/format.ts";
+import { age, count, load } from "../../words/format.ts";
+import { LeaseCell, tagsOf } from "./lease-cell.tsx";
 import { type Column, LeaseTable, More } from "./lease-table.tsx";
-import { Metadata } from "./metadata.tsx";
 
 const COLUMNS: Column[] = [
   { label: "#", right: true },
@@ -21,7 +21,7 @@ const COLUMNS: Column[] = [
 
 /** Whether a lease is looked for: by its id, or by what came with it. */
 function isFound(lease: Lease, text: string): boolean {
-  const words = [lease.id, ...Object.entries(lease.metadata ?? {}).flat()];
+  const words = [lease.id, ...tagsOf(lease).flat()];
   return words.some((word) => word.toLowerCase().includes(text));
 }
 
@@ -35,7 +35,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
   const found = text ? queue.filter((lease) => isFound(lease, text)) : queue;
   const passed = snapshot ? Date.now() - snapshot.readAt : 0;
   return (
-    <section class="card list" aria-label="Queue">
+    <section class="card list wide-list" aria-label="Queue">
       <div class="section-head">
         <h2>Queue</h2>
         <span class="muted num">{count(snapshot?.stats.queue_depth)}</span>
@@ -45,7 +45,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
             <span class="sr">Find a waiting lease</span>
             <input
               type="search"
-              placeholder="Find by id or metadata"
+              placeholder="Id, lane or metadata"
               value={text}
               // The one that is looked for may be far behind.
               onFocus={() => model.list("waiting", LISTED_MOST)}
@@ -73,14 +73,10 @@ export function QueueList({ model }: { model: ResourceModel }) {
                 <td class="right num" data-label="#">
                   {count(lease.position)}
                 </td>
-                <td class="main">
-                  <code title={lease.id}>{shortId(lease.id)}</code>
-                  <span class="why">
-                    <Words of={whyWaiting(lease, queue, head)} />
-                    {left && `, ${left} to go`}
-                  </span>
-                  <Metadata of={lease.metadata} />
-                </td>
+                <LeaseCell lease={lease}>
+                  <Words of={whyWaiting(lease, queue, head)} />
+                  {left && `, ${left} to go`}
+                </LeaseCell>
                 <td class="right num" data-label="Load">
                   {load(lease.load)}
                 </td>

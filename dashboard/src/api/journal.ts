@@ -1,0 +1,56 @@
+// Reads past events from a node's journal, by resuming the event stream at an earlier log index.
+
+import { createParser } from "eventsource-parser";
+import { BASE, headers, query } from "./client.ts";
+import { parse } from "./events.ts";
+import type { LogEvent } from "./types.ts";
+
+/** The stream does not mark the end of the journal, so this much silence counts as the end. */
+const QUIET_MS = 1_000;
+
+export interface JournalRange {
+  resource: string;
+  group: string;
+  /** The first and the last log index. */
+  from: number;
+  to: number;
+}
+
+/** Reports the retained events of a range in order. Returns true if the journal has no older ones. */
+export async function readJournal(
+  { resource, group, from, to }: JournalRange,
+  onEvent: (event: LogEvent) => void,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const done = new AbortController();
+  let exhausted = from <= 1;
+  const parser = createParser({
+    onEvent: (message) => {
+      if (message.event === "gap") exhausted = true;
+      const event = parse(message.data);
+      if (!event) return;
+      if (event.log_index <= to) onEvent(event);
+      if (event.log_index >= to) done.abort();
+    },
+  });
+
+  const response = await fetch(`${BASE}/v1/events${query({ resource, region: group })}`, {
+    headers: headers({ Accept: "text/event-stream", "Last-Event-ID": `${group}:${Math.max(1, from)}:0` }),
+    cache: "no-store",
+    signal: AbortSignal.any([signal, done.signal]),
+  });
+  if (!response.ok || !response.body) return true;
+
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  while (!done.signal.aborted) {
+    const quiet = setTimeout(() => done.abort(), QUIET_MS);
+    const { value } = await reader.read().catch(() => ({ value: undefined }));
+    clearTimeout(quiet);
+    if (value === undefined) break;
+    parser.feed(value);
+    // A message without data reports progress while only other resources have events.
+    const progress = /^id: [^:]+:(\d+):0$/m.exec(value)?.[1];
+    if (!value.includes("data:") && Number(progress) > to) done.abort();
+  }
+  return exhausted;
+}

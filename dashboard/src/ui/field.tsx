@@ -1,0 +1,82 @@
+// Labeled form fields. The hint or error describes the control, and is not part of its name.
+
+import type { ComponentChildren } from "preact";
+import { useId } from "preact/hooks";
+import type { Choice } from "./parts.tsx";
+
+interface FieldProps {
+  label: string;
+  value: string;
+  hint?: string;
+  error?: string | undefined;
+  numeric?: boolean;
+  placeholder?: string;
+  /** Values to offer while typing. */
+  suggestions?: readonly string[];
+  onInput: (value: string) => void;
+}
+
+function Frame({ id, label, children }: { id: string; label: string; children: ComponentChildren }) {
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      {children}
+    </div>
+  );
+}
+
+export function Field({ label, value, hint, error, numeric, placeholder, suggestions, onInput }: FieldProps) {
+  const id = useId();
+  const note = error ?? hint;
+  return (
+    <Frame id={id} label={label}>
+      <input
+        id={id}
+        type="text"
+        inputMode={numeric ? "numeric" : "text"}
+        autocomplete="off"
+        spellcheck={false}
+        aria-invalid={error ? "true" : undefined}
+        aria-describedby={note ? `${id}-note` : undefined}
+        {...(suggestions ? { list: `${id}-list` } : {})}
+        value={value}
+        placeholder={placeholder ?? ""}
+        onInput={(event) => onInput(event.currentTarget.value)}
+      />
+      {suggestions && (
+        <datalist id={`${id}-list`}>
+          {suggestions.map((each) => (
+            <option key={each} value={each} />
+          ))}
+        </datalist>
+      )}
+      {note && (
+        <span id={`${id}-note`} class={error ? "field-error" : "hint"}>
+          {note}
+        </span>
+      )}
+    </Frame>
+  );
+}
+
+interface SelectProps<T extends string> {
+  label: string;
+  value: T;
+  choices: readonly Choice<T>[];
+  onChange: (value: T) => void;
+}
+
+export function SelectField<T extends string>({ label, value, choices, onChange }: SelectProps<T>) {
+  const id = useId();
+  return (
+    <Frame id={id} label={label}>
+      <select id={id} value={value as string} onChange={(event) => onChange(event.currentTarget.value as T)}>
+        {choices.map((choice) => (
+          <option key={choice.value} value={choice.value}>
+            {choice.label}
+          </option>
+        ))}
+      </select>
+    </Frame>
+  );
+}

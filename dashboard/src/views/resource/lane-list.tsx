@@ -1,0 +1,65 @@
+// The lanes of a resource with their usage, or those of a template with their settings only.
+
+import type { Resource, ResourceStats } from "../../api/types.ts";
+import { Figure, Meter } from "../../ui/parts.tsx";
+import { compact } from "../../words/format.ts";
+import { type LaneRow, laneRows, OTHER_LANES } from "../../words/lanes.ts";
+
+function Usage({ row: { usage, share } }: { row: LaneRow }) {
+  if (!usage) return <td colSpan={5} />;
+  return (
+    <>
+      <Figure label="Waiting" warm={usage.queue_depth > 0} text={compact(usage.queue_depth)} />
+      <Figure label="Held" text={compact(usage.held)} />
+      <Figure label="Grants" text={compact(usage.granted)} />
+      <Figure label="Load" text={compact(usage.granted_load)} />
+      <td class="bar">
+        <Meter ratio={share} label="" neutral />
+      </td>
+    </>
+  );
+}
+
+export function LaneList({ resource, stats }: { resource: Resource; stats?: ResourceStats | undefined }) {
+  const rows = laneRows(resource, stats);
+  if (rows.length === 0) return null;
+  return (
+    <section class="card list wide-list" aria-label="Lanes">
+      <div class="section-head">
+        <h2>Lanes</h2>
+        {stats && <span class="muted">grants, load and share of the last 10 s</span>}
+      </div>
+      <div class="scroll" tabIndex={0} role="region" aria-label="Lane table">
+        <table class="stack figures-table">
+          <thead>
+            <tr>
+              <th>Lane</th>
+              <th class="right">Weight</th>
+              {stats && (
+                <>
+                  <th class="right">Waiting</th>
+                  <th class="right">Held</th>
+                  <th class="right">Grants</th>
+                  <th class="right">Load</th>
+                  <th class="bar">Share of the load</th>
+                </>
+              )}
+            </tr>
+          </thead>
+          <tbody>
+            {rows.map((row) => (
+              <tr key={row.name} data-lane={row.name}>
+                <td class="main break">
+                  {row.name === OTHER_LANES ? "Each other lane" : <b>{row.name}</b>}{" "}
+                  <span class="muted">{row.settings}</span>
+                </td>
+                <Figure label="Weight" text={String(row.weight)} />
+                {stats && <Usage row={row} />}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </section>
+  );
+}

@@ -1,0 +1,32 @@
+import type { ComponentChildren } from "preact";
+import type { Lease } from "../../api/types.ts";
+import { shortId } from "../../words/format.ts";
+
+/** Returns the lane, the pool and the metadata of a lease. Clients choose them, so they are text only. */
+export function tagsOf(lease: Lease): [key: string, value: string][] {
+  const tags = Object.entries(lease.metadata ?? {});
+  if (lease.any_of) tags.unshift(["any of", lease.any_of.join(", ")]);
+  if (lease.lane) tags.unshift(["lane", lease.lane]);
+  return tags;
+}
+
+/** The main cell of a lease's row: its id, a remark and its tags. */
+export function LeaseCell({ lease, children }: { lease: Lease; children: ComponentChildren }) {
+  const tags = tagsOf(lease);
+  const own = tags.length - Object.keys(lease.metadata ?? {}).length;
+  return (
+    <td class="main">
+      <div class="lease">
+        <code title={lease.id}>{shortId(lease.id)}</code>
+        <span class="why">{children}</span>
+        <span class="metadata">
+          {tags.map(([key, value], i) => (
+            <span key={i} class={i < own ? "tag own" : "tag"} title={`${key}: ${value}`}>
+              <bdi class="muted">{key}</bdi> <bdi>{value}</bdi>
+            </span>
+          ))}
+        </span>
+      </div>
+    </td>
+  );
+}

@@ -1,0 +1,71 @@
+// The fields of one limit in "Change limits".
+
+import type { Algorithm, Limit, Period } from "../../api/types.ts";
+import { Field, SelectField } from "../../ui/field.tsx";
+import type { Choice } from "../../ui/parts.tsx";
+import type { DraftErrors, LimitDraft } from "../../words/change.ts";
+import { limitWords, PERIODS } from "../../words/limits.ts";
+
+const ALGORITHMS: Choice<Algorithm>[] = [
+  { value: "sliding_window", label: "Sliding window" },
+  { value: "token_bucket", label: "Token bucket" },
+  { value: "fixed_window", label: "Calendar window" },
+];
+const PERIOD_CHOICES = (Object.keys(PERIODS) as Period[]).map((value) => ({ value, label: value }));
+const COSTS = ["one", "load", "input", "output"];
+
+interface Props {
+  name: string;
+  limit: Limit;
+  draft: LimitDraft;
+  errors: DraftErrors | undefined;
+  onEdit: (edit: Partial<LimitDraft>) => void;
+}
+
+export function LimitFields({ name, limit, draft, errors, onEdit }: Props) {
+  const bind = (key: keyof LimitDraft) => ({
+    value: draft[key],
+    error: errors?.[key],
+    onInput: (value: string) => onEdit({ [key]: value }),
+  });
+  const algorithm = limit.kind === "rate" ? draft.algorithm : null;
+  return (
+    <fieldset class="limit-edit">
+      <legend>
+        <code>{name}</code> <span class="muted">{limitWords(limit)}</span>
+      </legend>
+      <Field label={algorithm ? "Quota" : "At once"} numeric {...bind("quota")} />
+      {algorithm === "fixed_window" && (
+        <>
+          <SelectField
+            label="Period"
+            value={draft.period}
+            choices={PERIOD_CHOICES}
+            onChange={(period) => onEdit({ period })}
+          />
+          <Field
+            label="Time zone"
+            placeholder="UTC"
+            suggestions={Intl.supportedValuesOf("timeZone")}
+            {...bind("timeZone")}
+          />
+        </>
+      )}
+      {algorithm && algorithm !== "fixed_window" && (
+        <Field label="Window" placeholder="1 min" {...bind("window")} />
+      )}
+      {algorithm === "token_bucket" && (
+        <Field label="Burst" placeholder="same as the quota" numeric {...bind("burst")} />
+      )}
+      <Field label="Cost" suggestions={COSTS} {...bind("cost")} />
+      {algorithm && (
+        <SelectField
+          label="Algorithm"
+          value={algorithm}
+          choices={ALGORITHMS}
+          onChange={(chosen) => onEdit({ algorithm: chosen })}
+        />
+      )}
+    </fieldset>
+  );
+}

@@ -1,0 +1,91 @@
+// All templates, with their patterns and instance counts.
+
+import { useState } from "preact/hooks";
+import { get, NODE_URL, query } from "../../api/client.ts";
+import type { Page, Template } from "../../api/types.ts";
+import { usePolled } from "../../live/polled.ts";
+import { templateHref } from "../../router.ts";
+import { Pager } from "../../ui/pager.tsx";
+import { Code, Empty, Figure, Problem } from "../../ui/parts.tsx";
+import { count } from "../../words/format.ts";
+import { limitWords } from "../../words/limits.ts";
+import { curlPut } from "../../words/snippets.ts";
+
+const PAGE = 100;
+const EXAMPLE = {
+  match: "user:*",
+  limits: { rpm: { kind: "rate", quota: 60, window_ms: 60_000, cost: "one" } },
+};
+
+function NoTemplates() {
+  return (
+    <Empty title="No templates yet">
+      <p>
+        A template gives every name with a prefix its own limits. The first acquire of <code>user:42</code>{" "}
+        creates that resource.
+      </p>
+      <Code label="Create one with curl" text={curlPut(NODE_URL, "users", EXAMPLE, "templates")} />
+    </Empty>
+  );
+}
+
+function TemplateRow({ template }: { template: Template }) {
+  const limits = Object.entries(template.limits).map(([name, limit]) => `${name} ${limitWords(limit)}`);
+  return (
+    <tr data-template={template.name}>
+      <td class="main break">
+        <a href={templateHref(template.name)}>{template.name}</a>
+        <span class="why">{limits.join("; ")}</span>
+      </td>
+      <td class="break" data-label="Matches">
+        {template.match}
+      </td>
+      <td data-label="Placement">{template.placement}</td>
+      <Figure label="Instances" text={count(template.instances)} />
+    </tr>
+  );
+}
+
+export function TemplatesPage() {
+  const [cursors, setCursors] = useState<string[]>([]);
+  const path = `/v1/templates${query({ limit: PAGE, cursor: cursors.at(-1) })}`;
+  const { value: page, error } = usePolled((signal) => get<Page<Template>>(path, signal), [path]);
+  const unreachable = page?.unreachable ?? [];
+  const empty = page?.items.length === 0 && cursors.length === 0;
+
+  return (
+    <>
+      <div class="page-head">
+        <h1>Templates</h1>
+      </div>
+      {error && <Problem text={error.text} />}
+      {unreachable.length > 0 && (
+        <Problem
+          text={`The templates of ${unreachable.join(", ")} may be missing: the region is unreachable.`}
+        />
+      )}
+      {!page && !error && <p class="note">Loading…</p>}
+      {empty && <NoTemplates />}
+      {page && !empty && (
+        <section class="card list" aria-label="All templates">
+          <table class="stack figures-table">
+            <thead>
+              <tr>
+                <th>Template</th>
+                <th>Matches</th>
+                <th>Placement</th>
+                <th class="right">Instances</th>
+              </tr>
+            </thead>
+            <tbody>
+              {page.items.map((template) => (
+                <TemplateRow key={template.name} template={template} />
+              ))}
+            </tbody>
+          </table>
+          <Pager cursors={cursors} next={page.next_cursor} onChange={setCursors} />
+        </section>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,66 @@
+// One template: its limits, its lanes and its instances.
+
+import { useState } from "preact/hooks";
+import { get, templatePath } from "../../api/client.ts";
+import type { Template } from "../../api/types.ts";
+import { usePolled } from "../../live/polled.ts";
+import { Empty, Problem } from "../../ui/parts.tsx";
+import { EditLimits } from "../resource/edit-limits.tsx";
+import { LaneList } from "../resource/lane-list.tsx";
+import { LimitList } from "../resource/limit-list.tsx";
+import { Instances } from "./instances.tsx";
+
+export function TemplatePage({ name }: { name: string }) {
+  const [editing, setEditing] = useState(false);
+  const [done, setDone] = useState("");
+  const path = templatePath(name);
+  const { value: template, error } = usePolled((signal) => get<Template>(path, signal), [path, done]);
+
+  if (error?.missing) {
+    return (
+      <Empty title="Template not found">
+        <p class="break">
+          <code>{name}</code> does not exist, or was deleted. See <a href="#/templates">all templates</a>.
+        </p>
+      </Empty>
+    );
+  }
+  if (!template) return error ? <Problem text={`${error.text} Retrying.`} /> : <p class="note">Loading…</p>;
+
+  return (
+    <>
+      <nav class="crumbs" aria-label="Breadcrumb">
+        <a href="#/templates">Templates</a>
+      </nav>
+      <div class="page-head">
+        <h1 class="break">{template.name}</h1>
+        <p class="facts break">
+          matches <code>{template.match}</code> · {template.placement} · version {template.version}
+        </p>
+        <span class="grow" />
+        <button type="button" class="button" onClick={() => setEditing(true)}>
+          Change limits
+        </button>
+      </div>
+      {error && <Problem text={`${error.text} Retrying.`} />}
+      {done && (
+        <p class="done" role="status">
+          {done}
+        </p>
+      )}
+      <LimitList resource={template} />
+      <LaneList resource={template} />
+      <Instances template={template} />
+      {editing && (
+        <EditLimits
+          path={path}
+          resource={template}
+          stats={null}
+          note="The change applies to all instances at once. Overrides keep their own limits."
+          onClose={() => setEditing(false)}
+          onDone={setDone}
+        />
+      )}
+    </>
+  );
+}

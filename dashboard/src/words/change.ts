@@ -1,0 +1,137 @@
+// Turns the fields of "Change limits" into a merge patch and a preview. The patch has only the fields
+// that changed, so it cannot drop lanes or any other setting that the form does not show.
+
+import type { Algorithm, Limit, Period, Resource, ResourceStats } from "../api/types.ts";
+import { capacity } from "./blocks.ts";
+import { count } from "./format.ts";
+import { exactDuration, parseAmount, parseDuration } from "./input.ts";
+import { costOf, costWords, limitWords } from "./limits.ts";
+
+export interface LimitDraft {
+  quota: string;
+  cost: string;
+  algorithm: Algorithm;
+  window: string;
+  burst: string;
+  period: Period;
+  timeZone: string;
+}
+
+/** The fields that the user has edited. */
+export interface Edits {
+  limits: Map<string, Partial<LimitDraft>>;
+  maxWait?: string;
+}
+
+export type DraftErrors = Partial<Record<keyof LimitDraft, string | undefined>>;
+
+export interface Change {
+  patch: { limits?: Record<string, Record<string, unknown>>; queue?: { max_wait_ms: number } };
+  lines: string[];
+  errors: Map<string, DraftErrors>;
+  maxWaitError?: string;
+}
+
+export function draftOf(limit: Limit, edits?: Partial<LimitDraft>): LimitDraft {
+  return {
+    quota: String(limit.quota),
+    cost: costOf(limit),
+    algorithm: limit.algorithm ?? "sliding_window",
+    window: limit.window_ms == null ? "" : exactDuration(limit.window_ms),
+    burst: limit.burst == null ? "" : String(limit.burst),
+    period: limit.period ?? "day",
+    timeZone: limit.time_zone ?? "UTC",
+    ...edits,
+  };
+}
+
+/** Returns the limit that a draft describes. The fields of other algorithms become null. */
+function limitOf(limit: Limit, draft: LimitDraft): { next: Limit; errors: DraftErrors } {
+  const quota = parseAmount(draft.quota);
+  const cost = draft.cost.trim();
+  const next: Limit = { ...limit, quota: quota.value ?? limit.quota };
+  const errors: DraftErrors = { quota: quota.error };
+  if (cost === "") errors.cost = "Enter one, load, or the name of a dimension.";
+  else if (cost !== costOf(limit)) next.cost = cost;
+  if (limit.kind === "concurrency") return { next, errors };
+
+  const { algorithm } = draft;
+  Object.assign(next, { algorithm, window_ms: null, burst: null, period: null, time_zone: null });
+  if (algorithm === "fixed_window") {
+    next.period = draft.period;
+    next.time_zone = draft.timeZone.trim() || "UTC";
+  } else {
+    const window = parseDuration(draft.window);
+    next.window_ms = window.value ?? null;
+    errors.window = window.value === 0 ? "The minimum is 1 ms." : window.error;
+  }
+  if (algorithm !== "token_bucket") {
+    if (limit.overdraft) next.overdraft = null;
+  } else if (draft.burst.trim() !== "") {
+    const burst = parseAmount(draft.burst);
+    next.burst = burst.value ?? null;
+    errors.burst = burst.error;
+  }
+  return { next, errors };
+}
+
+function difference(limit: Limit, next: Limit): Record<string, unknown> {
+  const changed = Object.entries(next).filter(
+    ([key, value]) => value !== (limit[key as keyof Limit] ?? null),
+  );
+  return Object.fromEntries(changed);
+}
+
+/** Describes the free capacity under a new quota or burst. */
+function effect(name: string, next: Limit, stats: ResourceStats | null): string {
+  const now = stats?.limits[name];
+  if (!now) return "";
+  const free = capacity({ ...now, capacity: undefined }, next) - now.used;
+  if (free < 0) {
+    if (next.period) return ` ${count(now.used)} are used: nothing is granted until the reset.`;
+    const how = next.kind === "concurrency" ? "released" : "refilled";
+    return ` ${count(now.used)} are used: nothing is granted until ${count(-free + 1)} are ${how}.`;
+  }
+  const need = stats?.head?.needs[name];
+  const room = ` ${count(now.used)} are used, so ${free === 0 ? "none" : count(free)} would be free`;
+  if (need === undefined) return `${room}.`;
+  return `${room}; the first request needs ${count(need)} and ${need <= free ? "would fit" : "would still wait"}.`;
+}
+
+function previewLine(name: string, limit: Limit, next: Limit, stats: ResourceStats | null): string {
+  const patch = difference(limit, next);
+  const words = (of: Limit) => ("cost" in patch ? `${limitWords(of)}, ${costWords(of)}` : limitWords(of));
+  const line = `${name}: ${words(limit)} → ${words(next)}.`;
+  if ("overdraft" in patch) return `${line} Its overdraft is removed.`;
+  if (["cost", "algorithm", "period", "time_zone"].some((key) => key in patch)) return line;
+  const dropped = "window_ms" in patch ? " Usage outside the new window no longer counts." : "";
+  return line + effect(name, next, stats) + dropped;
+}
+
+/** Returns the patch for these edits, its description, and the errors by field. */
+export function preview(resource: Resource, edits: Edits, stats: ResourceStats | null): Change {
+  const change: Change = { patch: {}, lines: [], errors: new Map() };
+
+  for (const [name, limit] of Object.entries(resource.limits)) {
+    const edited = edits.limits.get(name);
+    if (!edited) continue;
+    const { next, errors } = limitOf(limit, draftOf(limit, edited));
+    const patch = difference(limit, next);
+    if (Object.values(errors).some(Boolean)) {
+      change.errors.set(name, errors);
+    } else if (Object.keys(patch).length > 0) {
+      change.patch.limits = { ...change.patch.limits, [name]: patch };
+      change.lines.push(previewLine(name, limit, next, stats));
+    }
+  }
+
+  const before = resource.queue.max_wait_ms;
+  const wait = parseDuration(edits.maxWait ?? exactDuration(before));
+  if (wait.error !== undefined) {
+    change.maxWaitError = wait.error;
+  } else if (wait.value !== before) {
+    change.patch.queue = { max_wait_ms: wait.value };
+    change.lines.push(`Maximum wait: ${exactDuration(before)} → ${exactDuration(wait.value)}.`);
+  }
+  return change;
+}

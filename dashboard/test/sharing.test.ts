@@ -1,0 +1,68 @@
+import { expect, test } from "vitest";
+import type { Head, Lease, LogEvent, Resource, ResourceStats } from "../src/api/types.ts";
+import { Board, INSTANCE_ROWS_MAX } from "../src/live/board.ts";
+import { blocking, briefly, plain, whyWaiting } from "../src/words/blocks.ts";
+import { laneRows } from "../src/words/lanes.ts";
+
+const RESOURCE = {
+  limits: { tpm: { kind: "rate", quota: 900, window_ms: 60_000 } },
+  lanes: { "*": { weight: 2, max_waiting: 5 }, web: { weight: 4, reserve: { tpm: 200 } } },
+} as unknown as Resource;
+
+const usage = (granted_load: number) => ({ weight: 1, queue_depth: 0, held: 0, granted: 1, granted_load });
+
+test("a lane without settings takes those of *, whatever its name", () => {
+  const stats = { lanes: { web: usage(30), constructor: usage(10) } } as unknown as ResourceStats;
+  const rows = laneRows(RESOURCE, stats).map(({ name, weight, settings, share }) => [
+    name,
+    weight,
+    settings,
+    share,
+  ]);
+  expect(rows).toEqual([
+    ["constructor", 2, "up to 5 waiting", 0.25],
+    ["web", 4, "reserves tpm 200", 0.75],
+    ["*", 2, "up to 5 waiting", null],
+  ]);
+});
+
+test("a ceiling and a reserve explain a limit that is not used up", () => {
+  const head = (violated: string) =>
+    ({ violated: [violated], needs: { tpm: 50 }, fits_in_ms: 2_000 }) as unknown as Head;
+  const explain = (violated: string) => {
+    const stats = {
+      head: head(violated),
+      limits: { tpm: { quota: 900, used: 700 } },
+    } as unknown as ResourceStats;
+    return blocking(stats, RESOURCE.limits, RESOURCE.lanes).map(plain);
+  };
+  expect(explain("tpm")).toEqual([
+    "`tpm` is full: 700 of 900 used, 50 needed next (lanes reserve 200), fits in 2 s",
+  ]);
+  expect(explain("lane:tpm")).toEqual([
+    "The first request's lane has reached its maximum of `tpm`, fits in 2 s",
+  ]);
+  expect(plain(briefly(head("lane:tpm")))).toBe("the lane's `tpm` is full, next in 2 s");
+});
+
+test("with several lanes, a lease waits behind those of its own", () => {
+  const queue = ["a", "b", "a"].map((lane, i) => ({ id: `${i}`, position: i + 1, lane }) as Lease);
+  expect(queue.slice(1).map((lease) => plain(whyWaiting(lease, queue, null)))).toEqual([
+    "first in its lane",
+    "behind 1 in its lane",
+  ]);
+});
+
+test("the overview bounds the rows of instances, and drops idle ones", () => {
+  const board = new Board();
+  board.prefixes = new Set(["user:"]);
+  const granted = (resource: string, held: number) =>
+    board.apply({ kind: "granted", group: "eu", at_ms: 1_000, resource, queue_depth: 0, held } as LogEvent);
+
+  for (let i = 0; i < INSTANCE_ROWS_MAX + 10; i++) expect(granted(`user:${i}`, i === 0 ? 1 : 0)).toBeNull();
+  expect(granted("other", 0)).toBe("other");
+  expect(board.rows.size).toBe(INSTANCE_ROWS_MAX + 1);
+
+  board.dropIdleInstances(62_000);
+  expect([...board.rows.keys()]).toEqual(["user:0", "other"]);
+});
