@@ -43,10 +43,11 @@ def build(commit: str) -> Path:
     shutil.rmtree(tree, ignore_errors=True)
     tree.mkdir(parents=True)
     archive = subprocess.run([*git, "archive", name], check=True, capture_output=True).stdout
-    subprocess.run(["tar", "-x", "-C", str(tree)], input=archive, check=True)
+    # -m: with the commit's own file times, cargo could take an earlier build of another commit for fresh.
+    subprocess.run(["tar", "-x", "-m", "-C", str(tree)], input=archive, check=True)
     target = ROOT / "target" / "upgrade" / "build"
     cargo = [os.environ.get("CARGO", "cargo"), "build", "--locked", "--bin", "ratequeue", "--target-dir", str(target)]
-    subprocess.run(cargo, cwd=tree, check=True)
+    subprocess.run(cargo, cwd=tree, check=True, env={**os.environ, "CARGO_PROFILE_DEV_DEBUG": "false"})
     shutil.copy2(target / "debug" / "ratequeue", program)
     return program
 
