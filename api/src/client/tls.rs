@@ -25,7 +25,7 @@ use super::ClientError;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Trust {
     /// None, because no URL uses TLS. This avoids loading the system store, which is slow.
-    Nobody,
+    Empty,
     /// The system store.
     System,
     /// Only these certificates.
@@ -35,7 +35,7 @@ pub(super) enum Trust {
 impl Trust {
     /// The default for these URLs.
     pub fn of_urls(urls: &[String]) -> Self {
-        if urls.iter().any(|url| url.starts_with("https:")) { Self::System } else { Self::Nobody }
+        if urls.iter().any(|url| url.starts_with("https:")) { Self::System } else { Self::Empty }
     }
 
     /// Reads a PEM bundle.
@@ -65,7 +65,7 @@ impl Trust {
         let builder = builder.user_agent(concat!("ratequeue-rust/", env!("CARGO_PKG_VERSION")));
         let builder = match self {
             Self::System => builder,
-            Self::Nobody => builder.tls_certs_only([]),
+            Self::Empty => builder.tls_certs_only([]),
             Self::Only(trusted) => {
                 let config = Verifier::new(trusted, &provider).and_then(|verifier| {
                     let builder = ClientConfig::builder_with_provider(provider);
