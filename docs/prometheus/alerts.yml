@@ -142,6 +142,21 @@ groups:
           summary: "{{ $labels.instance }} makes no checkpoints of group {{ $labels.group }}"
           description: "Its log grows, and a restart takes longer. The log says why."
 
+      - alert: RateQueueCertificateExpiring
+        expr: ratequeue_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
+          description: "Replace its file. The node reloads it without a restart."
+
+      - alert: RateQueueCertificateExpired
+        expr: ratequeue_certificate_expiry_timestamp_seconds - time() <= 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has expired"
+          description: "New connections fail. Replace its file; the node reloads it without a restart."
+
       - alert: RateQueueForgetsEarly
         expr: increase(ratequeue_forgotten_early_total[10m]) > 0
         labels: { severity: warning }

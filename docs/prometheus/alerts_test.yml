@@ -95,3 +95,29 @@ tests:
             exp_annotations:
               summary: "a makes no checkpoints of group busy"
               description: "Its log grows, and a restart takes longer. The log says why."
+
+  - name: a certificate that expires after an hour, beside one that lasts 30 days
+    interval: 1m
+    input_series:
+      - series: 'ratequeue_certificate_expiry_timestamp_seconds{job="ratequeue", instance="a", certificate="http"}'
+        values: "3600x120"
+      - series: 'ratequeue_certificate_expiry_timestamp_seconds{job="ratequeue", instance="a", certificate="peer"}'
+        values: "2592000x120"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: RateQueueCertificateExpiring
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ratequeue, instance: a, certificate: http }
+            exp_annotations:
+              summary: "The http certificate of a expires within 14 days"
+              description: "Replace its file. The node reloads it without a restart."
+      - eval_time: 30m
+        alertname: RateQueueCertificateExpired
+        exp_alerts: []
+      - eval_time: 61m
+        alertname: RateQueueCertificateExpired
+        exp_alerts:
+          - exp_labels: { severity: critical, job: ratequeue, instance: a, certificate: http }
+            exp_annotations:
+              summary: "The http certificate of a has expired"
+              description: "New connections fail. Replace its file; the node reloads it without a restart."

@@ -13,17 +13,26 @@ use super::hello::{Refusal, RefusalCode};
 pub(crate) enum Identity {
     /// No TLS: the peer's claims are trusted.
     Trusted,
-    /// The node that the certificate names.
-    Proven(NodeId),
+    /// The nodes that the certificate names: one, unless several nodes share it.
+    Proven(Vec<NodeId>),
     /// The peer may not connect.
     Refused(Refusal),
 }
 
 impl Identity {
-    /// Derives the identity from a verified certificate's subject.
-    pub(crate) fn of(subject: Option<Subject>, cluster: &str) -> Self {
+    /// Derives the identity from a verified certificate's subjects.
+    pub(crate) fn of(subjects: &[Subject], cluster: &str) -> Self {
+        let node = |subject: &Subject| match subject.role {
+            Role::Node(id) if subject.cluster == cluster => Some(id),
+            Role::Node(_) | Role::Authority | Role::Client(_) => None,
+        };
+        let nodes: Vec<NodeId> = subjects.iter().filter_map(node).collect();
+        if !nodes.is_empty() {
+            return Self::Proven(nodes);
+        }
+
         let refused = |reason: String| Self::Refused(refusal(reason));
-        match subject {
+        match subjects.first() {
             None => refused(format!(
                 "the certificate names no node: it has no URI like {}",
                 Subject::node(cluster, 1)
@@ -31,7 +40,6 @@ impl Identity {
             Some(subject) if subject.cluster != cluster => refused(format!(
                 "the certificate belongs to another cluster: {subject}, but this is {cluster}"
             )),
-            Some(Subject { role: Role::Node(id), .. }) => Self::Proven(id),
             Some(subject) => refused(format!(
                 "the certificate belongs to {subject}, but only nodes may use the peer port"
             )),
@@ -49,9 +57,14 @@ impl Identity {
     pub(crate) fn check(&self, node: NodeId) -> Result<(), Refusal> {
         match self {
             Self::Trusted => Ok(()),
-            Self::Proven(id) if *id == node => Ok(()),
-            Self::Proven(id) => {
-                Err(refusal(format!("the certificate belongs to node {id}, not node {node}")))
+            Self::Proven(ids) if ids.contains(&node) => Ok(()),
+            Self::Proven(ids) => {
+                // The reason must fit into a handshake frame.
+                let owner = match ids.as_slice() {
+                    [id] => format!("node {id}"),
+                    several => format!("{} other nodes", several.len()),
+                };
+                Err(refusal(format!("the certificate belongs to {owner}, not node {node}")))
             }
             Self::Refused(refusal) => Err(refusal.clone()),
         }

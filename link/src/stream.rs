@@ -124,7 +124,7 @@ fn plain(tcp: TcpStream, identity: Identity) -> Stream {
 }
 
 fn secured(stream: TlsStream<TcpStream>, tls: &PortTls) -> Stream {
-    let identity = Identity::of(stream.subject(), &tls.cluster);
+    let identity = Identity::of(&stream.subjects(), &tls.cluster);
     let (source, sink) = split(stream);
     Stream { source: Either::Right(source), sink: Either::Right(sink), identity }
 }

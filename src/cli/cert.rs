@@ -10,11 +10,12 @@ use clap::{Args, Subcommand, value_parser};
 use ratequeue_link::Host;
 use ratequeue_storage::write_atomic_with_mode;
 use ratequeue_tls::issue::{Authority, Issued, Place, authority};
+use ratequeue_tls::read_pem;
 
 use crate::cli::output::{PRIVATE, PUBLIC, print};
 use crate::config::{ClusterFile, NodeConfig};
 use crate::exit::{Exit, Failed};
-use crate::server::tls::node_files;
+use crate::server::tls::{node_files, shared_files};
 
 /// Generate TLS certificates
 #[derive(Debug, Subcommand)]
@@ -54,6 +55,9 @@ pub struct Node {
     /// Additional host names and IP addresses, separated by commas
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     host: Vec<Host>,
+    /// Create one certificate for all nodes of the cluster file, as tls.crt and tls.key
+    #[arg(long, requires = "cluster", conflicts_with = "id")]
+    shared: bool,
     /// Validity in days
     #[arg(long, default_value = "365", value_parser = value_parser!(u32).range(1..=36_500))]
     days: u32,
@@ -126,8 +130,12 @@ impl Node {
     fn run(self) -> Result<String, Failed> {
         let authority = self.output.authority()?;
         let dir = &self.output.dir;
+        let nodes = self.nodes(&authority)?;
+        if self.shared {
+            return self.issue_shared(&authority, nodes);
+        }
         let mut made = Vec::new();
-        for (id, hosts) in self.nodes(&authority)? {
+        for (id, hosts) in nodes {
             let places: Vec<Place> = hosts.into_iter().map(host_name).collect();
             made.push((
                 node_files(dir, id),
@@ -143,6 +151,28 @@ impl Node {
              ca.crt:\n\n  export RATEQUEUE_CA={}\n",
             names.join(", "),
             dir.join("ca.crt").display(),
+        ))
+    }
+
+    fn issue_shared(
+        &self,
+        authority: &Authority,
+        nodes: Vec<(u64, BTreeSet<Host>)>,
+    ) -> Result<String, Failed> {
+        let ids: Vec<u64> = nodes.iter().map(|(id, _)| *id).collect();
+        let Some((first, others)) = ids.split_first() else {
+            return Err(Failed::new(Exit::Usage, "--shared needs --cluster"));
+        };
+        let hosts: BTreeSet<Host> = nodes.into_iter().flat_map(|(_, hosts)| hosts).collect();
+        let places: Vec<Place> = hosts.into_iter().map(host_name).collect();
+        let issued = authority.shared(*first, others, &places, self.days).map_err(usage)?;
+
+        let dir = &self.output.dir;
+        self.output.write(&[(shared_files(dir), issued)])?;
+        Ok(format!(
+            "Created tls.crt and tls.key in {}, for nodes {ids:?}.\nCopy them and ca.crt to every \
+             node and start it with --certs DIR. A node-N.crt there takes precedence.\n",
+            dir.display()
         ))
     }
 
@@ -198,12 +228,8 @@ impl Directory {
     /// Loads the CA from the directory.
     fn authority(&self) -> Result<Authority, Failed> {
         let read = |name: &str| {
-            let path = self.dir.join(name);
-            let pem = ratequeue_input::file::read_pem(&path);
-            pem.map(|pem| String::from_utf8_lossy(&pem).into_owned()).map_err(|error| {
-                let text =
-                    format!("{}: {error}. Create a CA with `ratequeue cert ca`", path.display());
-                Failed::new(Exit::Usage, text)
+            read_pem(&self.dir.join(name)).map_err(|error| {
+                Failed::new(Exit::Usage, format!("{error}. Create a CA with `ratequeue cert ca`"))
             })
         };
         let authority = Authority::read(&read("ca.crt")?, &read("ca.key")?);

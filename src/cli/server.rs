@@ -132,8 +132,8 @@ impl Dev {
     pub fn run(self) -> Result<Exit, Failed> {
         // Before the certificates are loaded, which may log a warning.
         logging::install()?;
-        let (ca, data) = (self.tls.ca_for_clients(), self.data.clone());
         let security = self.tls.load(&Subject::node("dev", 1), 1, &self.http, None)?;
+        let (ca, data) = (security.ca.clone(), self.data.clone());
         let scheme = security.scheme();
         let start = Start {
             http: self.http,
@@ -181,7 +181,7 @@ impl NodeArgs {
         let Described { file, id, region, node } = self.this.read()?;
 
         let endpoints = self.addresses.resolve(&node);
-        let (peers, ca) = (file.ids().len() - 1, self.tls.ca_for_clients());
+        let peers = file.ids().len() - 1;
         // A single node has no peer port.
         let peer = (peers > 0).then_some((&endpoints.listen_peer, self.peer_tls));
         let subject = Subject::node(&file.name, id);
@@ -192,7 +192,7 @@ impl NodeArgs {
         let forms = self.form && file.ids().first() == Some(&id);
         let start = Start {
             http: endpoints.listen_http,
-            forming: Some((Forming::new(file.clone(), ca, &self.data), forms)),
+            forming: Some((Forming::new(file.clone(), security.ca.clone(), &self.data), forms)),
             data: self.data,
             peers,
             drain: self.drain,
@@ -257,6 +257,7 @@ fn serve(
         let (options, text) = describe(local.clone(), consensus.handle().clone());
         let options = NodeOptions {
             tls: security.peer,
+            http_certificates: security.http.as_ref().map(|port| port.certificates.clone()),
             insecure: security.insecure,
             checkpoint: CheckpointPolicy { interval, ..CheckpointPolicy::default() },
             is_exposed: !http.is_loopback(),

@@ -1,6 +1,7 @@
 //! The options of a node.
 
 use std::str::FromStr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use ratequeue_api::Secret;
@@ -8,11 +9,14 @@ use ratequeue_api::cluster::{NodeView, Port};
 use ratequeue_limiter::LEVEL_MAX;
 use ratequeue_link::{Host, HostPort, ListenAddress};
 use ratequeue_raft::{CheckpointPolicy, NodeId};
-use ratequeue_tls::PortTls;
+use ratequeue_tls::{Certificates, PortTls};
 use tokio::runtime::Handle;
 
 use crate::config::{ClusterFile, Scheme};
 use crate::telemetry::stats::Pinned;
+
+/// The region of a node that runs without a cluster file.
+pub const DEV_REGION: &str = "local";
 
 /// A web origin (RFC 6454) such as `https://admin.example`, normalized as browsers send it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +86,8 @@ pub struct NodeOptions {
     pub peer: ListenAddress,
     /// The TLS configuration of the peer link.
     pub tls: Option<PortTls>,
+    /// The certificates of the HTTP port.
+    pub http_certificates: Option<Arc<Certificates>>,
     /// The ports that accept plain text from other machines.
     pub insecure: Vec<Port>,
     /// The highest feature level to enable, from 1 to [`LEVEL_MAX`].
@@ -110,15 +116,16 @@ impl NodeOptions {
     /// Returns the options of a single-node cluster, as `ratequeue dev` runs it.
     #[must_use]
     pub fn alone(advertised: &HostPort, scheme: Scheme, consensus: Handle) -> Self {
-        let cluster = ClusterFile::alone("dev", "local", advertised).at(scheme);
+        let cluster = ClusterFile::alone("dev", DEV_REGION, advertised).at(scheme);
         Self {
-            own: cluster.view(1, "local", advertised, advertised),
+            own: cluster.view(1, DEV_REGION, advertised, advertised),
             cluster,
-            region: "local".to_owned(),
+            region: DEV_REGION.to_owned(),
             id: 1,
             // Unused: a single node has no peer port.
             peer: advertised.clone().into(),
             tls: None,
+            http_certificates: None,
             insecure: Vec::new(),
             level_max: LEVEL_MAX,
             checkpoint: CheckpointPolicy::default(),
@@ -132,6 +139,20 @@ impl NodeOptions {
             consensus,
         }
     }
+
+    /// Returns the role and the expiry, in Unix milliseconds, of each loaded certificate.
+    pub fn certificate_expiries(&self) -> Vec<(&'static str, u64)> {
+        let peer = self.tls.as_ref().map(|tls| &tls.certificates);
+        let ports =
+            [("http", "http_ca", self.http_certificates.as_ref()), ("peer", "peer_ca", peer)];
+        let mut expiries = Vec::new();
+        for (own, ca, certificates) in ports {
+            let Some(expiry) = certificates.map(|loaded| loaded.expiry()) else { continue };
+            expiries.push((own, expiry.chain_ms));
+            expiries.extend(expiry.ca_ms.map(|ms| (ca, ms)));
+        }
+        expiries
+    }
 }
 
 #[cfg(test)]
@@ -139,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_origin_is_as_its_browser_writes_it() {
+    fn normalizes_an_origin_like_a_browser() {
         for (text, origin) in [
             ("https://Admin.example/", "https://admin.example"),
             ("https://a:443", "https://a"),

@@ -18,7 +18,7 @@ use crate::exit::{Exit, Failed};
 #[command(next_help_heading = "TLS")]
 pub struct TlsArgs {
     /// Directory with ca.crt, node-N.crt and node-N.key from `ratequeue cert`, where N is the node
-    /// id. Used for clients and peers
+    /// id, or with ca.crt, tls.crt and tls.key. Used for clients and peers
     #[arg(long, env = "RATEQUEUE_CERTS", value_name = "DIR")]
     certs: Option<PathBuf>,
     /// Certificate chain to present to clients; overrides --certs
@@ -65,6 +65,8 @@ pub struct PeerTlsArgs {
 pub struct Security {
     pub http: Option<PortTls>,
     pub peer: Option<PortTls>,
+    /// The cluster's CA, if clients can verify the HTTP port with it.
+    pub ca: Option<PathBuf>,
     /// The ports that accept plain text from other machines.
     pub insecure: Vec<Port>,
 }
@@ -102,8 +104,11 @@ impl TlsArgs {
         let secured_http = for_clients.transpose().map_err(unusable)?.map(port);
         let (mut secured_peer, mut listens) =
             (None, vec![(Port::Http, http, secured_http.is_some())]);
+        let mut peer_ca = None;
         if let Some((address, given)) = peer {
             let for_peers = given.files(self.certs.as_deref(), id)?;
+            peer_ca =
+                for_peers.as_ref().and_then(|files| files.clients.authority()).map(Path::to_owned);
             let for_peers = for_peers.map(|files| Certificates::read(files, Some(node.clone())));
             secured_peer = for_peers.transpose().map_err(unusable)?.map(port);
             listens.push((Port::Peer, address, secured_peer.is_some()));
@@ -120,7 +125,8 @@ impl TlsArgs {
             warn_of_plain_text(port);
             insecure.push(port);
         }
-        Ok(Security { http: secured_http, peer: secured_peer, insecure })
+        let ca = self.ca_for_clients(secured_http.as_ref(), peer_ca);
+        Ok(Security { http: secured_http, peer: secured_peer, ca, insecure })
     }
 
     /// Returns the path of the cluster's CA.
@@ -128,9 +134,17 @@ impl TlsArgs {
         self.certs.as_ref().map(|certs| certs.join("ca.crt"))
     }
 
-    /// Returns the cluster's CA if it signs the certificate that clients see.
-    pub fn ca_for_clients(&self) -> Option<PathBuf> {
-        self.ca().filter(|_| self.tls_cert.is_none())
+    /// Returns the cluster's CA if it signs the certificate that clients see. With `--tls-cert`,
+    /// other nodes may have other CAs, so `RATEQUEUE_CA` takes precedence.
+    fn ca_for_clients(&self, http: Option<&PortTls>, peer_ca: Option<PathBuf>) -> Option<PathBuf> {
+        if self.tls_cert.is_none() {
+            return self.ca();
+        }
+        if std::env::var_os("RATEQUEUE_CA").is_some_and(|ca| !ca.is_empty()) {
+            return None;
+        }
+        let certificates = &http?.certificates;
+        peer_ca.into_iter().chain(self.ca()).find(|ca| certificates.is_signed_by(ca))
     }
 
     /// Returns the files of the HTTP port and the subject that its certificate must have.
@@ -140,7 +154,7 @@ impl TlsArgs {
         if let Some((cert, key)) = self.tls_cert.clone().zip(self.tls_key.clone()) {
             return Some((Files { cert, key, clients }, None));
         }
-        let (cert, key) = node_files(self.certs.as_deref()?, id);
+        let (cert, key) = own_files(self.certs.as_deref()?, id);
         Some((Files { cert, key, clients }, Some(node.clone())))
     }
 }
@@ -149,7 +163,7 @@ impl PeerTlsArgs {
     fn files(self, certs: Option<&Path>, id: u64) -> Result<Option<Files>, Failed> {
         let authority = self.peer_ca.or_else(|| Some(certs?.join("ca.crt")));
         let given = self.peer_cert.zip(self.peer_key);
-        match (given.or_else(|| Some(node_files(certs?, id))), authority) {
+        match (given.or_else(|| Some(own_files(certs?, id))), authority) {
             (Some((cert, key)), Some(authority)) => {
                 Ok(Some(Files { cert, key, clients: Clients::Required(authority) }))
             }
@@ -165,6 +179,18 @@ impl PeerTlsArgs {
 /// Returns the paths of a node's certificate and key in a directory from `ratequeue cert`.
 pub fn node_files(certs: &Path, id: u64) -> (PathBuf, PathBuf) {
     (certs.join(format!("node-{id}.crt")), certs.join(format!("node-{id}.key")))
+}
+
+/// Returns the paths of a certificate and key that several nodes may share. They have the names of
+/// a Kubernetes TLS Secret.
+pub fn shared_files(certs: &Path) -> (PathBuf, PathBuf) {
+    (certs.join("tls.crt"), certs.join("tls.key"))
+}
+
+/// Returns the node's own files, or the shared ones if only those exist.
+fn own_files(certs: &Path, id: u64) -> (PathBuf, PathBuf) {
+    let (own, shared) = (node_files(certs, id), shared_files(certs));
+    if !own.0.exists() && shared.0.exists() { shared } else { own }
 }
 
 fn usage(text: impl Into<String>) -> Failed {
@@ -202,7 +228,7 @@ mod tests {
 
     use super::*;
 
-    /// What comes of a node with these flags, which listens at these addresses.
+    /// Loads the TLS settings of a node with these flags and listen addresses.
     fn read(args: &[&str], http: &str, peer: Option<&str>) -> Result<Security, String> {
         #[derive(clap::Parser)]
         struct Line {
@@ -220,11 +246,11 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_beyond_the_loopback_has_to_be_allowed() {
+    fn plain_text_beyond_loopback_needs_insecure() {
         let (here, there) = ("127.0.0.1:1", "10.0.0.7:1");
-        let refused = read(&[], there, None).unwrap_err();
+        let error = read(&[], there, None).unwrap_err();
         for words in ["--http 10.0.0.7:1", "--certs", "--insecure", "RATEQUEUE_INSECURE=true"] {
-            assert!(refused.contains(words), "{refused}");
+            assert!(error.contains(words), "{error}");
         }
         assert!(read(&[], here, Some(":2")).unwrap_err().contains("--peer :2"));
 
@@ -239,9 +265,9 @@ mod tests {
     }
 
     #[test]
-    fn both_ports_ask_the_same_of_a_certificate_of_the_cluster() {
-        let folder = tempfile::tempdir().unwrap();
-        let at = |name: &str| folder.path().join(name).display().to_string();
+    fn both_ports_check_the_ca_and_subject_of_a_cluster_certificate() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name).display().to_string();
         let ca = authority("demo", 1).unwrap();
         std::fs::write(at("ca.crt"), &ca.certificate).unwrap();
         let other = authority("demo", 1).unwrap();
@@ -259,7 +285,7 @@ mod tests {
                 let error = read(&["--certs", &certs], here, peer).unwrap_err();
                 assert!(error.contains(words), "{error}");
             }
-            // For callers any certificate will do.
+            // --tls-cert may have any CA and subject.
             let given = ["--certs", &certs, "--tls-cert", &cert, "--tls-key", &key];
             read(&given, here, None).unwrap();
         }
@@ -268,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_a_certificate_is_refused() {
+    fn rejects_incomplete_flags() {
         let here = "127.0.0.1:1";
         for (args, words) in [
             (&["--tls-cert", "x"][..], "--tls-key"),

@@ -118,6 +118,7 @@ impl Service {
             node.metrics.text(&Sources {
                 region: &node.options.region,
                 stats: &node.stats,
+                certificates: node.options.certificate_expiries(),
                 cluster,
             })
         });

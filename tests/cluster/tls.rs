@@ -14,8 +14,8 @@ use ratequeue_tls::issue::{Authority, Issued, authority};
 use ratequeue_tls::{Certificates, Clients, Files, PortTls};
 use serde_json::json;
 
-use crate::cluster::Cluster;
-use crate::harness::{Tree, concurrency, eventually};
+use crate::cluster::{Cluster, done};
+use crate::harness::{Tree, concurrency, eventually, run};
 use crate::member::Member;
 use crate::turn::Turn;
 
@@ -45,6 +45,79 @@ async fn nodes_with_certificates_form_a_cluster_and_survive_their_leader() {
     cluster.node_mut(leader).start().await;
     cluster.node(leader).ready().await;
     cluster.agree(&[1, 2, 3]).await;
+}
+
+#[tokio::test]
+async fn three_nodes_share_one_certificate_with_the_file_names_of_a_tls_secret() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let certs = cluster.certify().await;
+    let (file, dir) = (cluster.file.to_str().unwrap(), certs.to_str().unwrap());
+    done(&run(&["cert", "node", "--shared", "--cluster", file, "--dir", dir], &[]).await);
+    for member in cluster.members.values_mut() {
+        fs::remove_file(certs.join(format!("node-{}.crt", member.id))).unwrap();
+        member.secure(&certs);
+    }
+    cluster.start().await;
+    cluster.init().await;
+    cluster.at(3).create("r", concurrency(1)).await;
+    acquire_once(&cluster.client()).await;
+    let metrics = cluster.at(2).get("/metrics").await.text;
+    for role in ["http", "http_ca", "peer", "peer_ca"] {
+        assert!(metrics.contains(&format!("seconds{{certificate=\"{role}\"}}")), "{role}");
+    }
+
+    // The certificate covers only the nodes that it lists.
+    let unlisted = cluster.describe(4);
+    unlisted.secure(&certs);
+    unlisted.spawn();
+    assert_eq!(unlisted.ended().await.code(), Some(2));
+    assert!(
+        unlisted.log().contains("node/3, not of ratequeue://test/node/4"),
+        "{}",
+        unlisted.log()
+    );
+}
+
+#[tokio::test]
+async fn form_trusts_the_peer_ca_if_it_signed_the_certificate_for_clients() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    let certs = cluster.certify().await;
+    for member in cluster.members.values_mut() {
+        member.secure(&certs);
+        let own = |ending| certs.join(format!("node-{}.{ending}", member.id));
+        let files = [
+            ("tls-cert", own("crt")),
+            ("tls-key", own("key")),
+            ("peer-cert", own("crt")),
+            ("peer-key", own("key")),
+            ("peer-ca", certs.join("ca.crt")),
+        ];
+        member.args = files.map(|(flag, path)| format!("--{flag}={}", path.display())).into();
+        member.args.push("--form".to_owned());
+    }
+    cluster.start().await;
+    for member in cluster.members.values() {
+        member.ready().await;
+    }
+}
+
+#[tokio::test]
+async fn form_names_the_variable_when_it_cannot_verify_the_certificate_for_clients() {
+    let _turn = Turn::shared();
+    let (mut cluster, mut other) = (Cluster::described(2), Cluster::described(1));
+    let (certs, foreign) = (cluster.certify().await, other.certify().await);
+    let member = cluster.node_mut(1);
+    member.secure(&certs);
+    for (flag, name) in [("tls-cert", "node-1.crt"), ("tls-key", "node-1.key")] {
+        member.args.push(format!("--{flag}={}", foreign.join(name).display()));
+    }
+    member.args.push("--form".to_owned());
+    member.spawn();
+    let has_advice = || async { cluster.node(1).log().contains("with RATEQUEUE_CA").then_some(()) };
+    eventually("the log names the variable", has_advice).await;
+    assert!(!cluster.node(1).log().contains("--ca"));
 }
 
 async fn acquire_once(client: &Client) {

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use ratequeue_tls::issue::{Authority, Place};
 use reqwest::Method;
-use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -182,7 +181,11 @@ async fn sighup_reloads_the_certificates_and_the_node_keeps_running() {
     let node = start(&certs).await;
 
     // The files are unchanged, so only the signal can cause this.
-    node.signal(Signal::HUP);
+    let unit = include_str!("../../packaging/ratequeue.service");
+    let reload = unit.lines().find_map(|line| line.strip_prefix("ExecReload=")).unwrap();
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", reload]).env("MAINPID", node.pid().to_string());
+    assert!(shell.status().unwrap().success());
     eventually("a reload", async || node.stderr().contains("reloaded certificates").then_some(()))
         .await;
     Client::trusting(node.url(), &certs.join("ca.crt")).get("/readyz").await.is(200);

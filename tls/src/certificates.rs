@@ -1,20 +1,20 @@
 //! The certificates of a port, loaded from files and reloaded when the files change.
 
 use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError as Rejection, ClientConfig, Error, RootCertStore, ServerConfig};
 use time::OffsetDateTime;
 
 use crate::Subject;
 use crate::config::{client, cryptography, server, signed, signed_for_client};
+use crate::expiry::{Expiry, ends};
+use crate::pem::{self, read_pem};
 
 /// The interval at which the files are polled. A change is applied after two identical polls, so
 /// that half-written files are not loaded.
@@ -23,8 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLLS_PER_WARNING: u32 = 43_200;
 /// The remaining validity below which a warning is logged.
 const EXPIRES_SOON: time::Duration = time::Duration::days(30);
-/// The size limit of a file. One CA certificate takes about 600 bytes.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The PEM files of a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +44,17 @@ pub enum Clients {
     Optional(PathBuf),
     /// Require a certificate from this CA, on incoming and outgoing connections (mutual TLS).
     Required(PathBuf),
+}
+
+impl Clients {
+    /// Returns the file of the trusted CAs.
+    #[must_use]
+    pub fn authority(&self) -> Option<&Path> {
+        match self {
+            Self::Unknown => None,
+            Self::Optional(path) | Self::Required(path) => Some(path),
+        }
+    }
 }
 
 /// The current certificates of a port.
@@ -79,18 +88,21 @@ pub(crate) struct Seen {
 /// The contents of the files.
 #[derive(Clone, PartialEq, Eq)]
 struct Contents {
-    cert: Vec<u8>,
-    key: Vec<u8>,
-    authority: Option<Vec<u8>>,
+    cert: String,
+    key: String,
+    authority: Option<String>,
 }
 
 #[derive(Debug)]
 struct Loaded {
     server: Arc<ServerConfig>,
     client: Option<Arc<ClientConfig>>,
+    chain: Vec<CertificateDer<'static>>,
+    /// The expiry of the first certificate.
     ends: OffsetDateTime,
-    /// The certificate's extended key usage does not permit this port's use of it.
-    is_misused: bool,
+    expiry: Expiry,
+    /// The reason why the extended key usage does not permit this port's use of the certificate.
+    misuse: Option<&'static str>,
 }
 
 /// The reason why certificates cannot be used. It never includes the content of a file.
@@ -122,9 +134,9 @@ pub enum CertificateError {
         /// The expected CA.
         authority: PathBuf,
     },
-    /// Peers would reject the new certificate, while the current one still works.
+    /// Peers would reject the certificate.
     #[error("{} {why}", .cert.display())]
-    Worse {
+    Rejected {
         /// The certificate.
         cert: PathBuf,
         /// The cause.
@@ -144,10 +156,16 @@ impl Certificates {
         Ok(Self { files, owner, first, current: RwLock::new(loaded) })
     }
 
-    /// Returns the expiry of the current certificate in Unix milliseconds.
-    pub fn ends_ms(&self) -> u64 {
-        let ms = self.current.read().ends.unix_timestamp().saturating_mul(1000);
-        u64::try_from(ms).unwrap_or_default()
+    /// Returns the expiry of the current certificates.
+    pub fn expiry(&self) -> Expiry {
+        self.current.read().expiry
+    }
+
+    /// Returns true if a CA in this file has signed the current certificate.
+    pub fn is_signed_by(&self, authority: &Path) -> bool {
+        let roots = read_pem(authority).and_then(|text| pem::roots(&text, authority));
+        let chain = &self.current.read().chain;
+        roots.is_ok_and(|roots| signed(chain, &roots, &cryptography(), UnixTime::now()).is_ok())
     }
 
     /// Reloads the files whenever they change. Never returns.
@@ -196,7 +214,7 @@ impl Certificates {
             loaded.and_then(|contents| Loaded::of(contents, &self.files, self.owner.as_ref()));
         let loaded = loaded.and_then(|loaded| match (loaded.flaw(), self.current.read().flaw()) {
             (Some(why), None) => {
-                Err(CertificateError::Worse { cert: self.files.cert.clone(), why })
+                Err(CertificateError::Rejected { cert: self.files.cert.clone(), why })
             }
             _ => Ok(loaded),
         });
@@ -226,11 +244,8 @@ impl Certificates {
 
 impl Contents {
     fn read(files: &Files) -> Result<Self, CertificateError> {
-        let authority = match &files.clients {
-            Clients::Unknown => None,
-            Clients::Optional(path) | Clients::Required(path) => Some(read(path)?),
-        };
-        Ok(Self { cert: read(&files.cert)?, key: read(&files.key)?, authority })
+        let authority = files.clients.authority().map(read_pem).transpose()?;
+        Ok(Self { cert: read_pem(&files.cert)?, key: read_pem(&files.key)?, authority })
     }
 }
 
@@ -241,46 +256,33 @@ impl fmt::Debug for Contents {
     }
 }
 
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>, CertificateError> {
-    let read = || {
-        if std::fs::metadata(path)?.len() > FILE_BYTES_MAX {
-            return Err(io::Error::other("the file is too large for a certificate"));
-        }
-        std::fs::read(path)
-    };
-    read().map_err(|error| CertificateError::File { path: path.to_owned(), why: error.to_string() })
-}
-
 impl Loaded {
     fn of(
         contents: &Contents,
         files: &Files,
         owner: Option<&Subject>,
     ) -> Result<Self, CertificateError> {
-        let chain = certificates(&contents.cert, &files.cert)?;
-        let in_key = |why: String| CertificateError::File { path: files.key.clone(), why };
-        let key = PrivateKeyDer::from_pem_slice(&contents.key)
-            .map_err(|error| in_key(pem_problem(&error, &contents.key, "private key")))?;
+        let provider = Arc::new(cryptography());
+        let chain = pem::certificates(&contents.cert, &files.cert)?;
+        let key = pem::private_key(&contents.key, &files.key)?;
+        pem::check_pair((&chain, &files.cert), (&key, &files.key), &provider)?;
         check_owner(&chain, &files.cert, owner)?;
 
-        let provider = Arc::new(cryptography());
-        let path = match &files.clients {
-            Clients::Unknown => None,
-            Clients::Optional(path) | Clients::Required(path) => Some(path),
-        };
-        let roots = match (&contents.authority, path) {
-            (Some(authority), Some(path)) => Some(roots(authority, path)?),
-            _ => None,
-        };
-        let is_for_nodes = matches!(files.clients, Clients::Required(_));
-        let is_misused = match (path, &roots) {
-            (Some(authority), Some(roots)) if is_for_nodes || owner.is_some() => {
-                check_chain(&chain, roots, &provider, files, authority)?
+        let (mut authorities, mut roots, mut misuse) = (Vec::new(), None, None);
+        if let Some((text, path)) = contents.authority.as_ref().zip(files.clients.authority()) {
+            authorities = pem::certificates(text, path)?;
+            let trusted = pem::roots(text, path)?;
+            if matches!(files.clients, Clients::Required(_)) || owner.is_some() {
+                misuse = check_chain(&chain, &trusted, &provider, files, path)?;
             }
-            _ => false,
-        };
+            roots = Some(trusted);
+        }
+        // A node would run without ever joining its cluster.
+        if let Some(why) = misuse.filter(|_| owner.is_some()) {
+            return Err(CertificateError::Rejected { cert: files.cert.clone(), why });
+        }
 
-        let unusable = |error: Error| in_key(describe(&error));
+        let unusable = |error: Error| pem::invalid(&files.cert, error.to_string());
         let server = server(&files.clients, roots.clone(), &chain, key.clone_key(), &provider);
         let client = match (&files.clients, roots) {
             (Clients::Required(_), Some(roots)) => {
@@ -289,16 +291,13 @@ impl Loaded {
             _ => None,
         };
         let ends = ends(&chain).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        Ok(Self { server: server.map_err(unusable)?, client, ends, is_misused })
+        let expiry = Expiry::of(&chain, &authorities);
+        Ok(Self { server: server.map_err(unusable)?, client, chain, ends, expiry, misuse })
     }
 
     /// Returns the reason why peers would reject the certificate, if any.
     fn flaw(&self) -> Option<&'static str> {
-        if self.ends <= OffsetDateTime::now_utc() {
-            return Some("has expired");
-        }
-        self.is_misused
-            .then_some("lacks the extended key usage serverAuth or clientAuth; nodes need both")
+        if self.ends <= OffsetDateTime::now_utc() { Some("has expired") } else { self.misuse }
     }
 
     /// Logs a warning if the certificate expires soon, or an error if it has expired.
@@ -319,74 +318,30 @@ fn printable(path: &Path) -> String {
     if text.contains("-----") { "PEM text given instead of a file name".to_owned() } else { text }
 }
 
-/// Describes a PEM error. The library's own messages quote the file, which may hold a private key.
-fn pem_problem(error: &pem::Error, pem: &[u8], expected: &str) -> String {
-    let text = String::from_utf8_lossy(pem);
-    let cause = if text.lines().any(|line| line.contains("-----BEGIN") && line.contains("-----END"))
-    {
-        "the file has no line breaks"
-    } else if text.contains("ENCRYPTED") {
-        "encrypted keys are not supported"
-    } else if matches!(error, pem::Error::NoItemsFound) {
-        "the file has no such PEM section"
-    } else {
-        "the PEM data is malformed or truncated"
-    };
-    format!("no {expected} found: {cause}")
-}
-
-fn describe(error: &Error) -> String {
-    if matches!(error, Error::InconsistentKeys(_)) {
-        return "the private key does not match the certificate".to_owned();
-    }
-    error.to_string()
-}
-
-fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    let file = |why: String| CertificateError::File { path: path.to_owned(), why };
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| file(pem_problem(&error, pem, "certificate")))?;
-    if found.is_empty() {
-        Err(file(pem_problem(&pem::Error::NoItemsFound, pem, "certificate")))
-    } else {
-        Ok(found)
-    }
-}
-
-pub(crate) fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore, CertificateError> {
-    let mut roots = RootCertStore::empty();
-    for authority in certificates(pem, path)? {
-        roots.add(authority).map_err(|error| CertificateError::File {
-            path: path.to_owned(),
-            why: error.to_string(),
-        })?;
-    }
-    Ok(roots)
-}
-
 fn check_owner(
     chain: &[CertificateDer<'_>],
     path: &Path,
     owner: Option<&Subject>,
 ) -> Result<(), CertificateError> {
     let Some(expected) = owner else { return Ok(()) };
-    let found = chain.first().and_then(Subject::of);
-    if found.as_ref() == Some(expected) {
+    let found = chain.first().map(Subject::all).unwrap_or_default();
+    if found.contains(expected) {
         return Ok(());
     }
-    let found = found.map_or_else(|| "no node".to_owned(), |found| found.to_string());
+    let found: Vec<String> = found.iter().map(Subject::to_string).collect();
+    let found = if found.is_empty() { "no node".to_owned() } else { found.join(" and ") };
     Err(CertificateError::Owner { path: path.to_owned(), found, expected: expected.clone() })
 }
 
-/// Rejects a certificate from another CA, and returns true if its key usage is wrong. Other defects
-/// are tolerated, because a node with a flawed certificate is no worse than no node.
+/// Rejects a certificate from another CA, and returns the problem with its key usage, if any. An
+/// expired certificate is tolerated, because it can be renewed without a restart.
 fn check_chain(
     chain: &[CertificateDer<'_>],
     roots: &RootCertStore,
     provider: &Arc<CryptoProvider>,
     files: &Files,
     authority: &Path,
-) -> Result<bool, CertificateError> {
+) -> Result<Option<&'static str>, CertificateError> {
     let now = UnixTime::now();
     let as_server = signed(chain, roots, provider, now);
     let as_client = match files.clients {
@@ -400,16 +355,25 @@ fn check_chain(
         let (cert, authority) = (files.cert.clone(), authority.to_owned());
         return Err(CertificateError::Foreign { cert, authority });
     }
+    if let Err(Error::InvalidCertificate(
+        Rejection::UnsupportedSignatureAlgorithmContext { .. }
+        | Rejection::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+    )) = as_server
+    {
+        let why = "the certificate is signed with an unsupported algorithm, such as ECDSA P-521 or \
+                   SHA-1. Use a CA with ECDSA P-256 or P-384, Ed25519 or RSA, and SHA-256";
+        return Err(pem::invalid(&files.cert, why));
+    }
     let is_misuse = |result: &Result<(), Error>| {
         let misuse = Rejection::InvalidPurpose;
         matches!(result, Err(Error::InvalidCertificate(Rejection::InvalidPurposeContext { .. })))
             || *result == Err(Error::InvalidCertificate(misuse))
     };
-    Ok(is_misuse(&as_server) || is_misuse(&as_client))
-}
-
-/// Returns the expiry of the first certificate of a chain.
-pub(crate) fn ends(chain: &[CertificateDer<'_>]) -> Option<OffsetDateTime> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
-    Some(parsed.validity().not_after.to_datetime())
+    Ok(if is_misuse(&as_server) {
+        Some("lacks the extended key usage serverAuth; a node needs serverAuth and clientAuth")
+    } else if is_misuse(&as_client) {
+        Some("lacks the extended key usage clientAuth, which a node needs to connect to its peers")
+    } else {
+        None
+    })
 }

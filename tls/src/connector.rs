@@ -9,8 +9,9 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::certificates::{CertificateError, read, roots};
+use crate::certificates::CertificateError;
 use crate::config::cryptography;
+use crate::pem::{read_pem, roots};
 use crate::stream::{TlsStream, Transport};
 
 /// The client side of TLS, for clients that implement HTTP/1.1 themselves.
@@ -23,7 +24,7 @@ impl Connector {
     /// # Errors
     /// If the file is unreadable or has no usable certificate.
     pub fn trusting(authority: &Path) -> Result<Self, CertificateError> {
-        let roots = roots(&read(authority)?, authority)?;
+        let roots = roots(&read_pem(authority)?, authority)?;
         let builder = ClientConfig::builder_with_provider(Arc::new(cryptography()));
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| {
             CertificateError::File { path: authority.to_owned(), why: error.to_string() }

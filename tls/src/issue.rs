@@ -98,7 +98,25 @@ impl Authority {
     /// # Errors
     /// If a name is invalid.
     pub fn node(&self, id: u64, places: &[Place], days: u32) -> Result<Issued, IssueError> {
+        self.shared(id, &[], places, days)
+    }
+
+    /// Issues one certificate for the node `id` and the nodes `others`.
+    ///
+    /// # Errors
+    /// If a name is invalid.
+    pub fn shared(
+        &self,
+        id: u64,
+        others: &[u64],
+        places: &[Place],
+        days: u32,
+    ) -> Result<Issued, IssueError> {
         let mut params = params(&Subject::node(&self.cluster, id), days)?;
+        for other in others {
+            let uri = Subject::node(&self.cluster, *other).to_string();
+            params.subject_alt_names.push(SanType::URI(uri.try_into()?));
+        }
         for place in places {
             params.subject_alt_names.push(match place {
                 Place::Ip(ip) => SanType::IpAddress(*ip),

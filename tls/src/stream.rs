@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::Subject;
-use crate::certificates::ends;
+use crate::expiry::ends;
 
 /// TLS over `S`, which must be a TCP stream or a wrapper that does not buffer reads.
 #[derive(Debug)]
@@ -21,9 +21,10 @@ impl<S> TlsStream<S> {
         Self(Box::new(stream.into()))
     }
 
-    /// Returns the subject of the peer's verified certificate, if it has one.
-    pub fn subject(&self) -> Option<Subject> {
-        Subject::of(self.session().peer_certificates()?.first()?)
+    /// Returns the subjects of the peer's verified certificate, if it has one.
+    pub fn subjects(&self) -> Vec<Subject> {
+        let leaf = self.session().peer_certificates().and_then(<[_]>::first);
+        leaf.map(Subject::all).unwrap_or_default()
     }
 
     /// Returns the expiry of the peer's certificate. Connections and resumed sessions can outlive

@@ -50,15 +50,25 @@ impl Subject {
         self.to_string().parse()
     }
 
-    /// Extracts the subject from a certificate without verifying it.
+    /// Extracts the first subject from a certificate without verifying it.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-        let names = parsed.subject_alternative_name().ok()??;
-        names.value.general_names.iter().find_map(|name| {
+        Self::all(certificate).into_iter().next()
+    }
+
+    /// Extracts all subjects from a certificate without verifying it. Nodes that share a
+    /// certificate are all listed in it.
+    #[must_use]
+    pub fn all(certificate: &CertificateDer<'_>) -> Vec<Self> {
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
+            return Vec::new();
+        };
+        let Ok(Some(names)) = parsed.subject_alternative_name() else { return Vec::new() };
+        let subject = |name: &GeneralName<'_>| {
             let GeneralName::URI(uri) = name else { return None };
             uri.parse().ok()
-        })
+        };
+        names.value.general_names.iter().filter_map(subject).collect()
     }
 }
 
@@ -106,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_what_is_read() {
+    fn parses_only_well_formed_subjects() {
         for text in
             ["ratequeue://demo/ca", "ratequeue://demo/node/3", "ratequeue://a-1/client/ci.x"]
         {

@@ -3,7 +3,9 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256, SanType};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -13,13 +15,13 @@ use crate::{Certificates, Clients, Files, Role, Subject, accept, connect, reason
 
 const DAYS: u32 = 10;
 
-/// A folder with an authority, and certificates that it signs.
-struct Folder {
+/// A directory with an authority, and certificates that it signs.
+struct Directory {
     dir: TempDir,
     authority: Authority,
 }
 
-impl Folder {
+impl Directory {
     fn new(cluster: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let issued = authority(cluster, DAYS).unwrap();
@@ -57,7 +59,7 @@ async fn sockets() -> (TcpStream, TcpStream) {
     (listener.accept().await.unwrap().0, opened)
 }
 
-/// What both sides of a stream have come to: whom the server has met, and whom the client has.
+/// Connects two sides, and returns the subject that the server sees and the one that the client sees.
 async fn meet(
     server: &Certificates,
     client: &Certificates,
@@ -68,13 +70,13 @@ async fn meet(
         stream.write_all(b"x").await?;
         stream.flush().await?;
         assert!(stream.ends().is_some_and(|ends| ends > SystemTime::now()));
-        Ok(stream.subject())
+        Ok(stream.subjects().pop())
     };
     let connecting = async {
         let mut stream = connect(client, right).await?;
         // Only now has the server looked at the certificate.
         stream.read_u8().await?;
-        Ok(stream.subject())
+        Ok(stream.subjects().pop())
     };
     tokio::time::timeout(Duration::from_secs(10), async { tokio::join!(accepting, connecting) })
         .await
@@ -82,18 +84,18 @@ async fn meet(
 }
 
 #[tokio::test]
-async fn nodes_meet_and_know_each_other() {
-    let folder = Folder::new("demo");
-    let (one, two) = (folder.peer(1, DAYS), folder.peer(2, DAYS));
+async fn peers_learn_each_others_subject() {
+    let directory = Directory::new("demo");
+    let (one, two) = (directory.peer(1, DAYS), directory.peer(2, DAYS));
     let (by_server, by_client) = meet(&one, &two).await;
     assert_eq!(by_server.unwrap(), Some(Subject::node("demo", 2)));
     assert_eq!(by_client.unwrap(), Some(Subject::node("demo", 1)));
 }
 
 #[tokio::test]
-async fn keys_are_exchanged_in_the_cheapest_way_that_both_know() {
-    let folder = Folder::new("demo");
-    let node = folder.peer(1, DAYS);
+async fn prefers_x25519() {
+    let directory = Directory::new("demo");
+    let node = directory.peer(1, DAYS);
     let (left, right) = sockets().await;
     let (server, _client) = tokio::join!(accept(&node, left), connect(&node, right));
     let server = server.unwrap();
@@ -102,13 +104,13 @@ async fn keys_are_exchanged_in_the_cheapest_way_that_both_know() {
 }
 
 #[tokio::test]
-async fn who_is_refused_is_told_why_by_both_sides() {
-    let folder = Folder::new("demo");
-    let (one, expired) = (folder.peer(1, DAYS), folder.peer(2, 0));
-    let foreign = Folder::new("demo").peer(2, DAYS);
-    let client = folder.authority.client("ci", DAYS).unwrap();
-    folder.write(&client);
-    let client = Certificates::read(folder.files(Clients::Required), None).unwrap();
+async fn both_sides_report_why_a_handshake_failed() {
+    let directory = Directory::new("demo");
+    let (one, expired) = (directory.peer(1, DAYS), directory.peer(2, 0));
+    let foreign = Directory::new("demo").peer(2, DAYS);
+    let client = directory.authority.client("ci", DAYS).unwrap();
+    directory.write(&client);
+    let client = Certificates::read(directory.files(Clients::Required), None).unwrap();
 
     let words = |met: io::Result<Option<Subject>>| reason(&met.unwrap_err()).unwrap();
     for (server, client, by_server, by_client) in [
@@ -133,72 +135,161 @@ async fn who_is_refused_is_told_why_by_both_sides() {
 }
 
 #[test]
-fn what_cannot_be_used_is_refused_with_the_file_that_is_wrong() {
-    let folder = Folder::new("demo");
-    let node = folder.node(1, DAYS);
-    let read = |owner| Certificates::read(folder.files(Clients::Required), owner).map(drop);
+fn rejects_a_missing_mismatched_or_foreign_certificate() {
+    let directory = Directory::new("demo");
+    let node = directory.node(1, DAYS);
+    let read = |owner| Certificates::read(directory.files(Clients::Required), owner).map(drop);
     let refused = |owner| read(owner).unwrap_err().to_string();
 
     assert!(refused(None).contains("crt: No such file"), "{}", refused(None));
-    folder.write(&node);
+    directory.write(&node);
     read(Some(Subject::node("demo", 1))).unwrap();
     let other = refused(Some(Subject::node("demo", 2)));
     assert!(other.contains("ratequeue://demo/node/1, not of ratequeue://demo/node/2"), "{other}");
 
-    folder.write(&Issued { key: folder.node(1, DAYS).key, ..node.clone() });
+    directory.write(&Issued { key: directory.node(1, DAYS).key, ..node.clone() });
     assert!(refused(None).contains("does not match the certificate"), "{}", refused(None));
-    folder.write(&Issued { certificate: "x".to_owned(), ..node });
+    directory.write(&Issued { certificate: "x".to_owned(), ..node });
     assert!(refused(None).contains("no certificate found"), "{}", refused(None));
-    folder.write(&Folder::new("demo").node(1, DAYS));
+    directory.write(&Directory::new("demo").node(1, DAYS));
     assert!(refused(None).contains("is not signed by the CA"), "{}", refused(None));
 }
 
+/// A key on a curve that is not supported.
+const P521_KEY: &str = "-----BEGIN EC PRIVATE KEY-----
+MFACAQEEQgAVMhqgb9CydtEO8nMR0eAEv/2t25Hti+X/hHz5+cfxQul+3yl7qXn0
+/La9ikDGZCIYFJaqjLKE5OQ25K0sgwFWe6AHBgUrgQQAIw==
+-----END EC PRIVATE KEY-----
+";
+
+#[test]
+fn an_error_names_the_faulty_file_and_the_cause() {
+    let directory = Directory::new("demo");
+    let Issued { certificate, key } = directory.node(1, DAYS);
+    let at = |name| directory.dir.path().join(name);
+    let der = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap().to_vec();
+    let reversed = fs::read_to_string(at("ca.crt")).unwrap() + &certificate;
+    let legacy = key.replacen("KEY-----\n", "KEY-----\nProc-Type: 4,ENCRYPTED\n\n", 1);
+    let request = certificate.replace("CERTIFICATE", "CERTIFICATE REQUEST");
+
+    for (name, content, cause) in [
+        ("key", key.replace("PRIVATE", "ENCRYPTED PRIVATE").into(), "encrypted with a password"),
+        ("key", legacy.into(), "encrypted with a password"),
+        ("key", P521_KEY.into(), "unsupported type, such as ECDSA P-521"),
+        ("key", KeyPair::from_pem(&key).unwrap().serialize_der(), "DER or PKCS #12, not PEM"),
+        ("key", certificate.clone().into(), "the file holds a certificate"),
+        ("key", Vec::new(), "the file is empty"),
+        ("crt", der.clone(), "DER or PKCS #12, not PEM"),
+        ("crt", reversed.into(), "wrong order: the key's certificate is number 2"),
+        ("crt", key.clone().into(), "the file holds a private key"),
+        ("crt", key.replace("PRIVATE KEY", "CERTIFICATE").into(), "not a valid X.509"),
+        ("crt", request.into(), "a certificate request"),
+        ("crt", vec![b'a'; 5 << 20], "4 MiB"),
+        ("ca.crt", der, "DER or PKCS #12, not PEM"),
+    ] {
+        directory.write(&Issued { certificate: certificate.clone(), key: key.clone() });
+        fs::write(at(name), content).unwrap();
+        let owner = Some(Subject::node("demo", 1));
+        let error = Certificates::read(directory.files(Clients::Required), owner).unwrap_err();
+        let error = error.to_string();
+        assert!(error.starts_with(&format!("{}: ", at(name).display())), "{cause}: {error}");
+        assert!(error.contains(cause), "{cause}: {error}");
+    }
+}
+
+#[test]
+fn reads_pem_as_editors_and_yaml_leave_it() {
+    let directory = Directory::new("demo");
+    let Issued { certificate, key } = directory.node(1, DAYS);
+    let encodings: [fn(&str) -> Vec<u8>; 3] = [
+        |pem| pem.lines().flat_map(|line| ["    ", line, "\n"]).collect::<String>().into(),
+        |pem| format!("\u{feff}{}", pem.replace('\n', "\r\n")).into(),
+        |pem| format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ];
+    for encode in encodings {
+        let files = directory.files(Clients::Required);
+        fs::write(&files.cert, encode(&certificate)).unwrap();
+        fs::write(&files.key, encode(&key)).unwrap();
+        Certificates::read(files, Some(Subject::node("demo", 1))).unwrap();
+    }
+}
+
+#[test]
+fn a_node_certificate_needs_the_key_usages_of_its_port() {
+    let (directory, node) = (Directory::new("demo"), Subject::node("demo", 1));
+    let read = |usage, clients: fn(std::path::PathBuf) -> Clients| {
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![SanType::URI(node.to_string().try_into().unwrap())];
+        params.extended_key_usages = vec![usage];
+        directory.write(&directory.authority.sign(params).unwrap());
+        let read = Certificates::read(directory.files(clients), Some(node.clone()));
+        read.map(drop).map_err(|error| error.to_string())
+    };
+    read(ExtendedKeyUsagePurpose::ServerAuth, Clients::Optional).unwrap();
+    let error = read(ExtendedKeyUsagePurpose::ServerAuth, Clients::Required).unwrap_err();
+    assert!(error.contains("crt lacks the extended key usage clientAuth"), "{error}");
+    let error = read(ExtendedKeyUsagePurpose::ClientAuth, Clients::Optional).unwrap_err();
+    assert!(error.contains("crt lacks the extended key usage serverAuth"), "{error}");
+}
+
+#[test]
+fn the_expiry_is_that_of_the_signing_ca_in_a_bundle() {
+    let directory = Directory::new("demo");
+    let alone = directory.peer(1, 2).expiry();
+    assert!(alone.ca_ms > Some(alone.chain_ms));
+
+    let path = directory.dir.path().join("ca.crt");
+    let others = [0, 2 * DAYS].map(|days| authority("demo", days).unwrap().certificate);
+    fs::write(&path, others.concat() + &fs::read_to_string(&path).unwrap()).unwrap();
+    assert_eq!(directory.peer(1, 2).expiry().ca_ms, alone.ca_ms);
+}
+
 #[tokio::test]
-async fn changed_files_count_for_new_streams_and_broken_ones_do_not() {
-    let folder = Folder::new("demo");
-    let certificates = folder.peer(1, DAYS);
+async fn reloads_changed_files_unless_they_are_invalid() {
+    let directory = Directory::new("demo");
+    let certificates = directory.peer(1, DAYS);
     let mut seen = certificates.seen();
     let first = certificates.server();
 
-    folder.write(&Issued { certificate: "broken".to_owned(), key: String::new() });
+    directory.write(&Issued { certificate: "broken".to_owned(), key: String::new() });
     certificates.poll(&mut seen).await;
     certificates.poll(&mut seen).await;
     assert!(Arc::ptr_eq(&first, &certificates.server()), "it stays");
 
-    folder.write(&folder.node(1, DAYS));
+    directory.write(&directory.node(1, DAYS));
     certificates.poll(&mut seen).await;
     assert!(Arc::ptr_eq(&first, &certificates.server()), "it may be half written");
     certificates.poll(&mut seen).await;
     let renewed = certificates.server();
     assert!(!Arc::ptr_eq(&first, &renewed), "it was read");
 
-    folder.write(&Folder::new("demo").node(1, DAYS));
+    directory.write(&Directory::new("demo").node(1, DAYS));
     certificates.poll(&mut seen).await;
     certificates.poll(&mut seen).await;
     assert!(Arc::ptr_eq(&renewed, &certificates.server()), "it is of another authority");
 }
 
 #[tokio::test]
-async fn a_certificate_that_counts_is_replaced_only_by_one_that_counts() {
-    let folder = Folder::new("demo");
-    let certificates = folder.peer(1, DAYS);
+async fn a_valid_certificate_is_replaced_only_by_a_valid_one() {
+    let directory = Directory::new("demo");
+    let certificates = directory.peer(1, DAYS);
     let mut seen = certificates.seen();
     let first = certificates.server();
     let mut for_servers = CertificateParams::default();
     for_servers.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let for_servers = folder.authority.sign(for_servers).unwrap();
-    let for_clients = folder.authority.client("ci", DAYS).unwrap();
-    for worse in [folder.node(1, 0), for_servers, for_clients] {
-        folder.write(&worse);
+    let for_servers = directory.authority.sign(for_servers).unwrap();
+    let for_clients = directory.authority.client("ci", DAYS).unwrap();
+    for worse in [directory.node(1, 0), for_servers, for_clients] {
+        directory.write(&worse);
         certificates.poll(&mut seen).await;
         certificates.poll(&mut seen).await;
         assert!(Arc::ptr_eq(&first, &certificates.server()), "others would refuse it");
     }
 
     // One that has ended loses nothing.
-    let certificates = folder.peer(1, 0);
+    let certificates = directory.peer(1, 0);
     let (mut seen, first) = (certificates.seen(), certificates.server());
-    folder.write(&folder.node(1, 0));
+    directory.write(&directory.node(1, 0));
     certificates.poll(&mut seen).await;
     certificates.poll(&mut seen).await;
     assert!(!Arc::ptr_eq(&first, &certificates.server()));
@@ -206,16 +297,16 @@ async fn a_certificate_that_counts_is_replaced_only_by_one_that_counts() {
 
 #[test]
 fn all_keys_are_of_p256() {
-    let folder = Folder::new("demo");
-    let client = folder.authority.client("ci", DAYS).unwrap();
-    for issued in [authority("demo", DAYS).unwrap(), folder.node(1, DAYS), client] {
+    let directory = Directory::new("demo");
+    let client = directory.authority.client("ci", DAYS).unwrap();
+    for issued in [authority("demo", DAYS).unwrap(), directory.node(1, DAYS), client] {
         assert_eq!(KeyPair::from_pem(&issued.key).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
     }
 }
 
 #[tokio::test]
 async fn records_that_came_together_are_all_read_while_nothing_more_comes() {
-    let node = Folder::new("demo").peer(1, DAYS);
+    let node = Directory::new("demo").peer(1, DAYS);
     let (left, right) = sockets().await;
     let (mut server, mut client) =
         tokio::try_join!(accept(&node, left), connect(&node, right)).unwrap();
@@ -245,7 +336,7 @@ async fn records_that_came_together_are_all_read_while_nothing_more_comes() {
 
 #[tokio::test]
 async fn a_forged_record_behind_a_good_one_is_an_error_at_once() {
-    let node = Folder::new("demo").peer(1, DAYS);
+    let node = Directory::new("demo").peer(1, DAYS);
     let (left, right) = sockets().await;
     right.set_nodelay(true).unwrap();
     let mut forger = right.into_std().unwrap();

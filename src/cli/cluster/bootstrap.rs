@@ -73,8 +73,10 @@ impl Forming {
             if let Err(failed) = tried
                 && failed.text != reported
             {
-                tracing::warn!("the cluster is not formed yet: {}", failed.text);
-                founder.waits_for(&failed.text);
+                // The client's advice is meant for commands. `ratequeue node` has no such flag.
+                let text = failed.text.replace("--ca or RATEQUEUE_CA", "RATEQUEUE_CA");
+                tracing::warn!("the cluster is not formed yet: {text}");
+                founder.waits_for(&text);
                 reported = failed.text;
             }
             tokio::select! {

@@ -58,7 +58,7 @@ impl Accepted {
         }
 
         let stream = ratequeue_tls::accept(&tls.certificates, TimeoutStream::new(tcp)).await?;
-        let subject = stream.subject().filter(|subject| subject.cluster == tls.cluster);
+        let subject = stream.subjects().into_iter().find(|subject| subject.cluster == tls.cluster);
         let client = subject.zip(stream.ends()).map(|(subject, ends)| PresentedCertificate {
             client: ClientCertificate(subject.role),
             ends,

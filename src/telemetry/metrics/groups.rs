@@ -1,12 +1,14 @@
 //! Metrics of the Raft groups, their disks, and the other regions.
 
+use std::time::Duration;
+
 use ratequeue_raft::{Group, GroupStatus};
 
 use super::exposition::{Exposition, MICROS};
 use super::{RegionContact, table};
 
 /// Adds the metrics of a group. Only the leader exports those derived from replicated state.
-pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64) {
+pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64, uptime: Duration) {
     let of = &[group.name()][..];
     let status = group.status();
     let is_leader = group.leader() == Some(group.node());
@@ -15,7 +17,7 @@ pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64) {
     out.count(&table::TERM, of, status.term);
     out.count(&table::DEFECTS, of, group.read(|state| state.defects()));
 
-    expose_log(out, of, &status);
+    expose_log(out, of, &status, uptime);
     expose_measures(out, of, group);
     if is_leader {
         expose_state(out, of, group);
@@ -30,7 +32,7 @@ pub(super) fn expose(out: &mut Exposition, group: &Group, leader_changes: u64) {
     }
 }
 
-fn expose_log(out: &mut Exposition, of: &[&str], status: &GroupStatus) {
+fn expose_log(out: &mut Exposition, of: &[&str], status: &GroupStatus, uptime: Duration) {
     let committed = status.committed.unwrap_or_default();
     let applied = status.applied.unwrap_or_default();
     out.count(&table::LOG_LAST, of, status.last_log_index.unwrap_or_default());
@@ -40,11 +42,13 @@ fn expose_log(out: &mut Exposition, of: &[&str], status: &GroupStatus) {
     out.count(&table::LOG_SIZE, of, status.log_bytes);
     out.count(&table::LOG_REPLAY, of, status.replay_bytes);
 
-    if let Some(checkpoint) = &status.checkpoint {
-        out.count(&table::CHECKPOINT_INDEX, of, checkpoint.applied.unwrap_or_default());
-        out.set(&table::CHECKPOINT_AGE, of, checkpoint.age.as_secs_f64());
-        out.count(&table::CHECKPOINT_SIZE, of, checkpoint.bytes);
-    }
+    // The series exist before the first checkpoint, so that an alert can fire if it never comes.
+    let (index, age, bytes) = status.checkpoint.map_or((0, uptime, 0), |checkpoint| {
+        (checkpoint.applied.unwrap_or_default(), checkpoint.age, checkpoint.bytes)
+    });
+    out.count(&table::CHECKPOINT_INDEX, of, index);
+    out.set(&table::CHECKPOINT_AGE, of, age.as_secs_f64());
+    out.count(&table::CHECKPOINT_SIZE, of, bytes);
 }
 
 fn expose_measures(out: &mut Exposition, of: &[&str], group: &Group) {

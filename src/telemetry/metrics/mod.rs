@@ -27,6 +27,8 @@ pub struct Sources<'a> {
     /// The region of the node.
     pub region: &'a str,
     pub stats: &'a Stats,
+    /// The role and the expiry, in Unix milliseconds, of each loaded certificate.
+    pub certificates: Vec<(&'static str, u64)>,
     /// `None` until the node has joined a cluster.
     pub cluster: Option<ClusterSources<'a>>,
 }
@@ -76,13 +78,17 @@ impl Sources<'_> {
         let mut out = Exposition::default();
         out.set(&table::BUILD_INFO, &[env!("CARGO_PKG_VERSION"), self.region], 1.0);
         process::expose(&mut out);
+        for (role, expiry_ms) in &self.certificates {
+            out.count(&table::CERTIFICATE_EXPIRY, &[role], expiry_ms / 1000);
+        }
         out.count(&table::EVENTS_MISSED, &[], self.stats.gaps());
         out.histogram(&table::ACQUIRE_WAIT, &[], &self.stats.waits(), MICROS);
 
         let Some(cluster) = &self.cluster else { return out };
         resources::expose(&mut out, self.stats, cluster.groups);
         for group in cluster.groups {
-            groups::expose(&mut out, group, self.stats.leader_changes(group.name()));
+            let leader_changes = self.stats.leader_changes(group.name());
+            groups::expose(&mut out, group, leader_changes, self.stats.uptime());
         }
         groups::expose_regions(&mut out, &cluster.regions);
         out.count(&table::MOVED_ASIDE, &[], u64::from(cluster.moved_aside));

@@ -118,9 +118,9 @@ table! {
     LOG_REPLAY: Gauge "ratequeue_log_replay_bytes", "bytes", ["group"],
         "Approximate size of the log that a restart would replay.";
     CHECKPOINT_INDEX: Gauge "ratequeue_checkpoint_index", "index", ["group"],
-        "Index of the last log entry in the newest checkpoint.";
+        "Index of the last log entry in the newest checkpoint, or 0 before the first.";
     CHECKPOINT_AGE: Gauge "ratequeue_checkpoint_age_seconds", "seconds", ["group"],
-        "Age of the newest checkpoint in log time. An idle group makes no checkpoints.";
+        "Age of the newest checkpoint in log time, or the time since startup before the first. An idle group makes no checkpoints.";
     CHECKPOINT_SIZE: Gauge "ratequeue_checkpoint_size_bytes", "bytes", ["group"],
         "Size of the records in the newest checkpoint.";
     DISK_FREE: Gauge "ratequeue_disk_free_bytes", "bytes", ["group"],
@@ -135,6 +135,8 @@ table! {
     REGION_ROUND_TRIP: Gauge "ratequeue_region_round_trip_seconds", "seconds", ["region"],
         "Latest round trip to a node of that region.";
 
+    CERTIFICATE_EXPIRY: Gauge "ratequeue_certificate_expiry_timestamp_seconds", "seconds", ["certificate"],
+        "Expiry of a loaded certificate in Unix seconds: http, peer, or the CA that a port trusts, http_ca or peer_ca.";
     BUILD_INFO: Gauge "ratequeue_build_info", "boolean", ["version", "region"],
         "Always 1. The labels give the version and the region of the node.";
     CPU: Counter "process_cpu_seconds_total", "seconds", [],
