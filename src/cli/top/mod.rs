@@ -1,4 +1,4 @@
-//! `ratequeue top`: a live view of all resources.
+//! `ratequeue top`: a live view of one region's resources and the global ones.
 //!
 //! `poll` fetches data, `state` applies it and the user's keys, `draw` renders the state, and
 //! `terminal` runs the loop between them. Only `poll` and `terminal` do I/O.
@@ -25,11 +25,11 @@ use serde::Serialize;
 
 use self::poll::{Overview, Source};
 use self::rows::{Column, Row};
-use super::output::{NONE, json, print, table};
+use super::output::{NONE, json, print, table, warn};
 use super::{Server, failed};
 use crate::exit::{Exit, Failed};
 
-/// Show a live view of all resources in the terminal
+/// Show a live view of resources in the terminal
 ///
 /// Covers the resources of the connected node's region and the global ones. Rates are averages over
 /// the last 10 s. Keys are listed at the bottom of the screen. Set NO_COLOR to disable colors.
@@ -57,6 +57,8 @@ struct Snapshot<'a> {
     regions: &'a BTreeMap<String, RegionView>,
     /// The leaders of that node's groups.
     leaders: BTreeMap<&'a str, Option<u64>>,
+    /// The regions whose resources are not included.
+    omitted_regions: Vec<&'a str>,
     total: Row,
     resources: BTreeMap<String, Row>,
 }
@@ -76,6 +78,9 @@ impl Top {
         if is_live {
             return terminal::show(server, source, overview).await;
         }
+        if let Some(note) = overview.omission().filter(|_| once && source.region.is_none()) {
+            warn(&note);
+        }
         let listed = source.inventory().await.map_err(failed)?.resources;
         let rows = rows::rows(&overview.series, &listed);
         print(&if as_json { json(&snapshot(&overview, rows)) } else { plain(&rows) });
@@ -87,7 +92,8 @@ fn snapshot(overview: &Overview, resources: BTreeMap<String, Row>) -> Snapshot<'
     let ClusterView { name, node, regions, groups, .. } = &overview.cluster;
     let leaders = groups.iter().map(|(name, group)| (name.as_str(), group.leader));
     let total = Row::new(&overview.series.total, overview.series.end_ms);
-    Snapshot { cluster: name, node: *node, regions, leaders: leaders.collect(), total, resources }
+    let (leaders, omitted_regions) = (leaders.collect(), overview.omitted_regions());
+    Snapshot { cluster: name, node: *node, regions, leaders, omitted_regions, total, resources }
 }
 
 /// Formats the overview as a table, sorted by name.

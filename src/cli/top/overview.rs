@@ -1,4 +1,4 @@
-//! The overview screen: cluster health and a table of all resources.
+//! The overview screen: cluster health and a table of resources.
 
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};

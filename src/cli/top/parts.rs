@@ -35,7 +35,7 @@ pub fn viewpoint(state: &State) -> Line<'static> {
     Line::from(format!("via node {}", state.overview.cluster.node)).dim()
 }
 
-/// Draws the status line: a lost connection, or else the filter.
+/// Draws the status line: a lost connection, the filter, or the regions that are not shown.
 pub fn status(state: &State, frame: &mut Frame<'_>, area: Rect) {
     if let Some((age, error)) = state.stale() {
         let age = duration(age.as_secs() * 1_000);
@@ -46,5 +46,7 @@ pub fn status(state: &State, frame: &mut Frame<'_>, area: Rect) {
         let filter = Line::from(vec!["/".bold(), state.filter.as_str().into(), cursor.into()]);
         let matches = format!("{} of {}", state.visible().len(), state.len());
         split_line(frame, area, filter, Line::from(matches));
+    } else if let Some(note) = state.overview.omission().filter(|_| state.open.is_none()) {
+        frame.render_widget(Line::from(note).dim(), area);
     }
 }

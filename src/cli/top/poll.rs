@@ -25,6 +25,21 @@ pub struct Overview {
     pub series: SeriesDetail,
 }
 
+impl Overview {
+    /// Returns the regions whose resources are not included.
+    pub fn omitted_regions(&self) -> Vec<&str> {
+        let regions = self.cluster.regions.keys().map(String::as_str);
+        regions.filter(|region| !self.series.index.contains_key(*region)).collect()
+    }
+
+    /// Returns a note about the omitted regions, if there are any.
+    pub fn omission(&self) -> Option<String> {
+        let regions = self.omitted_regions().join(", ");
+        (!regions.is_empty())
+            .then(|| format!("Not shown: resources in {regions}. Use --region NAME."))
+    }
+}
+
 /// Data that changes rarely.
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {

@@ -24,6 +24,8 @@ fn series(depth: u32, held: u32, granted: u32, used: f64) -> Value {
         "wait_p99_ms": all(depth * 100), "utilization": {"tpm": vec![used; 60]}})
 }
 
+const OMITTED: &str = "Not shown: resources in us. Use --region NAME.";
+
 fn overview(resources: Value) -> Overview {
     let group = |leader: Option<u64>| {
         json!({"role": "follower", "leader": leader, "term": 1, "voters": [1, 2, 3], "learners": [],
@@ -90,7 +92,7 @@ fn the_overview_has_a_row_for_each_resource() {
             "prod  4 nodes                                                         via node 2",
             "eu: leader 1   global: leader 4   us: RTT 82 ms",
             "14 waiting   23 held   12/s granted   0/s rejected                           ▂▅█",
-            "",
+            OMITTED,
             " RESOURCE                ▼WAITING    HELD  GRANTED  USED   WAIT P99  LAST MINUTE",
             ">openai/gpt-5                  12      20     10/s  100%      1.2 s          ▁▄█",
             " pdf-render                     2       0      0/s   99%     200 ms            █",
@@ -160,19 +162,19 @@ fn a_filter_is_typed_kept_and_taken_away() {
 }
 
 #[tokio::test]
-async fn a_lost_connection_is_said_until_somebody_answers() {
+async fn shows_a_lost_connection_until_a_node_responds() {
     let nobody = Client::new("http://127.0.0.1:1", None, Duration::from_millis(50)).unwrap();
     let error: ClientError = nobody.cluster().await.unwrap_err();
     let mut state = busy();
     state.apply(Update::Overview(Err(error)));
     state.now = Duration::from_secs(3);
-    assert_eq!(lines(&state)[3], "", "it may pass");
+    assert_eq!(lines(&state)[3], OMITTED, "a short outage is not shown");
     state.now = Duration::from_secs(75);
     let said = lines(&state)[3].clone();
     assert!(said.starts_with("No response for 1 min 15 s, showing old data: "), "{said}");
 
     state.apply(Update::Overview(Ok(overview(json!({})))));
-    assert_eq!(lines(&state)[3], "");
+    assert_eq!(lines(&state)[3], OMITTED);
 }
 
 /// Somebody who looks at `openai/gpt-5`.
