@@ -108,3 +108,13 @@ fn pid_of(data: &Path) -> Pid {
     let text = fs::read_to_string(data.join("lock")).unwrap();
     Pid::from_raw(text.trim().parse().unwrap()).unwrap()
 }
+
+#[tokio::test]
+async fn up_suggests_another_directory_when_its_own_belongs_to_another_cluster() {
+    let _turn = Turn::shared();
+    let mut earlier = Cluster::formed(1).await;
+    earlier.node_mut(1).stop().await;
+    let cluster = Cluster::described(3);
+    let data = earlier.tree().path().to_str().unwrap();
+    failed(&cluster.cli(&["up", "--data", data]).await, 1, &["its own directory with --data"]);
+}

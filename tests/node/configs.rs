@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use crate::harness::{Start, Tree, concurrency, run};
 use serde_json::json;
 
-fn folder() -> PathBuf {
+fn configs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster-configs")
 }
 
-/// A node that is not in it is refused with those that are, so the file was read to its end.
+/// The error for an unknown id lists the nodes, which shows that the file was parsed.
 #[tokio::test]
 async fn every_file_parses() {
     let mut files: Vec<PathBuf> =
-        std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).collect();
+        std::fs::read_dir(configs()).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|kind| kind == "toml"));
     assert!(files.iter().any(|file| file.ends_with("one-node.toml")), "{files:?}");
     for file in files {
@@ -29,7 +29,7 @@ async fn every_file_parses() {
 
 #[tokio::test]
 async fn one_node_starts_and_starts_again() {
-    let file = folder().join("one-node.toml");
+    let file = configs().join("one-node.toml");
     let mut node =
         Start::with(&["node", "--cluster", file.to_str().unwrap(), "--id", "1"]).run().await;
     let client = node.client.clone();
@@ -48,4 +48,18 @@ async fn one_node_starts_and_starts_again() {
 
     let group = client.group().await;
     assert_eq!((&group["leader"], &group["voters"]), (&json!(1), &json!([1])));
+}
+
+/// A node rejects the data of another cluster, so the commands must not share a directory.
+#[test]
+fn the_command_in_each_file_has_its_own_data_directory() {
+    for entry in std::fs::read_dir(configs()).unwrap() {
+        let path = entry.unwrap().path();
+        let Some(name) = path.file_name().unwrap().to_str().unwrap().strip_suffix(".toml") else {
+            continue;
+        };
+        let text = std::fs::read_to_string(&path).unwrap();
+        let command = text.lines().find(|line| line.contains(&format!("/{name}.toml"))).unwrap();
+        assert!(command.ends_with(&format!("--data ratequeue-cluster/{name}")), "{command}");
+    }
 }

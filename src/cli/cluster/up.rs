@@ -28,7 +28,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Run all nodes of a cluster file on this machine, for testing
 #[derive(Debug, Args)]
 pub struct Up {
-    /// Directory for the nodes' data and logs
+    /// Directory for the nodes' data and logs; use a separate one for each cluster file
     #[arg(long, default_value = "ratequeue-cluster", value_name = "DIR")]
     data: PathBuf,
     /// Directory with certificates for all nodes, as created by `ratequeue cert`
@@ -45,12 +45,16 @@ impl Up {
         let file = self.file.read()?;
         let nodes = self.file.nodes(&file);
         check_ports_free(&file)?;
+        let had_data = file.ids().iter().any(|id| self.data.join(format!("node-{id}")).exists());
         let mut signals = Signals::install()?;
         let mut children = self.start(&file)?;
 
         let running = async {
             self.wait_started(&nodes).await?;
-            init(&nodes, &file, BOOTSTRAP_TIMEOUT).await?.report(&self.file.access).await?;
+            let formed = init(&nodes, &file, BOOTSTRAP_TIMEOUT).await;
+            let formed =
+                formed.map_err(|failed| if had_data { self.reused(failed) } else { failed });
+            formed?.report(&self.file.access).await?;
             print(&self.describe(&file));
             std::future::pending().await
         };
@@ -106,6 +110,16 @@ impl Up {
         }
 
         Ok(children)
+    }
+
+    /// Adds the likeliest cause of a failed bootstrap in a directory that was used before.
+    fn reused(&self, failed: Failed) -> Failed {
+        let text = format!(
+            "{}\nIf {} was used with another cluster file, give this one its own directory with --data",
+            failed.text,
+            self.data.display()
+        );
+        Failed::new(failed.exit, text)
     }
 
     /// Returns the command that starts a node.
