@@ -1,4 +1,4 @@
-//! Reads a group's state from a backup, and initializes a new group from it.
+//! Reads and writes a group's state in a backup, and initializes a new group from it.
 //!
 //! A backup of a group is a snapshot (`format/wire.rs`) written to a file. After a restore, each
 //! voter looks as if it had just installed that snapshot: it has a checkpoint and an empty log that
@@ -6,23 +6,26 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::iter;
 use std::path::Path;
 
 use bytes::Bytes;
 use ratequeue_codec::CodecError;
-use ratequeue_limiter::{LEVEL_MAX, State};
+use ratequeue_limiter::{Command, LEVEL_MAX, State};
 use ratequeue_storage::{
-    GroupName, Header, LogError, LogId, LogOptions, LogStore, RecordSink, Slot, SlotError,
+    GroupName, Header, LogError, LogId, LogOptions, LogStore, Record, RecordSink, Slot, SlotError,
     StateError, StateStore,
 };
 
+use crate::caps;
 use crate::consensus::snapshot;
-use crate::error::{Outdated, TooLarge};
+use crate::error::{OpenError, Outdated, TooLarge};
 use crate::format::membership;
 use crate::format::record::{self, StateSink};
-use crate::format::types::{RaftMembership, StoredMembership, raft_id};
+use crate::format::types::{RaftMembership, RaftVote, StoredMembership, raft_id};
 use crate::format::wire::SnapshotFrame;
 use crate::node::{Address, NodeId};
+use crate::replay::Replay;
 
 /// An error reading a group's backup.
 #[derive(Debug, thiserror::Error)]
@@ -61,9 +64,18 @@ impl BackupFrame {
             SnapshotFrame::End { .. } => Self::End,
         })
     }
+
+    /// Returns the number of records in the frame.
+    #[must_use]
+    pub fn records(self) -> usize {
+        match self {
+            Self::Records(records) => records,
+            Self::Begin | Self::End => 0,
+        }
+    }
 }
 
-/// A group's state, read from a backup.
+/// A group's state, read from a backup or from a stopped node.
 #[derive(Debug)]
 pub struct GroupBackup {
     group: GroupName,
@@ -141,6 +153,73 @@ impl GroupBackup {
             .map_err(|error| BackupReadError::Outdated(error.to_string()))?;
         let index = promised.applied.map_or(0, |applied| applied.index);
         Ok(Self { group, state, index })
+    }
+
+    /// Replays a stopped node's log to its end, including entries that it did not know to be
+    /// committed. Blocks.
+    ///
+    /// # Errors
+    /// [`OpenError::Damaged`] if an entry cannot be read.
+    pub fn replayed(mut replay: Replay) -> Result<Self, OpenError> {
+        while replay.step()?.is_some() {}
+        let index = replay.next_index().saturating_sub(1);
+        let (group, state) = replay.into_state();
+        Ok(Self { group, state, index })
+    }
+
+    /// Applies commands as one more entry, without advancing log time.
+    pub fn append(&mut self, commands: Vec<Command>) {
+        self.index = self.index.saturating_add(1);
+        self.state.apply(self.index, self.state.now(), commands);
+    }
+
+    /// Encodes the state as the frames that [`GroupBackup::read`] takes, each with its kind. Stop
+    /// at the first error.
+    pub fn frames(
+        &mut self,
+    ) -> impl Iterator<Item = Result<(Bytes, BackupFrame), BackupReadError>> {
+        // A restore chooses new members and continues after the index, so the rest is unused.
+        let header = Header {
+            applied: Some(LogId { term: 0, node: 0, index: self.index }),
+            membership: Vec::new(),
+            records: self.state.records(),
+            digest: self.state.digest(),
+            sequence: 0,
+            received: true,
+        };
+        let begin = snapshot::encode_header(&self.group, &header).map_err(|error| damaged(&error));
+        let begin = begin.map(|header| {
+            (
+                SnapshotFrame::Begin { vote: RaftVote::new(0, 0), header }.encode(),
+                BackupFrame::Begin,
+            )
+        });
+
+        let mut records = self.state.to_records().map(|(key, record)| {
+            let (kind, id) = record::stored_key(key);
+            record::encode(&record).map(|value| Record { kind, id, value })
+        });
+        let mut chunks = Vec::new().into_iter();
+        let mut next_number = Some(0_u64);
+        let rest = iter::from_fn(move || {
+            let number = next_number.take()?;
+            if chunks.len() == 0 {
+                match records.by_ref().take(caps::SNAPSHOT_CHUNK_RECORDS_MAX).collect() {
+                    Ok(page) => chunks = snapshot::chunked(page).into_iter(),
+                    Err(error) => return Some(Err(damaged::<CodecError>(&error))),
+                }
+            }
+            let Some(records) = chunks.next() else {
+                return Some(Ok((
+                    SnapshotFrame::End { chunks: number }.encode(),
+                    BackupFrame::End,
+                )));
+            };
+            next_number = Some(number.saturating_add(1));
+            let kind = BackupFrame::Records(records.len());
+            Some(Ok((SnapshotFrame::Chunk { number, records }.encode(), kind)))
+        });
+        iter::once(begin).chain(rest)
     }
 
     /// Returns an empty group.
@@ -221,6 +300,6 @@ fn check(promised: &Header, records: u64, digest: u64) -> Result<(), SlotError> 
     })
 }
 
-fn damaged(error: &impl std::error::Error) -> BackupReadError {
+fn damaged<E: std::error::Error>(error: &E) -> BackupReadError {
     BackupReadError::Damaged(error.to_string())
 }

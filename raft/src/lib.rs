@@ -23,7 +23,7 @@
 //! - A group without requests, live leases or due work writes nothing.
 //! - A failed fsync or an entry that cannot be applied fails the group ([`Group::health`]).
 //!
-//! # FrameWriter of scope
+//! # Out of scope
 //! Sockets (see [`Transport`]), HTTP, routing, and the meaning of commands. Only this crate uses
 //! openraft, and none of openraft's types is stored or sent.
 

@@ -22,6 +22,8 @@ pub struct Replay {
     log: LogStore,
     group: GroupName,
     state: State,
+    /// The last entry in the checkpoint.
+    checkpoint: Option<LogId>,
     /// Index of the next entry.
     next: u64,
     read: VecDeque<ratequeue_storage::Entry>,
@@ -65,7 +67,8 @@ impl Replay {
         let machine = loaded.machine;
         let next = machine.applied.map_or(0, |applied| applied.index.saturating_add(1));
         let next = next.max(log.state().first_index());
-        Ok(Self { log, group, state: machine.state, next, read: VecDeque::new() })
+        let (state, checkpoint) = (machine.state, machine.applied);
+        Ok(Self { log, group, state, checkpoint, next, read: VecDeque::new() })
     }
 
     /// Returns the state before the next entry.
@@ -83,6 +86,17 @@ impl Replay {
     #[must_use]
     pub fn next_index(&self) -> u64 {
         self.next
+    }
+
+    /// Returns the last entry of the log or the checkpoint. Of two nodes, the one with the greater
+    /// value is more up to date.
+    #[must_use]
+    pub fn last(&self) -> Option<LogId> {
+        self.log.state().last.max(self.checkpoint)
+    }
+
+    pub(crate) fn into_state(self) -> (GroupName, State) {
+        (self.group, self.state)
     }
 
     /// Applies the next command entry, or returns `None` at the end of the log. Blocks.

@@ -2,12 +2,14 @@
 //! prefix, a length of 0, and the SHA-256 of everything before it.
 
 use std::fs::File;
-use std::io::{self, BufRead, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::path::Path;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use serde::{Deserialize, Serialize};
+
+use crate::config::GLOBAL;
 
 /// The file format that this version writes.
 const FORMAT: u32 = 1;
@@ -29,13 +31,22 @@ pub struct Manifest {
     pub began_ms: u64,
     /// The groups in the file, in order.
     pub groups: Vec<String>,
+    /// The regions that were left out of a partial backup.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_regions: Vec<String>,
 }
 
 impl Manifest {
     /// Creates the manifest for a backup of these groups.
     pub fn new(cluster: &str, cluster_id: &str, began_ms: u64, groups: Vec<String>) -> Self {
         let (cluster, cluster_id) = (cluster.to_owned(), cluster_id.to_owned());
-        Self { ratequeue_backup: FORMAT, cluster, cluster_id, began_ms, groups }
+        let missing_regions = Vec::new();
+        Self { ratequeue_backup: FORMAT, cluster, cluster_id, began_ms, groups, missing_regions }
+    }
+
+    /// Returns the regions in the file.
+    pub fn regions(&self) -> impl Iterator<Item = &str> {
+        self.groups.iter().map(String::as_str).filter(|group| *group != GLOBAL)
     }
 }
 
@@ -112,7 +123,7 @@ impl<F: Write + Seek> BackupFile<F> {
     ///
     /// # Errors
     /// If the file cannot seek.
-    pub fn go_back(&mut self, to: Mark) -> io::Result<()> {
+    pub fn rewind(&mut self, to: Mark) -> io::Result<()> {
         self.file.seek(io::SeekFrom::Start(to.bytes))?;
         (self.digest, self.bytes) = (to.digest, to.bytes);
         Ok(())
@@ -152,14 +163,20 @@ impl<F: BufRead> BackupFile<F> {
     /// If the file is not a backup in this format.
     pub fn open(file: F) -> Result<(Self, Manifest), Damaged> {
         let mut backup = Self::new(file);
+        let (manifest, _) = backup.manifest()?;
+        Ok((backup, manifest))
+    }
+
+    /// Reads the manifest, and returns it with its line.
+    fn manifest(&mut self) -> Result<(Manifest, Vec<u8>), Damaged> {
         let mut line = Vec::new();
-        (&mut backup.file).take(MANIFEST_BYTES_MAX).read_until(b'\n', &mut line)?;
-        backup.count(&line);
+        (&mut self.file).take(MANIFEST_BYTES_MAX).read_until(b'\n', &mut line)?;
+        self.count(&line);
         let manifest: Manifest = serde_json::from_slice(&line).map_err(|_| Damaged::Foreign)?;
         if manifest.ratequeue_backup != FORMAT {
             return Err(Damaged::Newer(manifest.ratequeue_backup));
         }
-        Ok((backup, manifest))
+        Ok((manifest, line))
     }
 
     /// Returns the next frame, which is empty at the end.
@@ -205,6 +222,43 @@ impl<F> BackupFile<F> {
         self.digest.0.update(bytes);
         self.bytes = self.bytes.saturating_add(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
     }
+}
+
+/// An error copying a backup.
+#[derive(Debug)]
+pub enum CopyError {
+    /// The source is unreadable or is not a backup.
+    Read(Damaged),
+    /// The copy cannot be written.
+    Write(io::Error),
+}
+
+/// Copies a backup up to its trailer, without verifying its contents. Other data is rejected after
+/// its first line, however long it is.
+///
+/// # Errors
+/// [`CopyError`].
+pub fn copy(from: impl BufRead, mut to: impl Write) -> Result<(), CopyError> {
+    let unreadable = |error: io::Error| CopyError::Read(error.into());
+    let mut backup = BackupFile::new(from);
+    let (_, line) = backup.manifest().map_err(CopyError::Read)?;
+    to.write_all(&line).map_err(CopyError::Write)?;
+    loop {
+        let frame = backup.frame().map_err(unreadable)?;
+        to.write_all(&framed(&frame)).map_err(CopyError::Write)?;
+        if frame.is_empty() {
+            let digest = backup.read(SHA256_OUTPUT_LEN).map_err(unreadable)?;
+            return to.write_all(&digest).map_err(CopyError::Write);
+        }
+    }
+}
+
+/// Returns the manifest of a file, without verifying the rest.
+///
+/// # Errors
+/// If the file is not a backup in this format.
+pub fn manifest_of(path: &Path) -> Result<Manifest, Damaged> {
+    BackupFile::open(BufReader::new(File::open(path)?)).map(|(_, manifest)| manifest)
 }
 
 /// Adds the length prefix to a frame.
@@ -270,15 +324,15 @@ mod tests {
         let mut backup = BackupFile::create(Cursor::new(Vec::new()), &manifest()).unwrap();
         backup.push(b"one").unwrap();
         let mark = backup.mark();
-        backup.push(b"given up, and longer than the next").unwrap();
-        backup.go_back(mark).unwrap();
+        backup.push(b"discarded, and longer than the next").unwrap();
+        backup.rewind(mark).unwrap();
         backup.push(b"two").unwrap();
         let (file, checksum) = backup.finish().unwrap();
         (file.into_inner(), checksum)
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn reads_back_the_frames_that_were_kept() {
         let (bytes, checksum) = written();
         let (mut backup, read) = BackupFile::open(&*bytes).unwrap();
         assert_eq!(read, manifest());
@@ -296,15 +350,15 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_changed_or_cut_is_noticed() {
+    fn detects_any_changed_byte_and_truncation() {
         let (bytes, _) = written();
         // Rewinding leaves bytes after the trailer.
         let end = bytes.len();
         let verify = |bytes: &[u8]| BackupFile::open(bytes).and_then(|(backup, _)| backup.verify());
-        let whole = (1..=end).find(|end| verify(&bytes[..*end]).is_ok()).unwrap();
-        assert!(verify(&bytes[..whole - 1]).is_err());
-        for at in 0..whole {
-            let mut changed = bytes[..whole].to_vec();
+        let intact = (1..=end).find(|end| verify(&bytes[..*end]).is_ok()).unwrap();
+        assert!(verify(&bytes[..intact - 1]).is_err());
+        for at in 0..intact {
+            let mut changed = bytes[..intact].to_vec();
             changed[at] ^= 1;
             assert!(verify(&changed).is_err(), "byte {at}");
         }

@@ -5,8 +5,12 @@
 //! moment later, so a restore deletes the resources that the catalog does not place in that region.
 //! The running cluster later releases any name reservation that has no resource.
 
+mod catalog;
 mod file;
 mod restore;
 
-pub use file::{BackupFile, Manifest, Splitter, checksum_of, framed};
+pub use catalog::{placements, reconcile};
+pub use file::{
+    BackupFile, CopyError, Manifest, Mark, Splitter, checksum_of, copy, framed, manifest_of,
+};
 pub use restore::{RestoreError, begin, read, valid_keys};

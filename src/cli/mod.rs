@@ -18,6 +18,7 @@ pub mod output;
 mod progress;
 mod proxy;
 mod resource;
+mod restore;
 mod server;
 mod settings;
 mod stats;
@@ -66,7 +67,7 @@ enum Command {
     Resource(resource::Resource),
     Doctor(doctor::Doctor),
     Backup(backup::Backup),
-    Restore(backup::Restore),
+    Restore(restore::Restore),
     Stats(stats::Stats),
     Tail(tail::Tail),
     Top(top::Top),

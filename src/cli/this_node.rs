@@ -28,6 +28,10 @@ pub struct Described {
 }
 
 impl ThisNode {
+    pub fn new(cluster: PathBuf, id: Option<u64>) -> Self {
+        Self { cluster, id }
+    }
+
     /// Reads the cluster file and finds the node in it.
     pub fn read(&self) -> Result<Described, Failed> {
         let file = ClusterFile::read(&self.cluster)?;

@@ -8,6 +8,7 @@ use ratequeue_raft::{Replay, verify_checkpoints};
 use ratequeue_storage::{GroupName, Header, SlotError};
 use serde::Serialize;
 
+use super::backup::source_path;
 use super::output::{json, print, table};
 use super::verify_log::Stopped;
 use crate::backup::read;
@@ -23,7 +24,7 @@ pub struct Verify {
     /// Data directory of a stopped node
     #[arg(long, env = "RATEQUEUE_DATA", value_name = "DIR", required_unless_present = "backup")]
     data: Option<PathBuf>,
-    /// Backup file written by `ratequeue backup`
+    /// Backup written by `ratequeue backup`: a file, a named pipe, or - for standard input
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
     /// Print JSON
@@ -67,13 +68,17 @@ impl Part {
 
 fn of_backup(file: &Path) -> Vec<Part> {
     let mut parts = Vec::new();
-    let read = read(file, |group, copied| {
+    let read = read(source_path(file), |group, copied| {
         let state = copied.state();
         let (whole, detail) = summary(state);
         parts.push(Part { group: group.to_owned(), part: "copy", whole, detail });
     });
     let (whole, detail) = match read {
-        Ok((manifest, checksum)) => (true, format!("{checksum} of cluster {}", manifest.cluster)),
+        Ok((manifest, checksum)) => {
+            let missing = manifest.missing_regions.iter();
+            let missing: String = missing.map(|name| format!(", without region {name}")).collect();
+            (true, format!("{checksum} of cluster {}{missing}", manifest.cluster))
+        }
         Err(error) => (false, error.to_string()),
     };
     parts.push(Part { group: "all".to_owned(), part: "checksum", whole, detail });

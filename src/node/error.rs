@@ -35,6 +35,12 @@ pub enum StartError {
     /// The cluster is bootstrapped from another backup, or from none.
     #[error("the data directory was restored from a different backup than the rest of the cluster")]
     OtherBackup,
+    /// The pending backup has a region that the cluster lacks.
+    #[error(
+        "the data directory was restored from a backup with region {0}, which this cluster does \
+         not have: start `ratequeue node` with the cluster file that was given to `restore`"
+    )]
+    MissingRegion(String),
     /// The region's name is not a valid group name.
     #[error(transparent)]
     Name(#[from] ratequeue_storage::InvalidGroupName),
@@ -47,7 +53,7 @@ impl StartError {
             Self::Data(error) => error.needs_operator(),
             Self::Group(error) => error.is_damaged(),
             Self::Restore(error) => error.is_about_data(),
-            Self::Founding(_) | Self::OtherBackup => true,
+            Self::Founding(_) | Self::OtherBackup | Self::MissingRegion(_) => true,
             Self::State(_) | Self::Form(_) | Self::Link(_) | Self::Name(_) => false,
         }
     }

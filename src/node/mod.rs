@@ -34,7 +34,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use error::{Ended, ShutdownError, StartError};
 pub use member::{Member, NoRegion};
-pub use options::{NodeOptions, Origin, WebOptions};
+pub use options::{DEV_REGION, NodeOptions, Origin, WebOptions};
 pub use voters::global_voters;
 
 use crate::auth::keyring::Keyring;
@@ -115,6 +115,7 @@ impl Node {
         let founding = match restored::found(&data)?.filter(|_| identity.is_none()) {
             // A restored node can only bootstrap the cluster in its file.
             Some(restored) => {
+                restored::check_regions(&data, &options.cluster)?;
                 Some(Founding { restored: Some(restored), ..options.cluster.founding() })
             }
             None => founding,

@@ -13,6 +13,7 @@ use ratequeue_storage::{DataDir, OpenError};
 use super::regions::{FOUNDING, address};
 use super::{StartError, global_voters};
 use crate::backup::{self, RestoreError};
+use crate::config::ClusterFile;
 
 /// Returns the backup in a data directory, if there is one.
 ///
@@ -25,6 +26,19 @@ pub fn found(data: &DataDir) -> Result<Option<Restored>, StartError> {
     }
     let checksum = backup::checksum_of(&path).map_err(|error| unreadable(path, error))?;
     Ok(Some(Restored { checksum, first_number: 0 }))
+}
+
+/// Checks that the cluster has every region of the pending backup, whose resources would otherwise
+/// be dropped.
+///
+/// # Errors
+/// If a region is missing, or the backup cannot be read.
+pub fn check_regions(data: &DataDir, cluster: &ClusterFile) -> Result<(), StartError> {
+    let path = data.restored();
+    let manifest = backup::manifest_of(&path)
+        .map_err(|why| RestoreError::Backup { file: path.display().to_string(), why })?;
+    let missing = manifest.regions().find(|region| !cluster.regions.contains_key(*region));
+    missing.map_or(Ok(()), |region| Err(StartError::MissingRegion(region.to_owned())))
 }
 
 /// Returns the current Unix time in microseconds, from which restored counters continue. No cluster

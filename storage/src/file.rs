@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 const DIR_MODE: u32 = 0o700;
 /// Mode of new files in the data directory.
 pub(crate) const FILE_MODE: u32 = 0o600;
+/// Maximum length of a chain of symbolic links, as in Linux.
+const LINKS_MAX: usize = 40;
 
 /// Syncs a directory, making the creation, renaming and removal of its entries durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
@@ -46,9 +48,9 @@ pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let file =
         File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(&temporary)?;
-    let mut whole = AtomicFile { file, temporary: Some(temporary), path: path.to_path_buf() };
-    whole.file.write_all(bytes)?;
-    whole.keep()
+    let mut atomic = AtomicFile { file, temporary: Some(temporary), path: path.to_path_buf() };
+    atomic.file.write_all(bytes)?;
+    atomic.keep()
 }
 
 /// Replaces `path` atomically and durably. The file has `mode` from its creation, so it may hold a
@@ -58,9 +60,35 @@ pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// If it cannot be written. The old file remains, unless only the final directory sync failed.
 #[cfg(unix)]
 pub fn write_atomic_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut whole = AtomicFile::create(path, mode)?;
-    whole.file.write_all(bytes)?;
-    whole.keep()
+    let mut atomic = AtomicFile::create(path, mode)?;
+    atomic.file.write_all(bytes)?;
+    atomic.keep()
+}
+
+/// Follows symbolic links to a path that is missing or a regular file. Renaming over anything else
+/// would change its type.
+fn replaceable(path: &Path) -> io::Result<PathBuf> {
+    // The system decides whether the links may be followed, as in a sticky directory.
+    path.try_exists()?;
+    let mut path = path.to_path_buf();
+    for _ in 0..LINKS_MAX {
+        let kind = match fs::symlink_metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(path),
+            found => found?.file_type(),
+        };
+        if kind.is_file() {
+            return Ok(path);
+        }
+        if !kind.is_symlink() {
+            let what = if kind.is_dir() { "is a directory" } else { "is not a regular file" };
+            return Err(io::Error::other(format!("{} {what}", path.display())));
+        }
+        let target = fs::read_link(&path)?;
+        // An absolute target replaces the whole path.
+        path.pop();
+        path.push(target);
+    }
+    Err(io::Error::other("too many levels of symbolic links"))
 }
 
 /// A temporary file that atomically replaces another once it is complete. Removed if dropped
@@ -75,12 +103,13 @@ pub struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates a temporary file with this mode, to replace `path`.
+    /// Creates a temporary file with this mode, to replace `path` or the file that it links to.
     ///
     /// # Errors
-    /// If no file can be created in that directory.
+    /// If `path` is not a regular file, or no file can be created in that directory.
     #[cfg(unix)]
     pub fn create(path: &Path, mode: u32) -> io::Result<Self> {
+        let path = replaceable(path)?;
         // The process id keeps concurrent writers apart. The last rename wins.
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}.tmp", std::process::id()));
@@ -90,7 +119,13 @@ impl AtomicFile {
             fs::remove_file(&temporary)?;
         }
         let file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
-        Ok(Self { file, temporary: Some(temporary), path: path.to_path_buf() })
+        Ok(Self { file, temporary: Some(temporary), path })
+    }
+
+    /// Returns the path at which the file can be read before it is kept.
+    #[must_use]
+    pub fn temporary_path(&self) -> &Path {
+        self.temporary.as_ref().unwrap_or(&self.path)
     }
 
     /// Syncs the file and renames it into place.

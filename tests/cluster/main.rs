@@ -17,6 +17,7 @@
 //!   keys.rs        API keys, where they count          idle.rs      nobody calls
 //!   tls.rs         certificates: strangers, and switching over      backup.rs     backups, and the loss of everything
 //!   top.rs         the overview goes on at another node            stalled_disk.rs  syncs that do not return
+//!   recovery.rs    the permanent loss of a majority or a region
 //! ```
 #![allow(
     clippy::unwrap_used,
@@ -49,6 +50,7 @@ mod names;
 mod netns;
 mod partition;
 mod pause;
+mod recovery;
 mod regions;
 mod restart;
 mod rolling;

@@ -7,11 +7,13 @@
     missing_docs
 )]
 
+mod backup;
 mod bounds;
 mod configs;
 mod floods;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod monitoring;
 mod names;
 mod secrets;
 mod start_and_stop;

@@ -16,7 +16,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Starts a node, and reads what it prints: where it is, and a key that allows everything.
-async fn started(start: &Start) -> (Child, String, String) {
+pub async fn started(start: &Start) -> (Child, String, String) {
     let mut node = start.process();
     let mut said = BufReader::new(node.stdout.take().unwrap()).lines();
     let (mut url, mut key) = (None, None);

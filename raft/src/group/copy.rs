@@ -26,8 +26,8 @@ pub enum BackupError {
 
 impl Group {
     /// Streams a state that includes everything acknowledged before this call, as frames for
-    /// [`GroupBackup::read`](crate::Copied::read). Frames are read from disk on demand, for at most
-    /// [`caps::SNAPSHOT_SEND`]. A stream without [`BackupFrame::End`](crate::CopyPiece::End) is
+    /// [`GroupBackup::read`](crate::GroupBackup::read). Frames are read from disk on demand, for at most
+    /// [`caps::SNAPSHOT_SEND`]. A stream without [`BackupFrame::End`](crate::BackupFrame::End) is
     /// truncated.
     ///
     /// # Errors

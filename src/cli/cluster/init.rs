@@ -18,6 +18,7 @@ use ratequeue_api::key::{CreateKeyRequest, KeyAction, KeyScope};
 
 use super::nodes::client_of;
 use super::{FILE, NodeReport, Nodes, POLL_INTERVAL, PollError, is_formed};
+use crate::cli::backup::RECOVERY;
 use crate::cli::connection::Access;
 use crate::cli::{failed, print};
 use crate::config::{ClusterFile, GLOBAL};
@@ -230,8 +231,8 @@ fn check_not_empty(polled: &[NodeReport]) -> Result<(), Failed> {
     let text = match (formed, voted) {
         (Some(formed), _) if empty.len() * 2 > polled.len() => format!(
             "node {} belongs to another cluster ({}), and nodes {empty:?} are empty: nothing was \
-             formed. Give it an empty data directory or, if this is that cluster, recover \
-             the data of the other nodes",
+             formed. Give it an empty data directory or, if this is that cluster and the \
+             other nodes have lost their data, {RECOVERY}",
             formed.node.id,
             formed.cluster_id().unwrap_or_default()
         ),

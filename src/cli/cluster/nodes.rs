@@ -11,6 +11,7 @@ use ratequeue_api::cluster::{
 };
 
 use super::{LEADER_TIMEOUT, NODE_TIMEOUT, POLL_INTERVAL};
+use crate::cli::backup::RECOVERY;
 use crate::cli::connection::Access;
 use crate::cli::{FAILOVER_TIMEOUT, failed};
 use crate::config::GLOBAL;
@@ -161,7 +162,8 @@ impl Nodes {
             }
             if Instant::now() > give_up {
                 let text = format!(
-                    "group {group} has no leader: check that a majority of its voters is running"
+                    "group {group} has no leader: check that a majority of its voters is running. \
+                     If a majority is lost for good, {RECOVERY}"
                 );
                 return Err(Failed::new(Exit::Failed, text));
             }

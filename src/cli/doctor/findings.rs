@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ratequeue_api::ErrorCode;
+use ratequeue_api::client::ClientError;
 use ratequeue_api::cluster::{ClusterView, GroupView, NodeReport, NodeView, NodesView, RoomView};
 use serde::Serialize;
 
+use crate::cli::backup::RECOVERY;
 use crate::cli::cluster::PollError;
 
 /// Every acquire waits for an fsync, so clients notice anything slower.
@@ -24,9 +27,31 @@ pub struct NodeProbe {
     /// Its view of the cluster, or why it did not respond.
     pub view: Result<ClusterView, PollError>,
     /// Its own report, and its view of its peers.
-    pub seen: Option<NodesView>,
+    pub seen: Result<NodesView, NoReport>,
     /// When it responded, in Unix milliseconds on the local clock.
     pub polled_at_ms: u64,
+}
+
+/// The reason why a node's report is missing.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NoReport {
+    /// The node did not respond at all.
+    Unreachable,
+    /// The API key lacks the permission.
+    Forbidden,
+    /// The node's release has no reports.
+    Unsupported,
+    Failed(String),
+}
+
+impl NoReport {
+    pub fn of(error: &ClientError) -> Self {
+        match error.code() {
+            Some(ErrorCode::Forbidden) => Self::Forbidden,
+            Some(ErrorCode::NotFound) => Self::Unsupported,
+            _ => Self::Failed(error.to_string()),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -78,7 +103,7 @@ impl Finding {
 impl NodeProbe {
     /// Returns the node's own report.
     fn report(&self) -> Option<&NodeReport> {
-        let items = &self.seen.as_ref()?.items;
+        let items = &self.seen.as_ref().ok()?.items;
         items.iter().find(|standing| standing.node == self.node.id)?.report.as_ref()
     }
 }
@@ -87,43 +112,80 @@ impl NodeProbe {
 pub fn findings(probes: &[NodeProbe]) -> Vec<Finding> {
     let views: Vec<&ClusterView> =
         probes.iter().filter_map(|probe| probe.view.as_ref().ok()).collect();
-    let mut found = nodes(probes);
+    let states = group_states(&views);
+    let mut found = nodes(probes, &states);
     if !views.is_empty() && views.iter().all(|view| view.cluster_id.is_none()) {
         let advice = "run `ratequeue cluster init --cluster FILE`, or start the nodes with --form";
         found.push(Finding::bad("cluster", "the cluster is not bootstrapped".to_owned(), advice));
         return found;
     }
 
-    found.extend(groups(&views));
+    found.extend(groups(&states));
     let reports: Vec<(u64, &NodeReport)> = probes
         .iter()
         .filter_map(|probe| probe.report().map(|report| (probe.node.id, report)))
         .collect();
-    for (about, of, healthy) in [
+    let checks = [
         ("links", links(probes), "all running nodes reach each other"),
-        ("versions", versions(&reports), "all nodes run the same version"),
+        ("versions", versions(probes, &reports), "all nodes run the same version"),
         ("disks", disks(&reports), "fast, with enough free space"),
         ("open files", files(&reports), "well below the limit"),
         ("clocks", clocks(probes), "in sync"),
         ("certificates", certificates(&views, &reports), "none expires soon"),
-    ] {
+    ];
+    let names = checks.each_ref().map(|(about, ..)| *about);
+    for (about, of, healthy) in checks {
         if of.is_empty() && !reports.is_empty() {
             found.push(Finding::ok(about, healthy.to_owned()));
         }
         found.extend(of);
     }
+    found.extend(skipped(probes, &names));
     found
 }
 
-fn nodes(probes: &[NodeProbe]) -> Vec<Finding> {
+/// Lists the checks that could not run for reachable nodes, once for each reason.
+fn skipped(probes: &[NodeProbe], checks: &[&str]) -> Vec<Finding> {
+    let mut reasons: BTreeMap<&NoReport, Vec<u64>> = BTreeMap::new();
+    for probe in probes {
+        if let (Ok(_), Err(why)) = (&probe.view, &probe.seen) {
+            reasons.entry(why).or_default().push(probe.node.id);
+        }
+    }
+    let finding = |(why, ids): (&NoReport, Vec<u64>)| {
+        let (why, advice) = match why {
+            NoReport::Unreachable => return None,
+            NoReport::Forbidden => {
+                ("the API key lacks permission", "use a key that also has the `read` scope")
+            }
+            NoReport::Unsupported => ("their version has no reports", "upgrade them"),
+            NoReport::Failed(error) => (error.as_str(), "retry, or check their logs"),
+        };
+        let text = format!("could not check {} on nodes {ids:?}: {why}", checks.join(", "));
+        Some(Finding::warning("skipped", text, advice))
+    };
+    reasons.into_iter().filter_map(finding).collect()
+}
+
+fn nodes(probes: &[NodeProbe], groups: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
     let unreachable = |probe: &NodeProbe| {
-        let (id, why) = (probe.node.id, probe.view.as_ref().err()?);
+        let (id, region, why) = (probe.node.id, &probe.node.region, probe.view.as_ref().err()?);
         let found = format!("node {id} is unreachable at {}: {why}", probe.node.http);
-        let advice = format!(
-            "start the node or check its log. If its data is lost, run `ratequeue cluster \
-             replace-node --id {id} --with NEW`"
-        );
-        Some(Finding::bad("nodes", found, advice))
+        // A membership change needs a quorum, so the remedy depends on what else is down.
+        let remedy = if groups.is_empty() {
+            format!(". If most nodes have lost their data, {RECOVERY}")
+        } else if groups.values().any(GroupState::lacks_quorum) {
+            String::new()
+        } else if groups.contains_key(region.as_str()) {
+            format!(
+                ". If its data is lost, run `ratequeue cluster replace-node --id {id} --with NEW`"
+            )
+        } else {
+            format!(
+                ". If all of region {region} is lost for good, run `ratequeue cluster remove-node --id {id}`"
+            )
+        };
+        Some(Finding::bad("nodes", found, format!("start the node or check its log{remedy}")))
     };
     let unreachable: Vec<Finding> = probes.iter().filter_map(unreachable).collect();
     if !unreachable.is_empty() {
@@ -132,9 +194,25 @@ fn nodes(probes: &[NodeProbe]) -> Vec<Finding> {
     vec![Finding::ok("nodes", format!("{0} of {0} reachable", probes.len()))]
 }
 
-/// Checks each group, using the view with the latest term.
-fn groups(views: &[&ClusterView]) -> Vec<Finding> {
-    let answering: BTreeSet<u64> = views.iter().map(|view| view.node).collect();
+/// A group as its best-informed member sees it.
+struct GroupState<'a> {
+    view: &'a GroupView,
+    /// The voters that responded as members. A node that has lost its data is none.
+    reachable: usize,
+}
+
+impl GroupState<'_> {
+    fn majority(&self) -> usize {
+        self.view.voters.len() / 2 + 1
+    }
+
+    fn lacks_quorum(&self) -> bool {
+        self.view.leader.is_none() && self.reachable < self.majority()
+    }
+}
+
+/// Returns each group that a node reports, using the view with the latest term.
+fn group_states<'a>(views: &[&'a ClusterView]) -> BTreeMap<&'a str, GroupState<'a>> {
     let mut latest: BTreeMap<&str, &GroupView> = BTreeMap::new();
     for (name, group) in views.iter().flat_map(|view| &view.groups) {
         let known = latest.entry(name).or_insert(group);
@@ -143,18 +221,30 @@ fn groups(views: &[&ClusterView]) -> Vec<Finding> {
             *known = group;
         }
     }
+    let state = |(name, view): (&'a str, &'a GroupView)| {
+        let is_voter = |node: &&&ClusterView| {
+            node.groups.contains_key(name) && view.voters.contains(&node.node)
+        };
+        (name, GroupState { view, reachable: views.iter().filter(is_voter).count() })
+    };
+    latest.into_iter().map(state).collect()
+}
 
+fn groups(states: &BTreeMap<&str, GroupState<'_>>) -> Vec<Finding> {
     let mut found = Vec::new();
-    for (name, group) in latest {
-        let about = "groups";
-        let reachable = group.voters.iter().filter(|voter| answering.contains(voter)).count();
-        let (voters, majority) = (group.voters.len(), group.voters.len() / 2 + 1);
+    for (name, state) in states {
+        let (about, group, reachable) = ("groups", state.view, state.reachable);
+        let (voters, majority) = (group.voters.len(), state.majority());
         let spare = reachable.saturating_sub(majority);
         found.push(match group.leader {
             None => Finding::bad(
                 about,
                 format!("{name} has no leader: {reachable} of {voters} voters are reachable"),
-                format!("restart nodes: a quorum needs {majority}"),
+                if state.lacks_quorum() {
+                    format!("restart nodes: a quorum needs {majority}. If they are lost for good, {RECOVERY}")
+                } else {
+                    "wait for the election. If it does not end, check the links and the nodes' logs".to_owned()
+                },
             ),
             Some(leader) if reachable < voters => Finding::warning(
                 about,
@@ -184,11 +274,17 @@ fn groups(views: &[&ClusterView]) -> Vec<Finding> {
 
 /// Finds nodes that respond to this command but cannot reach each other.
 fn links(probes: &[NodeProbe]) -> Vec<Finding> {
-    let answers = |id: u64| probes.iter().any(|other| other.node.id == id && other.view.is_ok());
+    // A node whose release has no reports fails the request for one, even over a working link.
+    let responds = |id: u64| {
+        let supports_reports = |other: &NodeProbe| other.seen != Err(NoReport::Unsupported);
+        probes
+            .iter()
+            .any(|other| other.node.id == id && other.view.is_ok() && supports_reports(other))
+    };
     let mut found = Vec::new();
     for probe in probes {
         let standings = probe.seen.iter().flat_map(|seen| &seen.items);
-        for other in standings.filter(|other| !other.reachable && answers(other.node)) {
+        for other in standings.filter(|other| !other.reachable && responds(other.node)) {
             let why = other.error.as_deref().unwrap_or("no response");
             let text = format!(
                 "node {} cannot reach node {} at {}: {why}",
@@ -201,10 +297,13 @@ fn links(probes: &[NodeProbe]) -> Vec<Finding> {
     found
 }
 
-fn versions(reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
+fn versions(probes: &[NodeProbe], reports: &[(u64, &NodeReport)]) -> Vec<Finding> {
     let mut running: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (id, report) in reports {
         running.entry(&report.version).or_default().push(*id);
+    }
+    for probe in probes.iter().filter(|probe| probe.seen == Err(NoReport::Unsupported)) {
+        running.entry("an earlier version").or_default().push(probe.node.id);
     }
     if running.len() < 2 {
         return Vec::new();
@@ -280,16 +379,18 @@ fn certificates(views: &[&ClusterView], reports: &[(u64, &NodeReport)]) -> Vec<F
         let Some((ends_ms, now_ms)) = report.certificate_ends_ms.zip(report.now_ms) else {
             continue;
         };
-        let advice =
-            "renew with `ratequeue cert node --force`; nodes reload certificates without a restart";
+        let advice = "renew it, for example with `ratequeue cert node --force`; no restart is needed. The \
+             metric ratequeue_certificate_expiry_timestamp_seconds shows which one it is";
         if ends_ms <= now_ms {
-            let text = format!("the certificate of node {id} has expired");
+            let text = format!("a certificate of node {id} has expired");
             found.push(Finding::bad("certificates", text, advice));
         } else if ends_ms - now_ms < RENEW_MS {
-            let text = format!(
-                "the certificate of node {id} expires in {} days",
-                (ends_ms - now_ms) / DAY_MS
-            );
+            let left = match (ends_ms - now_ms) / DAY_MS {
+                0 => "less than a day".to_owned(),
+                1 => "1 day".to_owned(),
+                days => format!("{days} days"),
+            };
+            let text = format!("a certificate of node {id} expires in {left}");
             found.push(Finding::warning("certificates", text, advice));
         }
     }

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
-use ratequeue_api::cluster::NodesView;
 
-use self::findings::{Finding, NodeProbe, Verdict, findings};
+use self::findings::{Finding, NoReport, NodeProbe, Verdict, findings};
 use super::cluster::{NodeReport, Target, check_authenticated};
 use crate::auth::keyring::unix_ms;
 use crate::cli::output::{json, print};
@@ -57,10 +56,15 @@ pub async fn problems(polled: Vec<NodeReport>) -> String {
 /// Fetches the detailed report of a responsive node.
 async fn probe(polled: NodeReport) -> NodeProbe {
     let NodeReport { node, client, view } = polled;
-    let seen: Option<NodesView> = if view.is_ok() {
-        tokio::time::timeout(REPORT_TIMEOUT, client.nodes()).await.ok().and_then(Result::ok)
+    let seen = if view.is_ok() {
+        match tokio::time::timeout(REPORT_TIMEOUT, client.nodes()).await {
+            Ok(result) => result.map_err(|error| NoReport::of(&error)),
+            Err(_) => {
+                Err(NoReport::Failed(format!("no response in {} s", REPORT_TIMEOUT.as_secs())))
+            }
+        }
     } else {
-        None
+        Err(NoReport::Unreachable)
     };
     NodeProbe { node, view, seen, polled_at_ms: unix_ms() }
 }

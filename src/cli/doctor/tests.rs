@@ -7,7 +7,7 @@ use ratequeue_api::cluster::{
 };
 use serde_json::json;
 
-use super::findings::{DAY_MS, Finding, NodeProbe, RENEW_MS, Verdict, findings};
+use super::findings::{DAY_MS, Finding, NoReport, NodeProbe, RENEW_MS, Verdict, findings};
 use crate::cli::cluster::PollError;
 
 fn report() -> NodeReport {
@@ -25,7 +25,7 @@ fn report() -> NodeReport {
     }
 }
 
-/// Three nodes that are well, led by the first.
+/// Three healthy nodes, led by the first.
 fn healthy() -> Vec<NodeProbe> {
     let group = json!({
         "role": "follower", "leader": 1, "term": 4, "settled": true, "followers": {}, "voters": [1, 2, 3],
@@ -50,14 +50,14 @@ fn healthy() -> Vec<NodeProbe> {
             "name": "demo", "cluster_id": "c", "node": id, "regions": {}, "groups": {"eu": group.clone()}
         }))
         .unwrap()),
-        seen: Some(NodesView { items: [1, 2, 3].map(standing).into() }),
+        seen: Ok(NodesView { items: [1, 2, 3].map(standing).into() }),
         polled_at_ms: 1_000_000,
     }
     };
     [1, 2, 3].map(probe).into()
 }
 
-/// What is not well after `harm`, as it is told.
+/// Returns the warnings and failures after `harm`.
 fn reported(harm: impl FnOnce(&mut [NodeProbe])) -> String {
     let mut probes = healthy();
     harm(&mut probes);
@@ -72,7 +72,7 @@ fn own(probe: &mut NodeProbe) -> &mut NodeReport {
 }
 
 #[test]
-fn a_healthy_cluster_has_a_line_for_all_that_is_well() {
+fn a_healthy_cluster_passes_every_check() {
     let found = findings(&healthy());
     assert!(found.iter().all(|found| found.verdict == Verdict::Ok), "{found:?}");
     assert_eq!(found.len(), 8);
@@ -80,7 +80,7 @@ fn a_healthy_cluster_has_a_line_for_all_that_is_well() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_what_mends_it() {
+fn reports_each_problem_with_its_fix() {
     let dead =
         reported(|nodes| nodes[1].view = Err(PollError::Setup("connection refused".to_owned())));
     assert!(dead.contains("node 2 is unreachable at http://n2:1: connection refused"));
@@ -99,8 +99,8 @@ fn what_is_wrong_is_said_with_what_mends_it() {
         (|report| report.disk.as_mut().unwrap().free_bytes = 1 << 26, "warning disks"),
         (|report| report.files.as_mut().unwrap().open = 801, "801 of 1000 files open"),
         (|report| report.now_ms = Some(1_009_000), "node 1 is 9 s ahead of node 2"),
-        (|report| report.certificate_ends_ms = Some(1), "the certificate of node 1 has expired"),
-        (|report| report.certificate_ends_ms = Some(1_000_000 + DAY_MS), "expires in 1 days"),
+        (|report| report.certificate_ends_ms = Some(1), "a certificate of node 1 has expired"),
+        (|report| report.certificate_ends_ms = Some(1_000_000 + DAY_MS), "expires in 1 day\n"),
     ];
     for (harm, words) in harms {
         let reported = reported(|nodes| harm(own(&mut nodes[0])));
@@ -119,9 +119,35 @@ fn a_group_without_a_leader_and_a_cluster_that_is_not_formed_are_bad() {
         view(&mut nodes[0], |view| view.groups.values_mut().for_each(|group| group.leader = None));
     });
     assert!(leaderless.contains("eu has no leader: 1 of 3 voters are reachable"), "{leaderless}");
+    assert!(leaderless.contains("backup --data") && !leaderless.contains("replace-node"));
+
+    let wiped = reported(|nodes| {
+        view(&mut nodes[0], |view| view.groups.values_mut().for_each(|group| group.leader = None));
+        nodes[1..].iter_mut().for_each(|node| view(node, |view| view.groups.clear()));
+    });
+    assert!(wiped.contains("1 of 3 voters") && wiped.contains("backup --data"), "{wiped}");
 
     let new = reported(|nodes| {
         nodes.iter_mut().for_each(|node| view(node, |view| view.cluster_id = None));
     });
     assert!(new.contains("not bootstrapped") && new.contains("cluster init"), "{new}");
+}
+
+#[test]
+fn a_lost_region_is_removed_rather_than_replaced() {
+    let lost = reported(|nodes| {
+        nodes[2].node.region = "us".to_owned();
+        nodes[2].view = Err(PollError::TimedOut);
+    });
+    assert!(lost.contains("remove-node --id 3") && !lost.contains("replace-node"), "{lost}");
+}
+
+#[test]
+fn a_node_without_reports_counts_as_an_earlier_version_and_not_as_a_broken_link() {
+    let mixed = reported(|nodes| {
+        nodes[2].seen = Err(NoReport::Unsupported);
+        nodes[0].seen.as_mut().unwrap().items[2].reachable = false;
+    });
+    assert!(mixed.contains("1.0.0 on [1, 2], an earlier version on [3]"), "{mixed}");
+    assert!(mixed.contains("certificates on nodes [3]") && !mixed.contains("BAD"), "{mixed}");
 }

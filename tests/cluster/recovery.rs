@@ -1,0 +1,186 @@
+//! Recovery from the permanent loss of a majority or of a region.
+
+use std::fs;
+use std::process::Output;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, GLOBAL, REGION, done, failed, stderr, stdout};
+use crate::harness::{Answer, Client, concurrency, eventually, run};
+use crate::turn::Turn;
+
+const TTL_MS: u64 = 600_000;
+
+/// Runs a command with the cluster file.
+async fn cli(cluster: &Cluster, args: &[&str]) -> Output {
+    run(&[args, &["--cluster", cluster.file.to_str().unwrap()]].concat(), &[]).await
+}
+
+fn path(cluster: &Cluster, name: &str) -> String {
+    cluster.tree().path().join(name).to_str().unwrap().to_owned()
+}
+
+/// Runs `backup` on the data directories of these nodes.
+async fn back_up_offline(cluster: &Cluster, ids: &[u64], to: &str, more: &[&str]) -> Output {
+    let data = ids.iter().flat_map(|id| ["--data", cluster.node(*id).data.to_str().unwrap()]);
+    let args: Vec<&str> = ["backup", "--to", to].into_iter().chain(data).collect();
+    run(&[&args, more].concat(), &[]).await
+}
+
+/// Replaces every data directory with the backup, and bootstraps the new cluster. Returns the
+/// output of the last `restore`.
+async fn restore(cluster: &mut Cluster, backup: &str) -> Output {
+    let mut last = None;
+    for member in cluster.members.values() {
+        if member.data.exists() {
+            fs::remove_dir_all(&member.data).unwrap();
+        }
+        let (id, data) = (member.id.to_string(), member.data.to_str().unwrap());
+        let output =
+            cli(cluster, &["restore", "--from", backup, "--id", &id, "--data", data]).await;
+        done(&output);
+        last = Some(output);
+    }
+    cluster.start().await;
+    cluster.init().await;
+    last.unwrap()
+}
+
+async fn create(client: &Client, name: &str, placement: &str, slots: u64) {
+    let resource = json!({"placement": placement, "limits": concurrency(slots)});
+    client.put(&format!("/v1/resources/{name}"), resource).await.is(201);
+}
+
+async fn hold(client: &Client, name: &str) -> Answer {
+    client.granted(name, json!({"ttl_ms": TTL_MS})).await
+}
+
+/// Returns the name, placement and limits of every resource.
+async fn resources(client: &Client) -> Vec<[Value; 3]> {
+    let listed = client.get("/v1/resources").await;
+    let items = listed.is(200).body["items"].as_array().unwrap();
+    items.iter().map(|item| ["name", "placement", "limits"].map(|key| item[key].clone())).collect()
+}
+
+async fn assert_held(client: &Client, leases: &[Answer]) {
+    for lease in leases {
+        let now = client.lease(&lease.id()).await;
+        assert_eq!(now.is(200).str("state"), "held");
+        assert_eq!(now.u64("fencing_token"), lease.u64("fencing_token"));
+    }
+}
+
+#[tokio::test]
+async fn one_surviving_directory_brings_back_every_resource_and_lease() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::formed(3).await;
+    let (client, backup) = (cluster.at(1).clone(), path(&cluster, "last.rqb"));
+    for (name, placement, slots) in [("pool", REGION, 400), ("one", REGION, 1), ("all", GLOBAL, 9)]
+    {
+        create(&client, name, placement, slots).await;
+    }
+    // More records than one frame holds.
+    let mut held = join_all((0..300).map(|_| hold(&client, "pool"))).await;
+    held.extend([hold(&client, "all").await, hold(&client, "one").await]);
+    let before = resources(&client).await;
+    let key = json!({"name": "operator", "scopes": [{"action": "cluster"}]});
+    client.post("/v1/keys", key).await.is(201);
+    for group in [REGION, GLOBAL] {
+        cluster.agree_on(group, &[1, 2, 3]).await;
+    }
+
+    // The survivor misses the last grants.
+    cluster.node_mut(3).kill().await;
+    let retrying = cluster.client();
+    let mut unseen = Vec::new();
+    for name in ["pool", "all"] {
+        let (request, key) = (Default::default(), ratequeue_api::client::Client::new_key());
+        unseen.push(retrying.acquire(name, &request, &key, |_| {}).await.unwrap());
+    }
+    for id in [1, 2] {
+        cluster.node_mut(id).kill().await;
+    }
+    for ids in [[3, 1, 2], [2, 1, 3]] {
+        done(&back_up_offline(&cluster, &ids, &backup, &[]).await);
+        let contents = done(&run(&["verify", "--backup", &backup], &[]).await);
+        assert!(contents.contains("2 resources, 302 leases"), "the newest log wins: {contents}");
+    }
+    for id in [1, 2] {
+        fs::remove_dir_all(&cluster.node(id).data).unwrap();
+    }
+
+    cluster.node_mut(3).start().await;
+    let diagnosis = stdout(&cli(&cluster, &["doctor"]).await);
+    assert!(diagnosis.contains("ratequeue backup --data DIR"), "{diagnosis}");
+    assert!(!diagnosis.contains("replace-node"), "{diagnosis}");
+    failed(&cli(&cluster, &["backup", "--to", &backup]).await, 1, &["no quorum", "--data DIR"]);
+    failed(&back_up_offline(&cluster, &[3], &backup, &[]).await, 78, &["Stop that process"]);
+
+    cluster.node_mut(3).stop().await;
+    let output = back_up_offline(&cluster, &[3], &backup, &[]).await;
+    assert!(done(&output).contains("groups eu global"), "{output:?}");
+    assert!(stderr(&output).contains("newest entries may be missing"), "{output:?}");
+    let restored = restore(&mut cluster, &backup).await;
+    assert!(stdout(&restored).contains("operator"), "it lists the API keys: {restored:?}");
+
+    assert_eq!(resources(&client).await, before);
+    assert_held(&client, &held).await;
+    client.acquire("one", json!({})).await.is(429);
+    for lost in &unseen {
+        client.lease(&lost.id).await.problem(404, "lease-not-found");
+        let token = hold(&client, &lost.resource).await.u64("fencing_token");
+        assert!(token > lost.fencing_token.unwrap(), "{token} after {lost:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_backup_leaves_out_a_lost_region_only_when_asked() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1), ("ap", 1)]);
+    cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
+    cluster.write();
+    cluster.start().await;
+    cluster.init().await;
+    let (client, backup) = (cluster.at(1).clone(), path(&cluster, "partial.rqb"));
+    let mut held = Vec::new();
+    for placement in ["eu", "us", GLOBAL, "ap"] {
+        create(&client, placement, placement, 2).await;
+        held.push(hold(&client, placement).await);
+    }
+    let lost = held.pop().unwrap();
+    cluster.agree_on(GLOBAL, &[1, 2, 3]).await;
+    let top = run(&["top", "--once", "--url", &client.url()], &[]).await;
+    assert!(stderr(&top).contains("Not shown: resources in ap, us"), "{top:?}");
+
+    cluster.node_mut(3).kill().await;
+    eventually("the global group decides again", async || {
+        client.get("/v1/resources/global").await.is_success().then_some(())
+    })
+    .await;
+    failed(&cli(&cluster, &["backup", "--to", &backup]).await, 1, &["ap", "--allow-partial"]);
+    assert!(!fs::exists(&backup).unwrap());
+    let output = cli(&cluster, &["backup", "--to", &backup, "--allow-partial", "--json"]).await;
+    let summary: Value = serde_json::from_str(&done(&output)).unwrap();
+    assert_eq!(summary["groups"], json!(["eu", "us", "global"]));
+    assert_eq!(summary["missing_regions"], json!(["ap"]));
+    assert!(stderr(&output).contains("lacks the resources and leases of region ap"), "{output:?}");
+
+    for id in [1, 2] {
+        cluster.node_mut(id).kill().await;
+    }
+    let offline = path(&cluster, "offline.rqb");
+    let output = back_up_offline(&cluster, &[1, 2], &offline, &[]).await;
+    failed(&output, 1, &["group ap", "--allow-partial"]);
+    let output = back_up_offline(&cluster, &[1, 2], &offline, &["--allow-partial"]).await;
+    assert!(done(&output).contains("groups eu us global (without ap)"), "{output:?}");
+    let output = back_up_offline(&cluster, &[1, 2, 3, 1], &offline, &[]).await;
+    assert!(done(&output).contains("groups ap eu us global,"), "{output:?}");
+
+    let restored = restore(&mut cluster, &backup).await;
+    assert!(stderr(&restored).contains("lacks region ap"), "{restored:?}");
+    assert_held(&client, &held).await;
+    client.get("/v1/resources/ap").await.is(404);
+    create(&client, "ap", "ap", 2).await;
+    assert!(hold(&client, "ap").await.u64("fencing_token") > lost.u64("fencing_token"));
+}

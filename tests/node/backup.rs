@@ -1,0 +1,165 @@
+//! Backups of a single node: to streams, from its stopped directory, and back into `dev`.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileTypeExt, symlink};
+use std::path::Path;
+use std::process::Output;
+
+use rustix::fs::{CWD, Mode, mkfifoat};
+use serde_json::json;
+
+use crate::harness::{Node, Start, Tree, concurrency, program, run};
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+#[track_caller]
+fn assert_exit(output: &Output, code: i32, words: &str) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{stderr}");
+    assert!(stderr.contains(words), "{stderr}");
+}
+
+async fn back_up(node: &Node, to: &str) -> Output {
+    run(&["backup", "--url", &node.url(), "--to", to], &[]).await
+}
+
+/// Checks that these bytes are exactly a backup with one resource.
+async fn assert_backup(bytes: &[u8]) {
+    let tree = Tree::new();
+    let file = tree.path().join("backup");
+    for (length, is_valid) in [(bytes.len(), true), (bytes.len() - 1, false)] {
+        fs::write(&file, &bytes[..length]).unwrap();
+        let mut verify = program();
+        verify.args(["verify", "--backup", "-"]).stdin(File::open(&file).unwrap());
+        let output = verify.output().await.unwrap();
+        assert_eq!(output.status.success(), is_valid, "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("1 resources"), "{output:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_backup_streams_and_never_changes_the_type_of_its_destination() {
+    let node = Node::start().await;
+    node.client.create("r", concurrency(1)).await;
+    let at = |name| node.tree().path().join(name);
+
+    for to in ["-", "/dev/stdout"] {
+        let output = back_up(&node, to).await;
+        assert_exit(&output, 0, "groups local global");
+        assert_backup(&output.stdout).await;
+    }
+
+    let pipe = at("pipe");
+    mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+    let (output, received) = tokio::join!(back_up(&node, text(&pipe)), tokio::fs::read(&pipe));
+    assert_exit(&output, 0, "");
+    assert_backup(&received.unwrap()).await;
+    assert!(fs::metadata(&pipe).unwrap().file_type().is_fifo());
+
+    // The link's target is missing at first, and exists the second time.
+    symlink("target", at("link")).unwrap();
+    for _ in 0..2 {
+        assert_exit(&back_up(&node, text(&at("link"))).await, 0, "");
+        assert!(at("link").is_symlink());
+        assert_backup(&fs::read(at("target")).unwrap()).await;
+    }
+
+    assert_exit(&back_up(&node, text(node.tree().path())).await, 1, "is a directory");
+    let mut full = program();
+    full.args(["backup", "--url", &node.url(), "--to", "-"]);
+    let full = full.stdout(File::create("/dev/full").unwrap()).spawn().unwrap().wait().await;
+    assert_eq!(full.unwrap().code(), Some(1));
+}
+
+#[tokio::test]
+async fn dev_starts_from_a_backup_restored_through_a_pipe_without_a_cluster_file() {
+    let node = Node::start().await;
+    node.client.create("r", concurrency(2)).await;
+    let kept = node.client.granted("r", json!({"ttl_ms": 600_000})).await;
+
+    let (pipe, start) = (node.tree().path().join("pipe"), Start::dev());
+    mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+    let restore = ["restore", "--from", text(&pipe), "--data", text(&start.data)];
+    let (written, restored) = tokio::join!(back_up(&node, text(&pipe)), run(&restore, &[]));
+    assert_exit(&written, 0, "");
+    assert_exit(&restored, 0, "");
+    let late = node.client.granted("r", json!({})).await;
+
+    let restored = start.run().await;
+    assert_eq!(restored.client.lease(&kept.id()).await.is(200).str("state"), "held");
+    let next = restored.client.granted("r", json!({})).await;
+    assert!(next.u64("fencing_token") > late.u64("fencing_token"));
+}
+
+#[tokio::test]
+async fn dev_never_drops_the_region_of_another_backup() {
+    let tree = Tree::new();
+    let nodes = r#"nodes = [{ id = 1, http = "127.0.0.1:1", peer = "127.0.0.1:2" }]"#;
+    let file = tree.file("eu.toml", &format!("name = \"one\"\n[regions.eu]\n{nodes}\n"));
+    let this_node = ["--cluster", text(&file), "--id", "1"];
+    let mut node = Start::with(&[&["node"][..], &this_node].concat()).run().await;
+    node.stop().await;
+    let (backup, data) = (tree.path().join("backup"), tree.path().join("data"));
+    assert_exit(
+        &run(&["backup", "--data", text(node.data()), "--to", text(&backup)], &[]).await,
+        0,
+        "",
+    );
+
+    let restore = ["restore", "--from", text(&backup), "--data", text(&data)];
+    assert_exit(&run(&restore, &[]).await, 2, "pass a cluster file with that region");
+    assert_exit(&run(&[&restore[..], &this_node].concat(), &[]).await, 0, "");
+    let dev = ["dev", "--http", "127.0.0.1:0", "--data", text(&data)];
+    assert_exit(&run(&dev, &[]).await, 78, "a backup with region eu");
+
+    let endless = ["restore", "--from", "/dev/zero", "--data", text(&data)];
+    assert_exit(&run(&endless, &[]).await, 78, "/dev/zero: not a backup");
+}
+
+#[tokio::test]
+async fn an_offline_backup_keeps_resources_that_the_catalog_has_not_seen() {
+    let mut node = Node::start().await;
+    node.client.create("early", concurrency(1)).await;
+    node.kill().await;
+    let (log, earlier) = (node.data().join("log/global"), node.tree().path().join("earlier"));
+    let copied = std::process::Command::new("cp").arg("-a").args([&log, &earlier]).status();
+    assert!(copied.unwrap().success());
+    node.start_again().await;
+    node.client.create("late", concurrency(1)).await;
+    let lease = node.client.granted("late", json!({"ttl_ms": 600_000})).await;
+    node.kill().await;
+
+    // As on a node that lagged in the global group only.
+    fs::remove_dir_all(&log).unwrap();
+    fs::rename(&earlier, &log).unwrap();
+    fs::remove_dir_all(node.data().join("state")).unwrap();
+    let (backup, start) = (node.tree().path().join("backup"), Start::dev());
+    assert_exit(
+        &run(&["backup", "--data", text(node.data()), "--to", text(&backup)], &[]).await,
+        0,
+        "",
+    );
+    assert_exit(
+        &run(&["restore", "--from", text(&backup), "--data", text(&start.data)], &[]).await,
+        0,
+        "",
+    );
+
+    let restored = start.run().await;
+    restored.client.get("/v1/resources/early").await.is(200);
+    assert_eq!(restored.client.lease(&lease.id()).await.is(200).str("state"), "held");
+    restored.client.acquire("late", json!({})).await.is(429);
+}
+
+#[tokio::test]
+async fn an_offline_backup_rejects_directories_of_different_clusters() {
+    let (mut one, mut two) = tokio::join!(Node::start(), Node::start());
+    tokio::join!(one.kill(), two.kill());
+    let to = one.tree().path().join("backup");
+    let args =
+        ["backup", "--data", text(one.data()), "--data", text(two.data()), "--to", text(&to)];
+    assert_exit(&run(&args, &[]).await, 2, "belong to different clusters");
+    assert!(!to.exists());
+}

@@ -1,0 +1,74 @@
+//! Conditions that `doctor` and the metrics must not hide.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::json;
+
+use crate::harness::{Client, Node, Start, Tree, run};
+use crate::secrets::started;
+
+const DAY_S: f64 = 86_400.0;
+
+/// Returns the value of a series.
+async fn sample(client: &Client, series: &str) -> f64 {
+    let metrics = client.get("/metrics").await.text;
+    let value = metrics.lines().find_map(|line| line.strip_prefix(series));
+    value.unwrap_or_else(|| panic!("no {series} in {metrics}")).trim().parse().unwrap()
+}
+
+#[tokio::test]
+async fn an_expiring_certificate_or_ca_is_a_warning_and_a_metric() {
+    for (ca_days, node_days, expiring, flags) in
+        [("400", "1", "http", false), ("400", "1", "http", true), ("1", "400", "http_ca", false)]
+    {
+        let tree = Tree::new();
+        let at = |name: &str| tree.path().join(name).to_str().unwrap().to_owned();
+        let (dir, ca, cert, key) = (at(""), at("ca.crt"), at("node-1.crt"), at("node-1.key"));
+        for args in
+            [["ca", "--name", "dev", "--days", ca_days], ["node", "--id", "1", "--days", node_days]]
+        {
+            let output = run(&[&["cert"][..], &args, &["--dir", &dir]].concat(), &[]).await;
+            assert!(output.status.success(), "{output:?}");
+        }
+        let own = ["dev", "--tls-cert", &cert, "--tls-key", &key];
+        let start = if flags { Start::with(&own) } else { Start::dev() };
+        let node = start.certs(tree.path()).run().await;
+
+        let output = run(&["doctor", "--url", &node.url(), "--ca", &ca], &[]).await;
+        let report = String::from_utf8_lossy(&output.stdout);
+        let warning = "warning certificates  a certificate of node 1 expires in less than a day";
+        assert!(report.contains(warning), "{report}");
+
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
+        for role in ["http", "http_ca"] {
+            let series =
+                format!("ratequeue_certificate_expiry_timestamp_seconds{{certificate=\"{role}\"}}");
+            let days = ((sample(&node.client, &series).await - now) / DAY_S).ceil();
+            assert_eq!(days, if role == expiring { 1.0 } else { 400.0 }, "{role}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_checkpoint_series_exist_before_the_first_checkpoint() {
+    let node = Node::start().await;
+    let of =
+        async |name| sample(&node.client, &format!("ratequeue_{name}{{group=\"local\"}}")).await;
+    assert_eq!(of("checkpoint_index").await, 0.0);
+    assert!(of("checkpoint_age_seconds").await > 0.0);
+    assert!(of("log_applied_index").await > 0.0);
+}
+
+#[tokio::test]
+async fn doctor_lists_the_checks_that_its_key_does_not_allow() {
+    let start = Start::with(&["dev", "--auth=on"]);
+    let (_process, url, admin) = started(&start).await;
+    let admin = Client::new(url.clone()).with_key(&admin);
+    let key = json!({"name": "k", "scopes": [{"action": "cluster"}]});
+    let key = admin.post("/v1/keys", key).await.is(201).str("key").to_owned();
+
+    let output = run(&["doctor", "--url", &url], &[("RATEQUEUE_API_KEY", &key)]).await;
+    let report = String::from_utf8_lossy(&output.stdout);
+    let checks = "could not check links, versions, disks, open files, clocks, certificates";
+    assert!(report.contains(checks) && report.contains("`read` scope"), "{report}");
+}
