@@ -140,7 +140,7 @@ impl TlsArgs {
         if self.tls_cert.is_none() {
             return self.ca();
         }
-        if std::env::var_os("RATEQUEUE_CA").is_some_and(|ca| !ca.is_empty()) {
+        if ratequeue_input::env::path("RATEQUEUE_CA").is_some() {
             return None;
         }
         let certificates = &http?.certificates;

@@ -1,10 +1,9 @@
 //! Reads PEM files, and explains what is wrong with one. No message quotes a file, which may hold a
 //! private key.
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::Path;
 
+use ratequeue_input::file::{self, ReadError};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{Error, PemObject};
@@ -13,43 +12,21 @@ use rustls::sign::CertifiedKey;
 
 use crate::CertificateError;
 
-/// The size limit of a file. One CA certificate takes about 600 bytes.
-const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The first byte of DER and PKCS #12 data.
-const DER_SEQUENCE: u8 = 0x30;
-
-/// Reads a PEM file as text. It may have a byte order mark, CRLF line ends or indentation, and may
-/// be UTF-16.
+/// Reads a PEM file as text, in any encoding and indentation.
 ///
 /// # Errors
 /// If the file is unreadable, too large or binary.
 pub fn read_pem(path: &Path) -> Result<String, CertificateError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .and_then(|length| u64::try_from(length).map_err(io::Error::other));
-    if read.map_err(|error| invalid(path, error.to_string()))? > FILE_BYTES_MAX {
-        return Err(invalid(path, "the file is too large for a certificate: the limit is 4 MiB"));
-    }
-
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        other => String::from_utf8_lossy(other).into_owned(),
-    };
-    if bytes.first() == Some(&DER_SEQUENCE) && !text.contains("-----BEGIN") {
+    let bytes = file::read_pem(path).map_err(|error| match error {
+        ReadError::Io(error) => invalid(path, error.to_string()),
+        ReadError::TooLarge(_) | ReadError::Encoding(_) => invalid(path, error.to_string()),
+    })?;
+    if file::is_der(&bytes) {
         let why = "the file is DER or PKCS #12, not PEM. Convert it with `openssl x509 -inform \
                    DER`, `openssl pkey -inform DER` or `openssl pkcs12 -nodes`";
         return Err(invalid(path, why));
     }
-    // Concatenated files can have a byte order mark on any line.
-    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
-    Ok(lines.flat_map(|line| [line, "\n"]).collect())
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-    String::from_utf16_lossy(&units)
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Parses one or more certificates.
