@@ -114,6 +114,10 @@ impl Seek for Destination {
 
 /// Describes a failure to write the backup to `path`.
 pub fn write_error(path: &Path, error: &io::Error) -> Failed {
-    let path = printable(&path.display().to_string());
+    let path = if path == Path::new("-") {
+        "standard output".to_owned()
+    } else {
+        printable(&path.display().to_string())
+    };
     Failed::new(Exit::Failed, format!("cannot write the backup to {path}: {error}"))
 }
