@@ -143,6 +143,7 @@ test-install:
 
 test-upgrade: debug-build
 	scripts/members/upgrade.py --from 082aae7
+	scripts/members/upgrade_66656ad.py
 
 mutants: setup-system ## Check that the tests catch each deliberate bug
 	scripts/chaos/mutants --all

@@ -70,17 +70,18 @@ class Command:
 class Cluster:
     """The nodes of one cluster. Its addresses are its own: another cluster of this machine has others."""
 
-    def __init__(self, binary: Path, folder: Path) -> None:
+    def __init__(self, binary: Path, folder: Path, host: str | None = None) -> None:
         self.folder = folder
         self.file = folder / "cluster.toml"
         self.regions: dict[int, str] = {}
         # Nodes that run another version than the cluster's commands.
         self.versions: dict[int, Path] = {}
+        self.flags: dict[int, list[str]] = {}
         self._binary = binary
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._lock = threading.Lock()
         pid = os.getpid()
-        self._host = f"127.{next(_networks) % 254 + 1}.{pid >> 8 & 255}.{pid & 255}"
+        self._host = host or f"127.{next(_networks) % 254 + 1}.{pid >> 8 & 255}.{pid & 255}"
 
     def __enter__(self) -> Cluster:
         return self
@@ -122,6 +123,7 @@ class Cluster:
             data, log = self.folder / f"node-{node}", self.folder / f"node-{node}.log"
             binary = self.versions.get(node, self._binary)
             words = [str(binary), "node", "--cluster", str(self.file), "--id", str(node), "--data", str(data)]
+            words += self.flags.get(node, [])
             with log.open("ab") as out:
                 # A session of its own: Ctrl-C is for this script, which ends the nodes.
                 process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=out, stderr=out,
@@ -135,7 +137,8 @@ class Cluster:
         code = self._processes[node].poll()
         if code is not None:
             raise Breach(f"node {node} has ended by itself, with {code}:\n{self.last_words(node)}")
-        return self.get(node, "/startupz")[0] == 200
+        # A release without this path responds with 404, and a port that requires TLS with 400.
+        return self.get(node, "/startupz")[0] in (200, 400, 404)
 
     def kill(self, node: int) -> None:
         with self._lock:
