@@ -68,7 +68,7 @@ _PAGE = """# Performance
 
 Clients and servers shared the same cores in these measurements, so dedicated machines do better.
 To measure your own hardware, see `ratequeue bench --help`. [Scaling](#scaling) explains the
-bottlenecks, and [providers](clients/providers.md) measures how well RateQueue avoids 429s.
+bottlenecks.
 
 ## Latency and throughput
 

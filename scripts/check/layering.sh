@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Dependencies point one way. Holds the table in ARCHITECTURE.md ("Who may import whom").
+# Dependencies point one way. Checks the diagram in ARCHITECTURE.md, "Crates".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

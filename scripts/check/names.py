@@ -31,8 +31,8 @@ CITED_PAGE = re.compile(r"(?<![\w/-])(?:\.\./)*(docs/[\w/.-]+\.md)")
 # Names that belong to other software, or to an earlier release.
 EXTERNAL = {
     *("CrashLoopBackOff", "LoadBalancer", "OnDelete", "--previous", "--volumes"),
-    *("GET /v1/models", "proxy_pass"),
-    *("POST /v1/cluster/learners", "remove_member"),
+    "GET /v1/models",
+    "remove_member",
 }
 
 

@@ -27,6 +27,7 @@ PAGES = {
     "docs/quickstart.md": 0,
     "docs/concepts.md": 0,
     "docs/recipes.md": 8,
+    "docs/reference/input.md": 0,
 }
 
 
