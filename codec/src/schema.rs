@@ -59,9 +59,15 @@ pub const NODE_ANSWER: Schema = schema(15, "answer of a node", 1, caps::NODE_ANS
 pub const FEATURES: Schema = schema(16, "features", 1, RECORD_MAX);
 /// An API key.
 pub const API_KEY: Schema = schema(17, "api key", 1, RECORD_MAX);
+/// A lane.
+pub const LANE: Schema = schema(18, "lane", 1, RECORD_MAX);
+/// A template change that instances have yet to follow.
+pub const TEMPLATE_CHANGE: Schema = schema(19, "template change", 1, RECORD_MAX);
+/// A group's current calendar periods.
+pub const CALENDARS: Schema = schema(20, "calendars", 1, RECORD_MAX);
 
 /// Every schema that this version can read, by ordinal.
-pub const SCHEMAS: [Schema; 17] = [
+pub const SCHEMAS: [Schema; 20] = [
     CHECKPOINT,
     META,
     RESOURCE,
@@ -79,6 +85,9 @@ pub const SCHEMAS: [Schema; 17] = [
     NODE_ANSWER,
     FEATURES,
     API_KEY,
+    LANE,
+    TEMPLATE_CHANGE,
+    CALENDARS,
 ];
 
 const fn schema(ordinal: u8, name: &'static str, version: u8, bytes_max: usize) -> Schema {
@@ -97,9 +106,9 @@ mod tests {
     #[test]
     fn ordinals_are_unique_and_in_order() {
         let ordinals: Vec<u8> = SCHEMAS.iter().map(|schema| schema.ordinal).collect();
-        assert_eq!(ordinals, (1..=17).collect::<Vec<u8>>());
+        assert_eq!(ordinals, (1..=20).collect::<Vec<u8>>());
         assert_eq!(schema_of(4), Some(LEASE));
         assert_eq!(schema_of(0), None);
-        assert_eq!(schema_of(18), None);
+        assert_eq!(schema_of(21), None);
     }
 }

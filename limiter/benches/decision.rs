@@ -103,8 +103,13 @@ impl Group {
             group.names.push(resource.clone());
             let request = RequestId::new(&format!("put-{n}")).expect("an id");
             group.now = group.now.after_us(1_000_000);
-            let put =
-                PutResource { request, resource, spec: spec.clone(), condition: Condition::Any };
+            let put = PutResource {
+                request,
+                resource,
+                spec: spec.clone(),
+                condition: Condition::Any,
+                pattern: None,
+            };
             group.apply(Command::PutResource(put));
         }
 
@@ -144,6 +149,8 @@ impl Group {
                 wait_ms: WaitMs::new(86_400_000).expect("a wait"),
                 ttl_ms: None,
                 metadata: Metadata::default(),
+                lane: None,
+                alternatives: Vec::new(),
             }
         };
         (0..count).map(|_| some(self)).collect()
@@ -298,8 +305,12 @@ fn longest_apply() {
 
         group.now = first;
         let request = RequestId::new("delete").expect("an id");
-        let delete =
-            DeleteResource { request, resource: names[0].clone(), condition: Condition::Any };
+        let delete = DeleteResource {
+            request,
+            resource: names[0].clone(),
+            condition: Condition::Any,
+            force: false,
+        };
         let (mut times, mut ended, mut late_us) = (Vec::new(), 0, 0);
         let mut command = Command::DeleteResource(delete);
         while ended < HELD || group.state.next_due() == Some(LogTime(0)) {

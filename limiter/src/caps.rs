@@ -125,3 +125,33 @@ pub const REMEMBERED_CHANGES_MAX: usize = 250_000;
 pub const COMMIT_GAP_US: u64 = 5_000_000;
 /// Maximum changes whose retention restarts after such a gap: all that can have been in flight.
 pub const RENEWED_PER_ENTRY_MAX: usize = 16_384;
+/// Characters of the name of a lane.
+pub const LANE_NAME_LEN_MAX: usize = 128;
+/// Lanes of one resource that have settings of their own, besides `*`.
+pub const LANES_CONFIGURED_MAX: usize = 64;
+/// Ceilings and reserves of all lanes of one resource, which must fit in its record.
+pub const LANE_AMOUNTS_MAX: usize = 512;
+/// The largest weight of a lane.
+pub const LANE_WEIGHT_MAX: u64 = 1_000;
+/// Lanes of one resource that are in use at once. Configured lanes are admitted beyond it.
+pub const LANES_PER_RESOURCE_MAX: usize = 200_000;
+/// The same for all resources of a group.
+pub const LANES_MAX: usize = 2_000_000;
+/// The time for which an idle lane owes the usage that it understated, in microseconds.
+pub const LANE_DEBT_US: u64 = 60_000_000;
+/// Templates of one group.
+pub const TEMPLATES_MAX: usize = 10_000;
+/// Instances of one group. The rest of [`RESOURCES_MAX`] stays free for other resources.
+pub const INSTANCES_MAX: usize = 1_500_000;
+/// Template changes that have not been carried through to every instance's record yet.
+pub const TEMPLATE_CHANGES_MAX: usize = 256;
+/// The minimum time for which an instance outlives its last lease, in microseconds.
+pub const INSTANCE_LINGER_US: u64 = 30_000_000;
+/// The interval at which unused instances are evicted, in microseconds.
+pub const INSTANCE_EVICTION_US: u64 = 16_000_000;
+/// Distinct pairs of a period and a time zone in one group.
+pub const CALENDARS_MAX: usize = 512;
+/// Characters of the name of a time zone.
+pub const ZONE_NAME_LEN_MAX: usize = 40;
+/// Resources of one pool.
+pub const POOL_RESOURCES_MAX: usize = 16;

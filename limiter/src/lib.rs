@@ -22,7 +22,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `model` | Commands, outcomes, events and their values |
-//! | `limit` | The algorithms: token bucket, sliding window, concurrency |
+//! | `limit` | The algorithms: token bucket, sliding window, fixed window, concurrency |
 //! | `collections` | Containers |
 //! | `state` | Records, indexes and reads |
 //! | `lease` | The lifecycle of a lease |
@@ -39,6 +39,7 @@ mod state;
 pub use commands::Applied;
 pub use limit::throttle::Throttle;
 pub use model::api_key::{Action, ApiKey, BadKeyId, KeyId, Scope, SecretDigest};
+pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
     Acquire, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach,
     Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
@@ -46,34 +47,41 @@ pub use model::command::{
 };
 pub use model::event::{Corrections, Event, EventKind, QueueCounts, Rejection};
 pub use model::feedback::{Feedback, FeedbackSpec, PauseCause, PauseView, WorkOutcome};
+pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
     Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX,
-    LEVEL_NAMES,
+    LEVEL_NAMES, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
-    BadName, KeyName, LimitName, NamePattern, Placement, RequestId, ResourceName,
+    BadName, KeyName, LaneKey, LaneName, LimitName, NamePattern, Placement, RequestId,
+    ResourceName, ZoneName,
 };
 pub use model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 pub use model::outcome::{
     Blocked, ClaimView, End, Grant, LeaseState, LeaseView, LimitUsage, LiveLeases, Outcome,
-    PastClaims, Phase, QueueHead, QueuePosition, Refusal, Released, Reply, ResourceUsage,
-    ResourceView,
+    PastClaims, Phase, QueueHead, QueuePosition, Refusal, Released, Reply, ResourceFilter,
+    ResourceUsage, ResourceView,
 };
-pub use model::patch::{FeedbackPatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch};
+pub use model::patch::{
+    FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch,
+};
 pub use model::spec::{
     Algorithm, Cost, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,
     ResourceSpec, Rule, TrueUp,
 };
 pub use model::time::LogTime;
+pub use state::calendar::{Calendars, CurrentPeriod};
 pub use state::changes::{Extent, NotCut, Period};
 pub use state::check::Broken;
 pub use state::claim::{Catalog, Claim};
 pub use state::epoch::next_epoch;
+pub use state::lane::LaneRecord;
 pub use state::lease::LeaseRecord;
 pub use state::load::Loader;
 pub use state::records::{Meta, Record, RecordKey, RememberedRequest};
 pub use state::resource::ResourceRecord;
+pub use state::template::TemplateChange;
 pub use state::violation::Inconsistent;
 pub use state::{Cut, State};

@@ -45,6 +45,7 @@ impl Group {
             resource: ResourceName::new("api").unwrap(),
             spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
             condition: Condition::Any,
+            pattern: None,
         })
     }
 
@@ -62,6 +63,8 @@ impl Group {
             wait_ms: WaitMs::NONE,
             ttl_ms: Some(TtlMs::new(1_000).unwrap()),
             metadata: Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
         })
     }
 

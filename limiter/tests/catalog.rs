@@ -119,8 +119,12 @@ impl World {
         let resource = ResourceName::new(agent.name).unwrap();
         match agent.step.clone() {
             Step::Claim { after } => {
-                let claim =
-                    ClaimName { resource, placement: Placement::new(agent.wanted).unwrap(), after };
+                let claim = ClaimName {
+                    resource,
+                    placement: Placement::new(agent.wanted).unwrap(),
+                    after,
+                    pattern: None,
+                };
                 let claim = match self.at("global").apply(Command::Claim(claim)) {
                     Ok(Reply::Claimed { claim, .. }) => claim,
                     Err(Refusal::NamePast(past)) => {
@@ -147,8 +151,12 @@ impl World {
                 }
             }
             Step::Delete { place } => {
-                let delete =
-                    DeleteResource { request: self.request(), resource, condition: Condition::Any };
+                let delete = DeleteResource {
+                    request: self.request(),
+                    resource,
+                    condition: Condition::Any,
+                    force: false,
+                };
                 let deleted = self.at(place).apply(Command::DeleteResource(delete));
                 assert!(
                     matches!(deleted, Ok(Reply::Deleted) | Err(Refusal::ResourceNotFound)),
@@ -186,6 +194,8 @@ impl World {
             wait_ms: ratequeue_limiter::WaitMs::NONE,
             ttl_ms: None,
             metadata: ratequeue_limiter::Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
         };
 
         let Ok(Reply::Acquired(view)) = self.at(place).apply(Command::Acquire(acquire)) else {
@@ -236,7 +246,7 @@ fn put(resource: ResourceName, request: RequestId) -> PutResource {
     };
     let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), draft)]);
     let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
-    PutResource { request, resource, spec, condition: Condition::Any }
+    PutResource { request, resource, spec, condition: Condition::Any, pattern: None }
 }
 
 #[test]

@@ -44,6 +44,7 @@ fn put(name: &str, limits: BTreeMap<LimitName, LimitDraft>) -> Command {
         resource: ResourceName::new(name).unwrap(),
         spec: ResourceSpec::new(limits, queue, LeaseSpec::default()).unwrap(),
         condition: Condition::Any,
+        pattern: None,
     })
 }
 
@@ -62,6 +63,8 @@ fn acquire(resource: &str, nth: u64) -> Command {
         wait_ms: WaitMs::new(60_000).unwrap(),
         ttl_ms: None,
         metadata: Metadata::default(),
+        lane: None,
+        alternatives: Vec::new(),
     })
 }
 
@@ -119,7 +122,12 @@ fn a_resource_that_is_loaded_takes_as_little() {
 fn a_claim_takes_little() {
     let claim = |nth| {
         let resource = ResourceName::new(&format!("r-{nth:08}")).unwrap();
-        Command::Claim(ClaimName { resource, placement: Placement::new("eu").unwrap(), after: 0 })
+        Command::Claim(ClaimName {
+            resource,
+            placement: Placement::new("eu").unwrap(),
+            after: 0,
+            pattern: None,
+        })
     };
     assert_takes("a claim", bytes_each(&mut State::new(), LogTime(0), claim), 200);
 }

@@ -60,6 +60,7 @@ fn put(name: &str) -> Command {
         resource: ResourceName::new(name).unwrap(),
         spec: ResourceSpec::new(limits(), QueueSpec::default(), LeaseSpec::default()).unwrap(),
         condition: Condition::Any,
+        pattern: None,
     })
 }
 
@@ -72,6 +73,8 @@ fn acquire(key: &str, load: Load) -> Command {
         wait_ms: WaitMs::new(60_000).unwrap(),
         ttl_ms: Some(TtlMs::new(20_000).unwrap()),
         metadata: Metadata::new(BTreeMap::from([("job".to_owned(), "4711".to_owned())])).unwrap(),
+        lane: None,
+        alternatives: Vec::new(),
     })
 }
 
@@ -123,6 +126,7 @@ fn work(state: &mut State) -> Vec<u64> {
             request: request("delete"),
             resource,
             condition: Condition::Any,
+            force: false,
         }),
     );
 

@@ -189,3 +189,8 @@ pub const DEPARTED_MAX: usize = 100_000;
 
 /// How long opening a group waits for openraft to publish its membership.
 pub const START_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The longest time between two comparisons of the calendars with the wall clock, which may jump.
+pub const CALENDAR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The largest error that the estimated end of a calendar period may have, in milliseconds.
+pub const PERIOD_END_ERROR_MS: u64 = 2_000;

@@ -16,7 +16,8 @@
 //! - No outcome is returned before its entry is synced on a majority.
 //! - Every command gets exactly one result in bounded time, and the result claims no more than is
 //!   known.
-//! - Log time never runs faster than real time, and no wall clock is read ([`clock`]).
+//! - Log time never runs faster than real time, and follows no wall clock ([`clock`]). Only the
+//!   resets of fixed windows do ([`calendar`]).
 //! - Apply waits for the disk only before a key or feature level changes. The state's lock is never
 //!   held across an await.
 //! - A checkpoint is used completely or not at all, and the log is kept from the older one on.
@@ -27,6 +28,7 @@
 //! Sockets (see [`Transport`]), HTTP, routing, and the meaning of commands. Only this crate uses
 //! openraft, and none of openraft's types is stored or sent.
 
+pub mod calendar;
 pub mod caps;
 
 mod backup;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::{Event, EventKind, LeaseId, LimitName, Load, ResourceName, State};
+use ratequeue_limiter::{
+    Event, EventKind, LeaseId, LimitName, Load, NamePattern, ResourceName, State,
+};
 use ratequeue_raft::Replayed;
 use serde::{Serialize, Serializer};
 
@@ -20,6 +22,12 @@ pub struct Decision {
     /// The resource.
     #[serde(serialize_with = "text")]
     pub resource: ResourceName,
+    /// The lane of the request, unless it is the default one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lane: Option<String>,
+    /// The `match` of the template, if the resource is an instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub template: Option<NamePattern>,
     /// The details.
     #[serde(flatten)]
     pub kind: DecisionKind,
@@ -118,6 +126,11 @@ pub enum DecisionKind {
     UsageWarning,
     /// A pause ended.
     Resumed,
+    /// A pool's lease left this queue without ending here.
+    Withdrawn {
+        /// The lease id as the API shows it.
+        lease: String,
+    },
 }
 
 /// A refund or a debit on behalf of a lease.
@@ -141,6 +154,8 @@ impl Decision {
             committed: replayed.is_committed,
             time_us: state.now().0,
             resource: event.resource.clone(),
+            lane: event.lane.as_ref().map(ToString::to_string),
+            template: event.pattern.clone(),
             kind: DecisionKind::of(group, event, state),
         };
         replayed.applied.events.iter().map(of).collect()
@@ -200,6 +215,7 @@ impl DecisionKind {
             }
             EventKind::UsageWarning => Self::UsageWarning,
             EventKind::Resumed => Self::Resumed,
+            EventKind::Withdrawn { lease } => Self::Withdrawn { lease: shown(*lease) },
         }
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!   concurrency      the sum of the held costs
 //!   sliding_window   the sum of the charges in the last window
+//!   fixed_window     the sum of the charges since the last reset
 //!   token_bucket     the excess over the refill: e = max(0, e - quota * t / window) + charge
 //! ```
 //!
@@ -49,6 +50,8 @@ enum Used {
     Held(u64),
     /// Charges that may lie in the current window, oldest first, and their sum.
     Window { charges: VecDeque<Charge>, sum: u64 },
+    /// The units of one calendar period, which `generation` identifies.
+    Fixed { sum: u64, generation: u64 },
     /// The excess at a time, in units multiplied by the window in microseconds.
     Bucket { excess: u128, at: LogTime },
 }
@@ -73,6 +76,7 @@ impl Count {
         match self.rule {
             Rule::TokenBucket { .. } => "token_bucket",
             Rule::SlidingWindow { .. } => "sliding_window",
+            Rule::FixedWindow { .. } => "fixed_window",
             Rule::Concurrency { .. } => "concurrency",
         }
     }
@@ -89,6 +93,7 @@ impl Count {
         let carried = is_known
             && match (&mut self.used, rule) {
                 (Used::Held(_), Rule::Concurrency { .. })
+                | (Used::Fixed { .. }, Rule::FixedWindow { .. })
                 | (Used::Window { .. }, Rule::SlidingWindow { .. }) => true,
                 (Used::Bucket { excess, .. }, Rule::TokenBucket { window_ms, .. }) => {
                     let before = u128::from(window_us(self.rule)).max(1);
@@ -97,7 +102,10 @@ impl Count {
                         *excess / before * window + (*excess % before * window).div_ceil(before);
                     true
                 }
-                (Used::Held(_) | Used::Window { .. } | Used::Bucket { .. }, _) => false,
+                (
+                    Used::Held(_) | Used::Window { .. } | Used::Fixed { .. } | Used::Bucket { .. },
+                    _,
+                ) => false,
             };
         if !carried {
             self.used = Used::of(rule);
@@ -113,6 +121,13 @@ impl Count {
     /// Notes that earlier charges are unknown.
     pub fn resume(&mut self) {
         self.is_exact = false;
+    }
+
+    /// Moves a fixed window to a period, which resets it unless it is the one being counted.
+    pub fn enter_period(&mut self, current: u64) {
+        if matches!(self.used, Used::Fixed { generation, .. } if generation != current) {
+            self.used = Used::Fixed { sum: 0, generation: current };
+        }
     }
 
     /// Sets the held cost of a concurrency limit.
@@ -159,6 +174,10 @@ impl Count {
 
         match &mut self.used {
             Used::Held(_) => Check::Ok,
+            Used::Fixed { sum, .. } => {
+                *sum = sum.saturating_sub(units);
+                Check::Ok
+            }
             Used::Window { charges, sum } => {
                 let from = charges.partition_point(|charge| charge.at < granted);
                 let found = charges.range_mut(from..).find(|charge| charge.lease == Some(lease));
@@ -192,7 +211,7 @@ impl Count {
         self.pass(at);
         let window = u128::from(window_us(self.rule));
         match &mut self.used {
-            Used::Held(held) => *held = held.saturating_add(units),
+            Used::Held(sum) | Used::Fixed { sum, .. } => *sum = sum.saturating_add(units),
             Used::Window { charges, sum } if units > 0 => {
                 charges.push_back(Charge { at, lease, units });
                 *sum = sum.saturating_add(units);
@@ -206,7 +225,7 @@ impl Count {
     fn pass(&mut self, now: LogTime) {
         let window = window_us(self.rule);
         match &mut self.used {
-            Used::Held(_) => {}
+            Used::Held(_) | Used::Fixed { .. } => {}
             Used::Window { charges, sum } => {
                 while let Some(oldest) = charges.front()
                     && oldest.at.after_us(window) <= now
@@ -225,7 +244,9 @@ impl Count {
 
     fn used_units(&self) -> u64 {
         match &self.used {
-            Used::Held(units) | Used::Window { sum: units, .. } => *units,
+            Used::Held(units)
+            | Used::Window { sum: units, .. }
+            | Used::Fixed { sum: units, .. } => *units,
             Used::Bucket { excess, .. } => {
                 let units = excess.div_ceil(u128::from(window_us(self.rule)).max(1));
                 u64::try_from(units).unwrap_or(u64::MAX)
@@ -239,6 +260,7 @@ impl Used {
         match rule {
             Rule::Concurrency { .. } => Self::Held(0),
             Rule::SlidingWindow { .. } => Self::Window { charges: VecDeque::new(), sum: 0 },
+            Rule::FixedWindow { .. } => Self::Fixed { sum: 0, generation: 0 },
             Rule::TokenBucket { .. } => Self::Bucket { excess: 0, at: LogTime(0) },
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! The decisions come from [`ratequeue_raft::Replay`], and are recounted by code that is
 //! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
-//! counted. Leases that were held at that checkpoint are.
+//! counted. Leases that were held at that checkpoint are. An instance is recounted from the last
+//! change of its template on. The ceilings and reserves of lanes are not recounted.
 
 mod decision;
 mod limit;
@@ -35,6 +36,8 @@ pub struct Verifier {
     breaches_len: u64,
     decisions: u64,
     fencing_token: u64,
+    /// The state's last calendar generation before the present entry.
+    generation: u64,
 }
 
 /// The recount of one resource.
@@ -47,6 +50,8 @@ struct Ledger {
     held_most: u64,
     /// No grant is allowed before this time.
     paused_until: LogTime,
+    /// For an instance: the log index of the template version that is being counted.
+    template_index: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -62,7 +67,7 @@ pub struct Report {
     pub resource: String,
     /// The limit.
     pub limit: String,
-    /// `concurrency`, `sliding_window` or `token_bucket`.
+    /// `concurrency`, `sliding_window`, `fixed_window` or `token_bucket`.
     pub rule: &'static str,
     /// The number of grants.
     pub grants: u64,
@@ -95,7 +100,11 @@ impl Verifier {
     /// Starts verifying a log that continues from this state.
     #[must_use]
     pub fn new(group: &str, state: &State) -> Self {
-        let mut verifier = Self { group: group.to_owned(), ..Self::default() };
+        let mut verifier = Self {
+            group: group.to_owned(),
+            generation: state.last_generation(),
+            ..Self::default()
+        };
         let mut from: Bound<ResourceName> = Bound::Unbounded;
         loop {
             let page = state.resources(from.as_ref(), core_caps::WORK_PER_COMMAND_MAX);
@@ -103,6 +112,7 @@ impl Verifier {
             from = Bound::Excluded(last.name.clone());
             for view in page {
                 let mut ledger = Ledger::new(view.spec);
+                ledger.template_index = view.template.map(|_| view.effective_index);
                 ledger.limits.values_mut().for_each(Count::resume);
                 if let Some(pause) = view.paused {
                     ledger.pause(pause.remaining_ms, state.now());
@@ -123,18 +133,67 @@ impl Verifier {
             }
         }
 
-        for decision in &decisions {
-            self.decisions += 1;
+        for decision in decisions.iter().filter(|decision| !decision.resource.is_template()) {
             // The limits between two changes in one entry are unknown.
             let is_checked = changes.get(&decision.resource).is_none_or(|changes| *changes < 2);
-            self.take(decision, state, is_checked);
+            let is_checked = self.follow_template(decision, state) && is_checked;
+            self.enter_periods(&decision.resource, state, false);
+            self.take(decision, state, is_checked && self.generation == state.last_generation());
         }
+        // The decisions of an entry with a reset may belong to either period, so they count in none.
+        if self.generation != state.last_generation() {
+            decisions
+                .iter()
+                .for_each(|decision| self.enter_periods(&decision.resource, state, true));
+        }
+        self.generation = state.last_generation();
+        self.decisions += decisions.len() as u64;
         decisions
+    }
+
+    /// Starts a new count for an instance that is new or whose template has changed, since no event
+    /// reports either. Returns false if the limits at the time of the decision are unknown.
+    fn follow_template(&mut self, decision: &Decision, state: &State) -> bool {
+        if decision.template.is_none() {
+            return true;
+        }
+        let name = &decision.resource;
+        let Some(view) = state.resource(name).filter(|view| view.template.is_some()) else {
+            return false;
+        };
+        let index = Some(view.effective_index);
+        let ledger = self.resources.entry(name.clone());
+        let ledger = ledger.or_insert_with(|| Ledger::new(view.spec.clone()));
+        let is_known = view.effective_index < decision.index;
+        if ledger.template_index != index {
+            let held = ledger.held.keys().copied();
+            let gone: Vec<_> = held.filter(|id| state.lease(*id, state.now()).is_none()).collect();
+            gone.iter().for_each(|id| drop(ledger.held.remove(id)));
+            ledger.change(view.spec, LogTime(decision.time_us), false, true);
+            ledger.template_index = index.filter(|_| is_known);
+            if view.paused.is_none() {
+                ledger.paused_until = LogTime(0);
+            }
+        }
+        is_known
+    }
+
+    /// Moves the fixed windows of a resource to the current periods, or before those that are new.
+    fn enter_periods(&mut self, name: &ResourceName, state: &State, leaves_new: bool) {
+        let Some(ledger) = self.resources.get_mut(name) else { return };
+        for (name, limit) in &ledger.spec.limits {
+            let period = limit.calendar().and_then(|calendar| state.periods().get(&calendar));
+            if let (Some(period), Some(count)) = (period, ledger.limits.get_mut(name.as_str())) {
+                let is_left = leaves_new && period.generation > self.generation;
+                count.enter_period(if is_left { 0 } else { period.generation });
+            }
+        }
     }
 
     fn take(&mut self, decision: &Decision, state: &State, is_checked: bool) {
         let (name, at) = (&decision.resource, LogTime(decision.time_us));
         match &decision.kind {
+            DecisionKind::LimitsChanged { .. } if decision.template.is_some() => {}
             DecisionKind::LimitsChanged { .. } => {
                 if let Some(view) = state.resource(name) {
                     let ledger = self.resources.entry(name.clone());
@@ -192,6 +251,7 @@ impl Verifier {
             DecisionKind::Queued { .. }
             | DecisionKind::Refused { .. }
             | DecisionKind::UsageWarning
+            | DecisionKind::Withdrawn { .. }
             | DecisionKind::Reported { .. } => {}
         }
     }
@@ -260,6 +320,7 @@ impl Ledger {
             grants: 0,
             held_most: 0,
             paused_until: LogTime(0),
+            template_index: None,
         }
     }
 

@@ -53,10 +53,17 @@ impl Group {
             // Never the same as before: it is always a change.
             lease: LeaseSpec { default_ttl_ms: 100 + self.requests, max_ttl_ms: 3_000 },
             feedback: FeedbackSpec { max_pause_ms: 100, headroom_percent: 10 },
+            lanes: Default::default(),
         };
         let request = self.request();
         let resource = api();
-        Command::PutResource(PutResource { request, resource, spec, condition: Condition::Any })
+        Command::PutResource(PutResource {
+            request,
+            resource,
+            spec,
+            condition: Condition::Any,
+            pattern: None,
+        })
     }
 
     fn acquire(&mut self, load: u64) -> Command {
@@ -68,6 +75,8 @@ impl Group {
             wait_ms: WaitMs::new(2_000).unwrap(),
             ttl_ms: Some(TtlMs::new(self.ttl_ms).unwrap()),
             metadata: Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
         })
     }
 
@@ -92,7 +101,8 @@ impl Group {
     /// An entry with an event that the limiter did not make.
     fn granted(&mut self, kind: EventKind) {
         self.index += 1;
-        let events = vec![Event { resource: api(), standing: None, kind }];
+        let events =
+            vec![Event { resource: api(), standing: None, kind, lane: None, pattern: None }];
         self.observe(ratequeue_limiter::Applied { outcomes: Vec::new(), events });
     }
 
@@ -108,7 +118,7 @@ fn api() -> ResourceName {
 /// A bucket whose burst is below its quota has overdraft.
 fn limit(rule: Rule) -> LimitSpec {
     let overdraft = rule.capacity() < rule.quota();
-    LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both, overdraft }
+    LimitSpec { rule, cost: Cost::Load, true_up: TrueUp::Both, overdraft, time_zone: None }
 }
 
 /// A running total with feedback, or a late delivery.

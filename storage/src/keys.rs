@@ -63,23 +63,19 @@ pub const KIND_CLAIM: u8 = 6;
 pub const KIND_FEATURES: u8 = 7;
 /// Record kind 8: an API key.
 pub const KIND_API_KEY: u8 = 8;
+/// Record kind 9: a lane.
+pub const KIND_LANE: u8 = 9;
+/// Record kind 10: a template change that instances have yet to follow.
+pub const KIND_TEMPLATE_CHANGE: u8 = 10;
+/// Record kind 11: the current calendar periods.
+pub const KIND_CALENDARS: u8 = 11;
 
 /// Length of a record key.
 pub const RECORD_KEY_BYTES: usize = 9;
 
 /// Returns true if `kind` is valid in a record key.
 pub fn is_record_kind(kind: u8) -> bool {
-    matches!(
-        kind,
-        KIND_META
-            | KIND_RESOURCE
-            | KIND_LEASE
-            | KIND_REMEMBERED
-            | KIND_CATALOG
-            | KIND_CLAIM
-            | KIND_FEATURES
-            | KIND_API_KEY
-    )
+    (KIND_META..=KIND_CALENDARS).contains(&kind)
 }
 
 /// Returns the key of a slot's header.
@@ -121,7 +117,7 @@ mod tests {
         assert!(keys.is_sorted());
         assert!(checkpoint_key().as_slice() < record_key(KIND_META, 0).as_slice());
         assert_eq!(parse_record_key(&record_key(3, 77)), Some((3, 77)));
-        assert_eq!(parse_record_key(&record_key(9, 77)), None);
+        assert_eq!(parse_record_key(&record_key(99, 77)), None);
         assert_eq!(parse_record_key(&[0]), None);
         assert_eq!(parse_record_key(&[1, 2]), None);
         assert_eq!(parse_record_key(&[]), None);

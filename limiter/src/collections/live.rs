@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 
+use crate::collections::lane_order::LaneOrder;
 use crate::collections::queue::Queue;
 use crate::model::time::LogTime;
 
@@ -19,19 +20,22 @@ pub(crate) struct Leases {
     pub deferred: BTreeSet<u64>,
     /// All live leases, ordered by their next timeout.
     pub timers: BTreeSet<(LogTime, u64)>,
+    /// The lanes, while any is in use.
+    pub lanes: Option<Box<LaneOrder>>,
 }
 
-static NONE: Leases = Leases {
+pub(crate) static NONE: Leases = Leases {
     queue: Queue { priorities: BTreeMap::new(), dimensions: BTreeMap::new() },
     deferred: BTreeSet::new(),
     held: BTreeSet::new(),
     timers: BTreeSet::new(),
+    lanes: None,
 };
 
 impl LiveLeases {
     /// Frees the allocation once the last lease has ended.
     pub fn shrink(&mut self) {
-        if self.timers.is_empty() {
+        if self.timers.is_empty() && self.lanes.is_none() {
             debug_assert!(
                 self.held.is_empty() && self.queue.kept() == 0,
                 "a live lease has a timer"

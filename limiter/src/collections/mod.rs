@@ -2,9 +2,12 @@
 
 pub(crate) mod ended;
 pub(crate) mod hash;
+pub(crate) mod id_schedule;
 pub(crate) mod index;
+pub(crate) mod lane_order;
 pub(crate) mod live;
 pub(crate) mod paged;
 pub(crate) mod past;
+pub(crate) mod prefixes;
 pub(crate) mod queue;
 pub(crate) mod shared;

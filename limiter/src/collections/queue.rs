@@ -28,11 +28,11 @@ pub(crate) struct Sum {
 }
 
 impl Sum {
-    fn plus(self, other: Self) -> Self {
+    pub fn plus(self, other: Self) -> Self {
         Self { count: self.count + other.count, load: self.load + other.load }
     }
 
-    fn minus(self, other: Self) -> Self {
+    pub fn minus(self, other: Self) -> Self {
         debug_assert!(self.count >= other.count && self.load >= other.load, "the sum underflows");
         Self { count: self.count - other.count, load: self.load - other.load }
     }
@@ -294,6 +294,65 @@ impl Queue {
     /// The oldest waiter of each priority.
     pub fn oldest(&self) -> impl Iterator<Item = u64> {
         self.priorities.values().filter_map(|queue| queue.nth(0))
+    }
+}
+
+/// The waiters of one lane, by priority and arrival. Most lanes use one priority, so this takes
+/// less memory than a [`Queue`].
+#[derive(Debug, Default)]
+pub(crate) struct LaneQueue(Vec<(u8, PriorityQueue)>);
+
+impl LaneQueue {
+    fn of(&self, priority: u8) -> Option<&PriorityQueue> {
+        self.0.iter().find(|(at, _)| *at == priority).map(|(_, queue)| queue)
+    }
+
+    fn of_mut(&mut self, priority: u8) -> Option<&mut PriorityQueue> {
+        self.0.iter_mut().find(|(at, _)| *at == priority).map(|(_, queue)| queue)
+    }
+
+    /// Appends a waiter. `seq` must be higher than every earlier one of its priority.
+    pub fn push(&mut self, priority: u8, seq: u64, load: u64) {
+        if let Err(place) = self.0.binary_search_by_key(&priority, |(at, _)| *at) {
+            self.0.reserve_exact(1);
+            self.0.insert(place, (priority, PriorityQueue::default()));
+        }
+        if let Some(queue) = self.of_mut(priority) {
+            queue.push(Slot { seq, load, status: Status::Waiting });
+        }
+    }
+
+    pub fn remove(&mut self, priority: u8, seq: u64) {
+        self.of_mut(priority).map(|queue| queue.set_status(seq, Status::Removed));
+        self.0.retain(|(_, queue)| queue.kept() > 0);
+    }
+
+    pub fn set_skipped(&mut self, priority: u8, seq: u64, is_skipped: bool) {
+        let status = if is_skipped { Status::Skipped } else { Status::Waiting };
+        self.of_mut(priority).map(|queue| queue.set_status(seq, status));
+    }
+
+    /// The priority and number of the first waiter that is not skipped.
+    pub fn head(&self) -> Option<(u8, u64)> {
+        self.0.iter().find_map(|(priority, queue)| Some((*priority, queue.nth(0)?)))
+    }
+
+    /// The totals of the waiters of this priority before the number `seq`.
+    pub fn before(&self, priority: u8, seq: u64) -> Sum {
+        let before = |queue: &PriorityQueue| {
+            queue.prefix(queue.slots.partition_point(|slot| slot.seq < seq))
+        };
+        self.of(priority).map(before).unwrap_or_default()
+    }
+
+    /// The number of waiters that are not skipped.
+    pub fn waiting(&self) -> u64 {
+        self.0.iter().map(|(_, queue)| queue.total.count).sum()
+    }
+
+    /// The number of waiters, including the skipped ones.
+    pub fn kept(&self) -> u64 {
+        self.0.iter().map(|(_, queue)| queue.kept() as u64).sum()
     }
 }
 

@@ -1,9 +1,13 @@
 //! The commands that reserve, release and fence names. `state/catalog.rs` describes the protocol.
 
+use std::ops::Bound;
+
 use crate::caps;
+use crate::collections::prefixes::under;
 use crate::model::command::{ClaimName, FenceClaims, UnclaimName};
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
+use crate::state::changes::Tracked;
 use crate::state::claim::Claim;
 use crate::state::records::RecordKey;
 use crate::state::violation::InvariantViolation;
@@ -22,11 +26,15 @@ impl State {
         {
             return Err(Refusal::NamePast(past));
         }
+        self.check_overlap(&claim)?;
 
         let catalog = self.edit_catalog();
         catalog.claims_made += 1;
         let (id, fencing_token) = (catalog.claims_made, catalog.fencing_token);
-        let ClaimName { resource, placement, after: _ } = claim;
+        let ClaimName { resource, placement, after: _, pattern } = claim;
+        if let Some(pattern) = &pattern {
+            self.indexes.claimed_prefixes.insert(pattern.prefix(), id);
+        }
         let past = None;
         let record = Claim {
             resource: resource.clone(),
@@ -35,10 +43,40 @@ impl State {
             at: entry.now,
             fencing_token,
             past,
+            pattern,
         };
         self.indexes.claimed.insert(resource, id);
         self.records.claims.insert(id, self.records.changes.create(RecordKey::Claim(id), record));
         self.claim_reply(id, true)
+    }
+
+    /// Checks that all names under the `match` of a template have its placement, and that no two
+    /// templates have the same one. O(reservations under a new `match`).
+    fn check_overlap(&self, claim: &ClaimName) -> Result<(), Refusal> {
+        let prefixes = &self.indexes.claimed_prefixes;
+        let find = |id: u64| self.records.claims.get(id);
+        let is_elsewhere = |other: &&Tracked<Claim>| other.placement != claim.placement;
+        let conflict = match &claim.pattern {
+            None => prefixes
+                .longest(claim.resource.as_str())
+                .and_then(|(_, id)| find(id))
+                .filter(is_elsewhere),
+            Some(_) if prefixes.len() >= caps::TEMPLATES_MAX => {
+                return Err(Refusal::TooManyTemplates);
+            }
+            Some(pattern) => {
+                let prefix = pattern.prefix();
+                let names =
+                    under(&self.indexes.claimed, prefix, Bound::Unbounded).map(|(_, id)| *id);
+                let around = prefixes.longest(prefix).map(|(_, id)| id);
+                let overlapping = around.into_iter().chain(prefixes.under(prefix)).chain(names);
+                prefixes
+                    .get(prefix)
+                    .and_then(find)
+                    .or_else(|| overlapping.filter_map(find).find(is_elsewhere))
+            }
+        };
+        conflict.map_or(Ok(()), |other| Err(Refusal::ClaimConflict(other.view())))
     }
 
     /// Keeps an existing reservation, and renumbers it if it was fenced.
@@ -69,6 +107,11 @@ impl State {
         };
         if let Some(id) = id.filter(is_match) {
             self.indexes.claimed.remove(&unclaim.resource);
+            if let Some(pattern) =
+                self.records.claims.get(id).and_then(|claim| claim.pattern.as_ref())
+            {
+                self.indexes.claimed_prefixes.remove(pattern.prefix());
+            }
             if self.level().remembers_past_claims() {
                 self.retain_released(entry.now, id);
             } else {
@@ -114,7 +157,7 @@ impl State {
     }
 
     pub(crate) fn fence_claims(&mut self, fence: &FenceClaims) -> Outcome {
-        if self.find_resource(&fence.resource).is_some() {
+        if self.has_own_spec(&fence.resource) {
             return Err(Refusal::ResourceExists);
         }
         if fence.number > self.fence() {

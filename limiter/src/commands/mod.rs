@@ -2,11 +2,13 @@
 
 pub(crate) mod acquire;
 pub(crate) mod api_key;
+pub(crate) mod calendar;
 pub(crate) mod change;
 pub(crate) mod claim;
 pub(crate) mod holder;
 pub(crate) mod raise;
 pub(crate) mod resource;
+pub(crate) mod template;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tick;
@@ -52,8 +54,15 @@ impl State {
             surplus: [].into(),
         };
         self.run_due_work(&mut entry);
-        let outcomes: Vec<_> =
-            commands.into_iter().map(|command| self.decide(&mut entry, command)).collect();
+        let outcomes: Vec<_> = commands
+            .into_iter()
+            .map(|command| {
+                let outcome = self.decide(&mut entry, command);
+                let budget = entry.work_left;
+                entry.work_left = self.settle_touched(&mut entry, budget);
+                outcome
+            })
+            .collect();
         debug_assert!(entry.work_left <= caps::WORK_PER_ENTRY_MAX, "the work budget never grows");
 
         // Every ended lease has an event, so an entry can always evict more than it adds.
@@ -93,6 +102,7 @@ impl State {
             Command::Resume(resume) => self.resume(entry, resume),
             Command::Cancel(cancel) => self.cancel(entry, &cancel),
             Command::Recharge(recharge) => self.recharge(entry, recharge),
+            Command::BeginPeriod(begin) => Ok(self.begin_period(entry, &begin)),
         }
     }
 }

@@ -5,35 +5,77 @@ use std::sync::Arc;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::model::command::{
-    DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
+    Condition, DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
 };
 use crate::model::event::EventKind;
-use crate::model::name::ResourceName;
+use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};
+use crate::model::spec::ResourceSpec;
+use crate::state::calendar::Periods;
 use crate::state::pause::{INDEFINITE, PauseState};
 use crate::state::records::RecordKey;
+use crate::state::resource::Role;
 use crate::state::{Entry, State};
 
 impl State {
     pub(crate) fn put(&mut self, entry: &mut Entry, put: PutResource) -> Outcome {
         let body = hash_of(&put);
-        self.once(entry, put.request, body, |state, entry| {
-            let found = state.find_resource(&put.resource);
-            state.check_condition(found, put.condition)?;
+        self.once(entry, put.request.clone(), body, |state, entry| {
+            let found = state.resolve(entry, &put.resource)?;
+            // An instance may be evicted at any time, so a put treats it as absent where it can.
+            let is_instance = state.is_instance(&put.resource);
+            if !is_instance || put.condition != Condition::Absent {
+                state.check_condition(found, put.condition)?;
+            }
             put.spec.validate().map_err(Refusal::InvalidResource)?;
+            state.check_pattern(found, &put)?;
+            let periods = state.prepare_change(put.pattern.as_ref(), &put.spec)?;
 
-            let created = found.is_none();
+            let created = found.is_none() || is_instance;
+            let role = put.pattern.map_or(Role::Ordinary, Role::Template);
             let id = match found {
                 Some(id) => id,
-                None => state.create_resource(entry, put.resource)?,
+                None => state.create_resource(entry, put.resource, role)?,
             };
+            if is_instance {
+                state.detach_from_template(id)?;
+            }
             let is_identical =
                 state.level().keeps_identical() && *state.records.resource(id)?.spec == put.spec;
-            if !is_identical {
-                state.change_resource(entry, id, put.spec)?;
+            if created || !is_identical {
+                state.change_resource(entry, id, put.spec, periods)?;
             }
             Ok(Reply::Put { created, resource: state.resource_reply(id)? })
         })
+    }
+
+    /// Checks that the group has space for a new spec. For a template, returns the periods that
+    /// its instances count now.
+    fn prepare_change(
+        &self,
+        pattern: Option<&NamePattern>,
+        spec: &ResourceSpec,
+    ) -> Result<Periods, Refusal> {
+        self.check_calendars(spec).map_err(Refusal::InvalidResource)?;
+        let Some(pattern) = pattern else { return Ok(Periods::new()) };
+        self.check_template_changes().map(|()| self.periods_under(pattern))
+    }
+
+    /// Replaces the spec of a resource or a template. Usage carries over, waiters that can no longer
+    /// fit are rejected, and those that now fit are granted.
+    fn change_resource(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        spec: ResourceSpec,
+        periods: Periods,
+    ) -> Result<(), Refusal> {
+        let spec = self.specs.share(Arc::new(spec));
+        self.with_resource(entry, id, Legacy::Skips, |state, entry| {
+            entry.settle_on_exit = true;
+            Ok(state.replace_spec(entry, id, spec)?)
+        })?;
+        Ok(self.publish_template(entry, id, periods)?)
     }
 
     /// A put that creates its resource only if the name reservation has not been fenced.
@@ -41,7 +83,7 @@ impl State {
     pub(crate) fn put_claimed(&mut self, entry: &mut Entry, claimed: PutClaimed) -> Outcome {
         let PutClaimed { put, claim, fencing_token } = claimed;
         let creates =
-            self.find_resource(&put.resource).is_none() && self.find_retry(&put.request)?.is_none();
+            !self.has_own_spec(&put.resource) && self.find_retry(entry, &put.request)?.is_none();
         if creates && claim <= self.fence() {
             return Err(Refusal::ClaimOutdated { fence: self.fence() });
         }
@@ -58,27 +100,42 @@ impl State {
     pub(crate) fn patch(&mut self, entry: &mut Entry, patch: PatchResource) -> Outcome {
         let body = hash_of(&patch);
         self.once(entry, patch.request, body, |state, entry| {
-            let id = state.existing(&patch.resource)?;
+            let found = state.resolve(entry, &patch.resource)?;
+            if let Some(template) = state.template_of(&patch.resource)
+                && !state.has_own_spec(&patch.resource)
+            {
+                return Err(Refusal::IsInstance { template: template.name });
+            }
+            let id = found.ok_or(Refusal::ResourceNotFound)?;
             state.check_condition(Some(id), patch.condition)?;
-            let spec = state.records.resource(id)?.spec.patched(&patch.patch);
-            state.change_resource(entry, id, spec.map_err(Refusal::InvalidResource)?)?;
+            let resource = state.records.resource(id)?;
+            let spec = resource.spec.patched(&patch.patch).map_err(Refusal::InvalidResource)?;
+            let periods = state.prepare_change(resource.pattern(), &spec)?;
+            state.change_resource(entry, id, spec, periods)?;
             state.resource_reply(id).map(Reply::Patched)
         })
     }
 
-    /// Frees the name at once. Settling then rejects the waiters and drops the held leases.
+    /// Frees the name at once. Settling then rejects the waiters and drops the held leases. An
+    /// override keeps its leases, and becomes an instance again.
     pub(crate) fn delete(&mut self, entry: &mut Entry, delete: DeleteResource) -> Outcome {
         let body = hash_of(&delete);
         self.once(entry, delete.request, body, |state, entry| {
-            let id = state.existing(&delete.resource)?;
+            let id = state.resolve(entry, &delete.resource)?.ok_or(Refusal::ResourceNotFound)?;
             state.check_condition(Some(id), delete.condition)?;
+            if let Some(pattern) = state.records.resource(id)?.pattern() {
+                state.check_template_changes()?;
+                if !delete.force && state.is_in_use(pattern) {
+                    return Err(Refusal::TemplateInUse);
+                }
+            }
             state.with_resource(entry, id, Legacy::Skips, |state, entry| {
-                state.records.edit_resource(id)?.deleted = true;
-                let indexes = &mut state.indexes;
-                indexes.names.remove(&delete.resource);
-                indexes.name_index.remove(indexes.name_index.hash(delete.resource.as_str()), id);
-                entry.emit(state.records.resource(id)?, EventKind::Deleted);
                 entry.settle_on_exit = true;
+                if !state.revert_to_template(entry, id)? {
+                    state.mark_deleted(id)?;
+                    entry.emit(state.records.resource(id)?, EventKind::Deleted);
+                    state.publish_template(entry, id, Periods::new())?;
+                }
                 Ok(Reply::Deleted)
             })
         })
@@ -109,7 +166,7 @@ impl State {
         name: &ResourceName,
         change: impl FnOnce(&mut Option<Box<PauseState>>),
     ) -> Outcome {
-        let id = self.existing(name)?;
+        let id = self.resolve_or_instantiate(entry, name)?;
         self.with_resource(entry, id, Legacy::Settles, |state, entry| {
             let record = state.records.edit_resource(id)?;
             let was_paused = record.paused(entry.now).is_some();
@@ -125,8 +182,10 @@ impl State {
         self.resource_reply(id).map(Reply::Patched)
     }
 
-    pub(crate) fn existing(&self, name: &ResourceName) -> Result<u64, Refusal> {
-        self.find_resource(name).ok_or(Refusal::ResourceNotFound)
+    /// Returns true if a resource or template of this name exists, and is not an instance.
+    pub(crate) fn has_own_spec(&self, name: &ResourceName) -> bool {
+        let found = self.find_resource(name).and_then(|id| self.records.resources.get(id));
+        found.is_some_and(|resource| resource.instance().is_none())
     }
 
     fn resource_reply(&self, id: u64) -> Result<Arc<ResourceView>, Refusal> {

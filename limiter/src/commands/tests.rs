@@ -26,6 +26,8 @@ fn acquire(key: &str) -> Command {
         wait_ms: WaitMs::new(60_000).unwrap(),
         ttl_ms: None,
         metadata: Metadata::default(),
+        lane: None,
+        alternatives: Vec::new(),
     })
 }
 
@@ -41,6 +43,7 @@ fn broken() -> (State, LeaseId) {
         resource: ResourceName::new("api").unwrap(),
         spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
         condition: Condition::Any,
+        pattern: None,
     };
 
     apply(&mut state, 1, Command::PutResource(put)).unwrap();

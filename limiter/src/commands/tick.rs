@@ -14,9 +14,13 @@ impl State {
 
         let share = entry.work_left / 2;
         // Due and leftover work split the share, so that neither starves the other.
-        let for_timed = if self.indexes.left_over.is_empty() { share } else { share / 2 };
+        let is_done = self.indexes.left_over.is_empty() && !self.is_sweeping();
+        let for_timed = if is_done { share } else { share / 2 };
         let timed = for_timed - self.run_timed(entry, for_timed);
-        let left = self.finish_left_over(entry, share - timed);
+        let mut left = self.finish_left_over(entry, share - timed);
+        left = self.sweep_resets(entry, left);
+        left = self.sweep_templates(entry, left);
+        left = self.evict_instances(entry, left);
         entry.work_left = entry.work_left - share + left;
     }
 
@@ -48,12 +52,8 @@ impl State {
     }
 
     /// Settles and reschedules a resource outside a command. Returns the remaining budget.
-    fn visit(&mut self, entry: &mut Entry, id: u64, budget: usize) -> usize {
-        let left = self.settle(entry, id, budget);
-        self.reschedule(id);
-        left.unwrap_or_else(|defect| {
-            entry.note(defect);
-            budget
-        })
+    pub(crate) fn visit(&mut self, entry: &mut Entry, id: u64, budget: usize) -> usize {
+        self.touch(id);
+        self.settle_touched(entry, budget)
     }
 }

@@ -8,7 +8,7 @@
 
 use crate::caps;
 use crate::model::lease_id::LeaseId;
-use crate::model::name::RequestId;
+use crate::model::name::{RequestId, ResourceName};
 use crate::model::outcome::Refusal;
 use crate::state::indexes::Retained;
 use crate::state::violation::InvariantViolation;
@@ -30,6 +30,7 @@ impl State {
         legacy: Legacy,
         change: impl FnOnce(&mut Self, &mut Entry) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
+        self.reach(entry, id)?;
         let always = self.level().always_settles();
         let is_due = self.records.resources.get(id).is_some_and(|found| found.is_due(entry.now));
         if is_due && (always || legacy == Legacy::Settles) {
@@ -53,6 +54,7 @@ impl State {
         lease: LeaseId,
         change: impl FnOnce(&mut Self, &mut Entry, u64) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
+        self.reach_through(entry, lease.seq)?;
         let id = self.resource_of(lease)?;
         self.with_resource(entry, id, Legacy::Settles, |state, entry| {
             state.end_overdue(entry, lease.seq)?;
@@ -71,6 +73,63 @@ impl State {
             Err(Refusal::LeaseNotFound) => Ok(()),
             result => result,
         }
+    }
+
+    /// Finds a resource and brings it up to date, which may turn out to delete it.
+    pub(crate) fn resolve(
+        &mut self,
+        entry: &mut Entry,
+        name: &ResourceName,
+    ) -> Result<Option<u64>, InvariantViolation> {
+        let Some(id) = self.find_resource(name) else { return Ok(None) };
+        let has_changed = self.reach(entry, id)?;
+        Ok((!has_changed || self.is_alive(id)).then_some(id))
+    }
+
+    /// Like [`State::resolve`], but creates the resource if a template matches its name.
+    pub(crate) fn resolve_or_instantiate(
+        &mut self,
+        entry: &mut Entry,
+        name: &ResourceName,
+    ) -> Result<u64, Refusal> {
+        if name.is_template() {
+            return Err(Refusal::ResourceNotFound);
+        }
+        self.resolve(entry, name)?.map_or_else(|| self.instantiate(entry, name), Ok)
+    }
+
+    /// Applies the template changes and resets that a resource has missed, and settles it if there
+    /// were any. Returns true in that case.
+    fn reach(&mut self, entry: &mut Entry, id: u64) -> Result<bool, InvariantViolation> {
+        let has_changed = self.catch_up(entry, id)?;
+        if has_changed {
+            self.settle_for_command(entry, id)?;
+            self.reschedule(id);
+        }
+        Ok(has_changed)
+    }
+
+    /// Brings the resource of a lease up to date if a template change may have deleted it.
+    fn reach_through(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+        if !self.records.template_changes.is_empty()
+            && let Some(id) = self.records.leases.get(seq).map(|lease| lease.resource)
+        {
+            self.reach(entry, id)?;
+        }
+        Ok(())
+    }
+
+    /// Settles the resources that were changed on the side. Returns the remaining budget.
+    pub(crate) fn settle_touched(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
+        // Settling touches further resources only by spending budget.
+        while let Some(id) = self.indexes.touched.pop_front() {
+            match self.catch_up(entry, id).and_then(|_| self.settle(entry, id, budget)) {
+                Ok(left) => budget = left,
+                Err(defect) => entry.note(defect),
+            }
+            self.reschedule(id);
+        }
+        budget
     }
 
     fn settle_for_command(&mut self, entry: &mut Entry, id: u64) -> Result<(), InvariantViolation> {
@@ -98,13 +157,17 @@ impl State {
     /// resource, which frees the id.
     pub(crate) fn find_retry(
         &mut self,
+        entry: &mut Entry,
         request: &RequestId,
     ) -> Result<Option<Retained>, InvariantViolation> {
         let found = self.find_request(request);
         let Some(Retained::Lease(seq)) = found else { return Ok(found) };
-        let lease = self.records.lease(seq)?;
+        self.reach_through(entry, seq)?;
+        let Some(lease) = self.records.leases.get(seq) else { return Ok(None) };
         if lease.is_held() && self.records.resource(lease.resource)?.deleted {
+            let id = lease.resource;
             self.drop_held(seq)?;
+            self.finish_lanes(entry.now, id)?;
             return Ok(None);
         }
         Ok(found)

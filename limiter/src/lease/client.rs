@@ -14,11 +14,8 @@
 //! using it. A client that stays connected causes no additional log entries.
 
 use crate::caps;
-use crate::lease::transitions::Ending;
 use crate::model::command::NO_CALL;
-use crate::model::outcome::LeaseState;
 use crate::state::lease::{Client, LeaseStage, Presence};
-use crate::state::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -62,13 +59,12 @@ impl State {
 
     /// Stops skipping a waiter, and rejects it if its load has become impossible.
     fn unskip(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
-        let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
-        debug_assert!(lease.is_waiting(), "only a waiting lease can be skipped");
-        resource.live.queue.unskip(lease.priority, seq);
-        match resource.impossible(&lease.load) {
-            Some(refusal) => self.end(entry, seq, Ending::refused(LeaseState::Rejected, refusal)),
-            None => Ok(()),
+        self.set_skipped(seq, false)?;
+        for id in self.records.lease(seq)?.places() {
+            self.catch_up(entry, id)?;
+            self.reject_if_impossible(entry, seq, id)?;
         }
+        Ok(())
     }
 
     /// Handles the disconnect of the latest request for a lease.
@@ -102,10 +98,7 @@ impl State {
     /// Skips a detached waiter, in a queue whose `claim_ms` is 0.
     pub(crate) fn skip_waiter(&mut self, seq: u64) -> Result<(), InvariantViolation> {
         self.edit_live(seq, |lease| lease.client.presence = Presence::Skipped)?;
-        let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
-        debug_assert!(lease.is_waiting(), "only a waiting lease can be skipped");
-        resource.live.queue.skip(lease.priority, seq);
-        Ok(())
+        self.set_skipped(seq, true)
     }
 
     /// Records proof that a holder has its lease: disconnects no longer count, and it is never

@@ -3,12 +3,18 @@
 //! Commands reach a resource through `access`, and `transitions` makes every change of stage. The
 //! other modules decide when: on a timer (`overdue`), when capacity is free (`settle`), when a
 //! client disconnects or returns (`client`), on a report (`usage`, `feedback`), on late delivery
-//! (`recharge`), and when an ended lease is evicted (`retention`).
+//! (`recharge`), and when an ended lease is evicted (`retention`). `lanes` and `pool` keep the lanes
+//! and the places of a lease in step with it, and `change` and `instance` do the same for the spec.
 
 pub(crate) mod access;
+pub(crate) mod change;
 pub(crate) mod client;
 pub(crate) mod feedback;
+pub(crate) mod instance;
+pub(crate) mod lane_accounts;
+pub(crate) mod lanes;
 pub(crate) mod overdue;
+pub(crate) mod pool;
 pub(crate) mod recharge;
 pub(crate) mod release;
 pub(crate) mod retention;

@@ -1,8 +1,8 @@
 //! Ends leases whose timer has fired: a wait timeout, a missed keepalive, the TTL or `claim_ms`.
 
+use crate::lease::lane_accounts::Correction;
 use crate::lease::transitions::Ending;
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::estimate::blocked;
 use crate::state::lease::LeaseStage;
 use crate::state::records::{EditLease, RecordKey};
 use crate::state::violation::InvariantViolation;
@@ -23,8 +23,13 @@ impl State {
         match &lease.stage {
             LeaseStage::Waiting { until, alive_until } if until <= alive_until => {
                 let (resource, level) = (self.records.resource(lease.resource)?, self.level());
-                let mut blocked =
-                    blocked(resource, &lease.load, lease.priority, Some(seq), entry.now, level);
+                let load = lease.load_in(&resource.spec);
+                let mut blocked = self.blocked(
+                    lease.resource,
+                    resource,
+                    lease.request_with(seq, &load),
+                    entry.now,
+                );
                 if level.keeps_no_estimates() {
                     blocked.retry_after_ms = 0;
                 }
@@ -70,6 +75,8 @@ impl State {
             let refunded = limit.refund(charge, charge.amount, entry.now);
             limit.list(refunded, &mut ending.corrections.refunded);
         }
+        let id = lease.resource;
+        self.correct_lane(entry.now, id, seq, |_| Some(Correction::Undelivered));
         self.end(entry, seq, ending)
     }
 }

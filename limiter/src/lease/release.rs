@@ -25,7 +25,9 @@ impl State {
                     self.true_up(entry, seq, used, Report::Final)?;
             }
             ending
-        } else if self.level().rejects_left_over() && !self.is_alive(lease.resource) {
+        } else if self.level().rejects_left_over()
+            && !lease.places().into_iter().any(|id| self.is_alive(id))
+        {
             Ending::refused(LeaseState::Rejected, Refusal::ResourceDeleted)
         } else {
             Ending::of(LeaseState::Cancelled)

@@ -1,9 +1,8 @@
 //! Settles a resource: ends overdue leases, rejects impossible waiters and grants those that fit.
 //! The work is bounded, and later entries continue what is left over.
 
-use crate::lease::transitions::Ending;
 use crate::model::event::EventKind;
-use crate::model::outcome::{LeaseState, Refusal};
+use crate::model::outcome::Refusal;
 use crate::state::lease::Presence;
 use crate::state::records::RecordKey;
 use crate::state::violation::InvariantViolation;
@@ -18,21 +17,24 @@ impl State {
         budget: usize,
     ) -> Result<usize, InvariantViolation> {
         let Some(resource) = self.records.resources.get(id) else { return Ok(budget) };
+        let (mut left, is_shared) = (budget, resource.sharing.is_some());
         if resource.deleted {
-            return self.drain_deleted(entry, id, budget);
-        }
-        if resource.live.queue.is_empty()
-            && resource.live.deferred.is_empty()
-            && !resource.is_due(entry.now)
+            left = self.drain_deleted(entry, id, left)?;
+        } else if !resource.live.queue.is_empty()
+            || !resource.live.deferred.is_empty()
+            || resource.is_due(entry.now)
         {
-            return Ok(budget);
+            self.end_pause(entry, id);
+            left = self.expire(entry, id, left)?;
+            left = self.sweep(entry, id, left)?;
+            left = self.recharge_deferred(entry, id, left)?;
+            left = self.grant_queue(entry, id, left)?;
         }
-
-        self.end_pause(entry, id);
-        let mut left = self.expire(entry, id, budget)?;
-        left = self.sweep(entry, id, left)?;
-        left = self.recharge_deferred(entry, id, left)?;
-        self.grant_queue(entry, id, left)
+        if is_shared {
+            self.finish_lanes(entry.now, id)?;
+            self.schedule_eviction(entry.now, id)?;
+        }
+        Ok(left)
     }
 
     /// Reports the end of a pause that has run out.
@@ -87,14 +89,21 @@ impl State {
             budget -= 1;
 
             let Some((_, seq)) = next else { break };
-            let Some(lease) = self.records.leases.get(seq) else {
-                return Err(InvariantViolation::new("a queued lease is missing"));
-            };
-            if let Some(refusal) = resource.impossible(&lease.load) {
-                self.end(entry, seq, Ending::refused(LeaseState::Rejected, refusal))?;
-            }
+            self.reject_if_impossible(entry, seq, id)?;
         }
         Ok(budget)
+    }
+
+    /// Rejects a waiter of a resource that can never grant its load.
+    pub(crate) fn reject_if_impossible(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+        id: u64,
+    ) -> Result<(), InvariantViolation> {
+        let (lease, resource) = (self.records.lease(seq)?, self.records.resource(id)?);
+        let refusal = resource.impossible_in(lease.lane(), &lease.load_in(&resource.spec));
+        refusal.map_or(Ok(()), |refusal| self.reject(entry, seq, id, refusal))
     }
 
     /// Grants waiters from the head of the queue while they fit.
@@ -104,23 +113,22 @@ impl State {
         id: u64,
         mut budget: usize,
     ) -> Result<usize, InvariantViolation> {
-        let level = self.level();
         while budget > 0 {
+            budget = self.refresh_lanes(entry.now, id, budget)?;
             let resource = self.records.resource(id)?;
-            let head = resource.live.queue.head();
-            let Some(seq) = head.filter(|_| resource.live.deferred.is_empty()) else { break };
+            let next = self.next_waiter(id, resource, entry.now).filter(|_| budget > 0);
+            let Some((seq, fits)) = next else { break };
             let lease = self.records.lease(seq)?;
             if lease.client.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {
                 self.skip_waiter(seq)?;
                 budget -= 1;
                 continue;
             }
-            if resource.impossible(&lease.load).is_some()
-                || !resource.fits(&lease.load, entry.now, level)
-            {
+            if !fits {
                 break;
             }
-            self.grant(entry, seq)?;
+            self.leave_pool(entry, seq, id)?;
+            self.grant(entry, id, seq)?;
             budget -= 1;
         }
 
@@ -137,13 +145,13 @@ impl State {
         while budget > 0 {
             let resource = self.records.resource(id)?;
             if let Some(seq) = resource.live.queue.any() {
-                self.end(
-                    entry,
-                    seq,
-                    Ending::refused(LeaseState::Rejected, Refusal::ResourceDeleted),
-                )?;
+                self.reject(entry, seq, id, Refusal::ResourceDeleted)?;
             } else if let Some(seq) = resource.live.held.first().copied() {
                 self.drop_held(seq)?;
+            } else if let Some(lane) =
+                resource.live.lanes.as_ref().and_then(|lanes| lanes.all.first())
+            {
+                self.remove_lane(*lane);
             } else {
                 self.remove_resource(id);
                 return Ok(budget);
@@ -161,6 +169,7 @@ impl State {
             );
             resource.due.map(|at| self.indexes.due.remove(&(at, id)));
             self.indexes.left_over.remove(&id);
+            self.indexes.awaiting_reset.remove(&id);
             self.records.changes.remove(RecordKey::Resource(id), resource.record);
         }
     }

@@ -25,7 +25,7 @@ use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
 use crate::state::indexes::Retained;
-use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Presence};
+use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Pool, Presence, Share};
 use crate::state::records::{EditLease, RecordKey};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -53,7 +53,8 @@ impl Ending {
 }
 
 impl State {
-    /// Creates the lease for an acquire. The caller then grants or enqueues it.
+    /// Creates the lease for an acquire. The caller then grants or enqueues it. `others` are the
+    /// further resources in whose queues the lease of a pool will wait.
     pub(crate) fn admit(
         &mut self,
         entry: &Entry,
@@ -61,6 +62,7 @@ impl State {
         acquire: Acquire,
         body: u64,
         call: u64,
+        others: Option<Vec<u64>>,
     ) -> Result<u64, InvariantViolation> {
         debug_assert!(self.find_request(&acquire.request).is_none(), "a request has one lease");
         let resource = self.records.resource(id)?;
@@ -70,7 +72,14 @@ impl State {
             .ttl_ms
             .map_or(resource.spec.lease.default_ttl_ms, TtlMs::get)
             .min(resource.spec.lease.max_ttl_ms);
-        let wait_ms = acquire.wait_ms.get().min(resource.spec.queue.max_wait_ms);
+        let waits = others.iter().flatten().filter_map(|id| self.records.resources.get(*id));
+        let waits = waits.map(|other| other.spec.queue.max_wait_ms);
+        let wait_ms =
+            acquire.wait_ms.get().min(waits.fold(resource.spec.queue.max_wait_ms, u64::max));
+        let pool =
+            others.map(|others| Box::new(Pool { others, ttl_ms: acquire.ttl_ms.map(TtlMs::get) }));
+        let share = (acquire.lane.is_some() || pool.is_some())
+            .then(|| Box::new(Share { lane: acquire.lane, pool, ..Share::default() }));
         let resource_name = resource.name.clone();
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.leases_made += 1;
@@ -93,6 +102,7 @@ impl State {
             },
             client: Client::of_call(call),
             progress: None,
+            share,
         };
         let request_hash = self.indexes.requests.hash(lease.request.as_str());
         self.indexes.requests.insert(request_hash, Retained::Lease(seq).number());
@@ -104,21 +114,28 @@ impl State {
         Ok(seq)
     }
 
-    /// Puts a new lease at the end of its priority in the queue.
+    /// Puts a new lease at the end of its priority in each of its queues.
     pub(crate) fn enqueue(
         &mut self,
         entry: &mut Entry,
         seq: u64,
     ) -> Result<(), InvariantViolation> {
-        let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
-        debug_assert!(lease.is_waiting(), "only a waiting lease joins the queue");
-        debug_assert!(!resource.live.queue.keeps(lease.priority, seq), "it joins the queue once");
+        for id in self.records.lease(seq)?.places() {
+            self.join_lane(id, seq);
+            let EditLease { lease, resource, .. } = self.records.place_mut(seq, Some(id))?;
+            debug_assert!(lease.is_waiting(), "only a waiting lease joins the queue");
+            debug_assert!(
+                !resource.live.queue.keeps(lease.priority, seq),
+                "it joins the queue once"
+            );
 
-        let load = lease.load.total();
-        resource.push_waiter(seq, lease);
-        resource.live.timers.extend(lease.timer().map(|at| (at, seq)));
-        let (lease, priority) = (LeaseId { seq, tag: lease.tag }, lease.priority);
-        entry.emit(resource, EventKind::Queued { lease, load, priority });
+            resource.push_waiter(seq, lease);
+            resource.live.timers.extend(lease.timer().map(|at| (at, seq)));
+            let (load, priority) = (lease.load.total(), lease.priority);
+            let queued =
+                EventKind::Queued { lease: LeaseId { seq, tag: lease.tag }, load, priority };
+            entry.emit_in(resource, lease.named_lane(), queued);
+        }
         Ok(())
     }
 
@@ -140,9 +157,16 @@ impl State {
         })
     }
 
-    /// Charges a new or waiting lease to all limits and makes it held. They must all fit.
-    pub(crate) fn grant(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+    /// Charges a new or waiting lease to all limits of its only resource, `id`, and makes it held.
+    /// They must all fit.
+    pub(crate) fn grant(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        seq: u64,
+    ) -> Result<(), InvariantViolation> {
         let level = self.level();
+        self.charge_lane(entry.now, id, seq)?;
         let EditLease { lease: tracked, resource, meta, changes } = self.records.lease_mut(seq)?;
         if !tracked.is_waiting() {
             return Err(InvariantViolation::new("the lease to grant is not waiting"));
@@ -157,7 +181,6 @@ impl State {
         meta.fencing_token += 1;
         let fencing_token = meta.fencing_token;
         let timer = tracked.timer();
-        let id = tracked.resource;
         let lease = changes.edit(RecordKey::Lease(seq), tracked);
         let record = changes.edit(RecordKey::Resource(id), &mut resource.record);
         let charges = record
@@ -194,7 +217,7 @@ impl State {
             fencing_token,
             waited_us: entry.now.since_us(lease.arrived),
         };
-        entry.emit(resource, granted);
+        entry.emit_in(resource, lease.named_lane(), granted);
         Ok(())
     }
 
@@ -222,16 +245,24 @@ impl State {
         seq: u64,
         change: impl FnOnce(&mut LeaseRecord),
     ) -> Result<(), InvariantViolation> {
-        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
         debug_assert!(!lease.is_ended(), "an ended lease stays as it is");
         let before = lease.timer();
         change(changes.edit(RecordKey::Lease(seq), lease));
 
         let after = lease.timer();
         debug_assert!(after.is_some(), "a live lease has a timer");
-        if before != after {
-            before.map(|at| resource.live.timers.remove(&(at, seq)));
-            resource.live.timers.extend(after.map(|at| (at, seq)));
+        if before == after {
+            return Ok(());
+        }
+        let is_pooled = lease.pool().is_some();
+        for id in lease.places() {
+            let timers = &mut self.records.resource_mut(id)?.live.timers;
+            before.map(|at| timers.remove(&(at, seq)));
+            timers.extend(after.map(|at| (at, seq)));
+            if is_pooled {
+                self.touch(id);
+            }
         }
         Ok(())
     }
@@ -248,6 +279,9 @@ impl State {
             !matches!(state, LeaseState::Waiting | LeaseState::Held),
             "{state:?} is not an end state"
         );
+        let id = self.records.lease(seq)?.resource;
+        self.leave_pool(entry, seq, id)?;
+        self.leave_lane(id, seq);
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let timer = lease.timer();
         let fencing_token = match &lease.stage {
@@ -260,9 +294,12 @@ impl State {
                 let existed = resource.live.held.remove(&seq);
                 debug_assert!(existed, "a held lease is listed");
                 resource.live.deferred.remove(&seq);
-                let record =
-                    changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+                let record = changes.edit(RecordKey::Resource(id), &mut resource.record);
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
+                // An expired lease can still report usage, which needs its instance.
+                if let (LeaseState::Expired, Some(instance)) = (state, record.instance_mut()) {
+                    instance.keep_until = entry.now.after_us(caps::REMEMBERED_US_MIN);
+                }
                 Some(holding.fencing_token)
             }
             LeaseStage::Ended(_) => return Err(InvariantViolation::new("a lease ends twice")),
@@ -273,7 +310,8 @@ impl State {
         let rejection = ending.refusal.as_deref().and_then(Rejection::of);
         let corrections = ending.corrections.boxed();
         let lease = changes.edit(RecordKey::Lease(seq), lease);
-        lease.stage = LeaseStage::Ended(Ended {
+        let used = ending.used.or_else(|| lease.progress.as_ref()?.usage.total);
+        lease.finish(Ended {
             state,
             at: entry.now,
             log_index: entry.index,
@@ -281,11 +319,6 @@ impl State {
             fencing_token,
             corrections: corrections.clone(),
         });
-        lease.client = Client::default();
-        let used = ending.used.or_else(|| lease.progress.as_ref()?.usage.total);
-        if state != LeaseState::Expired {
-            lease.progress = None;
-        }
         debug_assert!(lease.timer().is_none(), "an ended lease has no timer");
         self.indexes.retained_bytes += lease.retained_bytes();
         self.indexes.ended.push(entry.now, seq);
@@ -299,7 +332,7 @@ impl State {
             corrections,
             used,
         };
-        entry.emit(resource, ended);
+        entry.emit_in(resource, lease.named_lane(), ended);
         Ok(())
     }
 
@@ -315,6 +348,7 @@ impl State {
 
     /// Drops a held lease of a deleted resource.
     pub(crate) fn drop_held(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+        self.leave_lane(self.records.lease(seq)?.resource, seq);
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(
             resource.deleted && lease.is_held(),
@@ -334,6 +368,19 @@ impl State {
             self.indexes.requests.remove(request_hash, Retained::Lease(seq).number());
             self.records.changes.remove(RecordKey::Lease(seq), lease);
         }
+    }
+}
+
+impl LeaseRecord {
+    /// Enters the last stage, and drops what only a live lease needs.
+    fn finish(&mut self, end: Ended) {
+        if end.state != LeaseState::Expired {
+            self.progress = None;
+        }
+        if self.share.is_some() {
+            self.edit_share(|share| *share = Share { lane: share.lane.take(), ..Share::default() });
+        }
+        (self.stage, self.client) = (LeaseStage::Ended(end), Client::default());
     }
 }
 

@@ -1,7 +1,10 @@
 //! True-up: corrects the rate charges of a lease to the usage that its holder reports.
 
+use smallvec::SmallVec;
+
 use crate::caps;
 use crate::lease::access::Legacy;
+use crate::lease::lane_accounts::Correction;
 use crate::model::event::{Corrections, EventKind};
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
@@ -21,6 +24,9 @@ pub(crate) enum Report {
     /// The usage at a release, which also refunds what was not used.
     Final,
 }
+
+/// The corrections of one report, by the id of their limit's counter.
+type LaneCorrections = SmallVec<[(u32, Correction); 4]>;
 
 impl State {
     /// Refuses a running total that would make the lease's record grow without bound.
@@ -106,6 +112,7 @@ impl State {
             entry.emit(resource, EventKind::UsageWarning);
         }
         let mut usage = usage_of(lease);
+        let known = usage.total;
         usage.record(&used);
         let actual = |usage: &ReportedUsage, cost: &Cost| match (cost, &used) {
             (Cost::One, _) | (Cost::Dimension(_), Load::Scalar(_)) => None,
@@ -115,7 +122,7 @@ impl State {
         };
         usage.total = actual(&usage, &Cost::Load).or(usage.total);
 
-        let mut corrections = Corrections::default();
+        let (mut corrections, mut of_lane) = (Corrections::default(), LaneCorrections::new());
         let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
         for mut limit in record.limits_mut().filter(|limit| limit.spec.rule.is_rate()) {
             let Some(actual) = actual(&usage, &limit.spec.cost) else { continue };
@@ -133,6 +140,7 @@ impl State {
             if actual > counted && limit.spec.true_up != TrueUp::None {
                 let debited = limit.debit(actual - counted, entry.now);
                 limit.list(debited, &mut corrections.debited);
+                of_lane.push((limit.counter.id, Correction::Debit(debited)));
                 if report == Report::Running {
                     usage.counted.insert(limit.counter.id, actual);
                 }
@@ -140,6 +148,7 @@ impl State {
                 let (refunded, surplus) = limit.refund_unused(charge, charged - actual, entry.now);
                 entry.surplus.extend((surplus > 0).then_some((charge.id, surplus)));
                 limit.list(refunded, &mut corrections.refunded);
+                of_lane.push((charge.id, Correction::Unused(charged - actual)));
             }
         }
 
@@ -148,7 +157,34 @@ impl State {
             changes.edit(RecordKey::Lease(seq), lease).progress.get_or_insert_default().usage =
                 usage;
         }
+        self.true_up_lane(entry, seq, report, (known, total), &of_lane)?;
         Ok((corrections, total))
+    }
+
+    /// Applies a report to the lane of its lease, given the scalar usage before and after it.
+    fn true_up_lane(
+        &mut self,
+        entry: &Entry,
+        seq: u64,
+        report: Report,
+        (known, total): (Option<u64>, Option<u64>),
+        corrections: &LaneCorrections,
+    ) -> Result<(), InvariantViolation> {
+        let lease = self.records.lease(seq)?;
+        let (id, load) = (lease.resource, lease.load.total());
+        if lease.is_ended() {
+            // The lane of an expired lease may have been evicted. Without space for it, only the
+            // resource is debited.
+            let name = lease.lane().clone();
+            let _ = self.open_lane(entry.now, id, &name);
+        }
+        let of = |limit| corrections.iter().find(|(id, _)| *id == limit).map(|(_, made)| *made);
+        self.correct_lane(entry.now, id, seq, of);
+        if let Some(total) = total {
+            let total = if report == Report::Final { total } else { total.max(load) };
+            self.correct_virtual_time(id, seq, known.unwrap_or(0).max(load), total);
+        }
+        Ok(())
     }
 }
 
@@ -185,7 +221,7 @@ impl ReportedUsage {
             if map.is_empty() {
                 return None;
             }
-            for (name, charged) in load.dimensions().filter(|(name, _)| !map.contains_key(name)) {
+            for (name, charged) in load.dimensions().filter(|(name, _)| !map.contains_key(*name)) {
                 sum = sum.saturating_add(charged.saturating_sub(self.highest(name)));
             }
         }

@@ -46,7 +46,7 @@ impl Bucket {
         self.head.saturating_add(drained).min(self.tail)
     }
 
-    fn backlog(&self, rates: BucketRates, now: LogTime) -> u128 {
+    pub fn backlog(&self, rates: BucketRates, now: LogTime) -> u128 {
         self.tail - self.head_at(rates, now)
     }
 
@@ -150,6 +150,11 @@ impl Bucket {
         let backlog = self.tail - self.head;
         let scaled = (backlog / from) * to + ((backlog % from) * to).div_ceil(from);
         Self { head: 0, tail: scaled, at: self.at.max(now) }
+    }
+
+    /// Restarts the positions at 0, which shortens the stored form. This invalidates all marks.
+    pub fn rebase(&mut self) {
+        *self = Self { head: 0, tail: self.tail - self.head, at: self.at };
     }
 
     /// A bucket in which `used` units are in use.

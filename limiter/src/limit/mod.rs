@@ -4,6 +4,8 @@
 //! [`Counter`]. A [`Limit`] borrows both.
 
 mod bucket;
+mod fixed;
+pub(crate) mod part;
 pub(crate) mod throttle;
 mod window;
 
@@ -12,6 +14,7 @@ use std::ops::Deref;
 use serde::{Deserialize, Serialize};
 
 use crate::limit::bucket::{Bucket, BucketRates};
+use crate::limit::fixed::Fixed;
 use crate::limit::window::{Window, WindowRates};
 use crate::model::level::Level;
 use crate::model::load::Load;
@@ -21,7 +24,7 @@ use crate::model::spec::{Cost, LimitSpec, Rule, TrueUp};
 use crate::model::time::{LogTime, us};
 
 /// The usage of one limit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Counter {
     /// Unique within a resource. A limit that is removed and added again gets a new id.
     pub id: u32,
@@ -44,6 +47,7 @@ pub(crate) enum Usage {
     Bucket(Bucket),
     Window(Window),
     Concurrency(HeldCost),
+    Fixed(Fixed),
 }
 
 /// The total cost of the held leases, which can exceed 64 bits after a change of `cost`. Postcard
@@ -81,8 +85,21 @@ impl Charge {
 pub(crate) enum Fit {
     /// From this time on, possibly in the past, if nothing else is charged.
     At(LogTime),
-    /// Only after a release.
+    /// Only after a release, or the reset of a fixed window.
     OnRelease,
+}
+
+impl Fit {
+    /// A fit at any time.
+    pub const ALWAYS: Self = Self::At(LogTime(0));
+
+    pub fn time(self) -> Option<LogTime> {
+        if let Self::At(at) = self { Some(at) } else { None }
+    }
+
+    pub fn is_by(self, now: LogTime) -> bool {
+        self <= Self::At(now)
+    }
 }
 
 fn bucket_rates(rule: Rule) -> BucketRates {
@@ -98,10 +115,16 @@ fn window_rates(rule: Rule) -> WindowRates {
 }
 
 impl Usage {
-    fn empty(rule: Rule, now: LogTime) -> Self {
+    /// A rate limit with `used` units in use, or a concurrency limit with none.
+    fn holding(rule: Rule, used: u64, now: LogTime) -> Self {
         match rule {
-            Rule::TokenBucket { .. } => Self::Bucket(Bucket::holding(bucket_rates(rule), 0, now)),
-            Rule::SlidingWindow { .. } => Self::Window(Window::default()),
+            Rule::TokenBucket { .. } => {
+                Self::Bucket(Bucket::holding(bucket_rates(rule), used, now))
+            }
+            Rule::SlidingWindow { .. } => {
+                Self::Window(Window::holding(window_rates(rule), used, now))
+            }
+            Rule::FixedWindow { .. } => Self::Fixed(Fixed { used, ..Fixed::default() }),
             Rule::Concurrency { .. } => Self::Concurrency(HeldCost(0)),
         }
     }
@@ -110,6 +133,7 @@ impl Usage {
         match self {
             Self::Bucket(bucket) => bucket.used(bucket_rates(rule), now),
             Self::Window(window) => window.used(window_rates(rule), now),
+            Self::Fixed(fixed) => fixed.used,
             Self::Concurrency(held) => u64::try_from(held.0).unwrap_or(u64::MAX),
         }
     }
@@ -123,9 +147,10 @@ impl Counter {
         now: LogTime,
         held: impl FnOnce(&Cost) -> HeldCost,
     ) -> Self {
-        let usage = match spec.rule {
-            Rule::Concurrency { .. } => Usage::Concurrency(held(&spec.cost)),
-            Rule::TokenBucket { .. } | Rule::SlidingWindow { .. } => Usage::empty(spec.rule, now),
+        let usage = if spec.rule.is_rate() {
+            Usage::holding(spec.rule, 0, now)
+        } else {
+            Usage::Concurrency(held(&spec.cost))
         };
         Self { id, epoch: 0, usage }
     }
@@ -154,24 +179,39 @@ impl Counter {
             (Usage::Window(window), Rule::SlidingWindow { .. }) => {
                 Some(Usage::Window(window.rescaled(window_rates(old), window_rates(new), now)))
             }
-            (Usage::Window(_), Rule::TokenBucket { .. }) => {
-                let used = self.usage.used(old, now);
-                Some(Usage::Bucket(Bucket::holding(bucket_rates(new), used, now)))
-            }
-            (Usage::Bucket(_), Rule::SlidingWindow { .. }) => {
-                let used = self.usage.used(old, now);
-                Some(Usage::Window(Window::holding(window_rates(new), used, now)))
-            }
-            (Usage::Concurrency(_), Rule::TokenBucket { .. } | Rule::SlidingWindow { .. }) => {
-                Some(Usage::empty(new, now))
-            }
+            (Usage::Fixed(_), _) if before.calendar() == spec.calendar() => None,
             (Usage::Concurrency(_), Rule::Concurrency { .. }) if before.cost == spec.cost => None,
             (_, Rule::Concurrency { .. }) => Some(Usage::Concurrency(held(&spec.cost))),
+            (Usage::Concurrency(_), _) => Some(Usage::holding(new, 0, now)),
+            (usage, _) => Some(Usage::holding(new, usage.used(old, now), now)),
         };
 
         if let Some(usage) = usage {
             self.usage = usage;
             self.epoch = self.epoch.wrapping_add(1);
+        }
+    }
+
+    /// Shortens the stored form. No lease may have a charge.
+    pub fn rebase(&mut self) {
+        if let Usage::Bucket(bucket) = &mut self.usage {
+            bucket.rebase();
+        }
+    }
+
+    /// The period that a fixed window counts, and its estimated end.
+    pub fn period(&self) -> Option<(u64, LogTime)> {
+        if let Usage::Fixed(fixed) = self.usage {
+            Some((fixed.generation, fixed.ends_at))
+        } else {
+            None
+        }
+    }
+
+    /// Moves a fixed window to a period, which resets it unless it is the one being counted.
+    pub fn enter_period(&mut self, (generation, ends_at): (u64, LogTime)) {
+        if let Usage::Fixed(fixed) = &mut self.usage {
+            fixed.enter(generation, ends_at);
         }
     }
 
@@ -207,6 +247,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             || match &self.counter.usage {
                 Usage::Bucket(bucket) => bucket.fits(bucket_rates(self.spec.rule), cost, now),
                 Usage::Window(window) => window.fits(window_rates(self.spec.rule), cost, now),
+                Usage::Fixed(fixed) => fixed.fits(self.spec.rule.quota(), cost.into()),
                 Usage::Concurrency(held) => held.fits(cost.into(), self.spec.rule),
             }
     }
@@ -219,10 +260,28 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         match &self.counter.usage {
             Usage::Bucket(bucket) => Fit::At(bucket.fits_at(bucket_rates(self.spec.rule), cost)),
             Usage::Window(window) => Fit::At(window.fits_at(window_rates(self.spec.rule), cost)),
-            Usage::Concurrency(held) if held.fits(cost.into(), self.spec.rule) => {
-                Fit::At(LogTime(0))
+            Usage::Concurrency(_) | Usage::Fixed(_) if self.fits(cost, LogTime(0)) => Fit::ALWAYS,
+            Usage::Concurrency(_) | Usage::Fixed(_) => Fit::OnRelease,
+        }
+    }
+
+    pub fn is_bucket(&self) -> bool {
+        matches!(self.counter.usage, Usage::Bucket(_))
+    }
+
+    /// The units in use, rounded up.
+    pub fn used(&self, now: LogTime) -> u64 {
+        self.counter.usage.used(self.spec.rule, now)
+    }
+
+    /// The time, possibly past, at which a rate limit has nothing in use. For a fixed window it is
+    /// an estimate.
+    pub fn empty_at(&self) -> LogTime {
+        match &self.counter.usage {
+            Usage::Fixed(fixed) if fixed.used > 0 => fixed.ends_at,
+            Usage::Bucket(_) | Usage::Window(_) | Usage::Concurrency(_) | Usage::Fixed(_) => {
+                self.fit(self.spec.rule.capacity()).time().unwrap_or_default()
             }
-            Usage::Concurrency(_) => Fit::OnRelease,
         }
     }
 
@@ -234,6 +293,10 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             }
             Usage::Window(window) => {
                 Some(window.fits_in_us(window_rates(self.spec.rule), amount, now))
+            }
+            Usage::Fixed(fixed) => {
+                let WindowRates { quota, window_us } = window_rates(self.spec.rule);
+                Some(fixed.fits_in_us(quota, window_us, amount, now))
             }
             Usage::Concurrency(held) => held.fits(amount, self.spec.rule).then_some(0),
         }
@@ -254,9 +317,14 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
     pub fn view(&self, now: LogTime) -> LimitUsage {
         let rule = self.spec.rule;
         let used = self.counter.usage.used(rule, now);
+        let reset_us = match &self.counter.usage {
+            Usage::Fixed(fixed) => Some(fixed.resets_in_us(now)),
+            Usage::Bucket(_) | Usage::Window(_) | Usage::Concurrency(_) => None,
+        };
         let next_us = match &self.counter.usage {
             Usage::Bucket(bucket) => bucket.next_unit_in_us(bucket_rates(rule), now),
             Usage::Window(window) => window.next_unit_in_us(window_rates(rule), now),
+            Usage::Fixed(_) => reset_us.filter(|_| used > 0),
             Usage::Concurrency(_) => None,
         };
 
@@ -269,6 +337,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             used,
             remaining: rule.capacity().saturating_sub(used),
             next_in_ms: next_us.map(|us| us.div_ceil(1000)),
+            resets_in_ms: reset_us.map(|us| us.div_ceil(1000)),
         }
     }
 }
@@ -279,6 +348,7 @@ impl Limit<'_, &mut Counter> {
         let mark = match &mut self.counter.usage {
             Usage::Bucket(bucket) => bucket.charge(bucket_rates(rule), amount, now),
             Usage::Window(window) => window.charge(window_rates(rule), amount, now),
+            Usage::Fixed(fixed) => fixed.charge(amount),
             Usage::Concurrency(held) => {
                 *held = HeldCost(held.0.saturating_add(amount.into()));
                 0
@@ -304,6 +374,7 @@ impl Limit<'_, &mut Counter> {
                 b.refund(bucket_rates(rule), charge.amount, charge.mark, amount, now)
             }
             Usage::Window(w) => w.refund(window_rates(rule), charge.mark, amount, now),
+            Usage::Fixed(fixed) => fixed.refund(charge.mark, amount),
             Usage::Concurrency(_) => 0,
         }
     }
@@ -325,7 +396,7 @@ impl Limit<'_, &mut Counter> {
     pub fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
         match &mut self.counter.usage {
             Usage::Bucket(bucket) => bucket.refill(bucket_rates(self.spec.rule), amount, now),
-            Usage::Window(_) | Usage::Concurrency(_) => 0,
+            Usage::Window(_) | Usage::Fixed(_) | Usage::Concurrency(_) => 0,
         }
     }
 
@@ -336,6 +407,7 @@ impl Limit<'_, &mut Counter> {
         match &mut self.counter.usage {
             Usage::Bucket(bucket) => bucket.debit(bucket_rates(rule), amount, now),
             Usage::Window(window) => window.debit(window_rates(rule), amount, now),
+            Usage::Fixed(fixed) => fixed.debit(rule.quota(), amount),
             Usage::Concurrency(_) => 0,
         }
     }

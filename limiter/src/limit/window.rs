@@ -79,6 +79,11 @@ impl Window {
         at
     }
 
+    /// The times at which units become free, in order.
+    pub fn departures(&self, rates: WindowRates) -> impl Iterator<Item = LogTime> {
+        self.segments.iter().map(move |(segment, _)| rates.leaves_at(*segment))
+    }
+
     /// Estimates the microseconds from `now` until `amount` has fit. It may exceed the quota.
     pub fn fits_in_us(&self, rates: WindowRates, amount: u128, now: LogTime) -> u64 {
         let quota = u128::from(rates.quota.max(1));

@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
+use serde::de::{Error, SeqAccess};
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId, SecretDigest};
+use crate::model::calendar::BeginPeriod;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS};
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING};
 use crate::model::load::Load;
-use crate::model::name::{Placement, RequestId, ResourceName};
+use crate::model::name::{LaneName, NamePattern, Placement, RequestId, ResourceName};
 use crate::model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 use crate::model::patch::ResourcePatch;
 use crate::model::spec::ResourceSpec;
-use crate::model::stored::{Extensible, stored};
+use crate::model::stored::{Anchor, Extensible, next, stored};
 
 /// A command. Applying it always yields an [`crate::Outcome`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +63,8 @@ pub enum Command {
     Cancel(Cancel),
     /// Charges a late grant again.
     Recharge(Recharge),
+    /// Reports the current period of a calendar.
+    BeginPeriod(BeginPeriod),
 }
 
 impl Command {
@@ -87,6 +91,7 @@ impl Command {
             }
             Self::Pause(pause) => pause.validate(),
             Self::Resume(_)
+            | Self::BeginPeriod(_)
             | Self::Cancel(_)
             | Self::Recharge(_)
             | Self::PutResource(_)
@@ -107,19 +112,23 @@ impl Command {
 
     fn level_of_form(&self) -> u32 {
         match self {
-            Self::PutResource(put) | Self::PutClaimed(PutClaimed { put, .. }) => put.spec.level(),
+            Self::PutResource(put) | Self::PutClaimed(PutClaimed { put, .. }) => {
+                put.spec.level().max(put.extension_level())
+            }
             Self::PatchResource(patch) => patch.patch.level(),
             Self::Release(release) => release.extension_level(),
             Self::Extend(extend) => extend.extension_level(),
-            Self::DeleteResource(_)
-            | Self::Acquire(_)
-            | Self::Keepalive(_)
+            Self::DeleteResource(delete) => delete.extension_level(),
+            Self::Acquire(acquire) => acquire.extension_level(),
+            Self::Call(call) => call.acquire.extension_level().max(LEVEL_CALLERS),
+            Self::Claim(claim) => claim.extension_level(),
+            Self::BeginPeriod(_) => LEVEL_SHARING,
+            Self::Keepalive(_)
             | Self::Tick
-            | Self::Claim(_)
             | Self::Unclaim(_)
             | Self::Fence(_)
             | Self::RaiseLevel(_) => LEVEL_FIRST,
-            Self::Call(_) | Self::Reattach(_) | Self::Detach(_) => LEVEL_CALLERS,
+            Self::Reattach(_) | Self::Detach(_) => LEVEL_CALLERS,
             Self::Pause(_)
             | Self::Resume(_)
             | Self::Cancel(_)
@@ -146,6 +155,7 @@ impl Command {
             Self::Pause(pause) => Some(&pause.resource),
             Self::Resume(resume) => Some(&resume.resource),
             Self::Release(_)
+            | Self::BeginPeriod(_)
             | Self::Cancel(_)
             | Self::Recharge(_)
             | Self::Extend(_)
@@ -178,8 +188,20 @@ pub enum Condition {
     Version(u64),
 }
 
-/// Creates or replaces a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+impl<'de> Anchor<'de> for Condition {
+    fn finish<A: SeqAccess<'de>>(tag: u64, rest: &mut A) -> Result<Self, A::Error> {
+        match tag {
+            0 => Ok(Self::Any),
+            1 => Ok(Self::Absent),
+            2 => Ok(Self::Present),
+            3 => next(rest).map(Self::Version),
+            _ => Err(Error::custom("invalid condition tag")),
+        }
+    }
+}
+
+/// Creates or replaces a resource or a template.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutResource {
     /// The idempotency key.
     pub request: RequestId,
@@ -189,7 +211,10 @@ pub struct PutResource {
     pub spec: ResourceSpec,
     /// The precondition.
     pub condition: Condition,
+    /// The `match` of a template. Required exactly if the name is that of a template.
+    pub pattern: Option<NamePattern>,
 }
+stored!(PutResource: [request, resource, spec] condition [] { 1: pattern since LEVEL_SHARING });
 
 /// Changes a resource.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,7 +230,7 @@ pub struct PatchResource {
 }
 
 /// Deletes a resource, rejecting its waiters and dropping its held leases.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteResource {
     /// The idempotency key.
     pub request: RequestId,
@@ -213,10 +238,13 @@ pub struct DeleteResource {
     pub resource: ResourceName,
     /// The precondition.
     pub condition: Condition,
+    /// If true, a template is deleted even while its instances have leases.
+    pub force: bool,
 }
+stored!(DeleteResource: [request, resource] condition [] { 1: force since LEVEL_SHARING });
 
 /// Requests a lease.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acquire {
     /// The idempotency key. A retry with the same fields returns the same lease.
     pub request: RequestId,
@@ -232,10 +260,31 @@ pub struct Acquire {
     pub ttl_ms: Option<TtlMs>,
     /// Client data that is returned with the lease.
     pub metadata: Metadata,
+    /// The lane; `None` for the default one.
+    pub lane: Option<LaneName>,
+    /// The further resources of a pool, in order of preference.
+    pub alternatives: Vec<ResourceName>,
 }
+stored!(Acquire: [request, resource] load [priority, wait_ms, ttl_ms, metadata] {
+    1: lane since LEVEL_SHARING,
+    2: alternatives since LEVEL_SHARING,
+});
 
 impl Acquire {
+    /// The resource and its alternatives.
+    pub fn members(&self) -> impl Iterator<Item = &ResourceName> {
+        std::iter::once(&self.resource).chain(&self.alternatives)
+    }
+
     fn validate(&self) -> Result<(), OutOfBounds> {
+        if !self.alternatives.is_empty() {
+            Bounds::POOL.check("the length of any_of", self.alternatives.len() as u64 + 1)?;
+            let mut members = self.members().enumerate();
+            let twice = members.find(|(nth, name)| self.members().take(*nth).any(|n| n == *name));
+            if let Some((_, name)) = twice {
+                return Err(OutOfBounds(format!("any_of names {name} twice")));
+            }
+        }
         self.load.validate().map_err(|bad| OutOfBounds(bad.to_string()))?;
         self.priority.check()?;
         self.wait_ms.check()?;
@@ -378,7 +427,7 @@ pub struct Keepalive {
 }
 
 /// Reserves a name for a group. A name that is already reserved stays with its group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimName {
     /// The name.
     pub resource: ResourceName,
@@ -387,7 +436,10 @@ pub struct ClaimName {
     /// A reservation for the same group with a number up to this one is renumbered. For a recently
     /// released name this must be its last number, which proves that the sender knows where it was.
     pub after: u64,
+    /// The `match` of a template. The reservation then covers every name that it matches.
+    pub pattern: Option<NamePattern>,
 }
+stored!(ClaimName: [resource, placement] after [] { 1: pattern since LEVEL_SHARING });
 
 /// Releases a name reservation if it still has this number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

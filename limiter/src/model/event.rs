@@ -2,7 +2,7 @@
 
 use crate::model::feedback::{PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
-use crate::model::name::{LimitName, ResourceName};
+use crate::model::name::{LaneName, LimitName, NamePattern, ResourceName};
 use crate::model::outcome::{LeaseState, Refusal};
 
 /// An effect of an applied entry.
@@ -12,6 +12,10 @@ pub struct Event {
     pub resource: ResourceName,
     /// The resource's counts after the event; `None` if it is deleted.
     pub standing: Option<QueueCounts>,
+    /// The lane of the request, for its queueing, grant, end or refusal; `None` for the default.
+    pub lane: Option<LaneName>,
+    /// The `match` of the template, if the resource is an instance.
+    pub pattern: Option<NamePattern>,
     /// The details.
     pub kind: EventKind,
 }
@@ -133,6 +137,11 @@ pub enum EventKind {
         /// The lease.
         lease: LeaseId,
     },
+    /// A pool's lease left this queue without ending here.
+    Withdrawn {
+        /// The lease.
+        lease: LeaseId,
+    },
 }
 
 /// The corrections made at the end of a lease: nonzero units by limit, in name order.
@@ -176,7 +185,9 @@ impl Rejection {
     pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
         Some(match refusal {
             Refusal::LimitExceeded(_) => Self::LimitExceeded,
-            Refusal::QueueFull(_) => Self::QueueFull,
+            Refusal::QueueFull(_) | Refusal::LaneQueueFull { .. } | Refusal::TooManyLanes => {
+                Self::QueueFull
+            }
             Refusal::LoadExceedsCapacity { .. } => Self::LoadExceedsCapacity,
             Refusal::DimensionNeeded { .. } => Self::DimensionNeeded,
             Refusal::TooManyLeases => Self::TooManyLeases,
@@ -201,6 +212,14 @@ impl Rejection {
             | Refusal::TooManyKeys
             | Refusal::TooManySecrets
             | Refusal::LastAdministrator
+            | Refusal::ClaimConflict(_)
+            | Refusal::TemplateConflict(_)
+            | Refusal::TemplateInUse
+            | Refusal::TooManyTemplates
+            | Refusal::TooManyInstances
+            | Refusal::TemplatesBusy
+            | Refusal::IsInstance { .. }
+            | Refusal::MemberNotFound(_)
             | Refusal::Internal(_) => return None,
         })
     }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::de::{Error, SeqAccess};
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::name::LimitName;
 use crate::model::numbers::Bounds;
 use crate::model::spec::Cost;
+use crate::model::stored::{Anchor, next};
 
 /// The weight of a request: one number, or one per dimension.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +19,16 @@ pub enum Load {
     Scalar(u64),
     /// A number for each dimension; their sum, 0 to 2^53, is the scalar load.
     Map(Arc<BTreeMap<LimitName, u64>>),
+}
+
+impl<'de> Anchor<'de> for Load {
+    fn finish<A: SeqAccess<'de>>(tag: u64, rest: &mut A) -> Result<Self, A::Error> {
+        match tag {
+            0 => next(rest).map(Self::Scalar),
+            1 => next(rest).map(Self::Map),
+            _ => Err(Error::custom("invalid load tag")),
+        }
+    }
 }
 
 /// A load that is out of bounds.

@@ -1,9 +1,11 @@
 //! Commands, outcomes, events and the values in them. This module makes no decisions.
 
 pub(crate) mod api_key;
+pub(crate) mod calendar;
 pub(crate) mod command;
 pub(crate) mod event;
 pub(crate) mod feedback;
+pub(crate) mod lane;
 pub(crate) mod lease_id;
 pub(crate) mod level;
 pub(crate) mod load;

@@ -1,6 +1,6 @@
 //! Names supplied by clients. Their constructors validate them once.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 use std::fmt;
 
 use arcstr::ArcStr;
@@ -8,7 +8,7 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::caps;
-use crate::model::level::{LEVEL_FIRST, LEVEL_NAMES};
+use crate::model::level::{LEVEL_FIRST, LEVEL_NAMES, LEVEL_SHARING};
 
 const LIMIT_NAME: &str = "a limit or dimension name";
 const WHY_LIMIT_NAME: &str = "must be 1 to 32 characters of a-z 0-9 _, start with a letter, and not be one, load, line or queue";
@@ -56,6 +56,12 @@ macro_rules! name {
             }
         }
 
+        impl Borrow<str> for $type {
+            fn borrow(&self) -> &str {
+                &self.0
+            }
+        }
+
         impl fmt::Display for $type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(&self.0)
@@ -89,7 +95,7 @@ impl Visitor<'_> for Read {
 
 name! {
     /// The name of a resource: 1 to 256 characters of `A-Z a-z 0-9 . _ : @ / + = ~ - [ ]`, and neither `.` nor `..`.
-    ResourceName, check_resource_name, read: check_resource_name
+    ResourceName, check_resource_name, read: check_read_resource_name
 }
 name! {
     /// The name of a limit or of a dimension of a load map: `[a-z][a-z0-9_]{0,31}`; `one`, `load`, `line` and `queue` are reserved.
@@ -112,6 +118,43 @@ name! {
 name! {
     /// The display name of an API key: 1 to 128 characters, without control characters.
     KeyName, check_key_name, read: check_key_name
+}
+
+name! {
+    /// The name of a lane: 1 to 128 of the characters of a resource name.
+    LaneName, check_lane_name, read: check_lane_name
+}
+name! {
+    /// The subject of lane settings: a lane, or `*` for each lane without settings of its own.
+    LaneKey, check_lane_key, read: check_lane_key
+}
+name! {
+    /// The IANA name of a time zone. The core checks only its form.
+    ZoneName, check_zone_name, read: check_zone_name
+}
+
+impl LaneName {
+    /// The name of the lane of requests that name none.
+    pub const DEFAULT: Self = Self(arcstr::literal!("default"));
+
+    /// Returns true for the lane of requests that name none.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        self.as_str() == "default"
+    }
+}
+
+impl LaneKey {
+    /// The lane that the key names; `None` for `*`.
+    #[must_use]
+    pub fn lane(&self) -> Option<LaneName> {
+        (self.as_str() != "*").then(|| LaneName(self.0.clone()))
+    }
+}
+
+impl ZoneName {
+    /// The default time zone.
+    pub const UTC: Self = Self(arcstr::literal!("UTC"));
 }
 
 impl NamePattern {
@@ -163,6 +206,27 @@ fn check_name_pattern(text: &str) -> Result<(), BadName> {
     check("a name pattern", WHY, allowed && len.contains(&text.len()))
 }
 
+fn check_lane_name(text: &str) -> Result<(), BadName> {
+    const WHY: &str = "must be 1 to 128 characters of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]";
+    let len = 1..=caps::LANE_NAME_LEN_MAX;
+    check("a lane name", WHY, text.chars().all(is_resource_name_char) && len.contains(&text.len()))
+}
+
+fn check_lane_key(text: &str) -> Result<(), BadName> {
+    if text == "*" { Ok(()) } else { check_lane_name(text) }
+}
+
+fn check_zone_name(text: &str) -> Result<(), BadName> {
+    const WHY: &str = "must be an IANA name such as UTC or America/Los_Angeles";
+    let allowed = text.chars().all(|c| c.is_ascii_alphanumeric() || "/_+-".contains(c));
+    check("a time zone", WHY, allowed && (1..=caps::ZONE_NAME_LEN_MAX).contains(&text.len()))
+}
+
+/// Validates a stored resource name, which may be that of a template.
+fn check_read_resource_name(text: &str) -> Result<(), BadName> {
+    check_resource_name(text.strip_prefix('*').unwrap_or(text))
+}
+
 fn check_key_name(text: &str) -> Result<(), BadName> {
     const WHY: &str = "must be 1 to 128 characters without control characters";
     let len = 1..=caps::KEY_NAME_LEN_MAX;
@@ -201,7 +265,32 @@ impl ResourceName {
     /// The lowest feature level at which every member can decode the name.
     #[must_use]
     pub fn level(&self) -> u32 {
-        if is_level_1_name(self.as_str()) { LEVEL_FIRST } else { LEVEL_NAMES }
+        if is_level_1_name(self.as_str()) {
+            LEVEL_FIRST
+        } else if self.is_template() {
+            LEVEL_SHARING
+        } else {
+            LEVEL_NAMES
+        }
+    }
+
+    /// The name under which the template of this name is stored and reserved. It starts with `*`,
+    /// so no client can write it, and it sorts before all other names.
+    #[must_use]
+    pub fn of_template(&self) -> Self {
+        Self(format!("*{}", self.template_name()).into())
+    }
+
+    /// Returns true for a name made by [`ResourceName::of_template`].
+    #[must_use]
+    pub fn is_template(&self) -> bool {
+        self.as_str().starts_with('*')
+    }
+
+    /// The name of a template as clients write it.
+    #[must_use]
+    pub fn template_name(&self) -> &str {
+        self.as_str().strip_prefix('*').unwrap_or(self.as_str())
     }
 }
 

@@ -43,6 +43,10 @@ impl Bounds {
     pub const LIMITS: Self = Self { min: 1, max: caps::LIMITS_PER_RESOURCE_MAX as u64 };
     /// Bounds of `feedback.headroom_percent`.
     pub const HEADROOM_PERCENT: Self = Self { min: 0, max: 50 };
+    /// Bounds of the weight of a lane.
+    pub const WEIGHT: Self = Self { min: 1, max: caps::LANE_WEIGHT_MAX };
+    /// Bounds of the number of resources in a pool.
+    pub const POOL: Self = Self { min: 2, max: caps::POOL_RESOURCES_MAX as u64 };
 
     /// Checks the value of a field.
     pub(crate) fn check(self, field: impl fmt::Display, number: u64) -> Result<(), OutOfBounds> {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::caps;
 use crate::model::api_key::ApiKey;
 use crate::model::feedback::PauseView;
 use crate::model::lease_id::LeaseId;
-use crate::model::level::LEVEL_FEEDBACK;
+use crate::model::level::{LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
-use crate::model::name::{LimitName, Placement, ResourceName};
+use crate::model::name::{LaneName, LimitName, NamePattern, Placement, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
 use crate::model::spec::{Cost, InvalidResource, ResourceSpec};
 use crate::model::stored::stored;
@@ -167,6 +168,48 @@ pub enum Refusal {
         /// The rest of the pause, or 60 s if it has no end.
         retry_after_ms: u64,
     },
+    /// The request cannot be granted now, and its lane has the most waiters that it may have.
+    #[error("the queue of the lane {lane} is full")]
+    LaneQueueFull {
+        /// The lane.
+        lane: LaneName,
+        /// The reasons why the request cannot be granted.
+        blocked: Blocked,
+    },
+    /// The request names a new lane, and too many are in use.
+    #[error(
+        "too many lanes are in use: at most {} per resource and {} per group",
+        caps::LANES_PER_RESOURCE_MAX,
+        caps::LANES_MAX
+    )]
+    TooManyLanes,
+    /// Another reservation has the same `match`, or overlaps this one and has another placement.
+    #[error("the name overlaps {}, whose placement is {}", .0.resource.template_name(), .0.placement)]
+    ClaimConflict(ClaimView),
+    /// Another template has the same `match`, or the `match` of a template would change.
+    #[error("{0}")]
+    TemplateConflict(String),
+    /// Instances of the template have leases.
+    #[error("instances of the template have leases")]
+    TemplateInUse,
+    /// There are too many templates.
+    #[error("there can be at most {} templates", caps::TEMPLATES_MAX)]
+    TooManyTemplates,
+    /// The group has reached its maximum number of instances.
+    #[error("a group can have at most {} instances of templates", caps::INSTANCES_MAX)]
+    TooManyInstances,
+    /// Too many earlier template changes are still being carried through.
+    #[error("too many template changes are in progress")]
+    TemplatesBusy,
+    /// An instance cannot be patched.
+    #[error("the resource is an instance of the template {}", .template.template_name())]
+    IsInstance {
+        /// The template.
+        template: ResourceName,
+    },
+    /// A resource of a pool does not exist.
+    #[error("resource {0} not found")]
+    MemberNotFound(ResourceName),
 }
 
 impl From<OutOfBounds> for Refusal {
@@ -176,13 +219,16 @@ impl From<OutOfBounds> for Refusal {
 }
 
 /// The reasons why a request cannot be granted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blocked {
     /// The exhausted limits in name order, or a single `None` if only the queue or a pause blocks.
     pub violated: Vec<Option<LimitName>>,
     /// An estimated retry delay of at least 1 ms. It is stored as 0, and computed when it is read.
     pub retry_after_ms: u64,
+    /// The limits whose ceiling for the request's lane is exhausted. `violated` may then be empty.
+    pub ceilings: Vec<LimitName>,
 }
+stored!(Blocked: [violated] retry_after_ms [] { 1: ceilings since LEVEL_SHARING });
 
 /// The state of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -235,11 +281,30 @@ pub struct ResourceView {
     pub effective_index: u64,
     /// The active pause, if any.
     pub paused: Option<PauseView>,
+    /// The template, if the resource is an instance.
+    pub template: Option<ResourceName>,
+    /// The `match` of a template, or of the template of an instance.
+    pub pattern: Option<NamePattern>,
 }
-stored!(ResourceView: [name, spec] version [effective_index] { 1: paused since LEVEL_FEEDBACK });
+stored!(ResourceView: [name, spec] version [effective_index] {
+    1: paused since LEVEL_FEEDBACK,
+    2: template since LEVEL_SHARING,
+    3: pattern since LEVEL_SHARING,
+});
+
+/// A filter for lists of resources.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResourceFilter {
+    /// The start of the names.
+    pub prefix: String,
+    /// The template whose instances are listed.
+    pub template: Option<ResourceName>,
+    /// If true, instances are left out.
+    pub no_instances: bool,
+}
 
 /// A view of a name reservation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClaimView {
     /// The name.
     pub resource: ResourceName,
@@ -251,7 +316,12 @@ pub struct ClaimView {
     pub at: LogTime,
     /// A resource created under it issues only higher fencing tokens.
     pub fencing_token: u64,
+    /// The `match` of a template.
+    pub pattern: Option<NamePattern>,
 }
+stored!(ClaimView: [resource, placement] number [at, fencing_token] {
+    1: pattern since LEVEL_SHARING,
+});
 
 /// The earlier reservations of a recently released name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -263,7 +333,7 @@ pub struct PastClaims {
 }
 
 /// A view of a lease.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseView {
     /// The id.
     pub id: LeaseId,
@@ -277,7 +347,15 @@ pub struct LeaseView {
     pub priority: u8,
     /// The client's metadata.
     pub metadata: Metadata,
+    /// The lane; `None` for the default one.
+    pub lane: Option<LaneName>,
+    /// The resources in whose queues a pool's lease waits. Empty for any other lease.
+    pub any_of: Vec<ResourceName>,
 }
+stored!(LeaseView: [id, resource, phase] load [priority, metadata] {
+    1: lane since LEVEL_SHARING,
+    2: any_of since LEVEL_SHARING,
+});
 
 /// The stage of a lease, with its details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -395,6 +473,8 @@ pub struct LimitUsage {
     pub remaining: u64,
     /// The time until the next unit is free; `None` if that takes a release, or none is in use.
     pub next_in_ms: Option<u64>,
+    /// The estimated time until a fixed window resets.
+    pub resets_in_ms: Option<u64>,
 }
 
 /// The first waiter of a resource, and what blocks it.
@@ -410,6 +490,10 @@ pub struct QueueHead {
     pub waited_ms: u64,
     /// The limits that block it now, in name order.
     pub violated: Vec<LimitName>,
+    /// The lane; `None` for the default one.
+    pub lane: Option<LaneName>,
+    /// The ceilings of its lane that block it now.
+    pub ceilings: Vec<LimitName>,
     /// The nonzero units that it needs of each limit, in name order.
     pub needs: Vec<(LimitName, u64)>,
     /// The time until it fits if nothing else happens; `None` if that takes a release or a resume.
@@ -421,6 +505,8 @@ pub struct QueueHead {
 pub struct LiveLeases {
     /// The resource.
     pub resource: ResourceName,
+    /// The `match` of the template, if the resource is an instance.
+    pub pattern: Option<NamePattern>,
     /// Waiting leases.
     pub waiting: u64,
     /// Their total load.

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use serde::de::{Error, SeqAccess};
 use serde::{Deserialize, Serialize};
 
+use crate::model::calendar::CalendarPeriod;
 use crate::model::feedback::FeedbackSpec;
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK};
-use crate::model::name::LimitName;
+use crate::model::lane::{LaneAmounts, LaneSpec};
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::name::{LaneKey, LimitName, ZoneName};
 use crate::model::spec::{
     Algorithm, Cost, InvalidResource, Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec, TrueUp,
 };
@@ -66,10 +68,48 @@ pub struct LimitPatch {
     pub cost: Patch<Cost>,
     pub true_up: Patch<TrueUp>,
     pub overdraft: Patch<bool>,
+    pub period: Patch<CalendarPeriod>,
+    pub time_zone: Patch<ZoneName>,
 }
 stored!(LimitPatch: [] kind [algorithm, quota, window_ms, burst, cost, true_up] {
     1: overdraft since LEVEL_FEEDBACK,
+    2: period since LEVEL_SHARING,
+    3: time_zone since LEVEL_SHARING,
 });
+
+/// A change to the settings of one lane. `None` removes a ceiling or a reserve.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are those of LaneSpec")]
+pub struct LanePatch {
+    pub weight: Patch<u64>,
+    pub max: Patch<BTreeMap<LimitName, Option<u64>>>,
+    pub reserve: Patch<BTreeMap<LimitName, Option<u64>>>,
+    pub max_waiting: Patch<u32>,
+}
+
+impl LanePatch {
+    fn apply(&self, lane: &mut LaneSpec) {
+        let set = |amounts: &mut LaneAmounts, name, amount: &u64| _ = amounts.insert(name, *amount);
+        self.weight.apply_or_default(&mut lane.weight, 1);
+        self.max.merge(&mut lane.max, set);
+        self.reserve.merge(&mut lane.reserve, set);
+        self.max_waiting.apply(&mut lane.max_waiting);
+    }
+}
+
+impl<K: Clone + Ord, P> Patch<BTreeMap<K, Option<P>>> {
+    /// Merges changes into a map. `None` removes an entry.
+    fn merge<V>(&self, map: &mut BTreeMap<K, V>, set: impl Fn(&mut BTreeMap<K, V>, K, &P)) {
+        match self {
+            Self::Keep => {}
+            Self::Reset => map.clear(),
+            Self::Set(changes) => changes.iter().for_each(|(key, change)| match change {
+                Some(change) => set(map, key.clone(), change),
+                None => _ = map.remove(key),
+            }),
+        }
+    }
+}
 
 /// A change to the feedback settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,15 +147,23 @@ pub struct ResourcePatch {
     pub lease: Patch<LeasePatch>,
     /// The feedback settings.
     pub feedback: Patch<FeedbackPatch>,
+    /// Lanes to change or configure; `None` removes the settings of one.
+    pub lanes: Patch<BTreeMap<LaneKey, Option<LanePatch>>>,
 }
-stored!(ResourcePatch: [] limits [queue, lease] { 1: feedback since LEVEL_FEEDBACK });
+stored!(ResourcePatch: [] limits [queue, lease] {
+    1: feedback since LEVEL_FEEDBACK,
+    2: lanes since LEVEL_SHARING,
+});
 
 impl ResourcePatch {
     /// The feature level needed to decode this patch.
     pub(crate) fn level(&self) -> u32 {
         let claims = matches!(&self.queue, Patch::Set(queue) if queue.claim_ms != Patch::Keep);
         let limits = self.limits.values().flatten().map(Extensible::extension_level);
-        limits.chain(claims.then_some(LEVEL_CALLERS)).fold(self.extension_level(), u32::max)
+        let is_fixed = |limit: &LimitPatch| limit.algorithm == Patch::Set(Algorithm::FixedWindow);
+        let fixed = self.limits.values().flatten().any(is_fixed).then_some(LEVEL_SHARING);
+        let others = claims.then_some(LEVEL_CALLERS).into_iter().chain(fixed);
+        limits.chain(others).fold(self.extension_level(), u32::max)
     }
 }
 
@@ -136,6 +184,21 @@ impl LimitDraft {
             self.overdraft = None;
         }
 
+        // The same goes for a change between a calendar period and a window.
+        let sets = |algorithm| patch.algorithm == Patch::Set(algorithm);
+        if sets(Algorithm::FixedWindow) || matches!(patch.period, Patch::Set(_)) {
+            (self.algorithm, self.window_ms, self.burst, self.overdraft) = (None, None, None, None);
+        } else if self.period.is_some()
+            && (sets(Algorithm::SlidingWindow)
+                || sets(Algorithm::TokenBucket)
+                || patch.kind == Patch::Set(Kind::Concurrency)
+                || matches!(patch.window_ms, Patch::Set(_)))
+        {
+            (self.algorithm, self.period, self.time_zone) = (None, None, None);
+        }
+
+        patch.period.apply(&mut self.period);
+        patch.time_zone.apply(&mut self.time_zone);
         patch.kind.apply(&mut self.kind);
         patch.algorithm.apply(&mut self.algorithm);
         patch.quota.apply(&mut self.quota);
@@ -206,6 +269,9 @@ impl ResourceSpec {
             }
         }
 
+        patch
+            .lanes
+            .merge(&mut next.lanes, |lanes, key, lane| lane.apply(lanes.entry(key).or_default()));
         next.validate()?;
         Ok(next)
     }

@@ -9,10 +9,12 @@ use serde::de::SeqAccess;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::model::calendar::{Calendar, CalendarPeriod};
 use crate::model::feedback::FeedbackSpec;
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK};
+use crate::model::lane::{self, LaneSpec};
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
-use crate::model::name::LimitName;
+use crate::model::name::{LaneKey, LaneName, LimitName, NamePattern, ZoneName};
 use crate::model::numbers::Bounds;
 use crate::model::stored::{Anchor, Extensible, stored, unit_variant};
 
@@ -27,8 +29,13 @@ pub struct ResourceSpec {
     pub lease: LeaseSpec,
     /// The feedback settings.
     pub feedback: FeedbackSpec,
+    /// The settings of lanes.
+    pub lanes: BTreeMap<LaneKey, LaneSpec>,
 }
-stored!(ResourceSpec: [] limits [queue, lease] { 1: feedback since LEVEL_FEEDBACK });
+stored!(ResourceSpec: [] limits [queue, lease] {
+    1: feedback since LEVEL_FEEDBACK,
+    2: lanes since LEVEL_SHARING,
+});
 
 /// One limit, complete and valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,10 +49,22 @@ pub struct LimitSpec {
     /// Token buckets only: a full bucket grants a cost of up to `quota` and goes into debt, and
     /// unused units are refunded however long ago they were charged.
     pub overdraft: bool,
+    /// The time zone of a fixed window, which always has one.
+    pub time_zone: Option<ZoneName>,
 }
-stored!(LimitSpec: [rule, cost] true_up [] { 1: overdraft since LEVEL_FEEDBACK });
+stored!(LimitSpec: [rule, cost] true_up [] {
+    1: overdraft since LEVEL_FEEDBACK,
+    2: time_zone since LEVEL_SHARING,
+});
 
 impl LimitSpec {
+    /// The calendar of a fixed window.
+    #[must_use]
+    pub fn calendar(&self) -> Option<Calendar> {
+        let Rule::FixedWindow { period, .. } = self.rule else { return None };
+        Some(Calendar { period, zone: self.time_zone.clone()? })
+    }
+
     /// The largest cost that can ever be granted.
     #[must_use]
     pub fn max_cost(&self) -> u64 {
@@ -84,6 +103,13 @@ pub enum Rule {
         /// Units held at once, 1 to 2^53.
         quota: u64,
     },
+    /// At most `quota` in each calendar period.
+    FixedWindow {
+        /// Units in a period, 1 to 2^53.
+        quota: u64,
+        /// The period.
+        period: CalendarPeriod,
+    },
 }
 
 impl Rule {
@@ -93,17 +119,19 @@ impl Rule {
         match *self {
             Self::TokenBucket { quota, .. }
             | Self::SlidingWindow { quota, .. }
+            | Self::FixedWindow { quota, .. }
             | Self::Concurrency { quota } => quota,
         }
     }
 
-    /// The window in milliseconds, for a rate.
+    /// The window in milliseconds, for a rate. That of a fixed window is nominal.
     #[must_use]
     pub fn window_ms(&self) -> Option<u64> {
         match *self {
             Self::TokenBucket { window_ms, .. } | Self::SlidingWindow { window_ms, .. } => {
                 Some(window_ms)
             }
+            Self::FixedWindow { period, .. } => Some(period.length_ms()),
             Self::Concurrency { .. } => None,
         }
     }
@@ -113,7 +141,9 @@ impl Rule {
     pub fn capacity(&self) -> u64 {
         match *self {
             Self::TokenBucket { quota, burst, .. } => burst.unwrap_or(quota),
-            Self::SlidingWindow { quota, .. } | Self::Concurrency { quota } => quota,
+            Self::SlidingWindow { quota, .. }
+            | Self::FixedWindow { quota, .. }
+            | Self::Concurrency { quota } => quota,
         }
     }
 
@@ -206,6 +236,8 @@ pub enum Algorithm {
     SlidingWindow,
     /// Refilled continuously, with a burst.
     TokenBucket,
+    /// Reset at the start of each calendar period.
+    FixedWindow,
 }
 
 /// A limit as the user wrote it. Absent fields take their defaults.
@@ -227,6 +259,10 @@ pub struct LimitDraft {
     pub true_up: Option<TrueUp>,
     /// Token buckets only. Defaults to false.
     pub overdraft: Option<bool>,
+    /// Required for fixed windows, in place of `window_ms`. It implies that algorithm.
+    pub period: Option<CalendarPeriod>,
+    /// For fixed windows; UTC when absent.
+    pub time_zone: Option<ZoneName>,
 }
 
 /// An invalid field of a resource.
@@ -265,6 +301,11 @@ impl From<&LimitSpec> for LimitDraft {
                 draft.burst = burst;
             }
             Rule::SlidingWindow { .. } => draft.algorithm = Some(Algorithm::SlidingWindow),
+            Rule::FixedWindow { period, .. } => {
+                draft.algorithm = Some(Algorithm::FixedWindow);
+                (draft.window_ms, draft.period) = (None, Some(period));
+                draft.time_zone.clone_from(&spec.time_zone);
+            }
             Rule::Concurrency { .. } => {
                 draft.kind = Some(Kind::Concurrency);
                 draft.true_up = None;
@@ -285,40 +326,23 @@ impl LimitDraft {
             InvalidResource::new(format!("limits.{name}.{field}"), allowed)
         };
 
-        let amount = |value: u64, field: &str| {
-            if Bounds::QUOTA.contains(value) {
-                Ok(value)
-            } else {
-                Err(bad(field, &must_be(Bounds::QUOTA)))
-            }
-        };
-
         let kind = self.kind.ok_or_else(|| bad("kind", "is required: rate or concurrency"))?;
         let required = || bad("quota", &format!("is required: {}", Bounds::QUOTA));
-        let quota = amount(self.quota.ok_or_else(required)?, "quota")?;
+        let quota = self.quota.ok_or_else(required)?;
+        if !Bounds::QUOTA.contains(quota) {
+            return Err(bad("quota", &must_be(Bounds::QUOTA)));
+        }
 
         let rule = match kind {
-            Kind::Rate => {
-                let window_ms =
-                    self.window_ms.ok_or_else(|| bad("window_ms", "is required for a rate"))?;
-                if !Bounds::DURATION_MS.contains(window_ms) {
-                    return Err(bad("window_ms", &must_be(Bounds::DURATION_MS)));
-                }
-                let burst = self.burst.map(|burst| amount(burst, "burst")).transpose()?;
-                match self.algorithm.unwrap_or_default() {
-                    Algorithm::TokenBucket => Rule::TokenBucket { quota, window_ms, burst },
-                    Algorithm::SlidingWindow if burst.is_some() => {
-                        return Err(bad("burst", "is only for the algorithm token_bucket"));
-                    }
-                    Algorithm::SlidingWindow => Rule::SlidingWindow { quota, window_ms },
-                }
-            }
+            Kind::Rate => self.rate(quota, bad)?,
             Kind::Concurrency => {
                 for (absent, field) in [
                     (self.algorithm.is_none(), "algorithm"),
                     (self.window_ms.is_none(), "window_ms"),
                     (self.burst.is_none(), "burst"),
                     (self.true_up.is_none(), "true_up"),
+                    (self.period.is_none(), "period"),
+                    (self.time_zone.is_none(), "time_zone"),
                 ] {
                     if !absent {
                         return Err(bad(field, "is only for limits of kind rate"));
@@ -333,7 +357,61 @@ impl LimitDraft {
             return Err(bad("overdraft", "is only for the algorithm token_bucket"));
         }
         let cost = self.cost.unwrap_or(if rule.is_rate() { Cost::Load } else { Cost::One });
-        Ok(LimitSpec { rule, cost, true_up: self.true_up.unwrap_or_default(), overdraft })
+        let time_zone = self.period.map(|_| self.time_zone.unwrap_or(ZoneName::UTC));
+        Ok(LimitSpec {
+            rule,
+            cost,
+            true_up: self.true_up.unwrap_or_default(),
+            overdraft,
+            time_zone,
+        })
+    }
+
+    fn rate(
+        &self,
+        quota: u64,
+        bad: impl Fn(&str, &str) -> InvalidResource,
+    ) -> Result<Rule, InvalidResource> {
+        let implied = self.period.map(|_| Algorithm::FixedWindow);
+        let algorithm = self.algorithm.or(implied).unwrap_or_default();
+        let window_ms = || {
+            for (absent, field) in
+                [(self.period.is_none(), "period"), (self.time_zone.is_none(), "time_zone")]
+            {
+                if !absent {
+                    return Err(bad(field, "is only for the algorithm fixed_window"));
+                }
+            }
+            match self.window_ms {
+                None => Err(bad("window_ms", "is required for a rate")),
+                Some(window_ms) if Bounds::DURATION_MS.contains(window_ms) => Ok(window_ms),
+                Some(_) => Err(bad("window_ms", &must_be(Bounds::DURATION_MS))),
+            }
+        };
+
+        let rule = match (algorithm, self.period) {
+            (Algorithm::TokenBucket, _) => {
+                Rule::TokenBucket { quota, window_ms: window_ms()?, burst: self.burst }
+            }
+            (Algorithm::SlidingWindow, _) => Rule::SlidingWindow { quota, window_ms: window_ms()? },
+            (Algorithm::FixedWindow, None) => {
+                let allowed = "is required for a fixed window: minute, hour, day, week or month";
+                return Err(bad("period", allowed));
+            }
+            (Algorithm::FixedWindow, Some(_)) if self.window_ms.is_some() => {
+                return Err(bad("window_ms", "cannot be combined with period"));
+            }
+            (Algorithm::FixedWindow, Some(period)) => Rule::FixedWindow { quota, period },
+        };
+        match self.burst {
+            Some(burst) if !Bounds::QUOTA.contains(burst) => {
+                Err(bad("burst", &must_be(Bounds::QUOTA)))
+            }
+            Some(_) if algorithm != Algorithm::TokenBucket => {
+                Err(bad("burst", "is only for the algorithm token_bucket"))
+            }
+            Some(_) | None => Ok(rule),
+        }
     }
 }
 
@@ -351,7 +429,8 @@ impl ResourceSpec {
             .into_iter()
             .map(|(name, draft)| draft.finish(&name).map(|spec| (name, spec)))
             .collect::<Result<_, _>>()?;
-        let spec = Self { limits, queue, lease, feedback: FeedbackSpec::default() };
+        let (feedback, lanes) = Default::default();
+        let spec = Self { limits, queue, lease, feedback, lanes };
         spec.validate()?;
         Ok(spec)
     }
@@ -363,6 +442,26 @@ impl ResourceSpec {
     pub fn with_feedback(self, feedback: FeedbackSpec) -> Result<Self, InvalidResource> {
         let spec = Self { feedback, ..self };
         spec.validate().map(|()| spec)
+    }
+
+    /// Replaces the settings of lanes.
+    ///
+    /// # Errors
+    /// [`InvalidResource`] names the invalid field.
+    pub fn with_lanes(self, lanes: BTreeMap<LaneKey, LaneSpec>) -> Result<Self, InvalidResource> {
+        let spec = Self { lanes, ..self };
+        spec.validate().map(|()| spec)
+    }
+
+    /// The settings that apply to a lane.
+    #[must_use]
+    pub fn lane(&self, name: &LaneName) -> &LaneSpec {
+        lane::settings(&self.lanes, name)
+    }
+
+    /// The calendars of the fixed windows.
+    pub(crate) fn calendars(&self) -> impl Iterator<Item = Calendar> {
+        self.limits.values().filter_map(LimitSpec::calendar)
     }
 
     /// The feature level needed to decode this spec.
@@ -430,7 +529,22 @@ impl ResourceSpec {
             ));
         }
 
-        Ok(())
+        lane::validate(&self.lanes, |name| Some(self.limits.get(name)?.rule.quota()))
+            .map_err(|(field, allowed)| InvalidResource { field, allowed })
+    }
+}
+
+impl NamePattern {
+    /// Validates the `match` of a template: a literal prefix and one trailing `*`.
+    ///
+    /// # Errors
+    /// [`InvalidResource`] for any other text.
+    pub fn of_template(text: &str) -> Result<Self, InvalidResource> {
+        const ALLOWED: &str =
+            "must be the start of a resource name followed by one *, such as user:*";
+        let pattern = Self::new(text).ok();
+        let pattern = pattern.filter(|pattern| text.strip_suffix('*') == Some(pattern.prefix()));
+        pattern.ok_or_else(|| InvalidResource::new("match", ALLOWED))
     }
 }
 

@@ -71,6 +71,13 @@ impl State {
         self.records.claims.get(*id).map(|claim| claim.view())
     }
 
+    /// The reservation of the template with the longest `match` for a name. O(log n).
+    #[must_use]
+    pub fn prefix_claim(&self, resource: &ResourceName) -> Option<ClaimView> {
+        let prefixes = Some(&self.indexes.claimed_prefixes).filter(|_| !resource.is_template())?;
+        self.records.claims.get(prefixes.longest(resource.as_str())?.1).map(|claim| claim.view())
+    }
+
     /// Up to `max` reservations after the name `after`, in name order.
     #[must_use]
     pub fn claims(&self, after: Option<&ResourceName>, max: usize) -> Vec<ClaimView> {

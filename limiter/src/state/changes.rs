@@ -47,6 +47,12 @@ impl<T> Tracked<T> {
         Self { value, stored: Stored::default(), changed: 0, carried: 0, stale: false }
     }
 
+    /// Changes how the record is kept in memory. Its stored form must stay the same.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Tracked<U> {
+        let Self { value, stored, changed, carried, stale } = self;
+        Tracked { value: convert(value), stored, changed, carried, stale }
+    }
+
     pub fn is_absent(&self) -> bool {
         self.changed == 0
     }

@@ -16,7 +16,7 @@ use crate::state::resource::Resource;
 #[error("{0}")]
 pub struct Broken(pub String);
 
-fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), Broken> {
+pub(crate) fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), Broken> {
     if holds { Ok(()) } else { Err(Broken(text())) }
 }
 
@@ -28,7 +28,7 @@ impl State {
     pub fn check(&self) -> Result<(), Broken> {
         let mut leases: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         for (seq, lease) in self.records.leases.iter() {
-            leases.entry(lease.resource).or_default().push(seq);
+            lease.places().into_iter().for_each(|id| leases.entry(id).or_default().push(seq));
         }
         let mut due: BTreeMap<u64, Vec<LogTime>> = BTreeMap::new();
         for (at, id) in &self.indexes.due {
@@ -39,12 +39,15 @@ impl State {
             self.check_concurrency(resource)?;
             self.check_queue(resource, leases.get(&id).map_or(&[], Vec::as_slice))?;
             self.check_schedule(id, resource, due.get(&id).map_or(&[], Vec::as_slice))?;
-            self.check_work_conserving(resource)?;
+            self.check_work_conserving(id, resource)?;
+            self.check_lanes(id, resource)?;
             self.check_deferred_and_dimensions(resource)?;
         }
         self.check_leases()?;
         self.check_retained()?;
         self.check_names()?;
+        self.check_templates()?;
+        self.check_calendars_counted()?;
         self.check_claims()
     }
 
@@ -163,7 +166,8 @@ impl State {
             let cost = Cost::Dimension(name.clone());
             let waiters = queue.kept_from(0, 0).filter_map(lease);
             let waiters = waiters.filter(|lease| lease.client.presence != Presence::Skipped);
-            let load: u128 = waiters.map(|lease| u128::from(lease.load.cost(&cost))).sum();
+            let load: u128 =
+                waiters.map(|lease| u128::from(lease.load_in(&resource.spec).cost(&cost))).sum();
             ensure(
                 load == queue.dimensions.get(name).map_or(0, |queue| queue.total().load),
                 || format!("{}: the queue's sum of {name} is not {load}", resource.name),
@@ -205,13 +209,9 @@ impl State {
     }
 
     /// The head of the queue never waits while it fits, unless its resource is due.
-    fn check_work_conserving(&self, resource: &Resource) -> Result<(), Broken> {
-        let head = resource.live.queue.head().and_then(|seq| self.records.leases.get(seq));
-        let fits = head.is_some_and(|lease| {
-            !resource.deleted
-                && resource.live.deferred.is_empty()
-                && resource.fits(&lease.load, self.now(), self.level())
-        });
+    fn check_work_conserving(&self, id: u64, resource: &Resource) -> Result<(), Broken> {
+        let next = self.next_waiter(id, resource, self.now());
+        let fits = !resource.deleted && next.is_some_and(|(_, fits)| fits);
         let left_over = resource.is_due(self.now());
         ensure(!fits || left_over, || {
             format!("{}: the head of the queue fits and waits", resource.name)
@@ -280,6 +280,7 @@ impl State {
 
     fn check_names(&self) -> Result<(), Broken> {
         let named = self.records.resources.iter().filter(|(_, resource)| !resource.deleted).count();
+        let named = named + self.records.resources.count() - self.records.resources.iter().count();
         ensure(self.indexes.names.len() == named, || {
             "the name index does not match the resources".to_owned()
         })?;
@@ -294,6 +295,7 @@ impl State {
                     (&limit.counter.usage, limit.spec.rule),
                     (Usage::Bucket(_), Rule::TokenBucket { .. })
                         | (Usage::Window(_), Rule::SlidingWindow { .. })
+                        | (Usage::Fixed(_), Rule::FixedWindow { .. })
                         | (Usage::Concurrency(_), Rule::Concurrency { .. })
                 );
                 ensure(fitting, || {

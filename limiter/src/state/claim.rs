@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::name::{Placement, ResourceName};
+use crate::model::name::{NamePattern, Placement, ResourceName};
 use crate::model::outcome::ClaimView;
 use crate::model::time::LogTime;
 
@@ -28,6 +28,8 @@ pub struct Claim {
     pub(crate) fencing_token: u64,
     /// The time of its release, if any.
     pub(crate) past: Option<LogTime>,
+    /// The `match` of a template. Every name that it matches has the same placement.
+    pub(crate) pattern: Option<NamePattern>,
 }
 
 impl Claim {
@@ -38,6 +40,7 @@ impl Claim {
             number: self.number,
             at: self.at,
             fencing_token: self.fencing_token,
+            pattern: self.pattern.clone(),
         }
     }
 }

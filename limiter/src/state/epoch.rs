@@ -88,6 +88,7 @@ mod tests {
             resource: resource.clone(),
             spec,
             condition: Default::default(),
+            pattern: None,
         };
         let pause = Pause {
             request: request("pause"),
@@ -111,7 +112,7 @@ mod tests {
         assert!(!state.is_of_earlier_epoch(old), "there is but one");
         let resource = ResourceName::new("r").unwrap();
         let placement = Placement::new("eu").unwrap();
-        let claim = ClaimName { resource: resource.clone(), placement, after: 0 };
+        let claim = ClaimName { resource: resource.clone(), placement, after: 0, pattern: None };
         state.apply(1, LogTime::default(), vec![Command::Claim(claim)]);
 
         let first = next_epoch(state.highest_number());

@@ -3,18 +3,20 @@
 //! [`Indexes::of`] rebuilds them. The queue, held set and timers of a resource are derived too, and
 //! are stored next to its record ([`Resource`]) because every decision needs both.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::caps;
 use crate::collections::ended::EndedLeases;
+use crate::collections::id_schedule::IdSchedule;
 use crate::collections::index::Index;
 use crate::collections::paged::Paged;
 use crate::collections::past::PastClaimIndex;
-use crate::model::name::ResourceName;
+use crate::collections::prefixes::Prefixes;
+use crate::model::name::{NamePattern, ResourceName};
 use crate::model::time::LogTime;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::records::Records;
-use crate::state::resource::Resource;
+use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::violation::Inconsistent;
 
 /// The group-wide indexes.
@@ -38,6 +40,24 @@ pub(crate) struct Indexes {
     pub ended: EndedLeases,
     /// The approximate size of all retained records.
     pub retained_bytes: u64,
+    /// The current reservations of templates, by prefix.
+    pub claimed_prefixes: Prefixes,
+    /// Templates by prefix.
+    pub templates: Prefixes,
+    /// The number of instances by the `match` of their template.
+    pub instances: BTreeMap<NamePattern, u64>,
+    /// The number of all instances.
+    pub instances_len: usize,
+    /// Instances that are not idle, by name.
+    pub busy: BTreeMap<ResourceName, u64>,
+    /// Idle instances, by the interval of their eviction.
+    pub idle: IdSchedule,
+    /// Lanes by the hash of their resource and name.
+    pub lanes: Index,
+    /// Resources with a fixed window that have waiters or lanes, and so must notice a reset at once.
+    pub awaiting_reset: BTreeSet<u64>,
+    /// Resources that a pool's lease has changed and that need settling. Empty between commands.
+    pub touched: VecDeque<u64>,
 }
 
 /// The record that a request id refers to.
@@ -64,10 +84,63 @@ impl Retained {
 impl Indexes {
     /// Creates empty indexes, with a seed for the hash indexes.
     pub fn seeded(seed: u64) -> Self {
-        Self { name_index: Index::seeded(seed), requests: Index::seeded(seed), ..Self::default() }
+        let [name_index, requests, lanes] = [seed; 3].map(Index::seeded);
+        Self { name_index, requests, lanes, ..Self::default() }
     }
 
-    /// Builds the indexes, except for the schedule, which depends on the feature level.
+    /// Lists a resource by its name and its role.
+    pub fn add_resource(&mut self, id: u64, record: &ResourceRecord) {
+        self.names.insert(record.name.clone(), id);
+        self.name_index.insert(self.name_index.hash(record.name.as_str()), id);
+        self.add_role(id, record);
+    }
+
+    pub fn remove_resource(&mut self, id: u64, record: &ResourceRecord) {
+        self.names.remove(&record.name);
+        self.name_index.remove(self.name_index.hash(record.name.as_str()), id);
+        self.remove_role(id, record);
+    }
+
+    /// Lists a template or an instance.
+    pub fn add_role(&mut self, id: u64, record: &ResourceRecord) {
+        if let Some(pattern) = record.pattern() {
+            self.templates.insert(pattern.prefix(), id);
+        }
+        let Some(instance) = record.instance() else { return };
+        *self.instances.entry(instance.pattern.clone()).or_default() += 1;
+        self.instances_len += 1;
+        self.list_instance(id, &record.name, instance.eviction);
+    }
+
+    pub fn remove_role(&mut self, id: u64, record: &ResourceRecord) {
+        if let Some(pattern) = record.pattern() {
+            self.templates.remove(pattern.prefix());
+        }
+        let Some(instance) = record.instance() else { return };
+        match self.instances.get_mut(&instance.pattern) {
+            Some(count) if *count > 1 => *count -= 1,
+            Some(_) | None => _ = self.instances.remove(&instance.pattern),
+        }
+        self.instances_len = self.instances_len.saturating_sub(1);
+        self.unlist_instance(id, &record.name, instance.eviction);
+    }
+
+    /// Lists an instance as idle until its eviction, or as busy.
+    pub fn list_instance(&mut self, id: u64, name: &ResourceName, eviction: Option<u64>) {
+        match eviction {
+            Some(interval) => self.idle.insert(interval, id),
+            None => _ = self.busy.insert(name.clone(), id),
+        }
+    }
+
+    pub fn unlist_instance(&mut self, id: u64, name: &ResourceName, eviction: Option<u64>) {
+        match eviction {
+            Some(interval) => self.idle.remove(interval, id),
+            None => _ = self.busy.remove(name),
+        }
+    }
+
+    /// Builds the indexes, except for those of lanes and the schedule.
     ///
     /// # Errors
     /// [`Inconsistent`] if a record refers to a missing one.
@@ -76,13 +149,18 @@ impl Indexes {
         indexes.add_claims(records)?;
 
         for (id, resource) in records.resources.iter().filter(|(_, resource)| !resource.deleted) {
-            indexes.names.insert(resource.name.clone(), id);
-            indexes.name_index.insert(indexes.name_index.hash(resource.name.as_str()), id);
+            indexes.add_resource(id, resource);
         }
+        records
+            .resources
+            .copies_packed()
+            .for_each(|(id, record)| indexes.add_resource(id, &record));
 
         let mut ended = Vec::new();
         for (seq, lease) in records.leases.iter() {
-            link_lease(&mut records.resources, seq, lease)?;
+            for id in lease.places() {
+                link_lease(&mut records.resources, id, seq, lease)?;
+            }
             indexes.requests.insert(
                 indexes.requests.hash(lease.request.as_str()),
                 Retained::Lease(seq).number(),
@@ -111,21 +189,26 @@ impl Indexes {
                 None if self.claimed.insert(claim.resource.clone(), id).is_some() => {
                     return Err(Inconsistent("a name is reserved twice".to_owned()));
                 }
-                None => {}
+                None => {
+                    if let Some(pattern) = &claim.pattern {
+                        self.claimed_prefixes.insert(pattern.prefix(), id);
+                    }
+                }
             }
         }
         Ok(())
     }
 }
 
-/// Adds a live lease to its resource's queue or held set, and to its timers.
+/// Adds a live lease to a resource's queue or held set, and to its timers.
 fn link_lease(
     resources: &mut Paged<Resource>,
+    id: u64,
     seq: u64,
     lease: &LeaseRecord,
 ) -> Result<(), Inconsistent> {
     let Some(at) = lease.timer() else { return Ok(()) };
-    let Some(resource) = resources.get_mut(lease.resource) else {
+    let Some(resource) = resources.get_mut(id) else {
         return Err(Inconsistent(format!("the resource of lease {seq} is missing")));
     };
 

@@ -1,19 +1,23 @@
 //! The record of a lease.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::caps;
 use crate::limit::Charge;
 use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
 use crate::model::load::Load;
-use crate::model::name::{LimitName, RequestId, ResourceName};
+use crate::model::name::{LaneName, LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
+use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::stored::lease::{StoredEnd, StoredLease};
+use crate::state::turn::Request;
 
 /// A lease in any stage. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -35,7 +39,35 @@ pub struct LeaseRecord {
     pub(crate) client: Client,
     /// Boxed because most leases have none.
     pub(crate) progress: Option<Box<Progress>>,
+    /// `None` unless the lease has to do with lanes or a pool.
+    pub(crate) share: Option<Box<Share>>,
 }
+
+/// The lane and the pool of a lease.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Share {
+    /// `None` for the default lane.
+    pub lane: Option<LaneName>,
+    /// The charges to the lane's ceilings.
+    pub ceilings: Box<[Charge]>,
+    /// The charges to the lane's reserves.
+    pub reserves: Box<[Charge]>,
+    /// True if it was granted out of turn, which takes no virtual time.
+    pub is_out_of_turn: bool,
+    /// `Some` while a pool's lease waits.
+    pub pool: Option<Box<Pool>>,
+}
+
+/// The state of a lease that was requested from a pool, and waits.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pool {
+    /// The resources in whose queues it waits, besides the one that its record names.
+    pub others: Vec<u64>,
+    /// The requested TTL, to which the winner applies its default and its maximum.
+    pub ttl_ms: Option<u64>,
+}
+
+pub(crate) static DEFAULT_LANE: LaneName = LaneName::DEFAULT;
 
 /// The reports and recharges of a lease since its grant. An expired lease keeps them for a late
 /// release; any other end drops them.
@@ -135,6 +167,48 @@ pub(crate) struct Ended {
 }
 
 impl LeaseRecord {
+    /// The lane; `None` for the default one.
+    pub(crate) fn named_lane(&self) -> Option<&LaneName> {
+        self.share.as_ref()?.lane.as_ref()
+    }
+
+    pub(crate) fn lane(&self) -> &LaneName {
+        self.named_lane().unwrap_or(&DEFAULT_LANE)
+    }
+
+    pub(crate) fn pool(&self) -> Option<&Pool> {
+        self.share.as_ref()?.pool.as_deref()
+    }
+
+    /// The further resources in whose queues a pool's lease waits.
+    pub(crate) fn others(&self) -> &[u64] {
+        self.pool().map_or(&[], |pool| &pool.others)
+    }
+
+    /// The resources in which a live lease is listed.
+    pub(crate) fn places(&self) -> SmallVec<[u64; 2]> {
+        std::iter::once(self.resource).chain(self.others().iter().copied()).collect()
+    }
+
+    /// Edits [`Share`], which is stored only while it differs from its default.
+    pub(crate) fn edit_share(&mut self, change: impl FnOnce(&mut Share)) {
+        change(self.share.get_or_insert_default());
+        self.share.take_if(|share| **share == Share::default());
+    }
+
+    /// The load as a resource spells it. The resources of a pool may differ in that.
+    pub(crate) fn load_in(&self, spec: &ResourceSpec) -> Cow<'_, Load> {
+        match self.pool() {
+            Some(_) => Cow::Owned(self.load.aliased(|name| spec.counts(name))),
+            None => Cow::Borrowed(&self.load),
+        }
+    }
+
+    /// The lease as a request with this load.
+    pub(crate) fn request_with<'a>(&'a self, seq: u64, load: &'a Load) -> Request<'a> {
+        Request { load, priority: self.priority, lane: self.lane(), seq }
+    }
+
     /// The time of its next timeout; `None` once it has ended.
     pub(crate) fn timer(&self) -> Option<LogTime> {
         match &self.stage {
@@ -185,6 +259,7 @@ impl LeaseRecord {
     /// The approximate size while it is retained.
     pub(crate) fn retained_bytes(&self) -> u64 {
         let text = self.resource_name.as_str().len() + self.request.as_str().len();
+        let text = text + self.named_lane().map_or(0, |lane| lane.as_str().len());
         caps::REMEMBERED_LEASE_BYTES + text as u64 + self.metadata_bytes()
     }
 

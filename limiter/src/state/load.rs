@@ -62,6 +62,7 @@ impl Loader {
 
         let indexes = Indexes::of(&mut records, seed)?;
         let mut state = State { records, indexes, specs, defects: 0 };
+        state.link_lanes()?;
         state.reschedule_all();
         Ok(state)
     }
@@ -80,6 +81,34 @@ fn spec_in(record: &mut Record) -> Option<&mut Arc<ResourceSpec>> {
 }
 
 impl State {
+    /// Rebuilds the derived state of the lanes.
+    fn link_lanes(&mut self) -> Result<(), Inconsistent> {
+        let lanes: Vec<_> =
+            self.records.lanes.iter().map(|(id, lane)| (id, lane.resource)).collect();
+        for (id, resource) in &lanes {
+            let missing = || Inconsistent(format!("the resource of lane {id} is missing"));
+            let live = &mut self.records.resources.get_mut(*resource).ok_or_else(missing)?.live;
+            live.lanes.get_or_insert_default().all.insert(*id);
+            let lane = self.records.lanes.get(*id).ok_or_else(missing)?;
+            self.indexes.lanes.insert(self.lane_hash(*resource, &lane.name), *id);
+        }
+        if lanes.is_empty() {
+            return Ok(());
+        }
+
+        let live = self.records.leases.iter().filter(|(_, lease)| !lease.is_ended());
+        for (seq, lease) in live {
+            for resource in lease.places() {
+                let id = self.lane_id(resource, lease.lane());
+                if let Some(lane) = id.and_then(|id| self.records.lanes.get_mut(id)) {
+                    lane.add(seq, lease);
+                }
+            }
+        }
+        lanes.into_iter().for_each(|(id, _)| _ = self.relist_lane(id));
+        Ok(())
+    }
+
     /// Rebuilds a state from its records, in any order.
     ///
     /// # Errors

@@ -2,23 +2,31 @@
 //!
 //! Decisions are made in `lease/` and `commands/`.
 
+pub(crate) mod calendar;
 pub(crate) mod catalog;
 pub(crate) mod changes;
 pub(crate) mod check;
+pub(crate) mod check_sharing;
 pub(crate) mod claim;
 pub(crate) mod epoch;
 pub(crate) mod estimate;
 pub(crate) mod indexes;
+pub(crate) mod lane;
 pub(crate) mod lease;
 pub(crate) mod load;
+pub(crate) mod packed;
 pub(crate) mod pause;
 pub(crate) mod records;
 pub(crate) mod requests;
 pub(crate) mod resource;
+pub(crate) mod respec;
 pub(crate) mod schedule;
 pub(crate) mod stored;
 pub(crate) mod table;
+pub(crate) mod template;
+pub(crate) mod turn;
 pub(crate) mod view;
+pub(crate) mod view_resources;
 pub(crate) mod violation;
 
 use std::collections::BTreeMap;
@@ -26,6 +34,7 @@ use std::collections::BTreeMap;
 use crate::collections::shared::Shared;
 use crate::model::event::{Event, EventKind, QueueCounts};
 use crate::model::level::{LEVEL_FIRST, Level};
+use crate::model::name::LaneName;
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::changes::{Extent, NotCut, Period};
@@ -76,11 +85,18 @@ pub(crate) struct Entry {
 impl Entry {
     /// Records an event. The resource must already reflect it.
     pub fn emit(&mut self, resource: &Resource, kind: EventKind) {
+        self.emit_in(resource, None, kind);
+    }
+
+    /// Records an event about a request in a lane.
+    pub fn emit_in(&mut self, resource: &Resource, lane: Option<&LaneName>, kind: EventKind) {
         let standing = (!resource.deleted).then(|| QueueCounts {
             queue_depth: resource.live.queue.total().count,
             held: u64::try_from(resource.live.held.len()).unwrap_or(u64::MAX),
         });
-        self.events.push(Event { resource: resource.name.clone(), standing, kind });
+        let pattern = resource.instance().map(|instance| instance.pattern.clone());
+        let (resource, lane) = (resource.name.clone(), lane.cloned());
+        self.events.push(Event { resource, standing, lane, pattern, kind });
     }
 
     /// Counts an invariant violation that no command can report.

@@ -9,16 +9,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::collections::paged::Paged;
 use crate::model::api_key::ApiKey;
-use crate::model::level::{Features, LEVEL_FEEDBACK};
+use crate::model::level::{Features, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::name::RequestId;
 use crate::model::outcome::Reply;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::calendar::Calendars;
 use crate::state::changes::{ChangeTracker, Extent, Next, NotCut, Period, Tracked};
 use crate::state::claim::{Catalog, Claim};
+use crate::state::lane::{Lane, LaneRecord};
 use crate::state::lease::LeaseRecord;
+use crate::state::packed::ResourceTable;
 use crate::state::resource::{Resource, ResourceRecord};
 use crate::state::table::{RecordTable, WrongKind};
+use crate::state::template::TemplateChange;
 use crate::state::violation::{Inconsistent, InvariantViolation};
 
 /// Declares the kinds of records as `Kind(id, if there are several) holds Type on table`. Their
@@ -118,6 +122,12 @@ kinds! {
     Features holds Features on features;
     /// An API key.
     ApiKey(id: u64) holds ApiKey on api_keys;
+    /// A lane that is in use.
+    Lane(id: u64) holds LaneRecord on lanes;
+    /// A change of a template that some instances have yet to follow.
+    TemplateChange(number: u64) holds TemplateChange on template_changes;
+    /// The current calendar periods. Absent until a fixed window is defined.
+    Calendars holds Calendars on calendars;
 }
 
 /// The tracker of all records.
@@ -127,13 +137,16 @@ pub(crate) type RecordChanges = ChangeTracker<RecordKey, Record>;
 #[derive(Debug)]
 pub(crate) struct Records {
     pub meta: Tracked<Meta>,
-    pub resources: Paged<Resource>,
+    pub resources: ResourceTable,
     pub leases: Paged<Tracked<LeaseRecord>>,
     pub remembered: Paged<Tracked<RememberedRequest>>,
     pub catalog: Option<Tracked<Catalog>>,
     pub claims: Paged<Tracked<Claim>>,
     pub features: Option<Tracked<Features>>,
     pub api_keys: BTreeMap<u64, Tracked<ApiKey>>,
+    pub lanes: Paged<Lane>,
+    pub template_changes: BTreeMap<u64, Tracked<TemplateChange>>,
+    pub calendars: Option<Tracked<Calendars>>,
     pub changes: RecordChanges,
     /// The counters at recent cuts, by the period that each began. A slot has no later record.
     cuts: VecDeque<(Period, Meta)>,
@@ -154,13 +167,16 @@ impl Records {
     pub fn unloaded(changes: RecordChanges) -> Self {
         Self {
             meta: Tracked::absent(Meta::default()),
-            resources: Paged::default(),
+            resources: ResourceTable::default(),
             leases: Paged::default(),
             remembered: Paged::default(),
             catalog: None,
             claims: Paged::default(),
             features: None,
             api_keys: BTreeMap::new(),
+            lanes: Paged::default(),
+            template_changes: BTreeMap::new(),
+            calendars: None,
             changes,
             cuts: VecDeque::new(),
         }
@@ -220,7 +236,10 @@ impl Records {
             RecordKey::Lease(seq) => seq > then.leases_made,
             RecordKey::RememberedRequest(id) => id > then.requests_remembered,
             RecordKey::Resource(id) => id > then.resources_made,
+            RecordKey::Lane(id) => id > then.lanes_made,
+            RecordKey::TemplateChange(number) => number > then.template_changes,
             RecordKey::Meta
+            | RecordKey::Calendars
             | RecordKey::Catalog
             | RecordKey::Claim(_)
             | RecordKey::Features
@@ -270,6 +289,11 @@ impl Records {
         Ok(self.changes.edit(RecordKey::Resource(id), &mut resource.record))
     }
 
+    /// A resource that must exist, for editing its derived state.
+    pub fn resource_mut(&mut self, id: u64) -> Result<&mut Resource, InvariantViolation> {
+        self.resources.get_mut(id).ok_or_else(|| InvariantViolation::new("a resource is missing"))
+    }
+
     /// A lease that must exist.
     pub fn lease(&self, seq: u64) -> Result<&LeaseRecord, InvariantViolation> {
         self.leases
@@ -280,10 +304,19 @@ impl Records {
 
     /// A lease together with its resource, for editing.
     pub fn lease_mut(&mut self, seq: u64) -> Result<EditLease<'_>, InvariantViolation> {
+        self.place_mut(seq, None)
+    }
+
+    /// A lease together with a resource in whose queue it waits, or with its own for `None`.
+    pub fn place_mut(
+        &mut self,
+        seq: u64,
+        id: Option<u64>,
+    ) -> Result<EditLease<'_>, InvariantViolation> {
         let Some(lease) = self.leases.get_mut(seq) else {
             return Err(InvariantViolation::new("an indexed lease is missing"));
         };
-        let Some(resource) = self.resources.get_mut(lease.resource) else {
+        let Some(resource) = self.resources.get_mut(id.unwrap_or(lease.resource)) else {
             return Err(InvariantViolation::new("a resource is missing"));
         };
         Ok(EditLease { lease, resource, meta: &mut self.meta, changes: &mut self.changes })
@@ -299,7 +332,7 @@ pub(crate) struct EditLease<'a> {
 }
 
 /// The group's time and counters.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Meta {
     /// Log time of the last applied entry.
     pub(crate) now: LogTime,
@@ -309,7 +342,14 @@ pub struct Meta {
     pub(crate) fencing_token: u64,
     /// The number of leases and changes evicted early because there were too many.
     pub(crate) forgotten_early: u64,
+    pub(crate) lanes_made: u64,
+    /// The number of the last template change that had instances to reach.
+    pub(crate) template_changes: u64,
 }
+stored!(Meta: [] now [leases_made, resources_made, requests_remembered, fencing_token, forgotten_early] {
+    1: lanes_made since LEVEL_SHARING,
+    2: template_changes since LEVEL_SHARING,
+});
 
 /// The retained response to a change.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,8 +27,7 @@ impl ChangeKey {
 
 impl State {
     pub(crate) fn find_resource(&self, name: &ResourceName) -> Option<u64> {
-        let is =
-            |id: u64| self.records.resources.get(id).is_some_and(|resource| resource.name == *name);
+        let is = |id: u64| self.records.resources.name(id) == Some(name);
         self.indexes.name_index.find(self.indexes.name_index.hash(name.as_str()), is)
     }
 

@@ -3,21 +3,24 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
+use crate::caps;
 use crate::collections::live::LiveLeases;
 use crate::limit::{Counter, Fit, Limit};
 use crate::model::feedback::PauseView;
 use crate::model::level::Level;
 use crate::model::load::Load;
-use crate::model::name::ResourceName;
+use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Refusal, ResourceView};
 use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
+use crate::state::lane::LaneClock;
 use crate::state::lease::{LeaseRecord, Presence};
 use crate::state::pause::{INDEFINITE, PauseState};
 use crate::state::stored::resource::StoredResource;
+use crate::state::template::Instance;
 
 /// A resource. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -37,9 +40,82 @@ pub struct ResourceRecord {
     pub(crate) deleted: bool,
     /// `None` unless the resource has been paused since its last resume.
     pub(crate) pause: Option<Box<PauseState>>,
+    /// `None` for an ordinary resource without lanes in use.
+    pub(crate) sharing: Option<Box<Sharing>>,
+}
+
+/// The state of a resource that only templates, instances and lanes need.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Sharing {
+    pub role: Role,
+    pub lanes: Option<LaneClock>,
+}
+
+/// The relation of a resource to templates.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Role {
+    /// A resource with a spec of its own.
+    #[default]
+    Ordinary,
+    Template(NamePattern),
+    Instance(Instance),
 }
 
 impl ResourceRecord {
+    pub(crate) fn instance(&self) -> Option<&Instance> {
+        if let Role::Instance(instance) = &self.sharing.as_ref()?.role {
+            Some(instance)
+        } else {
+            None
+        }
+    }
+
+    pub(crate) fn instance_mut(&mut self) -> Option<&mut Instance> {
+        if let Role::Instance(instance) = &mut self.sharing.as_mut()?.role {
+            Some(instance)
+        } else {
+            None
+        }
+    }
+
+    /// The `match`, if the resource is a template.
+    pub(crate) fn pattern(&self) -> Option<&NamePattern> {
+        if let Role::Template(pattern) = &self.sharing.as_ref()?.role {
+            Some(pattern)
+        } else {
+            None
+        }
+    }
+
+    pub(crate) fn lane_clock(&self) -> Option<&LaneClock> {
+        self.sharing.as_ref()?.lanes.as_ref()
+    }
+
+    pub(crate) fn lane_clock_mut(&mut self) -> Option<&mut LaneClock> {
+        self.sharing.as_mut()?.lanes.as_mut()
+    }
+
+    /// Edits [`Sharing`], which is stored only while it differs from its default.
+    pub(crate) fn edit_sharing(&mut self, change: impl FnOnce(&mut Sharing)) {
+        change(self.sharing.get_or_insert_default());
+        self.sharing.take_if(|sharing| **sharing == Sharing::default());
+    }
+
+    /// The time from which the last pause no longer lengthens the next one.
+    pub(crate) fn backoff_until(&self) -> LogTime {
+        let until = |pause: &PauseState| pause.until().after_ms(caps::BACKOFF_MEMORY_MS + 1);
+        self.pause.as_deref().map_or(LogTime(0), until)
+    }
+
+    /// The time at which the last pause ends.
+    pub(crate) fn pause_fit(&self) -> Fit {
+        if self.paused_until() == INDEFINITE {
+            Fit::OnRelease
+        } else {
+            Fit::At(self.paused_until())
+        }
+    }
+
     /// The limits, in name order.
     pub(crate) fn limits(&self) -> impl Iterator<Item = Limit<'_>> + Clone {
         let limits = self.spec.limits.iter().zip(&self.counters);
@@ -74,6 +150,8 @@ impl ResourceRecord {
             version: self.version,
             effective_index: self.effective_index,
             paused: self.paused(now),
+            template: self.instance().map(|instance| instance.template.clone()),
+            pattern: self.instance().map(|instance| &instance.pattern).or(self.pattern()).cloned(),
         }
     }
 
@@ -102,35 +180,17 @@ impl ResourceRecord {
             && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
     }
 
-    /// The time at which a load fits if nothing else happens; `None` if that takes a release or a
-    /// resume.
-    pub(crate) fn fits_at(&self, load: &Load, level: Level) -> Option<LogTime> {
-        self.fits_under(self.limits(), load, level)
-    }
-
     /// The time at which a deferred lease can be recharged. It holds its slots already, and does
     /// not wait at all if the limits have become too small for it.
     pub(crate) fn recharge_at(&self, load: &Load, level: Level) -> Option<LogTime> {
         if self.impossible(load).is_some() {
             return Some(LogTime(0));
         }
-        self.fits_under(self.limits().filter(|limit| limit.spec.rule.is_rate()), load, level)
-    }
-
-    fn fits_under<'a>(
-        &self,
-        limits: impl Iterator<Item = Limit<'a>>,
-        load: &Load,
-        level: Level,
-    ) -> Option<LogTime> {
-        let mut latest = Some(self.paused_until()).filter(|until| *until != INDEFINITE)?;
-        for limit in limits {
-            match limit.fit(limit.needed(load, level)) {
-                Fit::At(at) => latest = latest.max(at),
-                Fit::OnRelease => return None,
-            }
-        }
-        Some(latest)
+        let rates = self.limits().filter(|limit| limit.spec.rule.is_rate());
+        rates
+            .map(|limit| limit.fit(limit.needed(load, level)))
+            .fold(self.pause_fit(), Ord::max)
+            .time()
     }
 }
 
@@ -158,7 +218,7 @@ impl Resource {
     pub fn push_waiter(&mut self, seq: u64, lease: &LeaseRecord) {
         let queue = &mut self.live.queue;
         queue.push(lease.priority, seq, lease.load.total());
-        for (name, units) in lease.load.dimensions() {
+        for (name, units) in lease.load_in(&self.record.spec).dimensions() {
             if self.record.spec.counts(name.as_str()) {
                 queue.dimensions.entry(name.clone()).or_default().push(lease.priority, seq, units);
             }

@@ -1,21 +1,28 @@
 //! The schedule of timed work.
 
 use crate::caps;
-use crate::collections::paged::Paged;
-use crate::model::level::Level;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::changes::Tracked;
-use crate::state::lease::LeaseRecord;
 use crate::state::resource::Resource;
+use crate::state::template::eviction_time;
 
 impl State {
     /// The earliest log time at which work is due, if any. O(log n).
     #[must_use]
     pub fn next_due(&self) -> Option<LogTime> {
         // Leftover work is always due.
-        let left_over = self.indexes.left_over.first().map(|_| LogTime(0));
-        left_over.or_else(|| self.indexes.due.first().map(|(at, _)| *at))
+        if !self.indexes.left_over.is_empty() || self.is_sweeping() {
+            return Some(LogTime(0));
+        }
+        let eviction = self.indexes.idle.first().map(|(interval, _)| eviction_time(interval));
+        self.indexes.due.first().map(|(at, _)| *at).into_iter().chain(eviction).min()
+    }
+
+    /// Returns true while a template change or a reset has resources left to visit.
+    pub(crate) fn is_sweeping(&self) -> bool {
+        let calendars = self.records.calendars.as_ref();
+        !self.records.template_changes.is_empty()
+            || calendars.is_some_and(|calendars| calendars.settle_from.is_some())
     }
 
     /// The log time at which the leader should propose a tick, if any. Work that no waiter depends
@@ -49,15 +56,22 @@ impl State {
 
     /// Updates the position of a resource in the schedule, if it exists.
     pub(crate) fn reschedule(&mut self, id: u64) {
-        let level = self.level();
-        let Some(resource) = self.records.resources.get_mut(id) else { return };
+        let Some(resource) = self.records.resources.get(id) else { return };
+        if self.records.calendars.is_some() {
+            let is_fixed = || resource.counters.iter().any(|counter| counter.period().is_some());
+            if (resource.has_waiting() || resource.live.lanes.is_some()) && is_fixed() {
+                self.indexes.awaiting_reset.insert(id);
+            } else {
+                self.indexes.awaiting_reset.remove(&id);
+            }
+        }
         if resource.is_left_over() {
             self.indexes.left_over.insert(id);
         } else {
             self.indexes.left_over.remove(&id);
         }
 
-        let due = due_of(resource, &self.records.leases, level);
+        let due = self.due_of(id, resource);
         if due == resource.due {
             return;
         }
@@ -67,7 +81,9 @@ impl State {
         if let Some(new) = due {
             self.indexes.due.insert((new, id));
         }
-        resource.due = due;
+        if let Some(resource) = self.records.resources.get_mut(id) {
+            resource.due = due;
+        }
     }
 
     /// Reschedules all resources, after loading or a change of the feature level.
@@ -76,27 +92,32 @@ impl State {
             self.reschedule(id);
         }
     }
-}
 
-/// The time at which a resource next has timed work.
-fn due_of(
-    resource: &Resource,
-    leases: &Paged<Tracked<LeaseRecord>>,
-    level: Level,
-) -> Option<LogTime> {
-    // At level 1, leftover work is scheduled before everything else.
-    if resource.is_left_over() && !level.shares_work() {
-        return Some(LogTime(0));
-    }
-    if resource.deleted {
-        return None;
-    }
+    /// The time at which a resource next has timed work.
+    fn due_of(&self, id: u64, resource: &Resource) -> Option<LogTime> {
+        // At level 1, leftover work is scheduled before everything else.
+        if resource.is_left_over() && !self.level().shares_work() {
+            return Some(LogTime(0));
+        }
+        if resource.deleted {
+            return None;
+        }
 
-    let timer = resource.live.timers.first().map(|(at, _)| *at);
-    let load = |seq: u64| leases.get(seq).map(|lease| &lease.load);
-    let next_grant = match resource.live.deferred.first() {
-        Some(seq) => load(*seq).and_then(|load| resource.recharge_at(load, level)),
-        None => resource.live.queue.head().and_then(|seq| resource.fits_at(load(seq)?, level)),
-    };
-    [timer, next_grant, resource.resumes_at()].into_iter().flatten().min()
+        let timer = resource.live.timers.first().map(|(at, _)| *at);
+        let lane = resource.live.lanes.as_ref().and_then(|order| Some(order.asleep.first()?.0));
+        let next_grant = match resource.live.deferred.first() {
+            Some(seq) => self
+                .records
+                .leases
+                .get(*seq)
+                .and_then(|lease| resource.recharge_at(&lease.load, self.level())),
+            None => {
+                let from = resource.lane_clock().map_or(LogTime(0), |clock| clock.settled);
+                let reserved = self.reserved_heads(id, resource, from).map(|(_, fit)| fit);
+                self.head_fit(id, resource, from)
+                    .and_then(|fit| reserved.fold(fit, Ord::min).time())
+            }
+        };
+        [timer, lane, next_grant, resource.resumes_at()].into_iter().flatten().min()
+    }
 }

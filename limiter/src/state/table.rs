@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::collections::paged::Paged;
 use crate::state::changes::Tracked;
+use crate::state::lane::{Lane, LaneRecord};
 use crate::state::records::{Meta, Record, RecordChanges, RecordKey};
 use crate::state::resource::{Resource, ResourceRecord};
 
@@ -107,29 +108,37 @@ impl<T: Value> Container for Paged<Tracked<T>> {
     }
 }
 
-impl Container for Paged<Resource> {
-    type Value = ResourceRecord;
+/// Implements [`Container`] for a type that keeps derived state next to its `record`.
+macro_rules! with_derived_state {
+    ($type:ty, $record:ty) => {
+        impl Container for Paged<$type> {
+            type Value = $record;
 
-    fn len(&self) -> usize {
-        Self::len(self)
-    }
+            fn len(&self) -> usize {
+                Self::len(self)
+            }
 
-    fn id_from(&self, from: u64) -> Option<u64> {
-        self.first_from(from)
-    }
+            fn id_from(&self, from: u64) -> Option<u64> {
+                self.first_from(from)
+            }
 
-    fn at(&self, id: u64) -> Option<&Tracked<ResourceRecord>> {
-        self.get(id).map(|resource| &resource.record)
-    }
+            fn at(&self, id: u64) -> Option<&Tracked<$record>> {
+                self.get(id).map(|value| &value.record)
+            }
 
-    fn at_mut(&mut self, id: u64) -> Option<&mut Tracked<ResourceRecord>> {
-        self.get_mut(id).map(|resource| &mut resource.record)
-    }
+            fn at_mut(&mut self, id: u64) -> Option<&mut Tracked<$record>> {
+                self.get_mut(id).map(|value| &mut value.record)
+            }
 
-    fn put(&mut self, id: u64, record: Tracked<ResourceRecord>) -> bool {
-        self.insert(id, record.into()).is_some()
-    }
+            fn put(&mut self, id: u64, record: Tracked<$record>) -> bool {
+                self.insert(id, record.into()).is_some()
+            }
+        }
+    };
 }
+
+with_derived_state!(Resource, ResourceRecord);
+with_derived_state!(Lane, LaneRecord);
 
 impl<T: Value> Container for BTreeMap<u64, Tracked<T>> {
     type Value = T;

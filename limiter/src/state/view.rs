@@ -1,22 +1,18 @@
-//! Reads of the state. They never enter the log.
-
-use std::ops::Bound;
+//! Reads of leases and API keys. They never enter the log.
 
 use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId};
 use crate::model::lease_id::LeaseId;
-use crate::model::level::Level;
 use crate::model::name::{RequestId, ResourceName};
-use crate::model::outcome::{
-    End, Grant, LeaseState, LeaseView, LiveLeases, Phase, QueueHead, QueuePosition, Refusal,
-    ResourceUsage, ResourceView,
-};
+use crate::model::outcome::{End, Grant, LeaseState, LeaseView, Phase, QueuePosition, Refusal};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::estimate::{estimate_ms, late_after_ms};
+use crate::state::changes::Tracked;
+use crate::state::estimate::late_after_ms;
 use crate::state::indexes::Retained;
 use crate::state::lease::{Holding, LeaseRecord, LeaseStage, Presence};
 use crate::state::resource::Resource;
+use crate::state::turn::NEW;
 
 impl State {
     /// An API key, or the tombstone of a revoked one. O(log n).
@@ -48,69 +44,6 @@ impl State {
     pub fn lease_request(&self, id: LeaseId) -> Option<(RequestId, ResourceName)> {
         let lease = self.records.leases.get(id.seq).filter(|lease| lease.tag == id.tag)?;
         Some((lease.request.clone(), lease.resource_name.clone()))
-    }
-
-    /// A resource by name. O(log n).
-    #[must_use]
-    pub fn resource(&self, name: &ResourceName) -> Option<ResourceView> {
-        self.resource_at(name, self.now())
-    }
-
-    /// Like [`State::resource`], with the pause as of log time `at`.
-    #[must_use]
-    pub fn resource_at(&self, name: &ResourceName, at: LogTime) -> Option<ResourceView> {
-        let id = self.find_resource(name)?;
-        self.records.resources.get(id).map(|resource| resource.view(at.max(self.now())))
-    }
-
-    /// Returns true if the resource exists. O(1) on average.
-    #[must_use]
-    pub fn has_resource(&self, name: &ResourceName) -> bool {
-        self.find_resource(name).is_some()
-    }
-
-    /// Up to `max` resources in name order, from a name on.
-    #[must_use]
-    pub fn resources(&self, from: Bound<&ResourceName>, max: usize) -> Vec<ResourceView> {
-        self.resources_at(from, max, self.now())
-    }
-
-    /// Like [`State::resources`], with the pauses as of log time `at`.
-    #[must_use]
-    pub fn resources_at(
-        &self,
-        from: Bound<&ResourceName>,
-        max: usize,
-        at: LogTime,
-    ) -> Vec<ResourceView> {
-        let names = self.indexes.names.range::<ResourceName, _>((from, Bound::Unbounded));
-        let ids = names.take(max).map(|(_, id)| id);
-        ids.filter_map(|id| self.records.resources.get(*id))
-            .map(|resource| resource.view(at.max(self.now())))
-            .collect()
-    }
-
-    /// The lease counts of up to `max` resources after the name `after`, in name order. O(1) each.
-    #[must_use]
-    pub fn live_leases(&self, after: Option<&ResourceName>, max: usize) -> Vec<LiveLeases> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        let from = after.map_or(Unbounded, Excluded);
-        let resources = self.indexes.names.range::<ResourceName, _>((from, Unbounded)).take(max);
-        let live =
-            resources.filter_map(|(name, id)| Some((name, &self.records.resources.get(*id)?.live)));
-        live.map(|(name, live)| LiveLeases {
-            resource: name.clone(),
-            waiting: live.queue.total().count,
-            waiting_load: u64::try_from(live.queue.total().load).unwrap_or(u64::MAX),
-            held: u64::try_from(live.held.len()).unwrap_or(u64::MAX),
-        })
-        .collect()
-    }
-
-    /// Number of resources.
-    #[must_use]
-    pub fn resources_len(&self) -> usize {
-        self.indexes.names.len()
     }
 
     /// Number of waiting and held leases.
@@ -203,58 +136,6 @@ impl State {
         self.lease_record(id).map(|lease| &lease.request)
     }
 
-    /// The usage of a resource at log time `at`. O(limits).
-    #[must_use]
-    pub fn usage(&self, name: &ResourceName, at: LogTime) -> Option<ResourceUsage> {
-        let resource = self.records.resources.get(self.find_resource(name)?)?;
-        let at = at.max(self.now());
-        let total = resource.live.queue.total();
-
-        let oldest = resource
-            .live
-            .queue
-            .oldest()
-            .filter_map(|seq| self.records.leases.get(seq))
-            .map(|lease| lease.arrived)
-            .min();
-
-        Some(ResourceUsage {
-            queue_depth: total.count,
-            queue_load: u64::try_from(total.load).unwrap_or(u64::MAX),
-            oldest_wait_ms: oldest.map_or(0, |arrived| at.since_us(arrived) / 1000),
-            held: u64::try_from(resource.live.held.len()).unwrap_or(u64::MAX),
-            skipped: resource.live.queue.skipped() as u64,
-            paused: resource.paused(at),
-            limits: resource.limits().map(|limit| limit.view(at)).collect(),
-        })
-    }
-
-    /// The first waiter of a resource and what blocks it at log time `at`, if any. O(log n +
-    /// limits).
-    #[must_use]
-    pub fn queue_head(&self, name: &ResourceName, at: LogTime) -> Option<QueueHead> {
-        let resource = self.records.resources.get(self.find_resource(name)?)?;
-        let seq = resource.live.queue.head()?;
-        let lease = self.records.leases.get(seq)?;
-        let (at, level) = (at.max(self.now()), self.level());
-
-        let needs = resource.limits().map(|limit| (limit.needed(&lease.load, level), limit));
-        let violated = needs.clone().filter(|(needed, limit)| !limit.fits(*needed, at));
-        let fits_at = resource.fits_at(&lease.load, level);
-        Some(QueueHead {
-            lease: LeaseId { seq, tag: lease.tag },
-            load: lease.load.clone(),
-            priority: lease.priority,
-            waited_ms: at.since_us(lease.arrived) / 1000,
-            violated: violated.map(|(_, limit)| limit.name.clone()).collect(),
-            needs: needs
-                .filter(|(needed, _)| *needed > 0)
-                .map(|(needed, limit)| (limit.name.clone(), needed))
-                .collect(),
-            fits_in_ms: fits_at.map(|fits_at| fits_at.in_ms(at)),
-        })
-    }
-
     /// Up to `max` waiters after the position `after`, in queue order and including skipped ones;
     /// `None` if the resource does not exist.
     #[must_use]
@@ -265,10 +146,10 @@ impl State {
         max: usize,
         at: LogTime,
     ) -> Option<Vec<LeaseView>> {
-        let resource = self.records.resources.get(self.find_resource(name)?)?;
+        let live = self.live(self.find_current(name)?.0);
         let (priority, seq) =
             after.map_or((0, 0), |(priority, seq)| (priority, seq.saturating_add(1)));
-        let seqs = resource.live.queue.kept_from(priority, seq).take(max);
+        let seqs = live.queue.kept_from(priority, seq).take(max);
         Some(
             seqs.filter_map(|seq| self.lease_view(seq, self.records.leases.get(seq)?, at))
                 .collect(),
@@ -285,9 +166,9 @@ impl State {
         max: usize,
         at: LogTime,
     ) -> Option<Vec<LeaseView>> {
-        let resource = self.records.resources.get(self.find_resource(name)?)?;
+        let live = self.live(self.find_current(name)?.0);
         let from = after.map_or(0, |seq| seq.saturating_add(1));
-        let seqs = resource.live.held.range(from..).take(max);
+        let seqs = live.held.range(from..).take(max);
         Some(
             seqs.filter_map(|seq| self.lease_view(*seq, self.records.leases.get(*seq)?, at))
                 .collect(),
@@ -317,19 +198,13 @@ impl State {
         if let Refusal::WaitTimeout(blocked) = &mut refusal
             && blocked.retry_after_ms == 0
         {
-            let resource =
-                self.records.resources.get(lease.resource).filter(|resource| !resource.deleted);
-            let estimate = |resource| {
-                estimate_ms(
-                    resource,
-                    &lease.load,
-                    lease.priority,
-                    None,
-                    at.max(self.now()),
-                    self.level(),
-                )
-            };
-            blocked.retry_after_ms = resource.map_or(1, estimate);
+            let (id, at) = (lease.resource, at.max(self.now()));
+            let packed =
+                self.records.resources.copy_packed(id).map(Tracked::absent).map(Resource::from);
+            let resource = self.records.resources.get(id).or(packed.as_ref());
+            let estimate =
+                |resource| self.estimate_ms(id, resource, lease.request_with(NEW, &lease.load), at);
+            blocked.retry_after_ms = resource.filter(|found| !found.deleted).map_or(1, estimate);
         }
 
         refusal
@@ -376,14 +251,13 @@ impl State {
     fn lease_view(&self, seq: u64, lease: &LeaseRecord, at: LogTime) -> Option<LeaseView> {
         let at = at.max(self.now());
         let phase = match &lease.stage {
-            LeaseStage::Waiting { until, .. } => Phase::Waiting(place(
-                self.records.resources.get(lease.resource)?,
-                seq,
-                lease,
-                *until,
-                at,
-                self.level(),
-            )),
+            LeaseStage::Waiting { until, .. } => {
+                let places = lease
+                    .places()
+                    .into_iter()
+                    .filter_map(|id| self.position(id, seq, lease, *until, at));
+                Phase::Waiting(places.min_by_key(|place| place.retry_after_ms)?)
+            }
             LeaseStage::Held(holding) => Phase::Held(self.grant_view(lease, holding, at)),
             LeaseStage::Ended(end) => Phase::Ended(End {
                 state: end.state,
@@ -403,25 +277,35 @@ impl State {
             load: lease.load.clone(),
             priority: lease.priority,
             metadata: lease.metadata.clone(),
+            lane: lease.named_lane().cloned(),
+            any_of: lease.pool().map_or_else(Vec::new, |_| {
+                let names =
+                    lease.places().into_iter().filter_map(|id| self.records.resources.name(id));
+                names.cloned().collect()
+            }),
         })
     }
-}
 
-fn place(
-    resource: &Resource,
-    seq: u64,
-    lease: &LeaseRecord,
-    until: LogTime,
-    at: LogTime,
-    level: Level,
-) -> QueuePosition {
-    let ahead = resource.live.queue.ahead(lease.priority, seq);
-    QueuePosition {
-        position: ahead.count + 1,
-        load_ahead: u64::try_from(ahead.load).unwrap_or(u64::MAX),
-        retry_after_ms: estimate_ms(resource, &lease.load, lease.priority, Some(seq), at, level),
-        waits_until: until,
-        deferred: false,
+    /// The position of a waiter in the queue of one resource.
+    fn position(
+        &self,
+        id: u64,
+        seq: u64,
+        lease: &LeaseRecord,
+        waits_until: LogTime,
+        at: LogTime,
+    ) -> Option<QueuePosition> {
+        let resource = self.records.resources.get(id)?;
+        let load = lease.load_in(&resource.spec);
+        let request = lease.request_with(seq, &load);
+        let ahead = self.ahead(id, resource, request);
+        Some(QueuePosition {
+            position: ahead.count + 1,
+            load_ahead: u64::try_from(ahead.load).unwrap_or(u64::MAX),
+            retry_after_ms: self.estimate_ms(id, resource, request, at),
+            waits_until,
+            deferred: false,
+        })
     }
 }
 

@@ -224,7 +224,7 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
     }
 
     let spec = ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?;
-    Ok(PutResource { request, resource, spec, condition })
+    Ok(PutResource { request, resource, spec, condition, pattern: None })
 }
 
 /// The claim, and the fencing token, of a put that needs one.
@@ -255,6 +255,7 @@ pub fn claim(args: &mut ArgumentConsumer<'_>) -> Result<ClaimName> {
         resource,
         placement,
         after: take(args, "after").map(number).transpose()?.unwrap_or(0),
+        pattern: None,
     })
 }
 
@@ -324,6 +325,7 @@ pub fn delete(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<DeleteReso
         resource: resource(args)?,
         request: request(args, serial)?,
         condition: condition(args)?,
+        force: false,
     })
 }
 
@@ -339,6 +341,8 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
         wait_ms: logged(take(args, "wait").map(time_ms).transpose()?.unwrap_or(0))?,
         ttl_ms: ttl(args)?,
         metadata: Metadata::default(),
+        lane: None,
+        alternatives: Vec::new(),
     };
 
     let mut metadata = BTreeMap::new();

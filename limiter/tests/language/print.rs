@@ -44,7 +44,8 @@ fn blocked(blocked: &Blocked) -> String {
     let names: Vec<_> = blocked
         .violated
         .iter()
-        .map(|name| name.as_ref().map_or("queue", LimitName::as_str))
+        .map(|name| name.as_ref().map_or("queue", LimitName::as_str).to_owned())
+        .chain(blocked.ceilings.iter().map(|name| format!("lane:{name}")))
         .collect();
     format!("{}, retry after {}", names.join(" "), ms(blocked.retry_after_ms))
 }
@@ -83,6 +84,18 @@ pub fn refusal(refusal: &Refusal) -> String {
         Refusal::ResourceDeleted => "resource-deleted".to_owned(),
         Refusal::ResourceExists => "resource-exists".to_owned(),
         Refusal::ClaimOutdated { fence } => format!("claim-outdated: fenced up to {fence}"),
+        Refusal::LaneQueueFull { lane, blocked: by } => {
+            format!("queue-full in {lane}: {}", blocked(by))
+        }
+        Refusal::TooManyLanes
+        | Refusal::ClaimConflict(_)
+        | Refusal::TemplateConflict(_)
+        | Refusal::TemplateInUse
+        | Refusal::TooManyTemplates
+        | Refusal::TooManyInstances
+        | Refusal::TemplatesBusy
+        | Refusal::IsInstance { .. }
+        | Refusal::MemberNotFound(_) => refusal.to_string(),
         Refusal::NamePast(past) => {
             let places: Vec<_> = past.placements.iter().map(Placement::as_str).collect();
             format!("name-past: was in {}, number {}", places.join(", "), past.number)
@@ -198,6 +211,7 @@ pub fn resource(view: &ResourceView) -> String {
             Rule::SlidingWindow { quota, window_ms } => {
                 format!("window {quota} per {}", ms(window_ms))
             }
+            Rule::FixedWindow { quota, period } => format!("{quota} per {}", period.as_str()),
             Rule::Concurrency { quota } => format!("concurrency {quota}"),
         };
         let cost = match &spec.cost {
@@ -334,6 +348,7 @@ impl Labels {
             }
             EventKind::Paused(view) => format!("{name}: {}", pause(view)),
             EventKind::UsageWarning => format!("{name}: usage warning"),
+            EventKind::Withdrawn { lease } => format!("{name}: {} withdrawn", self.of(*lease)),
             EventKind::Resumed => format!("{name}: resumed"),
         }
     }
@@ -361,6 +376,7 @@ impl Labels {
                 EventKind::Paused(_) => "paused",
                 EventKind::UsageWarning => "usage warning",
                 EventKind::Resumed => "resumed",
+                EventKind::Withdrawn { .. } => "withdrawn",
             };
             *counts.entry(format!("{}: {kind}", event.resource)).or_default() += 1;
         }

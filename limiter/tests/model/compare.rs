@@ -140,6 +140,16 @@ fn refused(refusal: &Refusal) -> Result<Answer, String> {
         | Refusal::Internal(_)
         | Refusal::ResourceExists
         | Refusal::ClaimOutdated { .. }
+        | Refusal::LaneQueueFull { .. }
+        | Refusal::TooManyLanes
+        | Refusal::ClaimConflict(_)
+        | Refusal::TemplateConflict(_)
+        | Refusal::TemplateInUse
+        | Refusal::TooManyTemplates
+        | Refusal::TooManyInstances
+        | Refusal::TemplatesBusy
+        | Refusal::IsInstance { .. }
+        | Refusal::MemberNotFound(_)
         | Refusal::NamePast(_) => {
             return Err(format!("unexpected: {refusal}"));
         }

@@ -15,6 +15,9 @@ pub(crate) fn stored_key(key: RecordKey) -> (u8, u64) {
         RecordKey::Claim(id) => (keys::KIND_CLAIM, id),
         RecordKey::Features => (keys::KIND_FEATURES, 0),
         RecordKey::ApiKey(id) => (keys::KIND_API_KEY, id),
+        RecordKey::Lane(id) => (keys::KIND_LANE, id),
+        RecordKey::TemplateChange(id) => (keys::KIND_TEMPLATE_CHANGE, id),
+        RecordKey::Calendars => (keys::KIND_CALENDARS, 0),
     }
 }
 
@@ -29,6 +32,9 @@ pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, CodecError> {
         Record::Claim(claim) => codec::encode(schema::CLAIM, claim),
         Record::Features(features) => codec::encode(schema::FEATURES, features),
         Record::ApiKey(key) => codec::encode(schema::API_KEY, key),
+        Record::Lane(lane) => codec::encode(schema::LANE, lane),
+        Record::TemplateChange(change) => codec::encode(schema::TEMPLATE_CHANGE, change),
+        Record::Calendars(calendars) => codec::encode(schema::CALENDARS, calendars),
     }
 }
 
@@ -52,6 +58,13 @@ fn decode(kind: u8, id: u64, value: &[u8]) -> Result<(RecordKey, Record), SlotEr
             .map(|features| (RecordKey::Features, Record::Features(features))),
         keys::KIND_API_KEY => codec::decode(schema::API_KEY, value)
             .map(|key| (RecordKey::ApiKey(id), Record::ApiKey(key))),
+        keys::KIND_LANE => {
+            codec::decode(schema::LANE, value).map(|lane| (RecordKey::Lane(id), Record::Lane(lane)))
+        }
+        keys::KIND_TEMPLATE_CHANGE => codec::decode(schema::TEMPLATE_CHANGE, value)
+            .map(|change| (RecordKey::TemplateChange(id), Record::TemplateChange(change))),
+        keys::KIND_CALENDARS => codec::decode(schema::CALENDARS, value)
+            .map(|calendars| (RecordKey::Calendars, Record::Calendars(calendars))),
         _ => return Err(SlotError::Sink(format!("record {kind}/{id} is of an unknown kind"))),
     };
 

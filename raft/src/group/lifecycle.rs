@@ -107,6 +107,8 @@ impl Inner {
         tasks.spawn(guarded(self.health.clone(), "room", shortening));
         let keeping = tick::renew_after_election(Arc::clone(&self.replica), own.clone());
         tasks.spawn(guarded(self.health.clone(), "places", keeping));
+        let periods = super::periods::begin_periods(Arc::clone(&self.replica), own.clone());
+        tasks.spawn(guarded(self.health.clone(), "periods", periods));
         let space = Arc::clone(&self.space);
         let ticking = tick::tick(Arc::clone(&self.replica), move || space.room(), own);
         tasks.spawn(guarded(self.health.clone(), "tick", ticking));

@@ -215,6 +215,7 @@ mod tests {
             resource: ResourceName::new("r").unwrap(),
             spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
             condition: Condition::Any,
+            pattern: None,
         })
     }
 

@@ -72,6 +72,8 @@ pub(crate) struct Replica {
     pub roles: RoleWatch,
     pub leader_contact: LeaderContact,
     pub due: Due,
+    /// Notified when a calendar is added or reset.
+    pub new_calendar: tokio::sync::Notify,
     pub attachments: Attachments,
     pub journal: Journal,
     pub checkpoints: CheckpointTrigger,
@@ -114,6 +116,7 @@ impl Replica {
             roles: RoleWatch::default(),
             leader_contact: LeaderContact::default(),
             due,
+            new_calendar: tokio::sync::Notify::new(),
             attachments: Attachments::default(),
             journal,
             checkpoints,
@@ -127,7 +130,11 @@ impl Replica {
             let mut machine = self.machine.write();
             debug_assert!(machine.is_next(id), "entry {id} is applied out of order");
             machine.applied = Some(id);
+            let generation = machine.state.last_generation();
             let applied = machine.state.apply(id.index, batch.stamp, batch.commands);
+            if machine.state.last_generation() != generation {
+                self.new_calendar.notify_one();
+            }
             self.level.store(machine.state.feature_level(), Ordering::Relaxed);
             self.is_new.store(false, Ordering::Release);
             if id.node == self.node {

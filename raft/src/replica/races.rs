@@ -32,6 +32,7 @@ fn one_waits() -> (Arc<Replica>, LeaseId) {
         cost: Cost::One,
         true_up: TrueUp::Both,
         overdraft: false,
+        time_zone: None,
     };
     let put = Command::PutResource(PutResource {
         request: RequestId::new("put").unwrap(),
@@ -41,8 +42,10 @@ fn one_waits() -> (Arc<Replica>, LeaseId) {
             limits: BTreeMap::from([(LimitName::new("slots").unwrap(), slot)]),
             queue: QueueSpec::default(),
             lease: LeaseSpec::default(),
+            lanes: Default::default(),
         },
         condition: Condition::Any,
+        pattern: None,
     });
     let acquire = |key| {
         Command::Acquire(Acquire {
@@ -53,6 +56,8 @@ fn one_waits() -> (Arc<Replica>, LeaseId) {
             wait_ms: WaitMs::new(5_000).unwrap(),
             ttl_ms: Some(TtlMs::new(1_000).unwrap()),
             metadata: Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
         })
     };
 

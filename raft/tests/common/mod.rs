@@ -51,16 +51,24 @@ pub fn put(resource: &str, quota: u64) -> Command {
         cost: Cost::One,
         true_up: TrueUp::Both,
         overdraft: false,
+        time_zone: None,
     };
     let spec = ResourceSpec {
         feedback: ratequeue_limiter::FeedbackSpec::default(),
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
         queue: QueueSpec::default(),
         lease: LeaseSpec { default_ttl_ms: 60_000, max_ttl_ms: 900_000 },
+        lanes: Default::default(),
     };
     let resource = name(resource);
     let request = request(&format!("put-{resource}-{quota}"));
-    Command::PutResource(PutResource { request, resource, spec, condition: Condition::Any })
+    Command::PutResource(PutResource {
+        request,
+        resource,
+        spec,
+        condition: Condition::Any,
+        pattern: None,
+    })
 }
 
 pub fn acquire_for(resource: &str, id: &str, wait_ms: u64, ttl_ms: u64) -> Command {
@@ -72,6 +80,8 @@ pub fn acquire_for(resource: &str, id: &str, wait_ms: u64, ttl_ms: u64) -> Comma
         wait_ms: WaitMs::new(wait_ms).unwrap(),
         ttl_ms: Some(TtlMs::new(ttl_ms).unwrap()),
         metadata: Metadata::default(),
+        lane: None,
+        alternatives: Vec::new(),
     })
 }
 

@@ -5,8 +5,10 @@ use std::fmt;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::name::{Placement, ResourceName};
-use crate::model::stored::next;
+use crate::model::level::LEVEL_SHARING;
+use crate::model::name::{NamePattern, Placement, ResourceName};
+use crate::model::stored::{next, stored};
+use crate::model::time::LogTime;
 use crate::state::claim::Claim;
 
 /// An impossible log index that marks a released reservation. Its number and release time follow.
@@ -14,9 +16,17 @@ const PAST: u64 = u64::MAX;
 /// Elements of the longest form of a claim.
 const CLAIM_ELEMENTS_MAX: usize = 7;
 
+/// The time of a reservation, which anchors the record's extensions.
+struct Extended {
+    at: LogTime,
+    pattern: Option<NamePattern>,
+}
+stored!(Extended: [] at [] { 1: pattern since LEVEL_SHARING });
+
 impl Serialize for Claim {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { resource, placement, number, at, fencing_token, past } = self;
+        let Self { resource, placement, number, at, fencing_token, past, pattern } = self;
+        let at = Extended { at: *at, pattern: pattern.clone() };
         match past {
             None => (resource, placement, number, at, fencing_token).serialize(serializer),
             Some(past) => {
@@ -46,7 +56,7 @@ impl<'de> Visitor<'de> for ClaimForm {
         let first: u64 = next(&mut form)?;
         let (number, past) =
             if first == PAST { (next(&mut form)?, Some(next(&mut form)?)) } else { (first, None) };
-        let (at, fencing_token) = (next(&mut form)?, next(&mut form)?);
-        Ok(Claim { resource, placement, number, at, fencing_token, past })
+        let (Extended { at, pattern }, fencing_token) = (next(&mut form)?, next(&mut form)?);
+        Ok(Claim { resource, placement, number, at, fencing_token, past, pattern })
     }
 }

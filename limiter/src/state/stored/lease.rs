@@ -3,21 +3,22 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::model::event::Corrections;
-use crate::model::level::LEVEL_FEEDBACK;
+use crate::model::level::{LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
-use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Progress};
+use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Progress, Share};
 
 /// The resource id of a lease, which anchors the record's extensions.
 struct Extended {
     resource: u64,
     progress: Option<Box<Progress>>,
+    share: Option<Box<Share>>,
 }
-stored!(Extended: [] resource [] { 1: progress since LEVEL_FEEDBACK });
+stored!(Extended: [] resource [] { 1: progress since LEVEL_FEEDBACK, 2: share since LEVEL_SHARING });
 
 /// The serialized form.
 #[derive(Serialize)]
@@ -53,7 +54,11 @@ impl Serialize for LeaseRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let form = LeaseForm {
             tag: self.tag,
-            extended: Extended { resource: self.resource, progress: self.progress.clone() },
+            extended: Extended {
+                resource: self.resource,
+                progress: self.progress.clone(),
+                share: self.share.clone(),
+            },
             resource_name: &self.resource_name,
             request: &self.request,
             body: self.body,
@@ -138,6 +143,7 @@ impl From<StoredLease> for LeaseRecord {
             tag: stored.tag,
             resource: stored.extended.resource,
             progress: stored.extended.progress,
+            share: stored.extended.share,
             resource_name: stored.resource_name,
             request: stored.request,
             body: stored.body,

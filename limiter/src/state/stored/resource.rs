@@ -1,25 +1,34 @@
 //! The stored form of a resource, which pairs each limit with its counter and shares nothing.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::limit::{Counter, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
-use crate::model::level::LEVEL_FEEDBACK;
-use crate::model::name::{LimitName, ResourceName};
+use crate::model::lane::LaneSpec;
+use crate::model::level::{LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::name::{LaneKey, LimitName, ResourceName};
 use crate::model::spec::{LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::stored::stored;
 use crate::state::pause::PauseState;
-use crate::state::resource::ResourceRecord;
+use crate::state::resource::{ResourceRecord, Sharing};
 
 /// The version of a resource, which anchors the record's extensions.
 struct Extended {
     version: u64,
     feedback: FeedbackSpec,
     pause: Option<Box<PauseState>>,
+    lanes: BTreeMap<LaneKey, LaneSpec>,
+    sharing: Option<Box<Sharing>>,
 }
-stored!(Extended: [] version [] { 1: feedback since LEVEL_FEEDBACK, 2: pause since LEVEL_FEEDBACK });
+stored!(Extended: [] version [] {
+    1: feedback since LEVEL_FEEDBACK,
+    2: pause since LEVEL_FEEDBACK,
+    3: lanes since LEVEL_SHARING,
+    4: sharing since LEVEL_SHARING,
+});
 
 /// The serialized form.
 #[derive(Serialize)]
@@ -54,6 +63,8 @@ impl Serialize for ResourceRecord {
                 version: self.version,
                 feedback: self.spec.feedback,
                 pause: self.pause.clone(),
+                lanes: self.spec.lanes.clone(),
+                sharing: self.sharing.clone(),
             },
             effective_index: self.effective_index,
             limits: LimitForms(self),
@@ -95,17 +106,19 @@ impl TryFrom<StoredResource> for ResourceRecord {
             .map(|(name, id, epoch, spec, usage)| ((name, spec), Counter { id, epoch, usage }))
             .unzip();
 
-        let Extended { version, feedback, pause } = stored.extended;
+        let Extended { version, feedback, pause, lanes, sharing } = stored.extended;
         Ok(Self {
             name: stored.name,
             version,
             pause,
+            sharing,
             effective_index: stored.effective_index,
             spec: Arc::new(ResourceSpec {
                 limits,
                 queue: stored.queue,
                 lease: stored.lease,
                 feedback,
+                lanes,
             }),
             counters: counters.into(),
             limits_made: stored.limits_made,

@@ -133,6 +133,7 @@ fn change(change: &Change) -> Option<LimitPatch> {
                 cost: set(draft.cost),
                 true_up: set(draft.true_up),
                 overdraft: draft.overdraft.map_or(Patch::Keep, Patch::Set),
+                ..LimitPatch::default()
             };
         }
     }
@@ -169,6 +170,7 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
                 resource: resource_name(resource),
                 spec: spec(next),
                 condition: condition(*when),
+                pattern: None,
             })
         }
         Command::Patch { request: id, resource, limit, change: next, condition: when } => {
@@ -184,6 +186,7 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
                 request: request(*id),
                 resource: resource_name(resource),
                 condition: core::Condition::Any,
+                force: false,
             })
         }
         Command::Acquire(asked, 0) => core::Command::Acquire(acquire(asked)),
@@ -240,6 +243,8 @@ fn acquire(asked: &Acquire) -> core::Acquire {
         wait_ms: core::WaitMs::new(asked.wait_ms).unwrap(),
         ttl_ms: asked.ttl_ms.map(ttl),
         metadata: core::Metadata::default(),
+        lane: None,
+        alternatives: Vec::new(),
     }
 }
 

@@ -80,12 +80,14 @@ fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
         cost: Cost::One,
         true_up: TrueUp::Both,
         overdraft: false,
+        time_zone: None,
     };
     let spec = ResourceSpec {
         feedback: ratequeue_limiter::FeedbackSpec::default(),
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
         queue: QueueSpec::default(),
         lease: LeaseSpec::default(),
+        lanes: Default::default(),
     };
 
     let request = RequestId::new(&format!("q{index}")).unwrap();
@@ -94,6 +96,7 @@ fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
         resource: resource.clone(),
         spec,
         condition: Condition::Any,
+        pattern: None,
     };
 
     let acquire = Acquire {
@@ -104,6 +107,8 @@ fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
         wait_ms: WaitMs::new(5_000).unwrap(),
         ttl_ms: Some(TtlMs::new(20_000).unwrap()),
         metadata: Metadata::default(),
+        lane: None,
+        alternatives: Vec::new(),
     };
 
     vec![if random.random_ratio(1, 3) {

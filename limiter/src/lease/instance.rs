@@ -1,0 +1,155 @@
+//! The life of an instance: it is created for a request, follows its template, and is evicted once
+//! it equals a new one. `state/template.rs` explains how changes reach it.
+
+use crate::caps;
+use crate::model::event::EventKind;
+use crate::model::name::ResourceName;
+use crate::model::outcome::Refusal;
+use crate::model::time::LogTime;
+use crate::state::calendar::Periods;
+use crate::state::pause::INDEFINITE;
+use crate::state::resource::{ResourceRecord, Role};
+use crate::state::template::Instance;
+use crate::state::violation::InvariantViolation;
+use crate::state::{Entry, State};
+
+impl State {
+    /// Creates the instance of a name, if a template matches it.
+    pub(crate) fn instantiate(
+        &mut self,
+        entry: &Entry,
+        name: &ResourceName,
+    ) -> Result<u64, Refusal> {
+        let template = self.template_for(name.as_str()).ok_or(Refusal::ResourceNotFound)?;
+        if self.indexes.instances_len >= caps::INSTANCES_MAX {
+            return Err(Refusal::TooManyInstances);
+        }
+        let (spec, version) = (template.spec.clone(), (template.version, template.effective_index));
+        let id = self.create_resource(entry, name.clone(), self.role_under(template))?;
+        let periods = self.periods_of(&spec);
+        self.convert(id, spec, entry.now, &periods)?;
+        let record = self.records.edit_resource(id)?;
+        (record.version, record.effective_index) = version;
+        self.touch(id);
+        Ok(id)
+    }
+
+    /// The role of an instance that has the present spec of a template.
+    pub(crate) fn role_under(&self, template: &ResourceRecord) -> Role {
+        template.pattern().map_or(Role::Ordinary, |pattern| {
+            Role::Instance(Instance {
+                template: template.name.clone(),
+                pattern: pattern.clone(),
+                followed: self.records.meta.template_changes,
+                keep_until: LogTime(0),
+                eviction: None,
+            })
+        })
+    }
+
+    /// Unpacks a resource, if it exists, and applies the template changes and resets that it has
+    /// missed. Returns true if there were any, in which case it needs settling.
+    pub(crate) fn catch_up(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+    ) -> Result<bool, InvariantViolation> {
+        self.records.resources.unpack(id, &mut self.records.changes);
+        if self.records.template_changes.is_empty() && self.records.calendars.is_none() {
+            return Ok(false);
+        }
+        let mut has_changed = false;
+        while let Some((number, change)) =
+            self.records.resources.get(id).and_then(|resource| self.missed_change(resource))
+        {
+            let change = change.clone();
+            has_changed = true;
+            let event = if let Some(spec) = &change.spec {
+                self.enter_periods(id, Some(&change.periods))?;
+                self.convert(id, spec.clone(), change.at, &change.periods)?;
+                self.indexes.remove_role(id, self.records.resource(id)?);
+                let record = self.records.edit_resource(id)?;
+                change.label(number, record);
+                self.indexes.add_role(id, record);
+                EventKind::LimitsChanged { version: change.version }
+            } else {
+                self.mark_deleted(id)?;
+                EventKind::Deleted
+            };
+            // The events of a million idle instances would crowd out all others.
+            if !self.live(id).timers.is_empty() {
+                entry.emit(self.records.resource(id)?, event);
+            }
+        }
+        Ok(self.enter_periods(id, None)? || has_changed)
+    }
+
+    /// Moves the fixed windows of a resource to the given periods, or to the current ones. Returns
+    /// true if any was in another.
+    fn enter_periods(
+        &mut self,
+        id: u64,
+        periods: Option<&Periods>,
+    ) -> Result<bool, InvariantViolation> {
+        let Some(resource) = self.records.resources.get(id) else { return Ok(false) };
+        let missed = resource.missed_periods(periods.unwrap_or(self.periods()));
+        if missed.is_empty() {
+            return Ok(false);
+        }
+        self.records.edit_resource(id)?.enter_periods(&missed);
+        self.reset_lanes(id).map(|()| true)
+    }
+
+    /// Schedules the eviction of an instance that is idle, or cancels that of one that is not.
+    pub(crate) fn schedule_eviction(
+        &mut self,
+        now: LogTime,
+        id: u64,
+    ) -> Result<(), InvariantViolation> {
+        let Some(resource) = self.records.resources.get(id).filter(|found| !found.deleted) else {
+            return Ok(());
+        };
+        let Some(&Instance { eviction: before, mut keep_until, .. }) = resource.instance() else {
+            return Ok(());
+        };
+        let is_idle = resource.live.timers.is_empty()
+            && resource.live.lanes.is_none()
+            && resource.sweep.is_none()
+            && resource.resumes_at().is_none()
+            && resource.paused_until() != INDEFINITE;
+        if is_idle && before.is_none() {
+            keep_until = keep_until.max(now.after_us(caps::INSTANCE_LINGER_US));
+        }
+        let eviction = is_idle.then(|| {
+            let empty = resource.limits().map(|limit| limit.empty_at());
+            let at = empty.fold(keep_until.max(resource.backoff_until()), Ord::max);
+            at.max(now.after_us(1)).0.div_ceil(caps::INSTANCE_EVICTION_US)
+        });
+        if eviction == before {
+            return Ok(());
+        }
+
+        let record = self.records.edit_resource(id)?;
+        self.indexes.unlist_instance(id, &record.name, before);
+        self.indexes.list_instance(id, &record.name, eviction);
+        if is_idle {
+            record.counters.iter_mut().for_each(|counter| counter.rebase());
+        }
+        if let Some(instance) = record.instance_mut() {
+            (instance.keep_until, instance.eviction) = (keep_until, eviction);
+        }
+        Ok(())
+    }
+
+    /// Returns true for an idle instance that no decision could tell from a new one.
+    pub(crate) fn is_evictable(&self, now: LogTime, id: u64) -> bool {
+        self.records.resources.get(id).is_some_and(|resource| {
+            let is_past =
+                |instance: &Instance| instance.eviction.is_some() && instance.keep_until <= now;
+            !resource.deleted
+                && resource.instance().is_some_and(is_past)
+                && resource.backoff_until() <= now
+                && resource.limits().all(|limit| limit.used(now) == 0)
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! The places of a waiter. An ordinary waiter has one. The lease of a pool has one in the queue of
+//! each of its resources, under the same number, and leaves the others when one grants it.
+
+use crate::lease::transitions::Ending;
+use crate::model::event::EventKind;
+use crate::model::lease_id::LeaseId;
+use crate::model::outcome::{LeaseState, Refusal};
+use crate::state::records::{EditLease, RecordKey};
+use crate::state::violation::InvariantViolation;
+use crate::state::{Entry, State};
+
+impl State {
+    /// Has a resource settled before the present command or timed work ends.
+    pub(crate) fn touch(&mut self, id: u64) {
+        let touched = &mut self.indexes.touched;
+        touched.extend((touched.back() != Some(&id)).then_some(id));
+    }
+
+    /// Rejects a waiter of one resource. A pool's lease goes on waiting in its other queues.
+    pub(crate) fn reject(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+        id: u64,
+        refusal: Refusal,
+    ) -> Result<(), InvariantViolation> {
+        if self.records.lease(seq)?.others().is_empty() {
+            self.end(entry, seq, Ending::refused(LeaseState::Rejected, refusal))
+        } else {
+            self.withdraw(entry, seq, id)
+        }
+    }
+
+    /// Makes a pool's lease an ordinary waiter of one of its resources.
+    pub(crate) fn leave_pool(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+        kept: u64,
+    ) -> Result<(), InvariantViolation> {
+        let lease = self.records.lease(seq)?;
+        let Some(ttl_ms) = lease.pool().map(|pool| pool.ttl_ms) else { return Ok(()) };
+        for id in lease.places().into_iter().filter(|id| *id != kept) {
+            self.withdraw(entry, seq, id)?;
+        }
+        self.touch(kept);
+
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let (lease, ttls) = (changes.edit(RecordKey::Lease(seq), lease), resource.spec.lease);
+        lease.load = lease.load_in(&resource.spec).into_owned();
+        lease.ttl_ms = ttl_ms.unwrap_or(ttls.default_ttl_ms).min(ttls.max_ttl_ms);
+        lease.edit_share(|share| share.pool = None);
+        Ok(())
+    }
+
+    /// Takes a pool's lease out of one queue, which must not be its last.
+    fn withdraw(&mut self, entry: &mut Entry, seq: u64, id: u64) -> Result<(), InvariantViolation> {
+        let mut others: Vec<u64> = self.records.lease(seq)?.places().into_vec();
+        others.retain(|other| *other != id);
+        if others.is_empty() {
+            return Err(InvariantViolation::new("a waiter leaves its last queue"));
+        }
+        let first = others.remove(0);
+        let first_name = self.records.resource(first)?.name.clone();
+        self.leave_lane(id, seq);
+        self.touch(id);
+
+        let EditLease { lease, resource, changes, .. } = self.records.place_mut(seq, Some(id))?;
+        resource.live.queue.remove(lease.priority, seq);
+        lease.timer().map(|at| resource.live.timers.remove(&(at, seq)));
+        resource.live.shrink();
+        let withdrawn = EventKind::Withdrawn { lease: LeaseId { seq, tag: lease.tag } };
+        entry.emit_in(resource, lease.named_lane(), withdrawn);
+
+        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        (lease.resource, lease.resource_name) = (first, first_name);
+        lease.edit_share(|share| share.pool.get_or_insert_default().others = others);
+        Ok(())
+    }
+
+    /// Skips a waiter in all its queues, or stops doing so.
+    pub(crate) fn set_skipped(
+        &mut self,
+        seq: u64,
+        is_skipped: bool,
+    ) -> Result<(), InvariantViolation> {
+        for id in self.records.lease(seq)?.places() {
+            self.skip_in_lane(id, seq, is_skipped);
+            let EditLease { lease, resource, .. } = self.records.place_mut(seq, Some(id))?;
+            debug_assert!(lease.is_waiting(), "only a waiting lease can be skipped");
+            if is_skipped {
+                resource.live.queue.skip(lease.priority, seq);
+            } else {
+                resource.live.queue.unskip(lease.priority, seq);
+            }
+            if lease.pool().is_some() {
+                self.touch(id);
+            }
+        }
+        Ok(())
+    }
+}

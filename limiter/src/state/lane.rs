@@ -1,0 +1,225 @@
+//! The record of a lane, and its place in the order of its resource.
+//!
+//! Lanes share a resource by self-clocked fair queuing (S. Golestani, 1994). A lane's virtual time
+//! advances by load / weight with each grant, and the waiter with the lowest result goes next. A
+//! resource has lanes only from the first request that needs one until the last lane is evicted.
+
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+
+use crate::collections::lane_order::{Listing, Turn};
+use crate::collections::queue::LaneQueue;
+use crate::limit::{Counter, Fit, Limit, part};
+use crate::model::lane::LaneAmounts;
+use crate::model::level::{LEVEL_SHARING, Level};
+use crate::model::load::Load;
+use crate::model::name::LaneName;
+use crate::model::spec::ResourceSpec;
+use crate::model::time::LogTime;
+use crate::state::State;
+use crate::state::changes::Tracked;
+use crate::state::lease::{LeaseRecord, Presence};
+
+/// The rules in force wherever there are lanes.
+pub(crate) const LANE_RULES: Level = Level(LEVEL_SHARING);
+
+/// Virtual time per unit of load at weight 1. The usual weights divide it, so their ties are exact.
+const TIME_PER_UNIT: u128 = 18_018_000;
+
+/// The virtual time that a load takes. A load of 0 counts as 1.
+pub(crate) fn virtual_cost(load: u64, weight: u64) -> u128 {
+    u128::from(load.max(1)) * TIME_PER_UNIT / u128::from(weight.max(1))
+}
+
+/// Virtual times by priority, in the order of priorities.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VirtualTimes(pub Vec<(u8, u128)>);
+
+impl VirtualTimes {
+    pub fn find(&self, priority: u8) -> Option<u128> {
+        self.0.iter().find(|(at, _)| *at == priority).map(|(_, time)| *time)
+    }
+
+    pub fn get(&self, priority: u8) -> u128 {
+        self.find(priority).unwrap_or(0)
+    }
+
+    pub fn set(&mut self, priority: u8, time: u128) {
+        match self.0.binary_search_by_key(&priority, |(at, _)| *at) {
+            Ok(place) => self.0.get_mut(place).into_iter().for_each(|entry| entry.1 = time),
+            Err(place) => {
+                self.0.reserve_exact(1);
+                self.0.insert(place, (priority, time));
+            }
+        }
+    }
+}
+
+/// The state that the lanes of a resource share.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LaneClock {
+    /// The virtual times of the last grants.
+    pub times: VirtualTimes,
+    /// With reserves: the time at which the resource was last settled. Searches start there.
+    pub settled: LogTime,
+    /// Counts the changes of the spec. A new counter of a lane starts with it as its epoch, which
+    /// keeps it from refunding the charges of an earlier counter.
+    pub epoch: u32,
+}
+
+/// A lane that has leases, counted usage or a debt of virtual time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LaneRecord {
+    pub(crate) resource: u64,
+    pub(crate) name: LaneName,
+    pub(crate) times: VirtualTimes,
+    /// One for each `max` of its settings, in order, with the id of the limit's own counter.
+    pub(crate) ceilings: Vec<Counter>,
+    /// The same for each `reserve`.
+    pub(crate) reserves: Vec<Counter>,
+    /// True while a ceiling keeps its first waiter out of the competition.
+    pub(crate) is_blocked: bool,
+    /// While it has no lease: the time at which its virtual times are dropped.
+    pub(crate) idle_until: Option<LogTime>,
+}
+
+/// A lane in memory: its record and its derived state.
+#[derive(Debug)]
+pub(crate) struct Lane {
+    pub record: Tracked<LaneRecord>,
+    pub queue: LaneQueue,
+    pub held: u64,
+    pub listing: Listing,
+}
+
+impl From<Tracked<LaneRecord>> for Lane {
+    fn from(record: Tracked<LaneRecord>) -> Self {
+        Self { record, queue: LaneQueue::default(), held: 0, listing: Listing::Unlisted }
+    }
+}
+
+impl Deref for Lane {
+    type Target = LaneRecord;
+    fn deref(&self) -> &LaneRecord {
+        &self.record
+    }
+}
+
+/// Maps the ceilings or the reserves of a lane, as limits.
+pub(crate) fn map_parts<T>(
+    spec: &ResourceSpec,
+    amounts: &LaneAmounts,
+    counters: &[Counter],
+    map: impl Fn(Limit<'_>) -> T,
+) -> impl Iterator<Item = T> {
+    amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
+        let spec = part::spec_of(spec.limits.get(name)?, *quota);
+        Some(map(Limit { name, spec: &spec, counter }))
+    })
+}
+
+/// Like [`map_parts`], with mutable counters.
+pub(crate) fn map_parts_mut<T>(
+    spec: &ResourceSpec,
+    amounts: &LaneAmounts,
+    counters: &mut [Counter],
+    mut map: impl FnMut(Limit<'_, &mut Counter>) -> T,
+) -> impl Iterator<Item = T> {
+    amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
+        let spec = part::spec_of(spec.limits.get(name)?, *quota);
+        Some(map(Limit { name, spec: &spec, counter }))
+    })
+}
+
+impl LaneRecord {
+    /// The time at which a load fits the lane's ceilings.
+    pub(crate) fn ceiling_fit(&self, spec: &ResourceSpec, load: &Load) -> Fit {
+        let fit = |limit: Limit<'_>| limit.fit(limit.needed(load, LANE_RULES));
+        map_parts(spec, &spec.lane(&self.name).max, &self.ceilings, fit).fold(Fit::ALWAYS, Ord::max)
+    }
+
+    /// The time at which none of the lane's counters has anything in use.
+    pub(crate) fn empty_fit(&self, spec: &ResourceSpec) -> Fit {
+        let settings = spec.lane(&self.name);
+        let fit = |limit: Limit<'_>| limit.fit(limit.spec.rule.capacity());
+        map_parts(spec, &settings.max, &self.ceilings, fit)
+            .chain(map_parts(spec, &settings.reserve, &self.reserves, fit))
+            .fold(Fit::ALWAYS, Ord::max)
+    }
+}
+
+impl Lane {
+    /// Lists a live lease.
+    pub fn add(&mut self, seq: u64, lease: &LeaseRecord) {
+        if lease.is_held() {
+            self.held += 1;
+            return;
+        }
+        self.queue.push(lease.priority, seq, lease.load.total());
+        if lease.client.presence == Presence::Skipped {
+            self.queue.set_skipped(lease.priority, seq, true);
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.held == 0 && self.queue.kept() == 0
+    }
+
+    /// The lane's virtual time. Without a waiter of that priority it is not behind the resource's.
+    pub fn start(&self, clock: &LaneClock, priority: u8) -> u128 {
+        let is_active = self.queue.before(priority, u64::MAX).count > 0;
+        self.times.get(priority).max(if is_active { 0 } else { clock.times.get(priority) })
+    }
+}
+
+impl State {
+    /// The hash of a lane in `Indexes::lanes`.
+    pub(crate) fn lane_hash(&self, resource: u64, name: &LaneName) -> u64 {
+        self.indexes.lanes.hash(name.as_str()) ^ resource.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
+
+    /// The id of a lane that is in use. O(1) on average.
+    pub(crate) fn lane_id(&self, resource: u64, name: &LaneName) -> Option<u64> {
+        let is = |id| {
+            let lane = self.records.lanes.get(id);
+            lane.is_some_and(|lane| lane.resource == resource && lane.name == *name)
+        };
+        self.indexes.lanes.find(self.lane_hash(resource, name), is)
+    }
+
+    pub(crate) fn lane(&self, resource: u64, name: &LaneName) -> Option<&Lane> {
+        self.records.lanes.get(self.lane_id(resource, name)?)
+    }
+
+    /// The listing that follows from a lane's record and waiters.
+    pub(crate) fn listing_of(&self, lane: &Lane, spec: &ResourceSpec) -> Listing {
+        let asleep = |fit: Fit| fit.time().map_or(Listing::Unlisted, Listing::Asleep);
+        let head = lane.queue.head();
+        match head.and_then(|(_, seq)| Some((seq, self.records.leases.get(seq)?))) {
+            Some((_, lease)) if lane.is_blocked => {
+                asleep(lane.ceiling_fit(spec, &lease.load_in(spec)))
+            }
+            Some((seq, lease)) => {
+                let cost = virtual_cost(lease.load.total(), spec.lane(&lane.name).weight);
+                let finish = lane.times.get(lease.priority).saturating_add(cost);
+                Listing::Ready(Turn { priority: lease.priority, finish, seq })
+            }
+            None => match lane.idle_until {
+                Some(until) if !lane.times.0.is_empty() => Listing::Asleep(until),
+                Some(_) => asleep(lane.empty_fit(spec)),
+                None => Listing::Unlisted,
+            },
+        }
+    }
+
+    /// Updates the listing of a lane, if it exists.
+    pub(crate) fn relist_lane(&mut self, id: u64) -> Option<()> {
+        let lane = self.records.lanes.get(id)?;
+        let listing = self.listing_of(lane, &self.records.resources.get(lane.resource)?.spec);
+        let lane = self.records.lanes.get_mut(id)?;
+        let order = self.records.resources.get_mut(lane.resource)?.live.lanes.as_mut()?;
+        order.relist(id, &mut lane.listing, listing);
+        Some(())
+    }
+}

@@ -1,0 +1,194 @@
+//! The table of resources, which keeps idle instances in a compact form.
+//!
+//! Packing is local to a replica and changes no record. An idle instance is packed when it is
+//! hashed or loaded, and a command unpacks it before it does anything else with it.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use crate::collections::paged::Paged;
+use crate::limit::Counter;
+use crate::model::name::{NamePattern, ResourceName};
+use crate::model::spec::ResourceSpec;
+use crate::model::time::LogTime;
+use crate::state::changes::Tracked;
+use crate::state::pause::PauseState;
+use crate::state::records::{Record, RecordChanges, RecordKey};
+use crate::state::resource::{Resource, ResourceRecord, Role, Sharing};
+use crate::state::table::{RecordTable, WrongKind};
+use crate::state::template::Instance;
+
+/// The size of the cache of origins.
+const ORIGINS_KNOWN: usize = 1021;
+
+/// All resources. It dereferences to those that are not packed.
+#[derive(Debug, Default)]
+pub(crate) struct ResourceTable {
+    unpacked: Paged<Resource>,
+    packed: Paged<Tracked<Packed>>,
+    /// A direct-mapped cache, by the address of the spec.
+    origins: Vec<Option<Arc<Origin>>>,
+}
+
+/// An idle instance.
+#[derive(Debug, Clone)]
+struct Packed {
+    name: ResourceName,
+    origin: Arc<Origin>,
+    /// [`Own`], encoded.
+    own: Box<[u8]>,
+}
+
+/// The fields that all instances of one version of a template have in common.
+#[derive(Debug, PartialEq, Eq)]
+struct Origin {
+    spec: Arc<ResourceSpec>,
+    template: ResourceName,
+    pattern: NamePattern,
+    version: u64,
+    effective_index: u64,
+}
+
+/// The other fields: counters, `limits_made`, pause, `followed`, `keep_until` and `eviction`.
+type Own = (Box<[Counter]>, u32, Option<Box<PauseState>>, u64, LogTime, Option<u64>);
+
+impl Packed {
+    fn unpack(&self) -> ResourceRecord {
+        let own = postcard::from_bytes::<Own>(&self.own);
+        debug_assert!(own.is_ok(), "this process encoded the bytes");
+        let (counters, limits_made, pause, followed, keep_until, eviction) =
+            own.unwrap_or_default();
+        let Origin { spec, template, pattern, version, effective_index } = &*self.origin;
+        let (template, pattern) = (template.clone(), pattern.clone());
+        let role = Role::Instance(Instance { template, pattern, followed, keep_until, eviction });
+        ResourceRecord {
+            name: self.name.clone(),
+            version: *version,
+            effective_index: *effective_index,
+            spec: spec.clone(),
+            counters,
+            limits_made,
+            sweep: None,
+            deleted: false,
+            pause,
+            sharing: Some(Box::new(Sharing { role, lanes: None })),
+        }
+    }
+}
+
+impl From<Packed> for Record {
+    fn from(packed: Packed) -> Self {
+        Self::Resource(packed.unpack())
+    }
+}
+
+impl ResourceTable {
+    /// The number of resources, packed or not.
+    pub fn count(&self) -> usize {
+        self.unpacked.len() + self.packed.len()
+    }
+
+    pub fn name(&self, id: u64) -> Option<&ResourceName> {
+        let unpacked = self.unpacked.get(id).map(|resource| &resource.name);
+        unpacked.or_else(|| self.packed.get(id).map(|packed| &packed.name))
+    }
+
+    /// A copy of the record of a packed instance.
+    pub fn copy_packed(&self, id: u64) -> Option<ResourceRecord> {
+        self.packed.get(id).map(|packed| packed.unpack())
+    }
+
+    /// Copies of the records of all packed instances.
+    pub fn copies_packed(&self) -> impl Iterator<Item = (u64, ResourceRecord)> {
+        self.packed.iter().map(|(id, packed)| (id, packed.unpack()))
+    }
+
+    /// Unpacks an instance, if it is packed. It counts as edited, so it is packed again later.
+    pub fn unpack(&mut self, id: u64, changes: &mut RecordChanges) {
+        if let Some(packed) = self.packed.remove(id) {
+            let mut record = packed.map(|packed| packed.unpack());
+            changes.edit(RecordKey::Resource(id), &mut record);
+            self.unpacked.insert(id, record.into());
+        }
+    }
+
+    /// Packs a resource if it is an idle instance. Its hash must be fresh.
+    fn pack(&mut self, id: u64) -> Option<()> {
+        let record = self.unpacked.get(id).filter(|record| !record.deleted)?;
+        let instance = record.instance().filter(|instance| instance.eviction.is_some())?;
+        let Instance { template, pattern, followed, keep_until, eviction } = instance;
+        let own =
+            (&record.counters, record.limits_made, &record.pause, followed, keep_until, eviction);
+        let mut buffer = [0; 256];
+        let own = match postcard::to_slice(&own, &mut buffer) {
+            Ok(bytes) => Box::from(&*bytes),
+            Err(_) => postcard::to_stdvec(&own).ok()?.into(),
+        };
+
+        self.origins.resize(ORIGINS_KNOWN, None);
+        let known = self.origins.get_mut(Arc::as_ptr(&record.spec).addr() % ORIGINS_KNOWN)?;
+        let origin = Origin {
+            spec: record.spec.clone(),
+            template: template.clone(),
+            pattern: pattern.clone(),
+            version: record.version,
+            effective_index: record.effective_index,
+        };
+        let origin = match known {
+            Some(known) if **known == origin => known.clone(),
+            _ => known.insert(Arc::new(origin)).clone(),
+        };
+        let record = self.unpacked.remove(id)?.record;
+        self.packed.insert(id, record.map(|record| Packed { name: record.name, origin, own }));
+        Some(())
+    }
+}
+
+impl Deref for ResourceTable {
+    type Target = Paged<Resource>;
+    fn deref(&self) -> &Paged<Resource> {
+        &self.unpacked
+    }
+}
+
+impl DerefMut for ResourceTable {
+    fn deref_mut(&mut self) -> &mut Paged<Resource> {
+        &mut self.unpacked
+    }
+}
+
+impl RecordTable for ResourceTable {
+    fn len(&self) -> usize {
+        self.count()
+    }
+
+    fn id_from(&self, from: u64) -> Option<u64> {
+        self.unpacked.first_from(from).into_iter().chain(self.packed.first_from(from)).min()
+    }
+
+    fn record(&self, id: u64) -> Option<Record> {
+        self.unpacked.record(id).or_else(|| self.copy_packed(id).map(Record::from))
+    }
+
+    fn load(
+        &mut self,
+        key: RecordKey,
+        record: Record,
+        changes: &mut RecordChanges,
+    ) -> Result<bool, WrongKind> {
+        let is_duplicate =
+            self.unpacked.load(key, record, changes)? || self.packed.get(key.id()).is_some();
+        self.pack(key.id());
+        Ok(is_duplicate)
+    }
+
+    fn rehash(&mut self, key: RecordKey, changes: &mut RecordChanges) {
+        self.unpacked.rehash(key, changes);
+        self.pack(key.id());
+    }
+
+    fn carry(&mut self, id: u64, changes: &RecordChanges) -> Option<Option<Record>> {
+        let packed = self.packed.get_mut(id).map(|packed| changes.carry(packed));
+        packed.or_else(|| self.unpacked.carry(id, changes))
+    }
+}

@@ -1,0 +1,67 @@
+//! Carries the usage of a resource over to a new spec.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::collections::paged::Paged;
+use crate::limit::{Counter, HeldCost};
+use crate::model::level::Level;
+use crate::model::name::LimitName;
+use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
+use crate::model::time::LogTime;
+use crate::state::changes::Tracked;
+use crate::state::lease::LeaseRecord;
+use crate::state::resource::ResourceRecord;
+
+impl ResourceRecord {
+    /// Converts the counters to a new spec. Returns true if a load may have become impossible.
+    pub(crate) fn respec(
+        &mut self,
+        spec: Arc<ResourceSpec>,
+        now: LogTime,
+        level: Level,
+        held_cost: &impl Fn(&Cost) -> HeldCost,
+    ) -> bool {
+        let mut is_tightened = !spec.lanes.is_empty();
+        let before = std::mem::replace(&mut self.spec, spec);
+        let counters = std::mem::take(&mut self.counters);
+        let mut known: BTreeMap<_, _> = before
+            .limits
+            .iter()
+            .zip(counters)
+            .map(|((name, before), counter)| (name, (before, counter)))
+            .collect();
+
+        let mut counter_of = |(name, spec): (&LimitName, &LimitSpec)| {
+            // Usage counted under one cost means nothing under another.
+            let carried = known.remove(name).filter(|(before, _)| {
+                before.cost == spec.cost || !spec.rule.is_rate() || !level.bounds_carry_over()
+            });
+            let Some((before, mut counter)) = carried else {
+                is_tightened = true;
+                self.limits_made += 1;
+                return Counter::new(self.limits_made, spec, now, held_cost);
+            };
+            is_tightened |= spec.max_cost() < before.max_cost() || spec.cost != before.cost;
+            counter.respec(before, spec, now, held_cost);
+            if level.bounds_carry_over() {
+                counter.cap_backlog(spec.rule);
+            }
+            counter
+        };
+        self.counters = self.spec.limits.iter().map(&mut counter_of).collect();
+        is_tightened
+    }
+}
+
+/// Sums the cost of the held leases. O(held), so it is used only when limits change.
+pub(crate) fn held_cost(
+    held: &BTreeSet<u64>,
+    leases: &Paged<Tracked<LeaseRecord>>,
+    cost: &Cost,
+    level: Level,
+) -> HeldCost {
+    let costs = held.iter().filter_map(|seq| leases.get(*seq)).map(|lease| lease.load.cost(cost));
+    let sum: u128 = costs.map(u128::from).sum();
+    HeldCost(if level.bounds_carry_over() { sum } else { sum.min(u64::MAX.into()) })
+}

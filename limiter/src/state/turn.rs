@@ -1,0 +1,209 @@
+//! Decides which waiter of a resource goes next, and when a load fits its lane's share.
+
+use smallvec::SmallVec;
+
+use crate::collections::lane_order::{Listing, Turn};
+use crate::limit::part::{self, Reserve};
+use crate::limit::{Fit, Limit};
+use crate::model::load::Load;
+use crate::model::name::LaneName;
+use crate::model::outcome::Refusal;
+use crate::model::time::LogTime;
+use crate::state::State;
+use crate::state::lane::{LANE_RULES, Lane, map_parts, virtual_cost};
+use crate::state::resource::{Resource, ResourceRecord};
+
+/// A new request or a waiter, as one resource sees it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub load: &'a Load,
+    pub priority: u8,
+    pub lane: &'a LaneName,
+    /// The number of its lease, or [`NEW`].
+    pub seq: u64,
+}
+
+/// The lease number of a request that has none yet. It sorts after every waiter.
+pub(crate) const NEW: u64 = u64::MAX;
+
+impl ResourceRecord {
+    /// Returns the refusal for a load that its lane can never be granted.
+    pub(crate) fn impossible_in(&self, lane: &LaneName, load: &Load) -> Option<Refusal> {
+        let refusal = self.impossible(load);
+        if refusal.is_some() || self.spec.lanes.is_empty() {
+            return refusal;
+        }
+        self.limits().find_map(|limit| {
+            let rule = limit.spec.rule;
+            let (mut capacity, mut quota) = (rule.capacity(), rule.quota());
+            for (_, reserve) in self.reserves_beside(lane, &limit) {
+                capacity = capacity.saturating_sub(part::capacity_of(rule, reserve));
+                quota = quota.saturating_sub(reserve);
+            }
+            if limit.spec.overdraft && capacity > 0 {
+                capacity = capacity.max(quota);
+            }
+            if let Some(max) = self.spec.lane(lane).max.get(limit.name) {
+                capacity = capacity.min(part::spec_of(limit.spec, *max).max_cost());
+            }
+            let cost = limit.cost(load);
+            let is_too_large = cost.max(limit.needed(load, LANE_RULES)) > capacity;
+            let limit = limit.name.clone();
+            is_too_large.then_some(Refusal::LoadExceedsCapacity { limit, cost, capacity })
+        })
+    }
+
+    /// The reserves of the other lanes in one limit.
+    fn reserves_beside<'a>(
+        &'a self,
+        lane: &'a LaneName,
+        limit: &'a Limit<'_>,
+    ) -> impl Iterator<Item = (LaneName, u64)> {
+        self.spec.lanes.iter().filter_map(move |(key, settings)| {
+            let quota = *settings.reserve.get(limit.name)?;
+            Some((key.lane().filter(|other| other != lane)?, quota))
+        })
+    }
+}
+
+impl State {
+    /// The time at which a load fits one limit beside the unused reserves of the other lanes.
+    pub(crate) fn limit_fit(
+        &self,
+        (id, resource): (u64, &ResourceRecord),
+        limit: &Limit<'_>,
+        request: Request<'_>,
+        from: LogTime,
+    ) -> Fit {
+        let reserve = |(other, quota): (LaneName, u64)| {
+            let nth = resource.spec.lane(&other).reserve.keys().position(|name| name == limit.name);
+            let counter = self.lane(id, &other).and_then(|lane| lane.reserves.get(nth?));
+            Reserve::new(limit.spec, quota, counter)
+        };
+        let reserves: SmallVec<[_; 4]> =
+            resource.reserves_beside(request.lane, limit).map(reserve).collect();
+        limit.fit_beside(&reserves, limit.needed(request.load, self.level()), from)
+    }
+
+    /// The time at which a request fits when it is its turn. Ceilings are not considered.
+    pub(crate) fn shared_fit(
+        &self,
+        (id, resource): (u64, &ResourceRecord),
+        request: Request<'_>,
+        from: LogTime,
+    ) -> Fit {
+        let fits =
+            resource.limits().map(|limit| self.limit_fit((id, resource), &limit, request, from));
+        fits.fold(resource.pause_fit(), Ord::max)
+    }
+
+    /// The time at which a request fits out of turn, on its lane's reserve.
+    pub(crate) fn reserved_fit(
+        &self,
+        resource: &ResourceRecord,
+        lane: &Lane,
+        request: Request<'_>,
+        from: LogTime,
+    ) -> Fit {
+        let (load, reserve) = (request.load, &resource.spec.lane(&lane.name).reserve);
+        if reserve.is_empty() {
+            return Fit::OnRelease;
+        }
+        let own = map_parts(&resource.spec, reserve, &lane.reserves, |part| {
+            let is_possible = part.cost(load) <= part.spec.max_cost();
+            if is_possible { part.fit(part.needed(load, LANE_RULES)) } else { Fit::OnRelease }
+        });
+        let limits = resource.limits().map(|limit| match reserve.contains_key(limit.name) {
+            true => limit.fit(limit.needed(load, LANE_RULES)),
+            false => self.limit_fit((lane.resource, resource), &limit, request, from),
+        });
+        own.chain(limits).fold(resource.pause_fit(), Ord::max)
+    }
+
+    /// The turn of a request that is, or would be, the first of its lane, and whether it is next.
+    pub(crate) fn turn_of(resource: &Resource, lane: &Lane, request: Request<'_>) -> (Turn, bool) {
+        let Request { priority, seq, .. } = request;
+        let start = resource.lane_clock().map_or(0, |clock| lane.start(clock, priority));
+        let cost = virtual_cost(request.load.total(), resource.spec.lane(&lane.name).weight);
+        let turn = Turn { priority, finish: start.saturating_add(cost), seq };
+        let first = resource.live.lanes.as_ref().and_then(|order| order.first());
+        (turn, first.is_none_or(|first| turn <= first))
+    }
+
+    /// Returns true if a new request can be granted at once.
+    pub(crate) fn admits(
+        &self,
+        id: u64,
+        resource: &Resource,
+        request: Request<'_>,
+        now: LogTime,
+    ) -> bool {
+        if !resource.live.deferred.is_empty() {
+            return false;
+        }
+        if resource.live.lanes.is_none() {
+            return !resource.live.queue.blocks(request.priority)
+                && resource.fits(request.load, now, self.level());
+        }
+        let Some(lane) = self.lane(id, request.lane) else { return false };
+        let is_next = || Self::turn_of(resource, lane, request).1;
+        lane.queue.head().is_none_or(|(first, _)| request.priority < first)
+            && lane.ceiling_fit(&resource.spec, request.load).is_by(now)
+            && (self.reserved_fit(resource, lane, request, now).is_by(now)
+                || (is_next() && self.shared_fit((id, resource), request, now).is_by(now)))
+    }
+
+    /// The waiter whose turn it is.
+    pub(crate) fn head(resource: &Resource) -> Option<u64> {
+        match &resource.live.lanes {
+            Some(order) => order.first().map(|turn| turn.seq),
+            None => resource.live.queue.head(),
+        }
+    }
+
+    /// The time at which the waiter whose turn it is fits.
+    pub(crate) fn head_fit(&self, id: u64, resource: &Resource, from: LogTime) -> Option<Fit> {
+        let seq = Self::head(resource)?;
+        let lease = self.records.leases.get(seq)?;
+        let load = lease.load_in(&resource.spec);
+        Some(self.shared_fit((id, resource), lease.request_with(seq, &load), from))
+    }
+
+    /// The first waiter of each lane with a reserve, and the time at which it fits out of turn.
+    pub(crate) fn reserved_heads<'a>(
+        &'a self,
+        id: u64,
+        resource: &'a Resource,
+        from: LogTime,
+    ) -> impl Iterator<Item = (u64, Fit)> {
+        let reserving = resource.spec.lanes.iter().filter(|(_, lane)| !lane.reserve.is_empty());
+        reserving.filter_map(move |(key, _)| {
+            let lane = self.lane(id, &key.lane()?)?;
+            let Listing::Ready(Turn { seq, .. }) = lane.listing else { return None };
+            let lease = self.records.leases.get(seq)?;
+            let load = lease.load_in(&resource.spec);
+            Some((seq, self.reserved_fit(resource, lane, lease.request_with(seq, &load), from)))
+        })
+    }
+
+    /// The waiter to grant next, and whether it fits now. Reserves go first, oldest first.
+    pub(crate) fn next_waiter(
+        &self,
+        id: u64,
+        resource: &Resource,
+        now: LogTime,
+    ) -> Option<(u64, bool)> {
+        let head = Self::head(resource).filter(|_| resource.live.deferred.is_empty())?;
+        let reserved = self.reserved_heads(id, resource, now).filter(|(_, fit)| fit.is_by(now));
+        let reserved = reserved.map(|(seq, _)| seq).min();
+        let seq = reserved.unwrap_or(head);
+        let lease = self.records.leases.get(seq)?;
+        let load = lease.load_in(&resource.spec);
+        let fits = if resource.spec.lanes.is_empty() {
+            resource.fits(&load, now, self.level())
+        } else {
+            reserved.is_some() || self.head_fit(id, resource, now)?.is_by(now)
+        };
+        Some((seq, fits && resource.impossible_in(lease.lane(), &load).is_none()))
+    }
+}

@@ -1,0 +1,213 @@
+//! Numbers calendar periods by the wall clock, for the leader to report to the state.
+
+use std::time::Duration;
+
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{SignedDuration, Timestamp, ToSpan};
+use ratequeue_limiter::{BeginPeriod, Calendar, CalendarPeriod, LogTime, State, ZoneName};
+
+use crate::caps;
+
+fn find(name: &str) -> Option<TimeZone> {
+    TimeZoneDatabase::bundled().get(name).ok().filter(|zone| zone.iana_name().is_some())
+}
+
+/// Validates the name of a time zone, in any case, and returns its usual spelling.
+///
+/// # Errors
+/// The requirement that the name violates.
+pub fn zone(text: &str) -> Result<ZoneName, String> {
+    let known = find(text).and_then(|zone| ZoneName::new(zone.iana_name()?).ok());
+    known.ok_or_else(|| "must be an IANA time zone such as UTC or America/Los_Angeles".to_owned())
+}
+
+/// The start and the end of the period that contains `now`.
+fn period_at(calendar: &Calendar, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
+    let zone = find(calendar.zone.as_str())?;
+    let local = zone.to_datetime(now);
+    // These are counted in elapsed time, so an hour that occurs twice is two periods.
+    let elapsed = |into: i64, length: i64| {
+        let start = Timestamp::from_second(now.as_second() - into).ok()?;
+        Some((start, start.checked_add(SignedDuration::from_secs(length)).ok()?))
+    };
+    let (date, second) = (local.date(), i64::from(local.second()));
+    let (first, length) = match calendar.period {
+        CalendarPeriod::Minute => return elapsed(second, 60),
+        CalendarPeriod::Hour => return elapsed(i64::from(local.minute()) * 60 + second, 3600),
+        CalendarPeriod::Day => (date, 1.day()),
+        CalendarPeriod::Week => {
+            (date.checked_sub(date.weekday().to_monday_zero_offset().days()).ok()?, 7.days())
+        }
+        CalendarPeriod::Month => (date.first_of_month(), 1.month()),
+    };
+    // Where a daylight saving change skips midnight, the day begins at the end of the gap.
+    let start = |date: jiff::civil::Date| zone.to_timestamp(date.at(0, 0, 0, 0)).ok();
+    Some((start(first)?, start(first.checked_add(length).ok()?)?))
+}
+
+/// The reports that would change the state, and the time until the next check.
+pub(crate) fn reports(
+    state: &State,
+    now: LogTime,
+    wall: Timestamp,
+) -> (Vec<BeginPeriod>, Duration) {
+    let mut wait = caps::CALENDAR_CHECK_INTERVAL;
+    let reports = state.periods().iter().filter_map(|(calendar, current)| {
+        let (start, end) = period_at(calendar, wall)?;
+        let remaining = Duration::try_from(wall.duration_until(end)).ok()?;
+        wait = wait.min(remaining);
+
+        let (number, remaining_ms) =
+            (start.as_second(), u64::try_from(remaining.as_millis()).ok()?);
+        // Log time stops during an outage, which makes the estimated end late.
+        let error_ms = current.ends_at.in_ms(now).abs_diff(remaining_ms);
+        let is_off = current.number == Some(number) && error_ms > caps::PERIOD_END_ERROR_MS;
+        (is_off || current.yields_to(number, calendar, now)).then(|| BeginPeriod {
+            calendar: calendar.clone(),
+            number,
+            remaining_ms,
+        })
+    });
+    (reports.collect(), wait)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use ratequeue_limiter::{
+        Acquire, Command, Condition, Kind, LEVEL_MAX, LimitDraft, LimitName, Load, Priority,
+        PutResource, RequestId, ResourceName, ResourceSpec, WaitMs,
+    };
+
+    use super::*;
+
+    /// A group with a quota of 1 a day in Los Angeles, and its leader's two clocks.
+    struct Daily {
+        state: State,
+        index: u64,
+        now: LogTime,
+        wall: Timestamp,
+    }
+
+    impl Daily {
+        fn since(wall: &str) -> Self {
+            let state = State::at_level(LEVEL_MAX);
+            let mut daily = Self { state, index: 0, now: LogTime(0), wall: wall.parse().unwrap() };
+            let limit = LimitDraft {
+                kind: Some(Kind::Rate),
+                quota: Some(1),
+                period: Some(CalendarPeriod::Day),
+                time_zone: zone("america/los_angeles").ok(),
+                ..LimitDraft::default()
+            };
+            let limits = [(LimitName::new("rpd").unwrap(), limit)].into();
+            assert!(daily.apply(Command::PutResource(PutResource {
+                request: RequestId::new("put").unwrap(),
+                resource: ResourceName::new("api").unwrap(),
+                spec: ResourceSpec::new(limits, Default::default(), Default::default()).unwrap(),
+                condition: Condition::Any,
+                pattern: None,
+            })));
+            daily
+        }
+
+        fn apply(&mut self, command: Command) -> bool {
+            self.index += 1;
+            self.state.apply(self.index, self.now, vec![command]).outcomes.remove(0).is_ok()
+        }
+
+        /// Lets the time pass until `wall`, and tries an acquire.
+        fn grants_at(&mut self, wall: &str) -> bool {
+            let passed = self.wall.duration_until(wall.parse().unwrap());
+            self.now = self.now.after_us(passed.as_micros().try_into().unwrap());
+            self.grants_after_jump_to(wall)
+        }
+
+        /// The same, while log time stands still.
+        fn grants_after_jump_to(&mut self, wall: &str) -> bool {
+            self.wall = wall.parse().unwrap();
+            for report in reports(&self.state, self.now, self.wall).0 {
+                assert!(self.apply(Command::BeginPeriod(report)));
+            }
+            assert_eq!(reports(&self.state, self.now, self.wall).0, [], "a report is made once");
+            self.apply(Command::Acquire(Acquire {
+                request: RequestId::new(&format!("r{}", self.index)).unwrap(),
+                resource: ResourceName::new("api").unwrap(),
+                load: Load::Scalar(1),
+                priority: Priority::DEFAULT,
+                wait_ms: WaitMs::NONE,
+                ttl_ms: None,
+                metadata: Default::default(),
+                lane: None,
+                alternatives: Vec::new(),
+            }))
+        }
+    }
+
+    #[test]
+    fn a_daily_limit_resets_at_local_midnight_on_days_of_23_24_and_25_hours() {
+        for (start, last_moment, midnight) in [
+            ("2026-03-08T00:00-08", "2026-03-08T23:59:59.999-07", "2026-03-09T00:00-07"),
+            ("2026-06-01T00:00-07", "2026-06-01T23:59:59.999-07", "2026-06-02T00:00-07"),
+            ("2026-11-01T00:00-07", "2026-11-01T23:59:59.999-08", "2026-11-02T00:00-08"),
+        ] {
+            let mut daily = Daily::since(start);
+            let grants =
+                [start, start, last_moment, midnight, midnight].map(|at| daily.grants_at(at));
+            assert_eq!(grants, [true, false, false, true, false], "{start}");
+        }
+    }
+
+    #[test]
+    fn a_daily_limit_resets_after_an_outage_only_if_it_spans_midnight() {
+        let mut daily = Daily::since("2026-06-01T10:00-07");
+        assert!(daily.grants_at("2026-06-01T10:00-07"));
+        daily.state = State::from_records(daily.state.to_records()).unwrap();
+        assert!(!daily.grants_after_jump_to("2026-06-01T23:00-07"));
+        let usage = daily.state.usage(&ResourceName::new("api").unwrap(), daily.now).unwrap();
+        assert_eq!(usage.limits.first().unwrap().resets_in_ms, Some(3_600_000));
+
+        daily.state = State::from_records(daily.state.to_records()).unwrap();
+        assert!(daily.grants_after_jump_to("2026-06-02T00:30-07"));
+    }
+
+    #[test]
+    fn a_clock_that_jumps_ahead_and_returns_does_not_lock_the_limit() {
+        let mut daily = Daily::since("2026-06-01T10:00-07");
+        assert!(daily.grants_at("2026-06-01T10:00-07"));
+        assert!(daily.grants_after_jump_to("2030-01-01T00:00-08"));
+        assert!(!daily.grants_after_jump_to("2026-06-01T10:00-07"));
+        assert!(!daily.grants_at("2026-06-02T15:59-07"));
+        assert!(daily.grants_at("2026-06-02T16:00-07"));
+        assert!(daily.grants_at("2026-06-03T00:00-07"));
+    }
+
+    #[test]
+    fn periods_begin_and_end_in_their_time_zone() {
+        use CalendarPeriod::{Day, Hour, Minute, Month, Week};
+        for (period, name, times) in [
+            (Minute, "UTC", "2026-01-01T10:20:00Z 2026-01-01T10:20:30.5Z 2026-01-01T10:21:00Z"),
+            (
+                Hour,
+                "Asia/Kolkata",
+                "2026-01-01T10:00+05:30 2026-01-01T10:20+05:30 2026-01-01T11:00+05:30",
+            ),
+            (
+                Hour,
+                "America/New_York",
+                "2026-11-01T01:00-04 2026-11-01T01:30-04 2026-11-01T01:00-05",
+            ),
+            (Day, "America/Havana", "2026-03-08T01:00-04 2026-03-08T12:00-04 2026-03-09T00:00-04"),
+            (Week, "Europe/Berlin", "2026-03-23T00:00+01 2026-03-29T23:00+02 2026-03-30T00:00+02"),
+            (Month, "Asia/Tokyo", "2028-02-01T00:00+09 2028-02-29T23:00+09 2028-03-01T00:00+09"),
+        ] {
+            let mut times = times.split(' ').map(|time| time.parse::<Timestamp>().unwrap());
+            let [start, within, end] = [(); 3].map(|()| times.next().unwrap());
+            let calendar = Calendar { period, zone: zone(name).unwrap() };
+            assert_eq!(period_at(&calendar, within), Some((start, end)), "{name}");
+        }
+        for unknown in ["", "Mars/Olympus", "+02:00", "Etc/Unknown", "../UTC"] {
+            assert!(zone(unknown).is_err(), "{unknown}");
+        }
+    }
+}
