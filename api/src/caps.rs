@@ -27,5 +27,3 @@ pub const KEY_LIFETIME_MS_MAX: u64 = 315_576_000_000;
 pub const KEY_OVERLAP_MS_DEFAULT: u64 = 3_600_000;
 /// Maximum `feedback.headroom_percent`.
 pub const HEADROOM_PERCENT_MAX: u64 = 50;
-/// Maximum weight of a lane.
-pub const LANE_WEIGHT_MAX: u64 = 1_000;

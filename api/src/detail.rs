@@ -266,9 +266,12 @@ pub struct EventDetail {
     pub ordinal: u32,
     /// Approximate time in Unix milliseconds, by the clock of the reporting node.
     pub at_ms: u64,
-    /// The resource. Absent for `leader_changed`.
+    /// The resource. Absent for `leader_changed` and for an event about a template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
+    /// `limit_changed` and `deleted`: the template, if the event is about one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub template: Option<String>,
     /// The lease id, for an event about a lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::caps::{LOAD_MAX, MAX_WAITING_MAX};
+use ratequeue_limiter::caps::{LANE_WEIGHT_MAX, LOAD_MAX, MAX_WAITING_MAX};
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-use crate::caps::LANE_WEIGHT_MAX;
 use crate::number::{bounded, optional, patched};
 use crate::object::{self, Object};
 

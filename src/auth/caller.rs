@@ -50,8 +50,25 @@ impl Caller {
         if allowed { Ok(()) } else { Err(Denied::Forbidden(action)) }
     }
 
-    /// Returns true if the caller has the `read` scope on a resource.
+    /// Checks that `action` is allowed on every name that the `match` of a template covers.
+    pub fn check_all(&self, action: Action, template: &NamePattern) -> Result<(), Denied> {
+        let scopes = self.key().into_iter().flat_map(|key| key.scopes.iter());
+        let mut patterns = scopes.filter(|scope| scope.action == action).flat_map(|s| &s.resources);
+        let allowed = self.is_unrestricted() || patterns.any(|own| includes(own, template));
+        if allowed { Ok(()) } else { Err(Denied::Forbidden(action)) }
+    }
+
+    /// Returns true if `action` is allowed on every possible resource.
+    pub fn allows_everywhere(&self, action: Action) -> bool {
+        self.is_unrestricted() || self.key().is_some_and(|key| key.allows_on_all(action))
+    }
+
+    /// Returns true if the caller has the `read` scope on a resource. The name of a template does
+    /// not reveal its `match`, so it takes that scope on all resources.
     pub fn may_read(&self, resource: &ResourceName) -> bool {
+        if resource.is_template() {
+            return self.allows_everywhere(Action::Read);
+        }
         self.check(Action::Read, resource).is_ok()
     }
 
@@ -94,6 +111,12 @@ impl Caller {
         Self::owner(request)
             .map_or_else(|| key.allows(Action::Acquire, resource), |id| id == key.id)
     }
+}
+
+/// Returns true if `pattern` covers every name that the `match` of a template covers. Only a
+/// trailing `*` of the pattern can match the template's own `*`.
+pub fn includes(pattern: &NamePattern, template: &NamePattern) -> bool {
+    pattern.covers(template.as_str())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use ratequeue_limiter::{Action, KeyId};
 
-pub use caller::Caller;
+pub use caller::{Caller, includes};
 pub use keyring::{Credentials, ValidKey};
 pub use quotas::{Permit, Traffic};
 

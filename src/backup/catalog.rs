@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use ratequeue_limiter::{ClaimName, Command, Placement, ResourceName, State, UnclaimName};
+use ratequeue_limiter::{
+    ClaimName, Command, Placement, ResourceName, ResourceView, State, UnclaimName,
+};
 use ratequeue_raft::GroupBackup;
 
 use crate::config::GLOBAL;
@@ -25,8 +27,8 @@ pub fn placements(catalog: &State) -> BTreeSet<String> {
     placements
 }
 
-/// Reserves the name of each regional resource for its region, unless the catalog places it in
-/// another group that has it too. Returns the names that the catalog rejected.
+/// Reserves the name of each regional template and resource for its region, unless the catalog
+/// places it in another group that has it too. Returns the names that the catalog rejected.
 pub fn reconcile(
     global: &mut GroupBackup,
     regions: &BTreeMap<String, GroupBackup>,
@@ -34,14 +36,19 @@ pub fn reconcile(
     let mut rejected = Vec::new();
     for (region, group) in regions {
         let Ok(placement) = Placement::new(region) else { continue };
-        let mut page = group.state().resources(Bound::Unbounded, PAGE);
-        while let Some(last) = page.last() {
-            for name in page.iter().map(|resource| &resource.name) {
-                if !has_home(name, global, regions) && !reserve(global, name, &placement) {
-                    rejected.push(name.clone());
+        let state = group.state();
+        let mut page = state.templates(None, usize::MAX);
+        let mut from = Bound::Unbounded;
+        loop {
+            // An instance is covered by the reservation of its template.
+            for view in page.into_iter().filter(|view| view.template.is_none()) {
+                if !has_home(&view.name, global, regions) && !reserve(global, &view, &placement) {
+                    rejected.push(view.name);
                 }
             }
-            page = group.state().resources(Bound::Excluded(&last.name), PAGE);
+            page = state.resources(from.as_ref(), PAGE);
+            let Some(last) = page.last() else { break };
+            from = Bound::Excluded(last.name.clone());
         }
     }
     rejected
@@ -60,12 +67,18 @@ fn has_home(
 }
 
 /// Replaces a name's reservation. Returns false if the catalog rejects it.
-fn reserve(global: &mut GroupBackup, name: &ResourceName, placement: &Placement) -> bool {
+fn reserve(global: &mut GroupBackup, view: &ResourceView, placement: &Placement) -> bool {
+    let name = &view.name;
     let release = global.state().claim(name).map(|old| {
         let (number, fencing_token) = (old.number, old.fencing_token);
         Command::Unclaim(UnclaimName { resource: old.resource, number, fencing_token })
     });
-    let claim = ClaimName { resource: name.clone(), placement: placement.clone(), after: u64::MAX };
+    let claim = ClaimName {
+        resource: name.clone(),
+        placement: placement.clone(),
+        after: u64::MAX,
+        pattern: view.pattern.clone(),
+    };
     global.append(release.into_iter().chain([Command::Claim(claim)]).collect());
     global.state().claim(name).is_some()
 }

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::path::Path;
 
 use ratequeue_limiter::{
-    ApiKey, BadName, Command, Condition, DeleteResource, RequestId, ResourceName, State, next_epoch,
+    ApiKey, BadName, Command, Condition, DeleteResource, RequestId, ResourceView, State, next_epoch,
 };
 use ratequeue_raft::{BackupReadError, GroupBackup, InitialMembers, RestoreGroupError};
 use ratequeue_storage::{
@@ -139,28 +139,33 @@ pub fn valid_keys(global: &GroupBackup, now_ms: u64) -> Vec<ApiKey> {
     keys
 }
 
-/// Deletes the resources that the catalog does not place in this region.
+/// Deletes the templates and resources that the catalog does not place in this region. An instance
+/// has no entry in the catalog, and stays or goes with its template.
 fn delete_foreign(
     state: &mut State,
     catalog: &State,
     region: &str,
     index: u64,
 ) -> Result<(), RestoreError> {
-    let is_here = |name: &ResourceName| {
-        catalog.claim(name).is_some_and(|claim| claim.placement.as_str() == region)
+    let is_foreign = |view: &ResourceView| {
+        view.template.is_none()
+            && catalog.claim(&view.name).is_none_or(|claim| claim.placement.as_str() != region)
     };
-    let mut after: Option<ResourceName> = None;
+    let mut foreign = state.templates(None, usize::MAX);
+    foreign.retain(is_foreign);
+    let mut from = Bound::Unbounded;
     loop {
-        let from = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        let names = state.resources(from, PIECE).into_iter().map(|view| view.name);
-        let names: Vec<ResourceName> = names.collect();
-        let Some(last) = names.last().cloned() else { return Ok(()) };
-        for resource in names.into_iter().filter(|name| !is_here(name)) {
-            let request = RequestId::new(&format!("restore-{index}-{}", state.resources_len()))?;
-            let condition = Condition::Any;
-            let delete = DeleteResource { request, resource, condition };
-            state.apply(index, state.now(), vec![Command::DeleteResource(delete)]);
-        }
-        after = Some(last);
+        let page = state.resources(from.as_ref(), PIECE);
+        let Some(last) = page.last() else { break };
+        from = Bound::Excluded(last.name.clone());
+        foreign.extend(page.into_iter().filter(is_foreign));
     }
+
+    for (nth, view) in foreign.into_iter().enumerate() {
+        let request = RequestId::new(&format!("restore-{index}-{nth}"))?;
+        let (resource, force) = (view.name, view.pattern.is_some());
+        let delete = DeleteResource { request, resource, condition: Condition::Any, force };
+        state.apply(index, state.now(), vec![Command::DeleteResource(delete)]);
+    }
+    Ok(())
 }

@@ -223,6 +223,7 @@ fn describe(decision: &Decision) -> String {
         DecisionKind::Deferred(late) => write!(line, "deferred {}: {:?}", late.lease, late.units),
         DecisionKind::Refunded(to) => write!(line, "refunded {}: {:?}", to.lease, to.units),
         DecisionKind::Recharged { lease, .. } => write!(line, "recharged {lease}"),
+        DecisionKind::Withdrawn { lease } => write!(line, "withdrawn {lease}"),
         DecisionKind::Reported { lease, outcome, .. } => write!(line, "{outcome} {lease}"),
         DecisionKind::Paused { remaining_ms: Some(ms), cause } => {
             write!(line, "paused for {ms} ms ({cause})")

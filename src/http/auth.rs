@@ -36,6 +36,10 @@ pub enum Needs {
     ReadOrAcquire,
     /// This scope on at least one resource. The handler omits the other resources.
     Filtered(Action),
+    /// This scope on at least one resource. The handler checks it against the template's `match`.
+    Template(Action),
+    /// `acquire` on at least one resource. The handler checks each resource of the pool.
+    Pool,
     /// Any valid key. The handler checks each item like a single acquire.
     AcquireBatch,
     /// Any valid key. The handler checks each item like a single release.
@@ -53,6 +57,7 @@ pub enum Needs {
 /// Every route and the permission that it requires.
 pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST", "/v1/resources/{name}/acquire", Needs::Named(Action::Acquire)),
+    ("POST", "/v1/acquire", Needs::Pool),
     ("POST", "/v1/leases/{id}/release", Needs::Lease(Action::Resources)),
     ("POST", "/v1/leases/{id}/extend", Needs::Lease(Action::Resources)),
     ("GET", "/v1/leases/{id}", Needs::Lease(Action::Read)),
@@ -67,6 +72,11 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST", "/v1/resources/{name}/resume", Needs::Named(Action::Resources)),
     ("GET", "/v1/resources/{name}/leases", Needs::Named(Action::Read)),
     ("GET", "/v1/resources/{name}/stats", Needs::Named(Action::Read)),
+    ("GET", "/v1/templates", Needs::Filtered(Action::Read)),
+    ("GET", "/v1/templates/{name}", Needs::Template(Action::Read)),
+    ("PUT", "/v1/templates/{name}", Needs::Template(Action::Resources)),
+    ("PATCH", "/v1/templates/{name}", Needs::Template(Action::Resources)),
+    ("DELETE", "/v1/templates/{name}", Needs::Template(Action::Resources)),
     ("GET", "/v1/stats", Needs::Filtered(Action::Read)),
     ("GET", "/v1/events", Needs::Filtered(Action::Read)),
     ("GET", "/metrics", Needs::Metrics),
@@ -99,7 +109,13 @@ impl Needs {
 
     /// Returns true if writes to the route belong in the audit log.
     fn is_administrative(self) -> bool {
-        matches!(self, Self::Named(Action::Resources) | Self::Cluster | Self::Bootstrap)
+        matches!(
+            self,
+            Self::Named(Action::Resources)
+                | Self::Template(Action::Resources)
+                | Self::Cluster
+                | Self::Bootstrap
+        )
     }
 
     async fn check(self, caller: &Caller, parts: &mut Parts) -> Result<(), Failure> {
@@ -126,7 +142,8 @@ impl Needs {
                     Action::Read,
                 )
             }
-            Self::Filtered(action) => (key.allows_on_some(action), action),
+            Self::Filtered(action) | Self::Template(action) => (key.allows_on_some(action), action),
+            Self::Pool => (key.allows_on_some(Action::Acquire), Action::Acquire),
             Self::Metrics => (key.allows_on_all(Action::Read), Action::Read),
             Self::Cluster | Self::Bootstrap => {
                 (key.allows_on_some(Action::Cluster), Action::Cluster)
@@ -276,6 +293,10 @@ mod tests {
                 Needs::Filtered(action) => {
                     format!("`{}` on any resource; others are omitted", name(action))
                 }
+                Needs::Template(action) => {
+                    format!("`{}` on every name that the template matches", name(action))
+                }
+                Needs::Pool => "`acquire` on every resource of the pool".to_owned(),
                 Needs::Metrics => "`read` on `*`".to_owned(),
                 Needs::Lease(action) => {
                     format!("the key that acquired it, or `{}` on its resource", name(action))

@@ -1,8 +1,10 @@
 //! Conversions between the wire types and the limiter's commands and views.
 
+pub mod lanes;
+
 use std::collections::BTreeMap;
 
-use ratequeue_api::config::{LimitUpdate, RateAlgorithm};
+use ratequeue_api::config::{LimitUpdate, Period, RateAlgorithm};
 use ratequeue_api::detail::{FeedbackSettings, LimitDetail};
 use ratequeue_api::key::KeyAction;
 use ratequeue_api::lease::{LeaseState as WireState, Load as WireLoad, Released as WireReleased};
@@ -12,11 +14,12 @@ use ratequeue_api::{
     ResourceConfig, ResourceDetail, ResourceUpdate,
 };
 use ratequeue_limiter::{
-    Action, Algorithm, Cost, Feedback, FeedbackPatch, FeedbackSpec, InvalidResource, Kind,
-    LeasePatch, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName, LimitPatch, LimitSpec,
-    Load, Patch, Phase, QueuePatch, QueueSpec, Released, ResourcePatch, ResourceSpec, ResourceView,
-    TrueUp, WorkOutcome,
+    Action, Algorithm, CalendarPeriod, Cost, Feedback, FeedbackPatch, FeedbackSpec,
+    InvalidResource, Kind, LeasePatch, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName,
+    LimitPatch, LimitSpec, Load, NamePattern, Patch, Phase, QueuePatch, QueueSpec, Released,
+    ResourcePatch, ResourceSpec, ResourceView, TrueUp, WorkOutcome, ZoneName,
 };
+use ratequeue_raft::calendar;
 use serde::Deserialize;
 use serde::de::value;
 
@@ -47,8 +50,33 @@ fn kind(kind: WireKind) -> Kind {
 fn algorithm(algorithm: RateAlgorithm) -> Algorithm {
     match algorithm {
         RateAlgorithm::TokenBucket => Algorithm::TokenBucket,
+        RateAlgorithm::FixedWindow => Algorithm::FixedWindow,
         RateAlgorithm::SlidingWindow | _ => Algorithm::SlidingWindow,
     }
+}
+
+fn period(period: Period) -> CalendarPeriod {
+    match period {
+        Period::Minute => CalendarPeriod::Minute,
+        Period::Hour => CalendarPeriod::Hour,
+        Period::Week => CalendarPeriod::Week,
+        Period::Month => CalendarPeriod::Month,
+        Period::Day | _ => CalendarPeriod::Day,
+    }
+}
+
+fn time_zone(limit: &str, text: &str) -> Result<ZoneName, Failure> {
+    calendar::zone(text).map_err(|why| {
+        Failure::new(
+            ErrorCode::InvalidResource,
+            format!("limits.{limit}.time_zone is {text:?}: {why}."),
+        )
+    })
+}
+
+/// Validates the `match` of a template.
+pub fn template_pattern(text: &str) -> Result<NamePattern, Failure> {
+    NamePattern::of_template(text).map_err(invalid)
 }
 
 fn true_up(true_up: WireTrueUp) -> TrueUp {
@@ -84,6 +112,8 @@ pub fn resource_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure>
             cost: limit.cost.as_deref().map(|text| cost(name, text)).transpose()?,
             true_up: limit.true_up.map(true_up),
             overdraft: limit.overdraft,
+            period: limit.period.map(period),
+            time_zone: limit.time_zone.as_deref().map(|text| time_zone(name, text)).transpose()?,
         };
         limits.insert(limit_name(name)?, draft);
     }
@@ -105,8 +135,9 @@ pub fn resource_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure>
         headroom_percent: given.headroom_percent.unwrap_or(default.headroom_percent),
     };
 
+    let lanes = lanes::specs(&resource.lanes)?;
     let spec = ResourceSpec::new(limits, queue, lease);
-    spec.and_then(|spec| spec.with_feedback(feedback)).map_err(invalid)
+    spec.and_then(|spec| spec.with_feedback(feedback)?.with_lanes(lanes)).map_err(invalid)
 }
 
 fn saturating_u32(n: u64) -> u32 {
@@ -121,21 +152,30 @@ fn patch<T, U>(field: Option<Option<T>>, map: impl FnOnce(T) -> U) -> Patch<U> {
     }
 }
 
-fn limit_patch(name: &str, change: &LimitUpdate) -> Result<LimitPatch, Failure> {
-    let cost = match &change.cost {
+/// Like [`patch`], for a value that must be validated.
+fn try_patch<T, U>(
+    field: &Option<Option<T>>,
+    map: impl FnOnce(&T) -> Result<U, Failure>,
+) -> Result<Patch<U>, Failure> {
+    Ok(match field {
         None => Patch::Keep,
         Some(None) => Patch::Reset,
-        Some(Some(text)) => Patch::Set(cost(name, text)?),
-    };
+        Some(Some(value)) => Patch::Set(map(value)?),
+    })
+}
+
+fn limit_patch(name: &str, change: &LimitUpdate) -> Result<LimitPatch, Failure> {
     Ok(LimitPatch {
         kind: patch(change.kind, kind),
         algorithm: patch(change.algorithm, algorithm),
         quota: patch(change.quota, |n| n),
         window_ms: patch(change.window_ms, |n| n),
         burst: patch(change.burst, |n| n),
-        cost,
+        cost: try_patch(&change.cost, |text| cost(name, text))?,
         true_up: patch(change.true_up, true_up),
         overdraft: patch(change.overdraft, |on| on),
+        period: patch(change.period, period),
+        time_zone: try_patch(&change.time_zone, |text| time_zone(name, text))?,
     })
 }
 
@@ -163,7 +203,8 @@ pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure>
         max_pause_ms: patch(feedback.max_pause_ms, |n| n),
         headroom_percent: patch(feedback.headroom_percent, |n| n),
     });
-    Ok(ResourcePatch { limits, queue, lease, feedback })
+    let lanes = try_patch(&change.lanes, lanes::patches)?;
+    Ok(ResourcePatch { limits, queue, lease, feedback, lanes })
 }
 
 pub fn cost_name(cost: &Cost) -> &str {
@@ -179,6 +220,7 @@ fn wire_limit(spec: &LimitSpec) -> LimitDetail {
     let algorithm = draft.algorithm.map(|algorithm| match algorithm {
         Algorithm::SlidingWindow => "sliding_window",
         Algorithm::TokenBucket => "token_bucket",
+        Algorithm::FixedWindow => "fixed_window",
     });
     let true_up = draft.true_up.map(|true_up| match true_up {
         TrueUp::Both => "both",
@@ -195,17 +237,19 @@ fn wire_limit(spec: &LimitSpec) -> LimitDetail {
     limit.cost = Some(cost_name(&spec.cost).to_owned());
     limit.true_up = true_up.map(str::to_owned);
     limit.overdraft = spec.overdraft;
+    limit.period = draft.period.map(|period| period.as_str().to_owned());
+    limit.time_zone = draft.time_zone.map(|zone| zone.to_string());
     limit
 }
 
 pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
-    let ResourceSpec { limits, queue, lease, feedback } = &*view.spec;
+    let ResourceSpec { limits, queue, lease, feedback, lanes } = &*view.spec;
     let mut settings = FeedbackSettings::default();
     settings.max_pause_ms = feedback.max_pause_ms;
     settings.headroom_percent = feedback.headroom_percent;
 
     let mut resource = ResourceDetail::default();
-    resource.name = view.name.to_string();
+    resource.name = view.name.template_name().to_owned();
     resource.placement = placement.to_owned();
     resource.limits =
         limits.iter().map(|(name, spec)| (name.to_string(), wire_limit(spec))).collect();
@@ -217,6 +261,8 @@ pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
     resource.lease =
         LeaseTimes { default_ttl_ms: lease.default_ttl_ms, max_ttl_ms: lease.max_ttl_ms };
     resource.feedback = Some(settings);
+    resource.lanes = lanes::details(lanes);
+    resource.template = view.template.as_ref().map(|name| name.template_name().to_owned());
     resource.paused = view.paused.as_ref().map(wire_pause);
     resource.version = view.version;
     resource.effective_index = view.effective_index;
@@ -324,6 +370,8 @@ pub fn lease(view: &LeaseView, group: &str, in_full: bool) -> LeaseDetail {
         metadata: in_full.then(|| view.metadata.clone().into()),
     });
 
+    lease.lane = view.lane.as_ref().map(ToString::to_string);
+    lease.any_of = view.any_of.iter().map(ToString::to_string).collect();
     match &view.phase {
         Phase::Waiting(place) => {
             lease.position = Some(place.position);

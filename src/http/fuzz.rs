@@ -3,13 +3,15 @@
 use std::sync::LazyLock;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, header};
-use ratequeue_api::batch::{AcquireItem, Batch};
+use ratequeue_api::acquire::{AcquireItemOptions, PoolRequest};
+use ratequeue_api::batch::Batch;
 use ratequeue_api::cluster::{AdoptRequest, ChangeRequest, TransferLeaderRequest};
 use ratequeue_api::feedback::ReleaseItemOptions;
 use ratequeue_api::header::IDEMPOTENCY_KEY;
 use ratequeue_api::key::{CreateKeyRequest, RotateKeyRequest};
 use ratequeue_api::{
-    AcquireRequest, ExtendOptions, PauseRequest, ReleaseOptions, ResourceConfig, ResourceUpdate,
+    AcquireOptions, ExtendOptions, PauseRequest, ReleaseOptions, ResourceConfig, ResourceUpdate,
+    TemplateConfig,
 };
 use ratequeue_limiter::{KeyId, LeaseId, NamePattern, ResourceName};
 use serde_json::value::RawValue;
@@ -28,13 +30,17 @@ pub fn bodies(bytes: &[u8]) {
     if let Ok(Json(patch)) = Json::<ResourceUpdate>::of(&headers, bytes) {
         let _ = convert::resource_patch(&patch);
     }
-    if let Ok(Json(acquire)) = Json::<AcquireRequest>::of(&headers, bytes) {
-        let _ = convert::load(acquire.load);
+    if let Ok(Json(acquire)) = Json::<AcquireOptions>::of(&headers, bytes) {
+        let _ = (convert::load(acquire.load), convert::lanes::name(acquire.lane.as_deref()));
     }
+    if let Ok(Json(template)) = Json::<TemplateConfig>::of(&headers, bytes) {
+        let _ = convert::template_pattern(&template.pattern);
+    }
+    let _ = Json::<PoolRequest>::of(&headers, bytes);
 
     if let Ok(Json(batch)) = Json::<Batch<Box<RawValue>>>::of(&headers, bytes) {
         for item in batch.items {
-            let _ = Json::<AcquireItem>::parse(item.get().as_bytes());
+            let _ = Json::<AcquireItemOptions>::parse(item.get().as_bytes());
             let _ = Json::<ReleaseItemOptions>::parse(item.get().as_bytes());
         }
     }

@@ -3,7 +3,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ratequeue_api::{ErrorCode, Problem};
-use ratequeue_limiter::{Blocked, LeaseState, OutOfBounds, Refusal, ResourceName};
+use ratequeue_limiter::{Blocked, ClaimView, LeaseState, OutOfBounds, Refusal, ResourceName};
 use ratequeue_raft::{ChangeError, Group, SubmitError};
 
 use super::convert;
@@ -35,6 +35,11 @@ impl Failure {
         Problem::new(code, detail).into()
     }
 
+    /// Builds a failure with a code that [`ErrorCode`] does not list.
+    fn named(code: &str, detail: impl Into<String>) -> Self {
+        Problem::named(code, detail).into()
+    }
+
     pub fn status(&self) -> u16 {
         self.problem.status
     }
@@ -46,7 +51,7 @@ impl Failure {
     fn paused(retry_after_ms: u64) -> Self {
         let detail =
             format!("The resource is paused and wait_ms is 0. Retry in about {retry_after_ms} ms.");
-        Self::from(Problem::named(Problem::PAUSED, detail)).retry_after(retry_after_ms)
+        Self::named(Problem::PAUSED, detail).retry_after(retry_after_ms)
     }
 
     pub fn into_problem(self, request_id: String) -> Problem {
@@ -108,7 +113,9 @@ impl Failure {
     }
 
     fn blocked(code: ErrorCode, what: &str, blocked: &Blocked) -> Self {
-        let violated: Vec<String> = blocked.violated.iter().map(convert::violated).collect();
+        let ceilings = blocked.ceilings.iter().map(convert::lanes::ceiling);
+        let violated: Vec<String> =
+            blocked.violated.iter().map(convert::violated).chain(ceilings).collect();
         let detail = format!(
             "{what} Blocked by: {}. Retry in about {} ms.",
             violated.join(", "),
@@ -126,6 +133,7 @@ impl Failure {
         match self.status() {
             _ if self.is_wrong_region => Verdict::WrongRegion,
             _ if code == ErrorCode::ResourceNotFound => Verdict::NotFound,
+            404 if self.problem.code_name() == Problem::TEMPLATE_NOT_FOUND => Verdict::NotFound,
             503 => Verdict::Unavailable { no_effect: code.no_effect() },
             507 => Verdict::StorageFull,
             _ => Verdict::Refused,
@@ -153,6 +161,8 @@ const WAITED: &str = "The wait timed out before the lease could be granted.";
 const LEASE_OF_BEFORE: &str = "This lease no longer exists. It ended, or it was acquired after the backup from \
     which the cluster was restored. Stop its work and acquire again.";
 const MOVED: &str = "The resource was deleted during the change. The request had no effect: retry.";
+const TEMPLATE_IN_USE: &str = "Instances of the template have leases. Wait until they have ended, or \
+    end them by deleting with force=true.";
 const DELETED: &str = "The resource was deleted while the lease waited.";
 
 impl From<Problem> for Failure {
@@ -235,31 +245,67 @@ impl From<Refusal> for Failure {
             Refusal::LastAdministrator => Self::new(ErrorCode::Forbidden, LAST_ADMINISTRATOR),
             // Another client created the first key, so this request now needs one.
             Refusal::KeysExist => Denied::Unauthenticated.into(),
+            Refusal::LaneQueueFull { lane, blocked } => {
+                let what = format!("The lease cannot be granted now, and lane {lane} is full.");
+                Self::blocked(ErrorCode::QueueFull, &what, blocked)
+            }
+            // Clients treat `too-many-requests` as an outage, and may proceed without a limit.
+            Refusal::TooManyLanes | Refusal::TooManyInstances => {
+                Self::new(ErrorCode::QueueFull, text).retry_after(BUSY_RETRY_MS)
+            }
+            Refusal::ClaimConflict(other) => overlap(other),
+            Refusal::TemplateConflict(_) | Refusal::TooManyTemplates => {
+                Self::named(Problem::TEMPLATE_CONFLICT, text)
+            }
+            Refusal::TemplateInUse => Self::named(Problem::TEMPLATE_IN_USE, TEMPLATE_IN_USE),
+            Refusal::TemplatesBusy => Self::busy(format!("{text} Retry shortly.")),
+            // The service turns a patch of an instance into a put, unless it has just changed.
+            Refusal::IsInstance { .. } => Self::new(ErrorCode::NoQuorum, MOVED),
+            Refusal::MemberNotFound(name) => not_found(name).about(name.as_str()),
         }
     }
+}
+
+fn not_found(name: &ResourceName) -> Failure {
+    if name.is_template() {
+        let detail = format!("No template is named {}.", name.template_name());
+        return Failure::named(Problem::TEMPLATE_NOT_FOUND, detail);
+    }
+    Failure::new(ErrorCode::ResourceNotFound, format!("No resource is named {name}."))
+}
+
+/// Explains a name or a `match` that overlaps another one with a different placement.
+fn overlap(other: &ClaimView) -> Failure {
+    let (name, place) = (other.resource.template_name(), &other.placement);
+    let what = match &other.pattern {
+        Some(pattern) => format!("the template {name} ({pattern})"),
+        None => format!("the resource {name}"),
+    };
+    let detail = format!(
+        "placement must be {place}, that of {what}. A template and every name that it matches have \
+    the same placement."
+    );
+    Failure::new(ErrorCode::PlacementConflict, detail)
 }
 
 impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         let ServiceError { cause, resource, group, index } = error;
         let is_wrong_region = matches!(*cause, Cause::WrongRegion);
-        let mut failure = Self {
-            index,
-            group,
-            is_wrong_region,
-            ..caused(*cause, resource.as_ref().map(ResourceName::as_str))
-        };
-        failure.problem.resource = resource.map(|resource| resource.to_string());
+        let mut failure =
+            Self { index, group, is_wrong_region, ..caused(*cause, resource.as_ref()) };
+        let named = resource.map(|resource| resource.template_name().to_owned());
+        failure.problem.resource = failure.problem.resource.take().or(named);
         failure
     }
 }
 
-fn caused(cause: Cause, resource: Option<&str>) -> Failure {
-    let name = resource.unwrap_or("It");
+fn caused(cause: Cause, resource: Option<&ResourceName>) -> Failure {
+    if let (Cause::Refused(Refusal::ResourceNotFound), Some(name)) = (&cause, resource) {
+        return not_found(name);
+    }
+    let name = resource.map_or("It", ResourceName::template_name);
     match cause {
-        Cause::Refused(Refusal::ResourceNotFound) if resource.is_some() => {
-            Failure::new(ErrorCode::ResourceNotFound, format!("No resource is named {name}."))
-        }
         Cause::Refused(refusal) => refusal.into(),
         Cause::Unavailable(error) => error.into(),
         Cause::NotRead(not_read) => not_read.into(),
@@ -308,6 +354,9 @@ fn caused(cause: Cause, resource: Option<&str>) -> Failure {
     in {wanted} in 10 s."
             ),
         ),
+        Cause::PlacementMismatch { .. } => {
+            Failure::named(Problem::PLACEMENT_MISMATCH, format!("{cause}."))
+        }
         Cause::NoPlacement { wanted, places } => Failure::new(
             ErrorCode::InvalidResource,
             format!("placement is {wanted:?}: must be one of {}.", places.join(", ")),

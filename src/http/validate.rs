@@ -1,8 +1,8 @@
 //! Validates definitions without a node, for `resource apply --dry-run`. The handlers use the same
 //! conversions, so both reach the same verdict.
 
-use ratequeue_api::{Problem, ResourceConfig};
-use ratequeue_limiter::{Command, Condition, PutResource, RequestId, ResourceName};
+use ratequeue_api::{Problem, ResourceConfig, TemplateConfig};
+use ratequeue_limiter::{Command, Condition, NamePattern, PutResource, RequestId, ResourceName};
 
 use super::convert;
 use super::problem::Failure;
@@ -16,11 +16,29 @@ pub const READ_ONLY: [&str; 7] =
 /// # Errors
 /// The problem that a node would respond with.
 pub fn resource(name: &str, config: &ResourceConfig) -> Result<u32, Box<Problem>> {
+    level(|request| put(request, ResourceName::new(name).map_err(bad_request)?, None, config))
+}
+
+/// Validates a template, and returns the feature level that it needs.
+///
+/// # Errors
+/// The problem that a node would respond with.
+pub fn template(name: &str, config: &TemplateConfig) -> Result<u32, Box<Problem>> {
+    let (pattern, config) = config.clone().into_parts();
     level(|request| {
-        let resource = ResourceName::new(name).map_err(bad_request)?;
-        let spec = convert::resource_spec(config)?;
-        Ok(Command::PutResource(PutResource { request, resource, spec, condition: Condition::Any }))
+        let name = ResourceName::new(name).map_err(bad_request)?.of_template();
+        put(request, name, Some(convert::template_pattern(&pattern)?), &config)
     })
+}
+
+fn put(
+    request: RequestId,
+    resource: ResourceName,
+    pattern: Option<NamePattern>,
+    config: &ResourceConfig,
+) -> Result<Command, Failure> {
+    let (spec, condition) = (convert::resource_spec(config)?, Condition::Any);
+    Ok(Command::PutResource(PutResource { request, resource, spec, condition, pattern }))
 }
 
 fn level(command: impl FnOnce(RequestId) -> Result<Command, Failure>) -> Result<u32, Box<Problem>> {

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use ratequeue_limiter::{
-    ClaimName, ClaimView, Command, FenceClaims, Placement, Refusal, Reply, ResourceName,
-    UnclaimName, next_epoch,
+    ClaimName, ClaimView, Command, FenceClaims, NamePattern, Placement, Refusal, Reply,
+    ResourceName, State, UnclaimName, next_epoch,
 };
 use ratequeue_raft::{Group, SubmitError};
 
@@ -29,6 +29,8 @@ fn token_after_lost_region(claimed: u64) -> u64 {
 /// The age at which a reservation without a resource is released, in the same unit. Safety does not
 /// depend on it: a late creation finds its reservation outdated and makes a new one.
 const ABANDONED_US: u64 = 60_000_000;
+/// Reservations of removed regions that one put releases. A retry continues with the rest.
+const LOST_CLAIMS_MAX: usize = 1_000;
 /// Interval between sweeps of all reservations.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Reservations per page of a sweep.
@@ -41,8 +43,13 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 pub struct Home {
     /// A region, or [`GLOBAL`](crate::config::GLOBAL).
     pub placement: String,
-    /// The name's reservation, or `None` if the resource was found locally without the catalog.
+    /// The name's reservation, or `None` if the resource was found locally or through a template.
     pub claim: Option<ClaimView>,
+}
+
+/// Returns true if the name belongs to a template, or to a resource that is not an instance.
+fn needs_reservation(state: &State, name: &ResourceName) -> bool {
+    state.has_resource(name) && !state.is_instance(name)
 }
 
 impl Home {
@@ -57,13 +64,17 @@ impl Member {
         [&self.region, &self.global].into_iter().find(|group| group.name() == placement)
     }
 
-    /// Locates a resource from local state. Checks this node's region first, so that its resources
-    /// do not depend on the catalog.
+    /// Locates a resource or a template from local state. A name that a template matches has the
+    /// placement of that template. Checks this node's region first, so that its resources do not
+    /// depend on the catalog.
     pub fn locate(&self, name: &ResourceName) -> Option<Home> {
-        if self.region.read(|state| state.has_resource(name)) {
-            return Some(Home { placement: self.region.name().to_owned(), claim: None });
+        let is_here = |state: &State| {
+            state.has_resource(name) || (!name.is_template() && state.template_of(name).is_some())
+        };
+        if self.region.read(is_here) {
+            return Some(self.here());
         }
-        self.claim_of(name).map(Home::of)
+        self.claim_of(name).map(Home::of).or_else(|| self.home_of_template(name))
     }
 
     /// Like [`Member::locate`], with an up-to-date catalog.
@@ -75,7 +86,39 @@ impl Member {
         name: &ResourceName,
     ) -> Result<Option<Home>, SubmitError> {
         self.global.read_barrier().await?;
-        Ok(self.claim_of(name).map(Home::of).or_else(|| self.locate(name)))
+        let claimed = self.claim_of(name).map(Home::of);
+        Ok(claimed.or_else(|| self.home_of_template(name)).or_else(|| self.locate(name)))
+    }
+
+    /// Like [`Member::locate`], but ignores instances, which have no reservation of their own.
+    pub fn locate_reserved(&self, name: &ResourceName) -> Option<Home> {
+        if self.region.read(|state| needs_reservation(state, name)) {
+            return Some(self.here());
+        }
+        self.claim_of(name).map(Home::of)
+    }
+
+    /// Like [`Member::locate_reserved`], with an up-to-date catalog.
+    ///
+    /// # Errors
+    /// If the global group is unavailable.
+    pub async fn locate_reserved_linearizable(
+        &self,
+        name: &ResourceName,
+    ) -> Result<Option<Home>, SubmitError> {
+        self.global.read_barrier().await?;
+        Ok(self.claim_of(name).map(Home::of).or_else(|| self.locate_reserved(name)))
+    }
+
+    fn here(&self) -> Home {
+        Home { placement: self.region.name().to_owned(), claim: None }
+    }
+
+    /// Returns the placement of the template that matches a resource name.
+    fn home_of_template(&self, name: &ResourceName) -> Option<Home> {
+        let claim = self.global.read(|state| state.prefix_claim(name));
+        let claim = claim.filter(|claim| !name.is_template() && !self.is_gone(claim))?;
+        Some(Home { placement: claim.placement.to_string(), claim: None })
     }
 
     fn claim_of(&self, name: &ResourceName) -> Option<ClaimView> {
@@ -102,29 +145,38 @@ impl Member {
         self.group_of(placement.as_str()).is_some() || self.regions.has(placement.as_str())
     }
 
-    /// Reserves a name for a placement. Returns the current reservation, which may be for another
-    /// placement, and whether it is new.
+    /// Reserves a name for a placement, and for a template also its `pattern`. Returns the current
+    /// reservation, which may be for another placement or pattern, and whether it is new.
     ///
     /// # Errors
     /// If the global group is unavailable.
     pub async fn claim(
         &self,
         name: &ResourceName,
+        pattern: Option<&NamePattern>,
         placement: &Placement,
         after: u64,
     ) -> Result<Result<(Home, bool), Refusal>, SubmitError> {
-        let claim = ClaimName { resource: name.clone(), placement: placement.clone(), after };
+        let (resource, placement, pattern) = (name.clone(), placement.clone(), pattern.cloned());
+        let claim = ClaimName { resource, placement, after, pattern };
         let mut applied = self.global.submit(Command::Claim(claim.clone())).await?;
-        if let Ok(Reply::Claimed { claim: old, .. }) = &applied.outcome
-            && self.is_gone(old)
-        {
-            // Removals are in the same log, so the membership is current once this entry is
-            // applied.
-            self.global.wait_applied(applied.index).await?;
+        // A pattern may cover many names of a lost region. Each round releases one.
+        for _ in 0..LOST_CLAIMS_MAX {
+            let (Ok(Reply::Claimed { claim: old, .. }) | Err(Refusal::ClaimConflict(old))) =
+                &applied.outcome
+            else {
+                break;
+            };
             if self.is_gone(old) {
-                self.release_from_lost_region(old).await?;
-                applied = self.global.submit(Command::Claim(claim)).await?;
+                // Removals are in the same log, so the membership is current once this entry is
+                // applied.
+                self.global.wait_applied(applied.index).await?;
             }
+            if !self.is_gone(old) {
+                break;
+            }
+            self.release_from_lost_region(old).await?;
+            applied = self.global.submit(Command::Claim(claim.clone())).await?;
         }
 
         match applied.outcome {
@@ -186,7 +238,9 @@ impl Member {
 
         for claim in claims.into_iter().filter(|claim| now.since_us(claim.at) >= age_us) {
             let home = led.iter().find(|group| group.name() == claim.placement.as_str());
-            if home.is_some_and(|group| !group.read(|state| state.has_resource(&claim.resource))) {
+            if home
+                .is_some_and(|group| !group.read(|state| needs_reservation(state, &claim.resource)))
+            {
                 tracing::info!(
                     resource = claim.resource.as_str(),
                     "releasing a name reservation that has no resource"
@@ -245,7 +299,7 @@ mod tests {
     async fn claimed(member: &Member, name: &str, placement: &str) -> ClaimView {
         let (name, placement) =
             (ResourceName::new(name).unwrap(), Placement::new(placement).unwrap());
-        let (home, fresh) = member.claim(&name, &placement, 0).await.unwrap().unwrap();
+        let (home, fresh) = member.claim(&name, None, &placement, 0).await.unwrap().unwrap();
         assert!(fresh);
         home.claim.unwrap()
     }
@@ -259,6 +313,7 @@ mod tests {
             resource: claim.resource.clone(),
             spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
             condition: Condition::Any,
+            pattern: None,
         };
         Command::PutClaimed(PutClaimed {
             put,

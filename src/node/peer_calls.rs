@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ratequeue_api::cluster::{ChangeAnswer, ChangeRequest, ClusterView, NodeReport, NodeView};
 use ratequeue_api::event::EventType;
 use ratequeue_codec::{self as codec, CodecError, schema};
-use ratequeue_limiter::{NamePattern, ResourceName, ResourceView};
+use ratequeue_limiter::{NamePattern, ResourceFilter, ResourceName, ResourceView};
 use ratequeue_raft::TransportError;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,27 @@ pub enum PeerCall {
     Events(EventsCall),
     /// Returns the node's report on itself.
     Report,
+    /// Like `Resources`, with filters. Needs feature level 4.
+    Matching(ResourceQuery),
+    /// Lists the region's templates. Needs feature level 4.
+    Templates(PageQuery),
+}
+
+/// A query for one page of a list in name order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageQuery {
+    pub after: Option<ResourceName>,
+    /// The page size.
+    pub max: usize,
+    /// If set, only what one of these patterns covers.
+    pub readable: Option<Vec<NamePattern>>,
+}
+
+/// A query for one page of resources.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResourceQuery {
+    pub page: PageQuery,
+    pub filter: ResourceFilter,
 }
 
 /// A buffered API request, which can be resent.
@@ -71,12 +92,20 @@ pub enum PeerAnswer {
     Failed,
     Events(EventsPage),
     Report(#[serde(with = "as_json")] NodeReport),
+    Templates(RegionPage<TemplateView>),
 }
 
-/// A page of a region's resources, in name order.
+/// A template and its number of instances.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RegionPage {
-    pub items: Vec<ResourceView>,
+pub struct TemplateView {
+    pub view: ResourceView,
+    pub instances: u64,
+}
+
+/// A page of a region's resources or templates, in name order.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionPage<T = ResourceView> {
+    pub items: Vec<T>,
     /// More pages follow.
     pub more: bool,
 }
@@ -241,6 +270,7 @@ impl PeerAnswer {
             | Self::GivenBack
             | Self::Exists(_)
             | Self::Resources(_)
+            | Self::Templates(_)
             | Self::Events(_)
             | Self::Report(_) => Ok(self),
         }

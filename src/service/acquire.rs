@@ -19,7 +19,7 @@ use super::batch::Submission;
 use super::disconnect::DisconnectGuard;
 use super::error::{Cause, ServiceError};
 use super::relay::{RemoteLeaseGuard, whole_ms};
-use super::router::{Attempt, Handled, RequestKind, Router, decided, local};
+use super::router::{Attempt, Handled, RequestKind, Router, decided, local, placement_of};
 use super::wait::LongPoll;
 use super::{Decided, RequestContext, Routed, Service, warnings};
 use crate::auth::Permit;
@@ -126,7 +126,7 @@ impl Service {
     /// Prepares an item for batched submission, if a local group is known to own its resource.
     fn prepare(&self, item: &AcquireItem) -> Option<(DisconnectGuard, Submission)> {
         let member = self.node.joined_member().ok().filter(|_| !self.node.is_stopping())?;
-        let group = member.group_of(&member.locate(&item.acquire.resource)?.placement)?;
+        let group = member.group_of(&placement_of(member, &item.acquire).ok()??)?;
         let guard = DisconnectGuard::new(group, item.context.can_retry);
         let submission = guard.submission(&item.acquire);
         Some((guard, submission))
@@ -167,7 +167,7 @@ impl Service {
             let result = self.decide_locally(item, &mut guard).await;
             self.hold_result(item, guard, result).await
         };
-        router.by_resource(&item.acquire.resource, decide).await
+        router.by_acquire(&item.acquire, decide).await
     }
 
     async fn decide_locally(
@@ -209,7 +209,10 @@ impl Service {
         let (view, index) = match result {
             Ok(decided) => decided,
             Err(error) => {
-                let error = error.about(&item.acquire.resource);
+                // The rejection of a pool concerns none of its resources in particular.
+                let Acquire { resource, alternatives, .. } = &item.acquire;
+                let is_about_first = alternatives.is_empty() || error.is_not_found();
+                let error = if is_about_first { error.about(resource) } else { error };
                 return self.finish(guard, &item.context.caller, Err(error));
             }
         };
@@ -269,7 +272,7 @@ impl Service {
         };
         value.age();
         let PendingLease { guard, view: lease, .. } = value;
-        let Acquire { resource, load, .. } = &item.acquire;
+        let (resource, load) = (&lease.resource, &item.acquire.load);
 
         let with_limits = item.with_limits && matches!(lease.phase, Phase::Held(_));
         let read = |state: &State, now| {

@@ -51,6 +51,9 @@ pub enum Cause {
     LivesElsewhere { here: String, wanted: String },
     #[error("the resource is being created in {here}, not in {wanted}")]
     BeingCreated { here: String, wanted: String },
+    /// Two resources of a pool, each with its placement.
+    #[error("the resources in any_of must have one placement, but {} is in {} and {} is in {}", .first.0, .first.1, .other.0, .other.1)]
+    PlacementMismatch { first: (ResourceName, String), other: (ResourceName, String) },
     #[error("there is no placement {wanted:?}: it must be one of {places:?}")]
     NoPlacement { wanted: String, places: Vec<String> },
     #[error(transparent)]
@@ -121,7 +124,18 @@ impl ServiceError {
 
     /// Returns true if the resource does not exist.
     pub fn is_not_found(&self) -> bool {
-        matches!(*self.cause, Cause::Refused(Refusal::ResourceNotFound))
+        matches!(
+            *self.cause,
+            Cause::Refused(Refusal::ResourceNotFound | Refusal::MemberNotFound(_))
+        )
+    }
+
+    /// Returns true if a change failed in a way that it does for a name that a template matches.
+    pub fn may_be_instance(&self) -> bool {
+        matches!(
+            *self.cause,
+            Cause::Refused(Refusal::ResourceNotFound | Refusal::IsInstance { .. })
+        )
     }
 
     /// Returns true if a precondition failed or the idempotency key belongs to another request.
@@ -145,6 +159,7 @@ impl ServiceError {
             Cause::Refused(_) | Cause::Unavailable(SubmitError::Overloaded) => true,
             Cause::LivesElsewhere { .. }
             | Cause::BeingCreated { .. }
+            | Cause::PlacementMismatch { .. }
             | Cause::NoPlacement { .. }
             | Cause::LeaseBeforeRestore
             | Cause::NoRegion(_)

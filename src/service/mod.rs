@@ -12,6 +12,7 @@ pub mod error;
 mod events;
 mod keys;
 mod leases;
+mod lists;
 mod peers;
 mod put;
 pub mod relay;
@@ -19,6 +20,7 @@ mod resources;
 mod revocation;
 mod router;
 mod stats;
+mod templates;
 mod wait;
 pub mod warnings;
 
@@ -35,10 +37,11 @@ pub use keys::KeyDraft;
 pub use leases::{
     LeaseCursor, LeasePage, LeaseQuery, ListState, ListedLease, ReleaseItem, Updated,
 };
+pub use lists::{Page, PageQuery, ResourceQuery};
 pub use peers::{ApiHandler, peer_handler};
-pub use resources::{ResourcePage, ResourceQuery};
 pub use router::Attempt;
 pub use stats::{ResourceStatus, SeriesQuery, SeriesReport};
+pub use templates::template_view;
 
 use crate::node::Node;
 use crate::node::peer_calls::ApiCall;

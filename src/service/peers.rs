@@ -5,11 +5,12 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ratequeue_limiter::ResourceFilter;
 
 use super::Service;
 use super::error::ServiceError;
 use super::relay::PeerHandler;
-use super::resources::ResourceQuery;
+use super::{PageQuery, ResourceQuery};
 use crate::node::peer_calls::{ApiCall, ApiReply, PeerAnswer, PeerCall, RelayAnswer, Verdict};
 
 /// Serves relayed API requests as if a client had sent them to this node.
@@ -46,8 +47,16 @@ impl<A: ApiHandler> PeerHandler for Dispatcher<A> {
                 PeerCall::Events(call) => service.events_page(call).await.map(PeerAnswer::Events),
                 PeerCall::Resources { after, max, readable } => {
                     let max = usize::try_from(max).unwrap_or(usize::MAX);
-                    let query = ResourceQuery { after, max, readable };
-                    service.list_region(query).await.map(PeerAnswer::Resources)
+                    let (page, filter) =
+                        (PageQuery { after, max, readable }, ResourceFilter::default());
+                    let query = ResourceQuery { page, filter };
+                    service.region_resources(query).await.map(PeerAnswer::Resources)
+                }
+                PeerCall::Matching(query) => {
+                    service.region_resources(query).await.map(PeerAnswer::Resources)
+                }
+                PeerCall::Templates(query) => {
+                    service.region_templates(query).await.map(PeerAnswer::Templates)
                 }
             };
             answer.unwrap_or_else(|error: ServiceError| PeerAnswer::Refused(error.to_string()))

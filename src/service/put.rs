@@ -5,6 +5,7 @@
 //! - A name placed in another region is relayed there.
 //! - A name with a different placement than requested is a conflict, unless the reservation was
 //!   abandoned, in which case it is taken over.
+//! - A template reserves its `match` too. A name under that prefix gets the same placement.
 //!
 //! Every step is idempotent. An interrupted put is completed by the next put of the name or rolled
 //! back by the sweep. Only the node that received the request reserves names; a node that it was
@@ -13,7 +14,7 @@
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    ClaimView, Command, Condition, Placement, PutClaimed, PutResource, Refusal, Reply,
+    ClaimView, Command, Condition, NamePattern, Placement, PutClaimed, PutResource, Refusal, Reply,
     ResourceName, ResourceView,
 };
 use ratequeue_raft::{Group, SubmitError};
@@ -104,13 +105,13 @@ fn placement(member: &Member, text: &str) -> Result<Placement, ServiceError> {
 impl PutResourceFlow<'_> {
     /// Locates the resource and puts it there. A failed put frees the name that it reserved.
     async fn run(self) -> Result<Routed<Put>, ServiceError> {
-        let mut home = self.member.locate(self.name()).filter(|home| self.may_go_to(home));
+        let mut home = self.member.locate_reserved(self.name()).filter(|home| self.may_go_to(home));
         if let Some(result) = self.retained_elsewhere(home.as_ref()).await? {
             return Ok(result);
         }
         for round in 0..ROUNDS_MAX {
             if home.is_none() && (round > 0 || self.must_exist() || self.context.is_relayed) {
-                home = self.member.locate_linearizable(self.name()).await?;
+                home = self.member.locate_reserved_linearizable(self.name()).await?;
             }
             match self.round(home).await? {
                 Round::Done(result) => return Ok(result),
@@ -147,10 +148,9 @@ impl PutResourceFlow<'_> {
             },
         };
 
-        if let Some(wanted) = &self.wanted
-            && wanted.as_str() != home.placement
-        {
-            return self.settle(&home, wanted).await;
+        let is_misplaced = self.wanted.as_ref().is_some_and(|to| to.as_str() != home.placement);
+        if is_misplaced || home.claim.as_ref().is_some_and(|claim| !self.has_pattern_of(claim)) {
+            return self.settle(&home).await;
         }
 
         match self.member.group_of(&home.placement) {
@@ -159,7 +159,7 @@ impl PutResourceFlow<'_> {
                 Ok(reply) => {
                     if fresh && matches!(reply.verdict, Verdict::NotFound | Verdict::Refused) {
                         // If this fails, the next put of the name takes the reservation over.
-                        let _ = self.give_back_at(&home.placement).await;
+                        let _ = self.give_back(self.name(), &home.placement).await;
                     }
                     Ok(Round::Done(Routed::Relayed(reply)))
                 }
@@ -178,9 +178,42 @@ impl PutResourceFlow<'_> {
         }
     }
 
-    /// Reserves the name, unless this is a retry of a put whose resource was since deleted.
+    fn has_pattern_of(&self, claim: &ClaimView) -> bool {
+        claim.pattern == self.put.pattern
+    }
+
+    /// Reserves the name, and resolves a conflict with an overlapping reservation if it can.
     async fn claim_anew(&self) -> Result<Claimed, ServiceError> {
-        let placement = self.default_placement()?;
+        let other = match self.claim_at(&self.default_placement()?).await? {
+            Ok(claimed) => return Ok(claimed),
+            Err(other) => other,
+        };
+        let own = self.put.pattern.as_ref().map_or(self.name().as_str(), NamePattern::as_str);
+        let is_taken = other.pattern.is_some() && self.has_pattern_of(&other);
+        let is_enclosed = other.pattern.as_ref().is_some_and(|pattern| pattern.covers(own));
+        if self.wanted.is_none() && is_enclosed && !is_taken {
+            let claimed = self.claim_at(&other.placement).await?;
+            return claimed.map_err(|other| Refusal::ClaimConflict(other).into());
+        }
+
+        let (name, place) = (&other.resource, other.placement.as_str());
+        if !self.member.is_young(&other) && !self.exists_at(name, place).await? {
+            self.give_back(name, place).await?;
+            return Ok(Claimed::Never(Round::Again(None)));
+        }
+        if is_taken {
+            let why = format!("match {own} belongs to the template {}", name.template_name());
+            return Err(Refusal::TemplateConflict(why).into());
+        }
+        Err(Refusal::ClaimConflict(other).into())
+    }
+
+    /// Reserves the name, unless this is a retry of a put whose resource was since deleted. The
+    /// inner error is the reservation that is in the way.
+    async fn claim_at(
+        &self,
+        placement: &Placement,
+    ) -> Result<Result<Claimed, ClaimView>, ServiceError> {
         // Do not reserve a name for a region that cannot create the resource now.
         let regions = &self.member.regions;
         if self.member.group_of(placement.as_str()).is_none()
@@ -189,20 +222,20 @@ impl PutResourceFlow<'_> {
             return Err(not_relayed(placement.as_str(), RelayError::Unreachable));
         }
 
-        let past = match self.claim(&placement, 0).await? {
-            Ok((home, fresh)) => return Ok(Claimed::Now(home, fresh)),
-            Err(Refusal::NamePast(past)) => past,
-            Err(refusal) => return Err(refusal.into()),
-        };
-        // A put without its own idempotency key cannot be a retry.
-        let places = if self.context.can_retry { past.placements } else { Vec::new() };
-        if let Some(result) = self.retained_result(&places).await? {
-            return Ok(Claimed::Never(Round::Done(result)));
+        let mut claimed = self.claim(placement, 0).await?;
+        if let Err(Refusal::NamePast(past)) = claimed {
+            // A put without its own idempotency key cannot be a retry.
+            let places = if self.context.can_retry { past.placements } else { Vec::new() };
+            if let Some(result) = self.retained_result(&places).await? {
+                return Ok(Ok(Claimed::Never(Round::Done(result))));
+            }
+            claimed = self.claim(placement, past.number).await?;
         }
-        match self.claim(&placement, past.number).await? {
-            Ok((home, fresh)) => Ok(Claimed::Now(home, fresh)),
+        match claimed {
+            Ok((home, fresh)) => Ok(Ok(Claimed::Now(home, fresh))),
             // The name was reserved and freed again in the meantime.
-            Err(Refusal::NamePast(_)) => Ok(Claimed::Never(Round::Again(None))),
+            Err(Refusal::NamePast(_)) => Ok(Ok(Claimed::Never(Round::Again(None)))),
+            Err(Refusal::ClaimConflict(other)) => Ok(Err(other)),
             Err(refusal) => Err(refusal.into()),
         }
     }
@@ -212,7 +245,9 @@ impl PutResourceFlow<'_> {
         placement: &Placement,
         after: u64,
     ) -> Result<Result<(Home, bool), Refusal>, ServiceError> {
-        let claimed = self.member.claim(self.name(), placement, after).await.map_err(|error| {
+        let claimed =
+            self.member.claim(self.name(), self.put.pattern.as_ref(), placement, after).await;
+        let claimed = claimed.map_err(|error| {
             // A reservation alone has no visible effect, and the next put finds it.
             if error == SubmitError::UnknownOutcome { SubmitError::NoQuorum } else { error }
         });
@@ -318,7 +353,7 @@ impl PutResourceFlow<'_> {
         claim: Option<&ClaimView>,
         fence: u64,
     ) -> Result<Round, ServiceError> {
-        let found = self.member.locate_linearizable(self.name()).await?;
+        let found = self.member.locate_reserved_linearizable(self.name()).await?;
         let now = found.as_ref().and_then(|home| home.claim.as_ref());
         let Some(claim) = claim.filter(|claim| Some(claim.number) == now.map(|now| now.number))
         else {
@@ -328,9 +363,9 @@ impl PutResourceFlow<'_> {
         Ok(Round::Again(claimed.ok().map(|(home, _)| home)))
     }
 
-    /// Resolves a name that is reserved for a different placement than the requested one.
-    async fn settle(&self, believed: &Home, wanted: &Placement) -> Result<Round, ServiceError> {
-        let Some(home) = self.member.locate_linearizable(self.name()).await? else {
+    /// Resolves a name that is reserved for a different placement or pattern than requested.
+    async fn settle(&self, believed: &Home) -> Result<Round, ServiceError> {
+        let Some(home) = self.member.locate_reserved_linearizable(self.name()).await? else {
             return Ok(Round::Again(None));
         };
 
@@ -338,41 +373,44 @@ impl PutResourceFlow<'_> {
             return Ok(Round::Again(Some(home)));
         }
 
-        let here = &home.placement;
-        if self.exists_at(here).await? {
-            return Err(
-                Cause::LivesElsewhere { here: here.clone(), wanted: wanted.to_string() }.into()
-            );
+        let exists = self.exists_at(self.name(), &home.placement).await?;
+        if !exists && !home.claim.as_ref().is_some_and(|claim| self.member.is_young(claim)) {
+            self.give_back(self.name(), &home.placement).await?;
+            return Ok(Round::Again(None));
         }
 
-        if home.claim.as_ref().is_some_and(|claim: &ClaimView| self.member.is_young(claim)) {
-            return Err(
-                Cause::BeingCreated { here: here.clone(), wanted: wanted.to_string() }.into()
-            );
-        }
-
-        match self.member.group_of(here) {
-            Some(_) => self.member.give_back(self.name()).await?,
-            None => self.give_back_at(here).await?,
-        }
-
-        Ok(Round::Again(None))
+        let Home { placement: here, claim } = home;
+        let wanted = self.wanted.as_ref().map(ToString::to_string).filter(|wanted| *wanted != here);
+        Err(match wanted {
+            Some(wanted) if exists => Cause::LivesElsewhere { here, wanted }.into(),
+            Some(wanted) => Cause::BeingCreated { here, wanted }.into(),
+            None => {
+                let pattern = claim.and_then(|claim| claim.pattern);
+                let pattern = pattern.as_ref().map_or("", NamePattern::as_str);
+                let why =
+                    format!("match is {pattern} and cannot change: delete the template first");
+                Refusal::TemplateConflict(why).into()
+            }
+        })
     }
 
-    async fn exists_at(&self, placement: &str) -> Result<bool, ServiceError> {
+    async fn exists_at(&self, name: &ResourceName, placement: &str) -> Result<bool, ServiceError> {
         if let Some(group) = self.member.group_of(placement) {
-            return Ok(exists_in(group, self.name()).await?);
+            return Ok(exists_in(group, name).await?);
         }
-        let exists = PeerCall::Exists(self.name().clone());
+        let exists = PeerCall::Exists(name.clone());
         match self.member.regions.call_region(placement, &exists, REPLY_TIMEOUT).await {
             Ok(PeerAnswer::Exists(exists)) => Ok(exists),
             Ok(_) | Err(_) => Err(not_relayed(placement, RelayError::Unreachable)),
         }
     }
 
-    /// Asks another region to free the name.
-    async fn give_back_at(&self, region: &str) -> Result<(), ServiceError> {
-        let give_back = PeerCall::GiveBack(self.name().clone());
+    /// Frees a name that is reserved for this placement, unless its resource exists.
+    async fn give_back(&self, name: &ResourceName, region: &str) -> Result<(), ServiceError> {
+        if self.member.group_of(region).is_some() {
+            return Ok(self.member.give_back(name).await?);
+        }
+        let give_back = PeerCall::GiveBack(name.clone());
         match self.member.regions.call_region(region, &give_back, REPLY_TIMEOUT).await {
             Ok(PeerAnswer::GivenBack) => Ok(()),
             Ok(_) | Err(_) => Err(not_relayed(region, RelayError::Unreachable)),

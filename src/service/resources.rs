@@ -1,45 +1,20 @@
-//! Reads, changes, deletes and lists resources.
+//! Reads, changes and deletes resources and templates.
 
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ratequeue_limiter::{
-    Command, DeleteResource, NamePattern, Refusal, Reply, ResourceName, ResourceView,
+    Action, Command, DeleteResource, Refusal, Reply, ResourceName, ResourceView,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
 use super::error::{Cause, ServiceError};
-use super::relay::REPLY_TIMEOUT;
-use super::router::{RequestKind, Router, decided};
-use super::{RequestContext, Routed, Service};
-use crate::node::peer_calls::{PeerAnswer, PeerCall, RegionPage};
-use crate::node::slow_reads::PIECE;
-use crate::node::{Member, Node};
+use super::router::{Handled, RequestKind, Router, decided};
+use super::{RequestContext, Routed, Service, templates};
+use crate::node::Node;
 
 /// Longest time that a delete waits for its name to be freed in the catalog.
 const FREE_NAME_WAIT: Duration = Duration::from_secs(1);
-
-/// A query for one page of the resources of all regions.
-#[derive(Debug, Clone)]
-pub struct ResourceQuery {
-    pub after: Option<ResourceName>,
-    /// The page size.
-    pub max: usize,
-    /// If set, only names that match one of these patterns.
-    pub readable: Option<Vec<NamePattern>>,
-}
-
-/// Resources of all regions, in name order.
-#[derive(Debug)]
-pub struct ResourcePage {
-    /// Each resource with its placement.
-    pub items: Vec<(ResourceView, String)>,
-    /// Another page follows.
-    pub more: bool,
-    /// Regions that did not respond.
-    pub unreachable: Vec<String>,
-}
 
 impl Service {
     /// Reads a resource linearizably.
@@ -55,7 +30,11 @@ impl Service {
         let read = async |group: Group| {
             group.read_barrier().await?;
             let view = group.read_now(|state, now| state.resource_at(name, now));
-            Ok((view.ok_or_else(|| ServiceError::resource_not_found(name))?, None))
+            let view = view.ok_or_else(|| ServiceError::resource_not_found(name))?;
+            if let Some(pattern) = view.pattern.as_ref().filter(|_| name.is_template()) {
+                context.caller.check_all(Action::Read, pattern)?;
+            }
+            Ok((view, None))
         };
         router.by_resource(name, read).await
     }
@@ -73,13 +52,25 @@ impl Service {
     ) -> Result<Routed<Arc<ResourceView>>, ServiceError> {
         let router = Router::new(&self.node, context, RequestKind::Patch)?;
         let change = async |group: Group| {
+            templates::authorize(&group, resource, &context.caller, Action::Resources).await?;
             if let Some(wanted) = placement.filter(|wanted| *wanted != group.name()) {
                 return Err(placement_conflict(&group, resource, wanted).await);
             }
-            let applied = group.submit(command.clone()).await?;
-            let (reply, index) = decided(applied).map_err(|refused| refused.about(resource))?;
-            let Reply::Patched(view) = reply else { return Err(ServiceError::unexpected_reply()) };
-            Ok((view, index))
+            let changed = match (submit_change(&group, &command).await, &command) {
+                (Err(error), Command::PatchResource(patch)) if error.may_be_instance() => {
+                    // The local replica must have the template that the leader has.
+                    group.wait_applied(error.index.unwrap_or_default()).await?;
+                    match self.patch_instance(&group, patch, context).await {
+                        Some(patched) => patched,
+                        None if error.is_not_found() && !exists_in(&group, resource).await? => {
+                            Err(error)
+                        }
+                        None => submit_change(&group, &command).await,
+                    }
+                }
+                (changed, _) => changed,
+            };
+            changed.map_err(|error| error.about(resource))
         };
         router.change_resource(resource, change).await
     }
@@ -97,6 +88,7 @@ impl Service {
         let resource = &delete.resource;
         let router = Router::new(&self.node, context, RequestKind::Delete)?;
         let handle = async |group: Group| {
+            templates::authorize(&group, resource, &context.caller, Action::Resources).await?;
             let deleting = tokio::spawn(delete_at(Arc::clone(&self.node), group, delete.clone()));
             let applied = deleting.await.unwrap_or(Err(SubmitError::UnknownOutcome))?;
             let (reply, index) = decided(applied).map_err(|refused| refused.about(resource))?;
@@ -105,40 +97,13 @@ impl Service {
         };
         router.change_resource(resource, handle).await
     }
+}
 
-    /// Lists the resources of all regions. `render` builds the response on the thread that reads
-    /// the page.
-    ///
-    /// # Errors
-    /// Too many lists are queued.
-    pub async fn list_resources<T: Send + 'static>(
-        &self,
-        query: ResourceQuery,
-        render: impl FnOnce(ResourcePage) -> T + Send + 'static,
-    ) -> Result<T, ServiceError> {
-        let member = self.node.joined_member()?;
-        let asked = member.regions.others().into_iter();
-        let asked = asked.map(async |region| (page_at(member, &region, &query).await, region));
-        let others = futures::future::join_all(asked).await;
-
-        let groups = member.groups().map(Group::clone);
-        Ok(self.node.lists.run(move || render(page(&groups, others, &query))).await?)
-    }
-
-    /// Lists the resources of this node's region.
-    ///
-    /// # Errors
-    /// Too many lists are queued.
-    pub async fn list_region(&self, query: ResourceQuery) -> Result<RegionPage, ServiceError> {
-        let region = self.node.joined_member()?.region.clone();
-        let read = move || {
-            let mut items = resources_of(&region, &query);
-            let more = items.len() > query.max;
-            items.truncate(query.max);
-            RegionPage { items, more }
-        };
-        Ok(self.node.lists.run(read).await?)
-    }
+async fn submit_change(group: &Group, command: &Command) -> Handled<Arc<ResourceView>> {
+    let (Reply::Patched(view), index) = decided(group.submit(command.clone()).await?)? else {
+        return Err(ServiceError::unexpected_reply());
+    };
+    Ok((view, index))
 }
 
 /// Checks linearizably whether a resource exists in a local group.
@@ -180,107 +145,4 @@ async fn delete_at(
         let _ = tokio::time::timeout(FREE_NAME_WAIT, freeing).await;
     }
     Ok(applied)
-}
-
-/// Merges the local resources with the pages of the other regions.
-fn page(
-    groups: &[Group],
-    others: Vec<(Option<RegionPage>, String)>,
-    query: &ResourceQuery,
-) -> ResourcePage {
-    let mut items: Vec<(ResourceView, String)> = Vec::new();
-    let (mut more, mut unreachable) = (false, Vec::new());
-    for group in groups {
-        let views = resources_of(group, query);
-        items.extend(views.into_iter().map(|view| (view, group.name().to_owned())));
-    }
-    for (page, region) in others {
-        match page {
-            Some(page) => {
-                more |= page.more;
-                items.extend(page.items.into_iter().map(|view| (view, region.clone())));
-            }
-            None => unreachable.push(region),
-        }
-    }
-
-    items.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
-    more |= items.len() > query.max;
-    items.truncate(query.max);
-    ResourcePage { items, more, unreachable }
-}
-
-/// Reads up to `max + 1` matching resources of a group in name order. They are read in chunks, so
-/// the result is not a snapshot.
-fn resources_of(group: &Group, query: &ResourceQuery) -> Vec<ResourceView> {
-    let ResourceQuery { after, max, readable } = query;
-    let is_readable = |view: &ResourceView| {
-        let covers = |pattern: &NamePattern| pattern.covers(view.name.as_str());
-        readable.as_ref().is_none_or(|patterns| patterns.iter().any(covers))
-    };
-
-    let mut items = Vec::new();
-    let mut from = after.clone().map_or(Bound::Unbounded, Bound::Excluded);
-    while items.len() <= *max {
-        if let Some(patterns) = readable {
-            let Some(next) = first_covered(from, patterns) else { break };
-            from = next;
-        }
-        let len = PIECE.min(max + 1 - items.len());
-        let chunk = group.read_now(|state, now| state.resources_at(from.as_ref(), len, now));
-        let Some(last) = chunk.last() else { break };
-        from = Bound::Excluded(last.name.clone());
-        items.extend(chunk.into_iter().filter(is_readable));
-    }
-    items
-}
-
-/// Skips ahead to the first name that one of the patterns can match. Returns `None` if there is
-/// none.
-fn first_covered(
-    from: Bound<ResourceName>,
-    patterns: &[NamePattern],
-) -> Option<Bound<ResourceName>> {
-    let at = match &from {
-        Bound::Included(name) | Bound::Excluded(name) => name.as_str(),
-        Bound::Unbounded => "",
-    };
-    if patterns.iter().any(|pattern| at.starts_with(pattern.prefix())) {
-        return Some(from);
-    }
-    let next = patterns.iter().map(NamePattern::prefix).filter(|prefix| *prefix > at).min()?;
-    // A prefix such as `..` is not a valid name, but can start one.
-    Some(ResourceName::new(next).map_or(from, Bound::Included))
-}
-
-/// Requests the page from another region.
-async fn page_at(member: &Member, region: &str, query: &ResourceQuery) -> Option<RegionPage> {
-    let max = u32::try_from(query.max).unwrap_or(u32::MAX);
-    let (after, readable) = (query.after.clone(), query.readable.clone());
-    let call = PeerCall::Resources { after, max, readable };
-    match member.regions.call_region(region, &call, REPLY_TIMEOUT).await {
-        Ok(PeerAnswer::Resources(page)) => Some(page),
-        Ok(_) | Err(_) => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    #[test]
-    fn names_that_no_pattern_covers_are_passed_over() {
-        let patterns = ["b*", "d-*-x", "f"].map(|text| NamePattern::new(text).unwrap());
-        let name = |text: &str| ResourceName::new(text).unwrap();
-        let next = |at: &str| first_covered(Bound::Excluded(name(at)), &patterns);
-
-        assert_eq!(first_covered(Bound::Unbounded, &patterns), Some(Bound::Included(name("b"))));
-        assert_eq!(next("a"), Some(Bound::Included(name("b"))));
-        assert_eq!(next("b7"), Some(Bound::Excluded(name("b7"))));
-        assert_eq!(next("c"), Some(Bound::Included(name("d-"))));
-        assert_eq!(next("d-1"), Some(Bound::Excluded(name("d-1"))));
-        assert_eq!(next("e"), Some(Bound::Included(name("f"))));
-        assert_eq!(next("g"), None);
-    }
 }

@@ -4,7 +4,7 @@
 //! placement, the router reads the catalog linearizably and tries again. The first attempt had no
 //! effect in that case.
 
-use ratequeue_limiter::{LeaseId, Refusal, Reply, ResourceName};
+use ratequeue_limiter::{Acquire, LeaseId, Refusal, Reply, ResourceName};
 use ratequeue_raft::{Applied, Group};
 
 use super::error::{Cause, ServiceError};
@@ -101,6 +101,37 @@ impl<'a> Router<'a> {
         let attempt = self.at(&home.placement, &handle).await.map_err(about)?;
         if attempt.as_ref().is_err_and(ServiceError::is_wrong_region) && !self.context.is_relayed {
             return Err(about(Cause::Moving.into()));
+        }
+        attempt
+    }
+
+    /// As [`Router::by_resource`], for the resources of an acquire. A pool goes to the placement of
+    /// those that exist, so that a waiter still finds its lease after one of them is deleted.
+    ///
+    /// # Errors
+    /// Also if the resources have different placements.
+    pub async fn by_acquire<T, H, F>(&self, acquire: &Acquire, handle: H) -> Attempt<T>
+    where
+        H: Fn(Group) -> F,
+        F: Future<Output = Handled<T>>,
+    {
+        if acquire.alternatives.is_empty() {
+            return self.by_resource(&acquire.resource, handle).await;
+        }
+        if let Ok(Some(placement)) = placement_of(self.member, acquire) {
+            let attempt = self.at(&placement, &handle).await?;
+            if !is_absent(&attempt) {
+                return attempt;
+            }
+        }
+
+        self.member.global.read_barrier().await?;
+        let Some(placement) = placement_of(self.member, acquire)? else {
+            return self.unlocated(&acquire.resource, &handle).await?;
+        };
+        let attempt = self.at(&placement, &handle).await?;
+        if attempt.as_ref().is_err_and(ServiceError::is_wrong_region) && !self.context.is_relayed {
+            return Err(Cause::Moving.into());
         }
         attempt
     }
@@ -268,6 +299,23 @@ impl<'a> Router<'a> {
             }
         }
         Ok(attempt)
+    }
+}
+
+/// Returns the placement of an acquire's resources from local state, ignoring unknown ones.
+///
+/// # Errors
+/// The resources have different placements.
+pub fn placement_of(member: &Member, acquire: &Acquire) -> Result<Option<String>, ServiceError> {
+    let mut placed =
+        acquire.members().filter_map(|name| Some((name, member.locate(name)?.placement)));
+    let Some((first, placement)) = placed.next() else { return Ok(None) };
+    match placed.find(|(_, other)| *other != placement) {
+        None => Ok(Some(placement)),
+        Some((name, other)) => {
+            let (first, other) = ((first.clone(), placement), (name.clone(), other));
+            Err(Cause::PlacementMismatch { first, other }.into())
+        }
     }
 }
 

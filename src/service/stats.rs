@@ -1,10 +1,15 @@
 //! Statistics, readiness and metrics.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ratequeue_api::detail::{ResourceSeriesDetail, SeriesDetail};
-use ratequeue_limiter::{QueueHead, ResourceName, ResourceUsage};
+use ratequeue_api::lane::LaneStats;
+use ratequeue_limiter::{
+    LaneName, LaneUsage, QueueHead, ResourceName, ResourceSpec, ResourceUsage,
+};
 use ratequeue_raft::Group;
 
 use super::error::{Cause, ServiceError};
@@ -13,7 +18,10 @@ use super::{Decided, RequestContext, Routed, Service, wire_pause};
 use crate::node::{Member, Node};
 use crate::telemetry::metrics::{ClusterSources, RegionContact, Sources};
 use crate::telemetry::stats::series::COARSE_STEP_S;
-use crate::telemetry::stats::{RangeQuery, Recent};
+use crate::telemetry::stats::{Grants, RangeQuery, Recent};
+
+/// Maximum number of lanes without settings in the statistics of a resource.
+const BUSIEST_LANES: usize = 20;
 
 /// A resource's current usage and its activity in the last 10 s, as this node sees them.
 #[derive(Debug)]
@@ -21,6 +29,7 @@ pub struct ResourceStatus {
     pub usage: ResourceUsage,
     pub head: Option<QueueHead>,
     pub recent: Recent,
+    pub lanes: BTreeMap<String, LaneStats>,
 }
 
 /// A query for time series.
@@ -87,11 +96,16 @@ impl Service {
     ) -> Result<Routed<ResourceStatus>, ServiceError> {
         let router = Router::new(&self.node, context, RequestKind::Read)?;
         let read = async |group: Group| {
-            let (usage, head) =
-                group.read_now(|state, now| (state.usage(name, now), state.queue_head(name, now)));
-            let usage = usage.ok_or_else(|| ServiceError::resource_not_found(name))?;
+            let current = group.read_now(|state, now| {
+                let (spec, lanes) =
+                    (state.resource(name)?.spec, state.lane_usage(name, BUSIEST_LANES));
+                Some((state.usage(name, now)?, state.queue_head(name, now), spec, lanes))
+            });
+            let (usage, head, spec, lanes) =
+                current.ok_or_else(|| ServiceError::resource_not_found(name))?;
             let recent = self.node.stats.recent(group.name(), name);
-            Ok((ResourceStatus { usage, head, recent }, None))
+            let lanes = lane_stats(&spec, lanes, &recent.lanes);
+            Ok((ResourceStatus { usage, head, recent, lanes }, None))
         };
         router.by_resource(name, read).await
     }
@@ -124,6 +138,39 @@ impl Service {
         });
         Ok(text.await?)
     }
+}
+
+/// Combines the lanes in use with the recent grants. Lanes whose leases have all ended fill the
+/// places that are left.
+fn lane_stats(
+    spec: &ResourceSpec,
+    mut lanes: Vec<LaneUsage>,
+    recent: &BTreeMap<LaneName, Grants>,
+) -> BTreeMap<String, LaneStats> {
+    let is_configured = |lane: &LaneUsage| spec.lanes.contains_key(lane.name.as_str());
+    lanes.retain(|lane| is_configured(lane) || lane.queue_depth + lane.held > 0);
+    let free = BUSIEST_LANES.saturating_sub(lanes.iter().filter(|l| !is_configured(l)).count());
+    let mut idle: Vec<_> = recent.iter().collect();
+    idle.retain(|(name, _)| lanes.iter().all(|lane| lane.name != **name));
+    idle.sort_by_key(|(_, grants)| Reverse(grants.load));
+    lanes.extend(idle.into_iter().take(free).map(|(name, _)| LaneUsage {
+        name: name.clone(),
+        weight: spec.lane(name).weight,
+        queue_depth: 0,
+        held: 0,
+    }));
+    if spec.lanes.is_empty() && lanes.iter().all(|lane| lane.name.is_default()) {
+        return BTreeMap::new();
+    }
+
+    let stats = |lane: LaneUsage| {
+        let grants = recent.get(&lane.name).copied().unwrap_or_default();
+        let mut stats = LaneStats::default();
+        (stats.weight, stats.queue_depth, stats.held) = (lane.weight, lane.queue_depth, lane.held);
+        (stats.granted, stats.granted_load) = (grants.count, grants.load);
+        (lane.name.to_string(), stats)
+    };
+    lanes.into_iter().map(stats).collect()
 }
 
 fn cluster_sources(member: &Member) -> ClusterSources<'_> {

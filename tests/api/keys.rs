@@ -95,7 +95,9 @@ fn refusal(needs: &str, caller: &Caller) -> Option<u16> {
             has(&["a*", "*"]) || caller.scopes.contains(&("acquire", "a*"))
         }
         (_, " on `*`") => has(&["*"]),
-        (_, " on any resource; others are omitted") => has(&["a*", "b*", "*"]),
+        // The body names the resources, and these requests have no valid one.
+        (_, " on every name that the template matches" | " on every resource of the pool")
+        | (_, " on any resource; others are omitted") => has(&["a*", "b*", "*"]),
         ("cluster", _) => has(&["*"]),
         _ => panic!("nobody knows what {needs:?} means"),
     };

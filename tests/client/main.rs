@@ -16,5 +16,6 @@ mod harness;
 mod in_queue;
 mod rules;
 mod scenarios;
+mod sharing;
 mod urls;
 mod versions;

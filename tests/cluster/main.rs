@@ -54,6 +54,7 @@ mod recovery;
 mod regions;
 mod restart;
 mod rolling;
+mod sharing;
 mod stalled_disk;
 mod status;
 mod tls;

@@ -1,4 +1,4 @@
-//! The acquire handler.
+//! The acquire handlers, for one resource and for a pool.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -6,9 +6,11 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::{AcquireRequest, LeaseDetail, header as names};
+use ratequeue_api::acquire::PoolRequest;
+use ratequeue_api::{AcquireOptions, LeaseDetail, header as names};
 use ratequeue_limiter::{
-    Acquire, Cost, LimitUsage, Metadata, Phase, Priority, RequestId, ResourceName, TtlMs, WaitMs,
+    Acquire, Action, Bounds, Cost, LimitUsage, Metadata, Phase, Priority, RequestId, ResourceName,
+    TtlMs, WaitMs,
 };
 use tokio::time::Instant;
 
@@ -31,14 +33,14 @@ const HEADER_INTEGER_MAX: u64 = 999_999_999_999_999;
 #[utoipa::path(
     post, path = "/v1/resources/{name}/acquire", tag = "leases",
     params(("name" = String, Path)),
-    request_body = AcquireRequest,
+    request_body = AcquireOptions,
     responses(
         (status = 200, description = "The lease is held", body = LeaseDetail,
          headers(("ratelimit-policy" = String, description = "The limits of the resource"),
                  ("ratelimit" = String, description = "The remaining quota of each limit"))),
         (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
          headers(("location" = String, description = "The path of the lease"))),
-        (status = 404, description = "The resource does not exist"),
+        (status = 404, description = "The resource does not exist, and no template matches its name"),
         (status = 410, description = "The lease of this idempotency key has ended"),
         (status = 422, description = "The load can never fit, or the idempotency key was used for another request"),
         (status = 429, description = "A limit is exhausted, the resource is paused, the queue is full, or the wait timed out"),
@@ -50,19 +52,74 @@ pub async fn acquire(
     RequestKey(key): RequestKey,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let body: AcquireRequest = request.json()?;
-    let item =
-        AcquireItem { with_limits: true, ..item(key, resource, body, request.into_context())? };
+    let body: AcquireOptions = request.json()?;
+    let item = item(key, (resource, Vec::new()), body, request.into_context())?;
+    acquire_one(&service, item).await
+}
+
+/// Acquire a lease from a pool
+///
+/// Grants a lease of the first resource in `any_of` that can grant at once. Otherwise the request
+/// waits in the queue of each, and the first grant wins. `resource` names the one that was charged.
+#[utoipa::path(
+    post, path = "/v1/acquire", tag = "leases",
+    request_body = PoolRequest,
+    responses(
+        (status = 200, description = "The lease is held", body = LeaseDetail,
+         headers(("ratelimit-policy" = String, description = "The limits of the resource that granted"),
+                 ("ratelimit" = String, description = "The remaining quota of each limit"))),
+        (status = 202, description = "Not granted: the lease was still waiting when hold_ms ended. Retry with the same Idempotency-Key", body = LeaseDetail,
+         headers(("location" = String, description = "The path of the lease"))),
+        (status = 404, description = "One of the resources does not exist"),
+        (status = 410, description = "The lease of this idempotency key has ended"),
+        (status = 422, description = "The resources have different placements, the load fits none of them, or the idempotency key was used for another request"),
+        (status = 429, description = "No resource can grant or queue the request, or the wait timed out"),
+    )
+)]
+pub async fn acquire_any(
+    State(service): State<Service>,
+    RequestKey(key): RequestKey,
+    request: BufferedRequest,
+) -> Result<Response, Failure> {
+    let (any_of, body) = request.json::<PoolRequest>()?.into_parts();
+    acquire_one(&service, item(key, pool(&any_of)?, body, request.into_context())?).await
+}
+
+async fn acquire_one(service: &Service, item: AcquireItem) -> Result<Response, Failure> {
+    let item = AcquireItem { with_limits: true, ..item };
     Ok(respond(only(service.acquire(vec![item]).await)?, acquire_response))
 }
 
-/// Validates an acquire.
+/// The resource of an acquire, and the further resources of a pool.
+pub type Members = (ResourceName, Vec<ResourceName>);
+
+/// Validates the resources of a pool.
+pub fn pool(any_of: &[String]) -> Result<Members, Failure> {
+    let bad = |why: String| Failure::bad_request(format!("any_of{why}."));
+    if !Bounds::POOL.contains(any_of.len() as u64) {
+        return Err(bad(format!(" must name {} resources, not {}", Bounds::POOL, any_of.len())));
+    }
+    let mut names = Vec::new();
+    for (nth, text) in any_of.iter().enumerate() {
+        let name = ResourceName::new(text).map_err(|why| bad(format!("[{nth}]: {why}")))?;
+        if names.contains(&name) {
+            return Err(bad(format!(" names {name} twice")));
+        }
+        names.push(name);
+    }
+    Ok((names.remove(0), names))
+}
+
+/// Validates and authorizes an acquire.
 pub fn item(
     request: RequestId,
-    resource: ResourceName,
-    body: AcquireRequest,
+    (resource, alternatives): Members,
+    body: AcquireOptions,
     context: RequestContext,
 ) -> Result<AcquireItem, Failure> {
+    for name in std::iter::once(&resource).chain(&alternatives) {
+        context.caller.check(Action::Acquire, name)?;
+    }
     let acquire = Acquire {
         request,
         resource,
@@ -71,6 +128,8 @@ pub fn item(
         wait_ms: WaitMs::new(body.wait_ms)?,
         ttl_ms: body.ttl_ms.map(TtlMs::new).transpose()?,
         metadata: Metadata::new(body.metadata)?,
+        lane: convert::lanes::name(body.lane.as_deref())?,
+        alternatives,
     };
     let hold_until = Instant::now() + Duration::from_millis(body.hold_ms);
     Ok(AcquireItem { acquire, context, hold_until, with_limits: false, _permit: None })

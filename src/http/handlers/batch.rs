@@ -6,13 +6,14 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use ratequeue_api::batch::{self as wire, Batch, Outcome};
+use ratequeue_api::acquire::{AcquireItemOptions, PoolRequest};
+use ratequeue_api::batch::{Batch, Outcome};
 use ratequeue_api::caps::BATCH_ITEMS_MAX;
 use ratequeue_api::feedback::ReleaseItemOptions;
 use ratequeue_api::path::segment;
 use ratequeue_api::{LeaseDetail, ReleasedDetail};
 use ratequeue_limiter::caps::REQUEST_ID_LEN_MAX;
-use ratequeue_limiter::{Action, RequestId, ResourceName};
+use ratequeue_limiter::{RequestId, ResourceName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -23,7 +24,7 @@ use crate::http::extract::{BufferedRequest, Json, LeasePath, unquote};
 use crate::http::problem::Failure;
 use crate::http::response::{self, NamedLeader, json_response};
 use crate::http::{convert, relayed};
-use crate::service::{AcquireItem, Attempt, Routed, Service, ServiceError};
+use crate::service::{AcquireItem, Attempt, Routed, Service};
 
 /// The longest suffix that an item adds to the idempotency key of its batch.
 const ITEM_SUFFIX_LEN: usize = "#255".len();
@@ -34,7 +35,7 @@ const ITEM_SUFFIX_LEN: usize = "#255".len();
 /// 202 with its queue position. The batch's Idempotency-Key has at most 124 characters.
 #[utoipa::path(
     post, path = "/v1/acquire:batch", tag = "leases",
-    request_body = Batch<wire::AcquireItem>,
+    request_body = Batch<AcquireItemOptions>,
     responses((status = 200, description = "The result of each item, in order", body = Batch<Outcome<LeaseDetail>>))
 )]
 pub async fn acquire(
@@ -51,7 +52,7 @@ fn acquire_item(
     service: &Service,
     batch: &Arc<BufferedRequest>,
     slot: &mut Slot,
-    body: wire::AcquireItem,
+    mut body: AcquireItemOptions,
 ) -> Result<AcquireItem, Failure> {
     let permit = if slot.is_admitted() { None } else { service.admit(&batch.caller())? };
     let has_own_key = body.key.is_some();
@@ -59,16 +60,29 @@ fn acquire_item(
     if let Ok(key) = &key {
         slot.key = key.to_string();
     }
-    let resource = ResourceName::new(&body.resource);
-    let resource = resource.map_err(|bad| Failure::bad_request(format!("resource: {bad}.")))?;
     let key = key.map_err(|bad| Failure::bad_request(format!("key: {bad}.")))?;
-    let body = body.into_request();
+    let (resource, any_of) = (body.resource.take(), body.any_of.take());
+    let body = body.into_options();
 
-    let name = resource.clone();
-    let path = move || format!("/v1/resources/{}/acquire", segment(name.as_str()));
-    let context = batch.item_context(key.as_str(), has_own_key, path, body.clone());
-    context.caller.check(Action::Acquire, &resource).map_err(ServiceError::from)?;
-    let item = acquire::item(context.caller.name_request(&key), resource, body, context)?;
+    let (members, context) = match (resource, any_of) {
+        (Some(name), None) => {
+            let resource = ResourceName::new(&name);
+            let resource =
+                resource.map_err(|bad| Failure::bad_request(format!("resource: {bad}.")))?;
+            let path = move || format!("/v1/resources/{}/acquire", segment(&name));
+            let context = batch.item_context(key.as_str(), has_own_key, path, body.clone());
+            ((resource, Vec::new()), context)
+        }
+        (None, Some(any_of)) => {
+            let members = acquire::pool(&any_of)?;
+            let (path, single) = (|| "/v1/acquire".into(), PoolRequest::new(any_of, body.clone()));
+            (members, batch.item_context(key.as_str(), has_own_key, path, single))
+        }
+        (Some(_), Some(_)) | (None, None) => {
+            return Err(Failure::bad_request("An item needs either resource or any_of."));
+        }
+    };
+    let item = acquire::item(context.caller.name_request(&key), members, body, context)?;
     Ok(AcquireItem { _permit: permit, ..item })
 }
 

@@ -9,8 +9,10 @@ pub mod keys;
 pub mod leases;
 pub mod resources;
 pub mod stats;
+pub mod templates;
 
 use axum::response::Response;
+use ratequeue_raft::Group;
 
 use super::relayed;
 use super::response::{DecidedBy, log_index};
@@ -18,9 +20,14 @@ use crate::service::{Decided, Routed};
 
 /// Builds the response for a result. `render` receives a local value and the name of its group.
 fn respond<T>(routed: Routed<T>, render: impl FnOnce(T, &str) -> Response) -> Response {
+    respond_in(routed, |value, group| render(value, group.name()))
+}
+
+/// Like [`respond`], and passes the group itself.
+fn respond_in<T>(routed: Routed<T>, render: impl FnOnce(T, &Group) -> Response) -> Response {
     match routed {
         Routed::Local(Decided { value, group, index }) => {
-            let mut response = render(value, group.name());
+            let mut response = render(value, &group);
             if let Some(index) = index {
                 log_index(response.headers_mut(), index);
             }

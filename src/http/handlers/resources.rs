@@ -5,29 +5,38 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ratequeue_api::{List, PauseRequest, ResourceConfig, ResourceDetail, ResourceUpdate};
 use ratequeue_limiter::{
-    Command, Condition, DeleteResource, PatchResource, Pause, PutResource, ResourceName,
-    ResourceView, Resume,
+    Command, Condition, DeleteResource, PatchResource, Pause, PutResource, RequestId,
+    ResourceFilter, ResourceName, ResourceView, Resume,
 };
-use serde::Deserialize;
+use ratequeue_raft::Group;
+use serde::{Deserialize, Serialize};
 
 use super::leases::{bad_cursor, page_cursor, page_items};
-use super::respond;
+use super::{respond, respond_in};
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, Precondition, QueryParams, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
-use crate::service::{Attempt, ResourcePage, ResourceQuery, Service, warnings};
+use crate::service::{Attempt, Page, PageQuery, ResourceQuery, Service, warnings};
 
 /// The body of a request that takes no fields.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Empty {}
 
-fn resource_response(view: &ResourceView, group: &str, warnings: Vec<String>) -> Response {
-    let mut resource = convert::resource_view(view, group);
+/// Builds the response for a resource or template of a group, with these warnings.
+type Render = fn(&ResourceView, &Group, Vec<String>) -> Response;
+
+fn resource_response(view: &ResourceView, group: &Group, warnings: Vec<String>) -> Response {
+    let mut resource = convert::resource_view(view, group.name());
     resource.warnings = warnings;
-    let mut response = json_response(&resource);
-    if let Ok(tag) = HeaderValue::from_str(&format!("\"{}\"", view.version)) {
+    versioned(&resource, view.version)
+}
+
+/// Builds a JSON response whose ETag is `version`.
+pub fn versioned(body: &impl Serialize, version: u64) -> Response {
+    let mut response = json_response(body);
+    if let Ok(tag) = HeaderValue::from_str(&format!("\"{version}\"")) {
         response.headers_mut().insert(header::ETAG, tag);
     }
     response
@@ -52,7 +61,8 @@ async fn first_match<T, F: Future<Output = Attempt<T>>>(
 
 /// Create or replace a resource
 ///
-/// Current usage carries over to the limits that keep their names.
+/// Current usage carries over to the limits that keep their names. A name that a template matches
+/// becomes an override.
 #[utoipa::path(
     put, path = "/v1/resources/{name}", tag = "resources",
     params(("name" = String, Path),
@@ -76,23 +86,36 @@ pub async fn put(
 ) -> Result<Response, Failure> {
     let body: ResourceConfig = request.definition()?;
     let spec = convert::resource_spec(&body).map_err(|failure| failure.about(resource.as_str()))?;
-    let put = PutResource { request: key, resource, spec, condition: Condition::Any };
+    let put =
+        PutResource { request: key, resource, spec, condition: Condition::Any, pattern: None };
+    put_with(&service, put, &body, precondition, request, resource_response).await
+}
 
+/// Puts a resource or a template.
+pub async fn put_with(
+    service: &Service,
+    put: PutResource,
+    body: &ResourceConfig,
+    precondition: Precondition,
+    request: BufferedRequest,
+    render: Render,
+) -> Result<Response, Failure> {
     let (context, placement) = (request.into_context(), body.placement.as_deref());
     let change =
         |condition| service.put(PutResource { condition, ..put.clone() }, placement, &context);
-    Ok(respond(first_match(precondition, change).await?, |put, group| {
+    Ok(respond_in(first_match(precondition, change).await?, |put, group| {
         let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
         let warnings =
             warnings::missing_cost(&put.resource.spec, without_cost.map(|(name, _)| name));
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
-        (status, resource_response(&put.resource, group, warnings)).into_response()
+        (status, render(&put.resource, group, warnings)).into_response()
     }))
 }
 
 /// Change a resource
 ///
-/// Applies a JSON merge patch. The change takes effect with the next decision.
+/// Applies a JSON merge patch. The change takes effect with the next decision. Patching an instance
+/// of a template makes it an override.
 #[utoipa::path(
     patch, path = "/v1/resources/{name}", tag = "resources",
     params(("name" = String, Path),
@@ -113,9 +136,21 @@ pub async fn patch(
     precondition: Precondition,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
+    patch_with(&service, resource, key, precondition, request, resource_response).await
+}
+
+/// Patches a resource or a template.
+pub async fn patch_with(
+    service: &Service,
+    resource: ResourceName,
+    key: RequestId,
+    precondition: Precondition,
+    request: BufferedRequest,
+    render: Render,
+) -> Result<Response, Failure> {
     let body: ResourceUpdate = request.json()?;
     let patch =
-        convert::resource_patch(&body).map_err(|failure| failure.about(resource.as_str()))?;
+        convert::resource_patch(&body).map_err(|error| error.about(resource.template_name()))?;
     let patch = PatchResource { request: key, resource, patch, condition: Condition::Any };
 
     let (context, placement) = (request.into_context(), body.placement.as_deref());
@@ -123,14 +158,14 @@ pub async fn patch(
         let command = Command::PatchResource(PatchResource { condition, ..patch.clone() });
         service.change(&patch.resource, command, placement, &context)
     };
-    Ok(respond(first_match(precondition, change).await?, |view, group| {
+    Ok(respond_in(first_match(precondition, change).await?, |view, group| {
         // A patch that sets `kind` defines the limit; one that sets only a quota does not.
         let without_cost = body.limits.iter().filter_map(|(name, limit)| {
             let limit = limit.as_ref()?;
             let is_default = limit.cost.as_ref().map_or(limit.kind.is_some(), Option::is_none);
             is_default.then_some(name)
         });
-        resource_response(&view, group, warnings::missing_cost(&view.spec, without_cost))
+        render(&view, group, warnings::missing_cost(&view.spec, without_cost))
     }))
 }
 
@@ -157,7 +192,7 @@ pub async fn pause(
     let pause = Command::Pause(Pause { request: key, resource: resource.clone(), for_ms, reason });
     pause.validate()?;
     let routed = service.change(&resource, pause, None, &request.into_context()).await?;
-    Ok(respond(routed, |view, group| resource_response(&view, group, Vec::new())))
+    Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
 }
 
 /// Resume a resource
@@ -182,7 +217,7 @@ pub async fn resume(
     let Empty {} = request.json()?;
     let resume = Command::Resume(Resume { request: key, resource: resource.clone() });
     let routed = service.change(&resource, resume, None, &request.into_context()).await?;
-    Ok(respond(routed, |view, group| resource_response(&view, group, Vec::new())))
+    Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
 }
 
 /// Get a resource
@@ -202,7 +237,7 @@ pub async fn get(
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let routed = service.get(&name, &request.into_context()).await?;
-    Ok(respond(routed, |view, group| resource_response(&view, group, Vec::new())))
+    Ok(respond_in(routed, |view, group| resource_response(&view, group, Vec::new())))
 }
 
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
@@ -213,6 +248,12 @@ pub struct ListParams {
     limit: Option<u64>,
     /// The `next_cursor` of the previous page.
     cursor: Option<String>,
+    /// Lists only the names that start with this text.
+    prefix: Option<String>,
+    /// Lists only the instances of the template with this name.
+    template: Option<String>,
+    /// `false` omits the instances of templates. Defaults to true.
+    instances: Option<bool>,
 }
 
 /// List resources
@@ -227,16 +268,31 @@ pub async fn list(
     QueryParams(params): QueryParams<ListParams>,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
-    let max = page_items(params.limit)?;
-    let cursor = page_cursor(params.cursor.as_deref())?.map(ResourceName::new);
-    let after = cursor.transpose().map_err(|_| bad_cursor())?;
+    let page = PageQuery {
+        after: name_cursor(params.cursor.as_deref())?,
+        max: page_items(params.limit)?,
+        readable: request.caller().readable(),
+    };
+    let bad = |field, bad| Failure::bad_request(format!("{field}: {bad}."));
+    let prefix = params.prefix.unwrap_or_default();
+    // `.` and `..` are not names, but can start one.
+    if !matches!(prefix.as_str(), "" | "." | "..") {
+        ResourceName::new(&prefix).map_err(|why| bad("prefix", why))?;
+    }
+    let template = params.template.as_deref().map(ResourceName::new).transpose();
+    let template = template.map_err(|why| bad("template", why))?.map(|name| name.of_template());
 
-    let readable = request.caller().readable();
-    Ok(service.list_resources(ResourceQuery { after, max, readable }, page_response).await?)
+    let no_instances = params.instances == Some(false);
+    let query = ResourceQuery { page, filter: ResourceFilter { prefix, template, no_instances } };
+    Ok(service.list_resources(query, page_response).await?)
 }
 
-fn page_response(page: ResourcePage) -> Response {
-    let ResourcePage { items, more, unreachable } = page;
+/// Parses the cursor of a list that is ordered by name.
+pub fn name_cursor(cursor: Option<&str>) -> Result<Option<ResourceName>, Failure> {
+    page_cursor(cursor)?.map(ResourceName::new).transpose().map_err(|_| bad_cursor())
+}
+
+fn page_response(Page { items, more, unreachable }: Page<ResourceView>) -> Response {
     let next_cursor = items.last().filter(|_| more).map(|(view, _)| view.name.to_string());
     let items: Vec<_> =
         items.iter().map(|(view, placement)| convert::resource_view(view, placement)).collect();
@@ -245,7 +301,8 @@ fn page_response(page: ResourcePage) -> Response {
 
 /// Delete a resource
 ///
-/// Rejects its waiting leases and discards its held ones.
+/// Rejects its waiting leases and discards its held ones. An override instead becomes an instance
+/// of its template again, and keeps its leases and usage.
 #[utoipa::path(
     delete, path = "/v1/resources/{name}", tag = "resources",
     params(("name" = String, Path),
@@ -263,16 +320,25 @@ pub async fn delete(
     precondition: Precondition,
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
+    let delete = DeleteResource { request: key, resource, condition: Condition::Any, force: false };
+    delete_with(&service, delete, precondition, request).await
+}
+
+/// Deletes a resource or a template.
+pub async fn delete_with(
+    service: &Service,
+    delete: DeleteResource,
+    precondition: Precondition,
+    request: BufferedRequest,
+) -> Result<Response, Failure> {
     let Empty {} = request.json()?;
     if precondition.first == Condition::Absent {
         return Err(Failure::bad_request("If-None-Match is not valid for DELETE; use If-Match."));
     }
 
     let context = request.into_context();
-    let change = |condition| {
-        let delete = DeleteResource { request: key.clone(), resource: resource.clone(), condition };
-        service.delete(delete, &context)
-    };
+    let change =
+        |condition| service.delete(DeleteResource { condition, ..delete.clone() }, &context);
     let routed = first_match(precondition, change).await?;
     Ok(respond(routed, |(), _| StatusCode::NO_CONTENT.into_response()))
 }

@@ -44,7 +44,7 @@ pub async fn stats(
 }
 
 fn stats_response(status: ResourceStatus, group: &str) -> Response {
-    let ResourceStatus { usage, head, recent } = status;
+    let ResourceStatus { usage, head, recent, lanes } = status;
     let limits = usage.limits.iter().map(|limit| {
         let stats = LimitStats {
             quota: limit.quota,
@@ -69,16 +69,20 @@ fn stats_response(status: ResourceStatus, group: &str) -> Response {
     stats.paused = usage.paused.as_ref().map(wire_pause);
     stats.skipped = usage.skipped;
     stats.recent = recent.counts;
+    stats.lanes = lanes;
+    let reset = |limit: &core::LimitUsage| Some((limit.name.to_string(), limit.resets_in_ms?));
+    stats.resets_in_ms = usage.limits.iter().filter_map(reset).collect();
     json_response(&stats)
 }
 
 fn wire_head(head: &core::QueueHead, group: &str) -> QueueHead {
+    let ceilings = head.ceilings.iter().map(convert::lanes::ceiling);
     QueueHead {
         id: format!("{group}.{}", head.lease),
         load: convert::wire_load(&head.load),
         priority: head.priority,
         waited_ms: head.waited_ms,
-        violated: head.violated.iter().map(ToString::to_string).collect(),
+        violated: head.violated.iter().map(ToString::to_string).chain(ceilings).collect(),
         needs: convert::amounts(&head.needs),
         fits_in_ms: head.fits_in_ms,
         fits_at_release: head.fits_in_ms.is_none(),

@@ -21,6 +21,12 @@ const OPERATION_IDS: &[(&str, &str, &str)] = &[
     ("post", "/v1/resources/{name}/acquire", "acquireLease"),
     ("get", "/v1/resources/{name}/leases", "listLeases"),
     ("get", "/v1/resources/{name}/stats", "getResourceStats"),
+    ("get", "/v1/templates", "listTemplates"),
+    ("get", "/v1/templates/{name}", "getTemplate"),
+    ("put", "/v1/templates/{name}", "putTemplate"),
+    ("patch", "/v1/templates/{name}", "patchTemplate"),
+    ("delete", "/v1/templates/{name}", "deleteTemplate"),
+    ("post", "/v1/acquire", "acquireFromPool"),
     ("get", "/v1/leases/{id}", "getLease"),
     ("post", "/v1/leases/{id}/release", "releaseLease"),
     ("post", "/v1/leases/{id}/extend", "extendLease"),
@@ -154,7 +160,8 @@ fn add_bounds(path: &str, parameter: &mut Value) {
     let text = |pattern: &str, max: usize| json!({"type": "string", "pattern": pattern, "minLength": 1, "maxLength": max});
     parameter["schema"] = match parameter["name"].as_str().unwrap_or_default() {
         "name" => {
-            parameter["description"] = "The resource name, percent-encoded".into();
+            let noun = if path.starts_with("/v1/templates") { "template" } else { "resource" };
+            parameter["description"] = format!("The {noun} name, percent-encoded").into();
             text(r"^[A-Za-z0-9._:@/+=~\[\]-]+$", RESOURCE_NAME_LEN_MAX)
         }
         "Idempotency-Key" => {
@@ -177,14 +184,15 @@ fn complete_response(status: &str, is_write: bool, response: &mut Value) {
         response["content"] = json!({"application/problem+json": {"schema": problem}});
     }
     let body = response.pointer("/content/application~1json/schema/$ref");
-    let is_resource = body.is_some_and(|body| body == "#/components/schemas/ResourceView");
+    let schema = body.and_then(Value::as_str).and_then(|body| body.rsplit('/').next());
+    let is_versioned = matches!(schema, Some("ResourceView" | "TemplateView"));
 
     for (applies, name, kind, description) in [
         (true, names::SERVED_BY, "integer", "The id of the node that served the request"),
         (true, names::LEADER, "string", "The URL of the group's leader, if known"),
         (is_write, names::LOG_INDEX, "integer", "The log index of the decision"),
         (status == "429", "retry-after", "integer", "Seconds to wait before retrying"),
-        (is_resource, "etag", "string", "The version of the resource"),
+        (is_versioned, "etag", "string", "The version of the definition"),
     ] {
         if applies {
             response["headers"][name] =

@@ -10,7 +10,9 @@ use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::handlers::{acquire, batch, cluster, dashboard, events, keys, leases, resources, stats};
+use super::handlers::{
+    acquire, batch, cluster, dashboard, events, keys, leases, resources, stats, templates,
+};
 use crate::service::Service;
 
 #[derive(OpenApi)]
@@ -24,6 +26,7 @@ use crate::service::Service;
     ),
     tags(
         (name = "resources", description = "Resources and their limits"),
+        (name = "templates", description = "One definition for every resource name with a prefix"),
         (name = "leases", description = "Acquiring, extending and releasing leases"),
         (name = "monitoring", description = "Statistics, events, health checks and metrics"),
         (name = "cluster", description = "Bootstrap and membership"),
@@ -40,7 +43,10 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(resources::get, resources::put, resources::patch, resources::delete))
         .routes(routes!(resources::pause))
         .routes(routes!(resources::resume))
+        .routes(routes!(templates::list))
+        .routes(routes!(templates::get, templates::put, templates::patch, templates::delete))
         .routes(routes!(acquire::acquire))
+        .routes(routes!(acquire::acquire_any))
         .routes(routes!(leases::list))
         .routes(routes!(stats::stats))
         .routes(routes!(stats::series))

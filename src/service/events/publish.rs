@@ -115,6 +115,7 @@ fn public_kind(kind: &EventKind) -> Option<EventType> {
         | EventKind::Debited { .. }
         | EventKind::Observed { .. }
         | EventKind::Deferred { .. }
+        | EventKind::Withdrawn { .. }
         | EventKind::Recharged { .. } => return None,
     })
 }
@@ -143,7 +144,12 @@ pub fn wire_pause(view: &PauseView) -> Pause {
 
 /// Adds the fields that depend on the resource and the kind of event.
 fn describe(mut detail: EventDetail, event: &Event) -> EventDetail {
-    detail.resource = Some(event.resource.to_string());
+    if event.resource.is_template() {
+        detail.template = Some(event.resource.template_name().to_owned());
+    } else {
+        detail.resource = Some(event.resource.to_string());
+    }
+    detail.lane = event.lane.as_ref().map(ToString::to_string);
     detail.queue_depth = event.standing.map(|counts| counts.queue_depth);
     detail.held = event.standing.map(|counts| counts.held);
 

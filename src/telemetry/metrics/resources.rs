@@ -1,15 +1,18 @@
-//! Per-resource metrics. Listed resources have their own series, and the rest are summed.
+//! Per-resource metrics. Listed resources have their own series, and the rest are summed. The
+//! instances of a template are summed under its `match`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_limiter::{LiveLeases, PauseCause, ResourceName, ResourceUsage};
+use ratequeue_limiter::{
+    LaneUsage, LiveLeases, NamePattern, PauseCause, ResourceName, ResourceSpec, ResourceUsage,
+};
 use ratequeue_raft::Group;
 
 use super::exposition::Exposition;
 use super::table;
 use crate::telemetry::stats::{CHUNK, LISTED_MAX, Stats, Tally, Units, ratio};
 
-/// The label for the sum of unlisted resources or limits. It is not a valid name for either.
+/// The label for the sum of unlisted resources, limits or lanes. It is not a valid name for any.
 const OTHER: &str = "(other)";
 
 /// The resources of both groups that are not listed.
@@ -54,10 +57,14 @@ pub(super) fn expose(out: &mut Exposition, stats: &Stats, groups: [&Group; 2]) {
 
     expose_tally(out, OTHER, &others.tally);
     if let Some(live) = others.live {
-        out.count(&table::QUEUE_DEPTH, &[OTHER], live.waiting);
-        out.count(&table::QUEUE_LOAD, &[OTHER], live.waiting_load);
-        out.count(&table::HELD, &[OTHER], live.held);
+        expose_live(out, OTHER, &live);
     }
+}
+
+fn expose_live(out: &mut Exposition, name: &str, live: &Live) {
+    out.count(&table::QUEUE_DEPTH, &[name], live.waiting);
+    out.count(&table::QUEUE_LOAD, &[name], live.waiting_load);
+    out.count(&table::HELD, &[name], live.held);
 }
 
 fn expose_group(out: &mut Exposition, stats: &Stats, group: &Group, others: &mut Others) {
@@ -73,12 +80,48 @@ fn expose_group(out: &mut Exposition, stats: &Stats, group: &Group, others: &mut
     }
 
     let mut names: BTreeSet<ResourceName> = counted.keys().cloned().collect();
+    let mut templates = expose_templates(out, stats, group, is_leader);
     if is_leader {
-        let live = fill_up(group, &mut names);
+        let live = fill_up(group, &mut names, &mut templates);
+        templates.iter().for_each(|(pattern, live)| expose_live(out, pattern.as_str(), live));
         out.count(&table::LEFT_OUT, &[group.name()], live.resources);
         others.live.get_or_insert_default().add_all(&live);
     }
     expose_listed(out, group, &names, &counted, is_leader);
+}
+
+/// Adds the counters of the templates, and on a leader their numbers of instances. Returns empty
+/// gauges for the templates that are listed.
+fn expose_templates(
+    out: &mut Exposition,
+    stats: &Stats,
+    group: &Group,
+    is_leader: bool,
+) -> BTreeMap<NamePattern, Live> {
+    let mut counted = stats.templates(group.name());
+    let (mut listed, mut after) = (BTreeMap::new(), None);
+    loop {
+        let chunk = group.read(|state| state.templates(after.as_ref(), CHUNK));
+        let Some(last) = chunk.last() else { break };
+        after = Some(last.name.clone());
+
+        for view in chunk {
+            let Some(pattern) = view.pattern else { continue };
+            if let Some(tally) = counted.remove(&pattern) {
+                expose_tally(out, pattern.as_str(), &tally);
+                expose_lane_grants(out, pattern.as_str(), &view.spec, &tally);
+            } else if listed.len() + counted.len() >= LISTED_MAX {
+                continue;
+            }
+            if is_leader {
+                let instances = group.read(|state| state.instances(&pattern));
+                out.count(&table::INSTANCES, &[view.name.template_name()], instances);
+            }
+            listed.insert(pattern, Live::default());
+        }
+    }
+    counted.keys().for_each(|deleted| stats.remove_template(group.name(), deleted));
+    listed
 }
 
 fn expose_listed(
@@ -90,24 +133,66 @@ fn expose_listed(
 ) {
     let names: Vec<&ResourceName> = names.iter().collect();
     for chunk in names.chunks(CHUNK) {
-        let usages: Vec<_> =
-            group.read_now(|state, now| chunk.iter().map(|name| state.usage(name, now)).collect());
+        let usages: Vec<_> = group.read_now(|state, now| {
+            let read = |name| {
+                let spec = state.resource(name)?.spec;
+                let lanes =
+                    (is_leader && !spec.lanes.is_empty()).then(|| state.lane_usage(name, 0));
+                Some((state.usage(name, now)?, spec, lanes))
+            };
+            chunk.iter().copied().map(read).collect()
+        });
 
         for (name, usage) in chunk.iter().zip(usages) {
             // The resource may have been deleted in the meantime.
-            let Some(usage) = usage else { continue };
+            let Some((usage, spec, lanes)) = usage else { continue };
             if is_leader {
                 expose_usage(out, name.as_str(), &usage);
             }
+            if let Some(lanes) = lanes {
+                expose_lane_usage(out, name.as_str(), &usage, &lanes);
+            }
             if let Some(tally) = counted.get(*name) {
                 expose_tally(out, name.as_str(), tally);
+                expose_lane_grants(out, name.as_str(), &spec, tally);
             }
         }
     }
 }
 
-/// Fills the list with resources in name order, and sums the rest.
-fn fill_up(group: &Group, names: &mut BTreeSet<ResourceName>) -> Live {
+/// Adds the counters of the lanes with settings, and the sum over the other lanes.
+fn expose_lane_grants(out: &mut Exposition, name: &str, spec: &ResourceSpec, tally: &Tally) {
+    if spec.lanes.is_empty() {
+        return;
+    }
+    let (configured, others) = tally.lanes.configured(spec);
+    let lanes = configured.iter().map(|(lane, grants)| (lane.as_str(), *grants));
+    for (lane, grants) in lanes.chain([(OTHER, others)]) {
+        out.count(&table::LANE_GRANTED, &[name, lane], grants.count);
+        out.count(&table::LANE_GRANTED_LOAD, &[name, lane], grants.load);
+    }
+}
+
+/// Adds the gauges of these lanes, and the rest of the resource's leases as the other lanes.
+fn expose_lane_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage, lanes: &[LaneUsage]) {
+    let (mut waiting, mut held) = (usage.queue_depth, usage.held);
+    for lane in lanes {
+        out.count(&table::LANE_QUEUE_DEPTH, &[name, lane.name.as_str()], lane.queue_depth);
+        out.count(&table::LANE_HELD, &[name, lane.name.as_str()], lane.held);
+        (waiting, held) =
+            (waiting.saturating_sub(lane.queue_depth), held.saturating_sub(lane.held));
+    }
+    out.count(&table::LANE_QUEUE_DEPTH, &[name, OTHER], waiting);
+    out.count(&table::LANE_HELD, &[name, OTHER], held);
+}
+
+/// Fills the list with resources in name order, adds instances to their templates, and sums the
+/// rest.
+fn fill_up(
+    group: &Group,
+    names: &mut BTreeSet<ResourceName>,
+    templates: &mut BTreeMap<NamePattern, Live>,
+) -> Live {
     let mut others = Live::default();
     let mut after = None;
     loop {
@@ -119,7 +204,9 @@ fn fill_up(group: &Group, names: &mut BTreeSet<ResourceName>) -> Live {
             if names.contains(&live.resource) {
                 continue;
             }
-            if names.len() < LISTED_MAX {
+            if let Some(pattern) = &live.pattern {
+                templates.get_mut(pattern).unwrap_or(&mut others).add(&live);
+            } else if names.len() < LISTED_MAX {
                 names.insert(live.resource);
             } else {
                 others.add(&live);

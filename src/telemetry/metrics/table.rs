@@ -73,6 +73,17 @@ table! {
     UTILIZATION: Gauge "ratequeue_utilization_ratio", "ratio", ["resource", "limit"],
         "Fraction of the limit's capacity in use; above 1 while it is in debt. Leader only.";
 
+    LANE_GRANTED: Counter "ratequeue_lane_granted_total", "leases", ["resource", "lane"],
+        "Leases granted in each lane that has settings. The other lanes are summed as (other).";
+    LANE_GRANTED_LOAD: Counter "ratequeue_lane_granted_load_total", "units", ["resource", "lane"],
+        "Total load of the same leases, summed over its dimensions.";
+    LANE_QUEUE_DEPTH: Gauge "ratequeue_lane_queue_depth", "leases", ["resource", "lane"],
+        "Waiting leases of the lane. Leader only.";
+    LANE_HELD: Gauge "ratequeue_lane_held", "leases", ["resource", "lane"],
+        "Held leases of the lane. Leader only.";
+    INSTANCES: Gauge "ratequeue_template_instances", "resources", ["template"],
+        "Instances of the template. Other metrics sum them, with its match as the resource label. Leader only.";
+
     RESOURCES: Gauge "ratequeue_resources", "resources", ["group"],
         "Number of resources. Leader only.";
     LEFT_OUT: Gauge "ratequeue_metrics_resources_left_out", "resources", ["group"],

@@ -50,8 +50,18 @@ fn a_name_says_what_kind_it_is_and_stands_once() {
     for metric in TABLE {
         let is_total = metric.name.ends_with("_total");
         assert_eq!(is_total, metric.kind == Kind::Counter, "{}", metric.name);
-        let known =
-            ["resource", "limit", "outcome", "cause", "group", "region", "version", "certificate"];
+        let known = [
+            "resource",
+            "limit",
+            "lane",
+            "template",
+            "outcome",
+            "cause",
+            "group",
+            "region",
+            "version",
+            "certificate",
+        ];
         assert!(metric.labels.iter().all(|label| known.contains(label)), "{}", metric.name);
     }
 }

@@ -3,16 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::{Corrections, ResourceName, ResourceUsage};
+use ratequeue_limiter::{Corrections, NamePattern, ResourceName, ResourceUsage};
 
 use super::activity::{Activity, Counts, RECENT_S, Tally};
+use super::lanes::GrantedIn;
 use super::pinned::Pinned;
 use super::series::Series;
 
 /// Maximum number of tracked resources per group. At this size the less busy half is evicted.
 pub(super) const RESOURCES_MAX: usize = 10_000;
-/// Maximum number of resources per group with their own metric series. The others are summed into
-/// one.
+/// Maximum number of resources per group with their own metric series, and likewise of templates.
+/// The others are summed into one.
 pub const LISTED_MAX: usize = 1_000;
 /// Maximum number of resources per group with time series.
 pub(super) const SERIES_MAX: usize = 1_000;
@@ -24,6 +25,10 @@ const LISTED_FACTOR: u64 = 2;
 pub(super) struct Activities {
     by_resource: BTreeMap<ResourceName, Activity>,
     pinned: Pinned,
+    /// Number of listed resources.
+    listed: usize,
+    /// The counters of instances, by the `match` of their template.
+    pub(super) templates: BTreeMap<NamePattern, Tally>,
     /// Counted while resources were not listed. It never decreases when the list changes.
     pub(super) unlisted: Tally,
     /// Number of times that events left the journal before they were counted.
@@ -62,7 +67,9 @@ impl Activities {
     }
 
     pub(super) fn remove(&mut self, name: &ResourceName) {
-        self.by_resource.remove(name);
+        if self.by_resource.remove(name).is_some_and(|activity| activity.listed) {
+            self.listed = self.listed.saturating_sub(1);
+        }
         self.series.remove(name);
     }
 
@@ -78,17 +85,33 @@ impl Activities {
         activity.count(second, &count);
         self.total.count(second, &count);
         if is_counted {
-            let tally = if activity.listed { &mut activity.exported } else { &mut self.unlisted };
-            count(&mut tally.counts);
+            count(
+                &mut exported(activity, &mut self.templates).unwrap_or(&mut self.unlisted).counts,
+            );
+        }
+    }
+
+    /// Counts a grant by its lane.
+    pub(super) fn granted(
+        &mut self,
+        name: &ResourceName,
+        second: u64,
+        is_counted: bool,
+        (lane, load): (GrantedIn<'_>, u64),
+    ) {
+        let Some(activity) = self.by_resource.get_mut(name) else { return };
+        activity.granted(second, lane, load);
+        if is_counted && let Some(tally) = exported(activity, &mut self.templates) {
+            tally.lanes.add_exported(lane, load);
         }
     }
 
     /// Counts the refunds and debits of a tracked resource.
     pub(super) fn correct(&mut self, name: &ResourceName, corrections: &Corrections) {
-        match self.by_resource.get_mut(name) {
-            Some(activity) if activity.listed => activity.exported.corrected.add(corrections),
-            Some(_) => self.unlisted.corrected.add_to_others(corrections),
-            None => {}
+        let Some(activity) = self.by_resource.get_mut(name) else { return };
+        match exported(activity, &mut self.templates) {
+            Some(tally) => tally.corrected.add(corrections),
+            None => self.unlisted.corrected.add_to_others(corrections),
         }
     }
 
@@ -107,16 +130,29 @@ impl Activities {
         }
     }
 
-    /// Starts tracking a resource. Eviction removes half of them at once, so it is rare.
-    pub(super) fn add(&mut self, name: &ResourceName, second: u64) {
-        if self.by_resource.contains_key(name) {
-            return;
+    /// Starts tracking a resource. `template` is the `match` of its template if it is an instance.
+    /// Eviction removes half of the resources at once, so it is rare. It spares the listed ones, so
+    /// that a stream of new instances does not reset their counters.
+    pub(super) fn add(&mut self, name: &ResourceName, template: Option<&NamePattern>, second: u64) {
+        let template = template.filter(|_| !self.pinned.contains(name));
+        if let Some(pattern) = template.filter(|_| self.templates.len() < LISTED_MAX) {
+            self.templates.entry(pattern.clone()).or_default();
         }
-        if let Some(cut) = self.cut(RESOURCES_MAX, RESOURCES_MAX / 2, second) {
-            self.by_resource.retain(|name, activity| is_before(name, activity, second, &cut));
+        match self.by_resource.get(name) {
+            Some(activity) if activity.template.as_ref() == template => return,
+            // It has become an override, or an instance of another template.
+            Some(_) => self.remove(name),
+            None => {}
         }
-        let listed = self.by_resource.len() < LISTED_MAX;
-        let activity = Activity::new(listed, self.pinned.contains(name));
+        if let Some(cut) = self.cut(RESOURCES_MAX, RESOURCES_MAX / 2, second, |_| true) {
+            self.by_resource.retain(|name, activity| {
+                activity.listed || is_before(name, activity, second, &cut)
+            });
+        }
+        let listed = template.is_none() && self.listed < LISTED_MAX;
+        let mut activity = Activity::new(listed, self.pinned.contains(name));
+        activity.template = template.cloned();
+        self.listed += usize::from(activity.listed);
         self.by_resource.insert(name.clone(), activity);
         if self.series.len() < SERIES_MAX {
             self.series.insert(name.clone(), Series::default());
@@ -126,7 +162,7 @@ impl Activities {
     /// Reassigns the time series to the busiest resources.
     pub(super) fn follow_busiest(&mut self, second: u64) {
         // There is no cutoff when all resources fit.
-        let cut = self.cut(SERIES_MAX + 1, SERIES_MAX, second);
+        let cut = self.cut(SERIES_MAX + 1, SERIES_MAX, second, |_| true);
         for (name, activity) in &self.by_resource {
             if cut.as_ref().is_none_or(|cut| is_before(name, activity, second, cut)) {
                 self.series.entry(name.clone()).or_default();
@@ -166,25 +202,35 @@ impl Activities {
 
     /// Chooses up to `max` resources for the metrics, and returns their counters.
     pub(super) fn choose(&mut self, max: usize, second: u64) -> BTreeMap<ResourceName, Tally> {
-        let cut = self.cut(max.saturating_add(1), max, second);
+        let is_eligible = |activity: &Activity| activity.template.is_none();
+        let cut = self.cut(max.saturating_add(1), max, second, is_eligible);
         let mut chosen = BTreeMap::new();
 
         for (name, activity) in &mut self.by_resource {
-            activity.listed = cut.as_ref().is_none_or(|cut| is_before(name, activity, second, cut));
+            activity.listed = is_eligible(activity)
+                && cut.as_ref().is_none_or(|cut| is_before(name, activity, second, cut));
             if activity.listed {
                 chosen.insert(name.clone(), activity.exported.clone());
             }
         }
+        self.listed = chosen.len();
         chosen
     }
 
-    /// Returns the rank just after the top `kept`, once at least `full` resources are tracked.
-    fn cut(&self, full: usize, kept: usize, second: u64) -> Option<Rank> {
+    /// Returns the rank just after the top `kept` eligible resources, once at least `full` are
+    /// tracked.
+    fn cut(
+        &self,
+        full: usize,
+        kept: usize,
+        second: u64,
+        is_eligible: fn(&Activity) -> bool,
+    ) -> Option<Rank> {
         if self.by_resource.len() < full {
             return None;
         }
-        let ranks =
-            self.by_resource.iter().map(|(name, activity)| (Reverse(busy(activity, second)), name));
+        let eligible = self.by_resource.iter().filter(|(_, activity)| is_eligible(activity));
+        let ranks = eligible.map(|(name, activity)| (Reverse(busy(activity, second)), name));
         let mut ranks: Vec<(Reverse<u64>, &ResourceName)> = ranks.collect();
         if kept >= ranks.len() {
             return None;
@@ -206,6 +252,17 @@ impl Activities {
     }
 }
 
+/// Returns the counters that the metrics show for a resource: its own, or those of its template.
+fn exported<'a>(
+    activity: &'a mut Activity,
+    templates: &'a mut BTreeMap<NamePattern, Tally>,
+) -> Option<&'a mut Tally> {
+    match &activity.template {
+        Some(pattern) => templates.get_mut(pattern),
+        None => activity.listed.then_some(&mut activity.exported),
+    }
+}
+
 fn is_before(name: &ResourceName, activity: &Activity, second: u64, cut: &Rank) -> bool {
     (Reverse(busy(activity, second)), name) < (cut.0, &cut.1)
 }
@@ -219,7 +276,7 @@ mod tests {
     }
 
     fn happen(activities: &mut Activities, text: &str, times: usize, second: u64) {
-        activities.add(&name(text), second);
+        activities.add(&name(text), None, second);
         (0..times).for_each(|_| activities.busy(&name(text), second));
     }
 
@@ -302,10 +359,25 @@ mod tests {
     fn those_that_had_no_room_get_series_when_others_are_deleted() {
         let mut activities = Activities::default();
         let names: Vec<_> = (0..SERIES_MAX + 500).map(|n| name(&format!("n{n:04}"))).collect();
-        names.iter().for_each(|name| activities.add(name, 0));
+        names.iter().for_each(|name| activities.add(name, None, 0));
         names.iter().take(600).for_each(|name| activities.remove(name));
         activities.follow_busiest(0);
         assert!(activities.series.keys().eq(&names[600..]));
+    }
+
+    #[test]
+    fn instances_count_under_their_template_and_displace_no_listed_resource() {
+        let (mut activities, users) = (Activities::default(), NamePattern::new("a*").unwrap());
+        activities.add(&name("quiet"), None, 0);
+        for n in 0..2 * RESOURCES_MAX {
+            let instance = name(&format!("a{n}"));
+            activities.add(&instance, Some(&users), 0);
+            activities.busy(&instance, 0);
+            activities.count(&instance, 0, true, |counts| counts.granted += 1);
+        }
+        assert_eq!(chosen(&mut activities, LISTED_MAX, 0), ["quiet"]);
+        assert_eq!(activities.templates[&users].counts.granted, 2 * RESOURCES_MAX as u64);
+        assert!(activities.by_resource.len() <= RESOURCES_MAX);
     }
 
     #[test]
@@ -313,7 +385,7 @@ mod tests {
         let mut activities = Activities::default();
         happen(&mut activities, "zzz", 1, 0);
         for n in 0..RESOURCES_MAX {
-            activities.add(&name(&format!("n{n:06}")), 0);
+            activities.add(&name(&format!("n{n:06}")), None, 0);
         }
         assert_eq!(activities.by_resource.len(), RESOURCES_MAX / 2 + 1);
         assert!(activities.get(&name("zzz")).is_some());

@@ -1,12 +1,14 @@
 //! The activity of one resource: its counters, its last seconds and its activity score.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ratequeue_api::detail::RecentCounts;
 use ratequeue_api::watch::{Percentiles, Throughput};
+use ratequeue_limiter::{LaneName, NamePattern};
 
 use super::corrected::Corrected;
 use super::histogram::Histogram;
+use super::lanes::{ByLane, GrantedIn, Grants};
 
 /// The window for rates and percentiles, in seconds.
 pub(super) const RECENT_S: u64 = 10;
@@ -37,10 +39,11 @@ pub struct Counts {
 pub struct Tally {
     pub counts: Counts,
     pub corrected: Corrected,
+    pub lanes: ByLane,
 }
 
 impl Tally {
-    /// Adds another tally, merging its limits into `others`.
+    /// Adds another tally, merging its limits into `others` and ignoring its lanes.
     pub fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
         self.corrected.add_all_to_others(&other.corrected);
@@ -90,6 +93,8 @@ pub(super) struct Activity {
     pub(super) listed: bool,
     /// The resource is always listed.
     pub(super) pinned: bool,
+    /// The `match` of the template under which the metrics count an instance that is not pinned.
+    pub(super) template: Option<NamePattern>,
     /// The last [`RECENT_S`] seconds, keyed by seconds since the start.
     seconds: VecDeque<(u64, Second)>,
 }
@@ -99,6 +104,8 @@ pub(super) struct Activity {
 pub(super) struct Second {
     pub(super) counts: Counts,
     pub(super) waits: Histogram,
+    /// Only kept for a single second of one resource.
+    lanes: ByLane,
 }
 
 impl Second {
@@ -114,6 +121,7 @@ pub struct Recent {
     pub throughput: Throughput,
     pub wait_ms: Option<Percentiles>,
     pub counts: RecentCounts,
+    pub lanes: BTreeMap<LaneName, Grants>,
 }
 
 impl Score {
@@ -145,6 +153,10 @@ impl Activity {
 
     pub(super) fn waited(&mut self, second: u64, ms: u64) {
         self.add(second, |now| now.waits.record(ms));
+    }
+
+    pub(super) fn granted(&mut self, second: u64, lane: GrantedIn<'_>, load: u64) {
+        self.add(second, |now| now.lanes.add_recent(lane, load));
     }
 
     fn add(&mut self, second: u64, add: impl FnOnce(&mut Second)) {
@@ -181,8 +193,14 @@ impl Activity {
     pub(super) fn recent(&self, second: u64) -> Recent {
         let mut sum = Second::default();
         let recent = self.seconds.iter().filter(|(at, _)| at + RECENT_S > second);
-        recent.for_each(|(_, happened)| sum.add(happened));
-        let Second { counts, waits } = sum;
+        let mut lanes = BTreeMap::<LaneName, Grants>::new();
+        for (_, happened) in recent {
+            sum.add(happened);
+            for (lane, grants) in happened.lanes.lanes() {
+                lanes.entry(lane).or_default().add(grants);
+            }
+        }
+        let Second { counts, waits, lanes: _ } = sum;
 
         let mut totals = RecentCounts::default();
         totals.timed_out = counts.timed_out;
@@ -194,6 +212,7 @@ impl Activity {
         let per_s = |n: u64| ratio(n, RECENT_S);
         Recent {
             counts: totals,
+            lanes,
             throughput: Throughput {
                 granted_per_s: per_s(counts.granted),
                 released_per_s: per_s(counts.released),

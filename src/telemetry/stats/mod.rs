@@ -5,16 +5,20 @@ mod activities;
 mod activity;
 mod corrected;
 mod histogram;
+mod lanes;
 mod pinned;
 mod ranges;
 pub mod series;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use ratequeue_limiter::{Corrections, Event, EventKind, LeaseState, ResourceName, WorkOutcome};
+use ratequeue_limiter::{
+    Corrections, Event, EventKind, LeaseState, NamePattern, ResourceName, ResourceSpec, WorkOutcome,
+};
 use ratequeue_raft::{
     AtomicHistogram, EntrySource, EventBatch, EventsError, Group, HistogramCounts, JournalEntry,
 };
@@ -24,6 +28,8 @@ pub use activities::LISTED_MAX;
 use activity::RECENT_S;
 pub use activity::{Counts, Recent, Tally, ratio, shown};
 pub use corrected::Units;
+use lanes::GrantedIn;
+pub use lanes::Grants;
 pub use pinned::{Pinned, TooManyPinned};
 
 pub use ranges::{RangeQuery, SortBy};
@@ -81,6 +87,22 @@ fn unix_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Reads the definitions of the resources that granted in a named lane. Without such a grant the
+/// state is not locked.
+fn specs_of_lanes(group: &Group, events: &[Event]) -> BTreeMap<ResourceName, Arc<ResourceSpec>> {
+    let mut specs = BTreeMap::new();
+    for Event { resource, lane, kind, .. } in events {
+        if lane.is_some()
+            && matches!(kind, EventKind::Granted { .. })
+            && !specs.contains_key(resource)
+        {
+            let view = group.read(|state| state.resource(resource));
+            specs.extend(view.map(|view| (view.name, view.spec)));
+        }
+    }
+    specs
+}
+
 impl Stats {
     pub fn new(pinned: Pinned) -> Self {
         Self {
@@ -109,7 +131,7 @@ impl Stats {
 
             match read {
                 Ok(batches) => {
-                    batches.iter().for_each(|batch| self.take(name, batch));
+                    batches.iter().for_each(|batch| self.take(group, batch));
                     if events.is_at_end() && !group.is_leader() {
                         tokio::time::sleep(COUNTED_EVERY).await;
                     }
@@ -176,10 +198,11 @@ impl Stats {
         act(groups.entry(group.to_owned()).or_insert_with(begin))
     }
 
-    fn take(&self, group: &str, batch: &EventBatch) {
+    fn take(&self, group: &Group, batch: &EventBatch) {
         let JournalEntry::Events(events) = &batch.what else {
             let is_new = batch.entry_source != EntrySource::Replay;
-            return self.of(group, |activities| activities.leader_changes += u64::from(is_new));
+            return self
+                .of(group.name(), |activities| activities.leader_changes += u64::from(is_new));
         };
         let is_counted = match batch.entry_source {
             // The event predates this process.
@@ -191,9 +214,16 @@ impl Stats {
 
         // An event that arrives after its second was sampled counts in the next one.
         let second = self.second_of(batch.at).max(self.sampled.load(Ordering::Relaxed));
-        self.of(group, |activities| {
-            for event in events {
+        let specs = specs_of_lanes(group, events);
+        self.of(group.name(), |activities| {
+            for event in events.iter().filter(|event| !event.resource.is_template()) {
                 self.count(activities, event, second, is_counted);
+                if let EventKind::Granted { load, .. } = event.kind {
+                    let named =
+                        |lane| GrantedIn::Named(lane, specs.get(&event.resource).map(Arc::as_ref));
+                    let lane = event.lane.as_ref().map_or(GrantedIn::Default, named);
+                    activities.granted(&event.resource, second, is_counted, (lane, load));
+                }
             }
             activities.has_recent = true;
             activities.prune(second);
@@ -213,7 +243,7 @@ impl Stats {
                 | EventKind::Ended { state: LeaseState::Rejected, .. }
         );
         if !begins_nothing {
-            activities.add(&event.resource, second);
+            activities.add(&event.resource, event.pattern.as_ref(), second);
         }
         let mut count = |count: fn(&mut Counts)| {
             activities.count(&event.resource, second, is_counted, count);
@@ -265,6 +295,7 @@ impl Stats {
             | EventKind::Observed { .. }
             | EventKind::Deferred { .. }
             | EventKind::Recharged { .. }
+            | EventKind::Withdrawn { .. }
             | EventKind::Paused(_) => {}
             EventKind::LimitsChanged { .. } | EventKind::Resumed | EventKind::Deleted => return,
         }
@@ -299,6 +330,16 @@ impl Stats {
         self.of(group, |activities| {
             (activities.choose(LISTED_MAX, second), activities.unlisted.clone())
         })
+    }
+
+    /// Returns the counters of a group's instances, by the `match` of their template.
+    pub fn templates(&self, group: &str) -> BTreeMap<NamePattern, Tally> {
+        self.of(group, |activities| activities.templates.clone())
+    }
+
+    /// Drops the counters of a deleted template.
+    pub fn remove_template(&self, group: &str, pattern: &NamePattern) {
+        self.of(group, |activities| activities.templates.remove(pattern));
     }
 
     pub fn pinned(&self) -> &Pinned {

@@ -46,7 +46,7 @@ impl Bucket {
         (self.wait_p99_ms != NONE).then_some(self.wait_p99_ms)
     }
 
-    fn new(usage: &ResourceUsage, Second { counts, waits }: &Second) -> Self {
+    fn new(usage: &ResourceUsage, Second { counts, waits, .. }: &Second) -> Self {
         let percentile = |percent| waits.percentile(percent).map_or(NONE, saturate);
         Self {
             queue_depth: saturate(usage.queue_depth),
@@ -151,6 +151,7 @@ mod tests {
             used,
             remaining: 10 - used,
             next_in_ms: None,
+            resets_in_ms: None,
             cost: Cost::Load,
         };
         ResourceUsage {

@@ -1,0 +1,202 @@
+//! Lanes: fair order, ceilings, reserves, and how they are reported.
+
+use std::time::Duration;
+
+use ratequeue_api::client::{self, EventsRequest, StreamMessage};
+use serde_json::{Value, json};
+
+use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+use crate::metrics::{sample, samples};
+
+const HOUR_MS: u64 = 3_600_000;
+
+async fn node_with_lanes(limits: Value, lanes: Value) -> NodeInside {
+    let node = NodeInside::start().await;
+    node.client.put("/v1/resources/r", json!({"limits": limits, "lanes": lanes})).await.is(201);
+    node
+}
+
+/// Releases the only holder `count` times, and returns the lane of each next holder.
+async fn next_holders(client: &Client, count: usize) -> Vec<String> {
+    let mut lanes = Vec::new();
+    for _ in 0..count {
+        let holder = client.leases("r", "held").await.remove(0);
+        client.release(holder["id"].as_str().unwrap()).await.is(200);
+        let next = client.leases("r", "held").await.remove(0);
+        lanes.push(next["lane"].as_str().unwrap_or("default").to_owned());
+    }
+    lanes
+}
+
+async fn enqueue(client: &Client, lane: &str, count: usize) {
+    let item = json!({"resource": "r", "lane": lane, "wait_ms": 60_000});
+    let batch = client.post("/v1/acquire:batch", json!({"items": vec![item; count]})).await;
+    for item in batch.is(200).body["items"].as_array().unwrap() {
+        assert_eq!((&item["status"], &item["lane"]), (&json!(202), &json!(lane)), "{item}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_lane_does_not_wait_behind_a_backlog() {
+    let node = node_with_lanes(concurrency(1), json!({})).await;
+    let client = &node.client;
+    client.granted("r", json!({})).await;
+    enqueue(client, "noisy", 150).await;
+    client.waiting("r", json!({"lane": "quiet"})).await;
+    assert!(next_holders(client, 2).await.contains(&"quiet".to_owned()));
+}
+
+#[tokio::test]
+async fn lanes_share_by_weight() {
+    let node = node_with_lanes(concurrency(1), json!({"a": {"weight": 3}})).await;
+    let client = &node.client;
+    client.granted("r", json!({})).await;
+    enqueue(client, "b", 30).await;
+    enqueue(client, "a", 30).await;
+    let order = next_holders(client, 16).await;
+    assert_eq!(order.iter().filter(|lane| *lane == "a").count(), 12, "{order:?}");
+}
+
+#[tokio::test]
+async fn a_ceiling_a_reserve_and_a_lane_queue_are_enforced() {
+    let lanes = json!({
+        "interactive": {"reserve": {"tpm": 20}},
+        "*": {"max": {"tpm": 50}, "max_waiting": 1},
+    });
+    let node = node_with_lanes(rate(100, HOUR_MS), lanes).await;
+    let client = &node.client;
+    let acquire = async |lane, load| client.acquire("r", json!({"lane": lane, "load": load})).await;
+
+    acquire("a", 51).await.problem(422, "load-exceeds-capacity");
+    acquire("a", 50).await.is(200);
+    let over = acquire("a", 1).await;
+    assert_eq!(over.problem(429, "limit-exceeded").body["violated"], json!(["lane:tpm"]));
+    client.waiting("r", json!({"lane": "a"})).await;
+    let full = client.acquire("r", json!({"lane": "a", "wait_ms": 1_000})).await;
+    full.problem(429, "queue-full");
+    assert_eq!(client.stats("r").await["head"]["violated"], json!(["lane:tpm"]));
+
+    acquire("b", 31).await.problem(429, "limit-exceeded");
+    acquire("b", 30).await.is(200);
+    client.waiting("r", json!({"lane": "c", "priority": 0})).await;
+    acquire("interactive", 20).await.is(200);
+}
+
+#[tokio::test]
+async fn lane_settings_are_shown_and_patched() {
+    let lanes = json!({"a": {"weight": 4, "reserve": {"tpm": 2}}, "*": {"max": {"tpm": 5}}});
+    let node = node_with_lanes(rate(100, HOUR_MS), lanes).await;
+    let client = &node.client;
+    let patch = async |lanes: Value| {
+        let patched = client.patch("/v1/resources/r", json!({"lanes": lanes})).await;
+        patched.is(200).body.get("lanes").cloned()
+    };
+
+    let shown = client.get("/v1/resources/r").await.body["lanes"].clone();
+    let other = json!({"weight": 1, "max": {"tpm": 5}});
+    assert_eq!(shown, json!({"a": {"weight": 4, "reserve": {"tpm": 2}}, "*": other}));
+    assert_eq!(
+        patch(json!({"a": {"reserve": {"tpm": null}, "max_waiting": 7}, "*": null})).await,
+        Some(json!({"a": {"weight": 4, "max_waiting": 7}}))
+    );
+    assert_eq!(patch(Value::Null).await, None);
+}
+
+#[tokio::test]
+async fn invalid_lanes_are_rejected_by_field() {
+    let node = node_with_lanes(rate(100, HOUR_MS), json!({"a": {"reserve": {"tpm": 60}}})).await;
+    let client = &node.client;
+    let before = client.get("/v1/resources/r").await.body;
+    let many: serde_json::Map<_, _> =
+        (0..66).map(|n| (format!("l{n}"), json!({"weight": 2}))).collect();
+
+    for (lanes, status, field) in [
+        (json!({"a": {"reserve": {"tpm": 60}}, "b": {"reserve": {"tpm": 41}}}), 422, "reserve"),
+        (json!({"b": {"max": {"rpm": 1}}}), 422, "lanes.b.max.rpm"),
+        (json!({"*": {"reserve": {"tpm": 1}}}), 422, "lanes.*.reserve"),
+        (Value::Object(many), 422, "lanes"),
+        (json!({"b": {"weight": 0}}), 400, "lanes.b.weight"),
+        (json!({"b": {"max": {"tpm": 0}}}), 400, "lanes.b.max.tpm"),
+        (json!({"b": {"max": {"TPM": 1}}}), 400, "lanes.b.max.TPM"),
+        (json!({"b": {"wieght": 1}}), 400, "wieght"),
+        (json!({"b c": {}}), 400, "lanes.b c"),
+    ] {
+        let put = json!({"limits": rate(100, HOUR_MS), "lanes": lanes});
+        client.put("/v1/resources/r", put).await.is(status).says(&[field]);
+        client.patch("/v1/resources/r", json!({"lanes": lanes})).await.is(status).says(&[field]);
+    }
+    let lower = json!({"limits": {"tpm": {"quota": 59}}});
+    client
+        .patch("/v1/resources/r", lower)
+        .await
+        .problem(422, "invalid-resource")
+        .says(&["reserve"]);
+    for lane in ["", "*", "a b", &"x".repeat(129)] {
+        client
+            .acquire("r", json!({"lane": lane}))
+            .await
+            .problem(400, "bad-request")
+            .says(&["lane"]);
+    }
+    assert_eq!(client.get("/v1/resources/r").await.body, before);
+    assert_eq!(client.stats("r").await["held"], 0);
+}
+
+#[tokio::test]
+async fn leases_and_events_name_their_lane() {
+    let node = node_with_lanes(concurrency(2), json!({})).await;
+    let client = &node.client;
+    let reader = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
+    let mut events = reader.events(&EventsRequest::default());
+    events.next_detail().await.unwrap();
+
+    let named = client.granted("r", json!({"lane": "team/a"})).await;
+    let default = client.granted("r", json!({"lane": "default"})).await;
+    assert_eq!((named.str("lane"), default.body.get("lane")), ("team/a", None));
+    client.acquire("r", json!({"lane": "b"})).await.problem(429, "limit-exceeded");
+    client.release(&named.id()).await.is(200);
+    assert_eq!(client.lease(&named.id()).await.str("lane"), "team/a");
+
+    for (kind, lane) in [
+        ("granted", Some("team/a")),
+        ("granted", None),
+        ("rejected", Some("b")),
+        ("released", Some("team/a")),
+    ] {
+        let StreamMessage::Event(event) = events.next_detail().await.unwrap() else {
+            panic!("expected a {kind} event")
+        };
+        assert_eq!((event.kind.as_str(), event.lane.as_deref()), (kind, lane));
+    }
+}
+
+#[tokio::test]
+async fn stats_and_metrics_have_a_bounded_number_of_lanes() {
+    let lanes = json!({"idle": {"weight": 2}, "a": {"weight": 3}});
+    let node = node_with_lanes(concurrency(41), lanes).await;
+    let client = &node.client;
+    client.granted("r", json!({"lane": "a", "load": 7})).await;
+    for n in 0..40 {
+        client.granted("r", json!({"lane": format!("user{n}"), "load": 2})).await;
+    }
+    enqueue(client, "user39", 3).await;
+
+    let lanes = eventually("the grants are counted", || async {
+        let stats = client.stats("r").await;
+        (stats["lanes"]["user39"]["granted"] == 1).then(|| stats["lanes"].clone())
+    })
+    .await;
+    let lane = |weight, queue_depth, held, load| json!({"weight": weight, "queue_depth": queue_depth, "held": held, "granted": held, "granted_load": load});
+    assert_eq!(lanes["idle"], lane(2, 0, 0, 0));
+    assert_eq!(lanes["a"], lane(3, 0, 1, 7));
+    assert_eq!(lanes["user39"], lane(1, 3, 1, 2));
+    assert_eq!(lanes.as_object().unwrap().len(), 22);
+
+    let text = client.get("/metrics").await.text;
+    let of = |name, lane: &str| sample(&text, name, &[&format!("lane=\"{lane}\"")]);
+    assert_eq!(samples(&text, "ratequeue_lane_held").len(), 3);
+    assert_eq!(of("ratequeue_lane_granted_load_total", "a"), 7.0);
+    assert_eq!(of("ratequeue_lane_granted_total", "(other)"), 40.0);
+    assert_eq!(of("ratequeue_lane_held", "(other)"), 40.0);
+    assert_eq!(of("ratequeue_lane_queue_depth", "(other)"), 3.0);
+}

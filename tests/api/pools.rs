@@ -1,0 +1,147 @@
+//! Pools: one lease from whichever resource is free first.
+
+use serde_json::{Value, json};
+
+use crate::harness::{Answer, Client, NodeInside, concurrency, eventually};
+
+async fn node_with_two() -> NodeInside {
+    let node = NodeInside::start().await;
+    node.client.create("a", concurrency(1)).await;
+    node.client.create("b", concurrency(1)).await;
+    node
+}
+
+async fn any_of(client: &Client, names: Value) -> Answer {
+    client.post("/v1/acquire", json!({"any_of": names})).await
+}
+
+async fn queue_depths(client: &Client) -> [Value; 2] {
+    [client.stats("a").await["queue_depth"].clone(), client.stats("b").await["queue_depth"].clone()]
+}
+
+#[tokio::test]
+async fn the_first_free_resource_grants() {
+    let node = node_with_two().await;
+    let client = &node.client;
+    let first = any_of(client, json!(["b", "a"])).await;
+    assert_eq!(first.is(200).str("resource"), "b");
+    let second = any_of(client, json!(["b", "a"])).await;
+    assert_eq!(second.is(200).str("resource"), "a");
+    assert_eq!(second.header("ratelimit"), Some("\"slots\";r=0"));
+    any_of(client, json!(["b", "a"])).await.problem(429, "limit-exceeded");
+
+    client.release(&first.id()).await.is(200);
+    client.release(&second.id()).await.is(200);
+    client.post("/v1/resources/b/pause", json!({})).await.is(200);
+    assert_eq!(any_of(client, json!(["b", "a"])).await.is(200).str("resource"), "a");
+}
+
+#[tokio::test]
+async fn a_waiter_keeps_its_id_and_is_charged_once() {
+    let node = node_with_two().await;
+    let client = &node.client;
+    let (a, b) = (client.granted("a", json!({})).await, client.granted("b", json!({})).await);
+    let body =
+        |hold_ms| json!({"any_of": ["a", "b"], "wait_ms": 60_000, "hold_ms": hold_ms, "lane": "x"});
+    let waiting = client.keyed("/v1/acquire", "job", body(0)).await;
+    assert_eq!(waiting.is(202).body["any_of"], json!(["a", "b"]));
+    assert_eq!(queue_depths(client).await, [1, 1]);
+
+    let poll = client.keyed("/v1/acquire", "job", body(30_000));
+    let (held, _) = tokio::join!(poll, client.release(&b.id()));
+    assert_eq!((held.is(200).id(), held.str("resource")), (waiting.id(), "b"));
+    assert_eq!(held.str("lane"), "x");
+    assert_eq!(queue_depths(client).await, [0, 0]);
+
+    client.release(&a.id()).await.is(200);
+    assert_eq!(client.stats("a").await["held"], 0);
+    client.extend(&held.id(), json!({})).await.is(200);
+    assert_eq!(client.release(&held.id()).await.is(200).id(), held.id());
+    assert_eq!(client.stats("b").await["held"], 0);
+}
+
+#[tokio::test]
+async fn a_waiter_outlasts_the_deletion_of_one_resource() {
+    let node = node_with_two().await;
+    let client = &node.client;
+    client.granted("a", json!({})).await;
+    let b = client.granted("b", json!({})).await;
+    let body = json!({"any_of": ["a", "b"], "wait_ms": 60_000, "hold_ms": 0});
+    let waiting = client.keyed("/v1/acquire", "job", body.clone()).await;
+    client.delete("/v1/resources/a").await.is(204);
+    assert_eq!(client.keyed("/v1/acquire", "job", body.clone()).await.is(202).id(), waiting.id());
+    client.release(&b.id()).await.is(200);
+    assert_eq!(client.keyed("/v1/acquire", "job", body).await.is(200).id(), waiting.id());
+}
+
+#[tokio::test]
+async fn a_disconnect_leaves_every_queue() {
+    let node = node_with_two().await;
+    let client = &node.client;
+    client.granted("a", json!({})).await;
+    client.granted("b", json!({})).await;
+    let depths_become = |depth: u64| {
+        eventually("both queues change", move || async move {
+            (queue_depths(client).await == [depth, depth]).then_some(())
+        })
+    };
+    tokio::select! {
+        response = client.post("/v1/acquire", json!({"any_of": ["a", "b"], "wait_ms": 60_000})) => {
+            panic!("the request must wait: {}", response.text)
+        }
+        () = depths_become(1) => {}
+    }
+    depths_become(0).await;
+}
+
+#[tokio::test]
+async fn a_batch_item_may_be_a_pool() {
+    let node = node_with_two().await;
+    let pool = json!({"any_of": ["a", "b"]});
+    let both = json!({"any_of": ["a", "b"], "resource": "a"});
+    let batch = json!({"items": [pool, pool, pool, both, {}]});
+    let items = node.client.post("/v1/acquire:batch", batch).await.body["items"].clone();
+    let statuses: Vec<_> = items.as_array().unwrap().iter().map(|item| &item["status"]).collect();
+    assert_eq!(statuses, [200, 200, 429, 400, 400]);
+    assert_eq!([&items[0]["resource"], &items[1]["resource"]], ["a", "b"]);
+}
+
+#[tokio::test]
+async fn invalid_pools_are_rejected_by_field() {
+    let node = node_with_two().await;
+    let client = &node.client;
+    let global = json!({"placement": "global", "limits": concurrency(1)});
+    client.put("/v1/resources/g", global).await.is(201);
+
+    let many: Vec<_> = (0..17).map(|n| format!("r{n}")).collect();
+    for names in [json!([]), json!(["a"]), json!(["a", "a"]), json!(["a", "b c"]), json!(many)] {
+        any_of(client, names).await.problem(400, "bad-request").says(&["any_of"]);
+    }
+    for names in [["a", "g"], ["g", "a"]] {
+        let mixed = any_of(client, json!(names)).await;
+        mixed.problem(422, "placement-mismatch").says(&["any_of", "local", "global"]);
+    }
+    for names in [["a", "typo"], ["typo", "a"]] {
+        let unknown = any_of(client, json!(names)).await;
+        assert_eq!(unknown.problem(404, "resource-not-found").str("resource"), "typo");
+    }
+    assert_eq!(client.stats("a").await["held"], 0);
+}
+
+#[tokio::test]
+async fn a_key_needs_every_resource_of_a_pool() {
+    let node = NodeInside::with_keys().await;
+    let admin = &node.client;
+    for name in ["a1", "a2", "b"] {
+        admin.create(name, concurrency(9)).await;
+    }
+    let scopes = json!([{"action": "acquire", "resources": ["a*"]}]);
+    let key = admin.post("/v1/keys", json!({"name": "worker", "scopes": scopes})).await;
+    let worker = admin.with_key(key.str("key"));
+
+    any_of(&worker, json!(["a1", "b"])).await.problem(403, "forbidden");
+    let batch = worker.post("/v1/acquire:batch", json!({"items": [{"any_of": ["a1", "b"]}]})).await;
+    assert_eq!(batch.body["items"][0]["status"], 403);
+    let held = any_of(&worker, json!(["a1", "a2"])).await;
+    worker.release(&held.is(200).id()).await.is(200);
+}

@@ -1,0 +1,234 @@
+//! Templates, their instances and overrides.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+use crate::metrics::{sample, samples};
+
+const USERS: &str = "/v1/templates/users";
+const HOUR_MS: u64 = 3_600_000;
+
+fn template(pattern: &str, limits: Value) -> Value {
+    json!({"match": pattern, "limits": limits})
+}
+
+async fn node_with_users(limits: Value) -> NodeInside {
+    let node = NodeInside::start().await;
+    node.client.put(USERS, template("user:*", limits)).await.is(201);
+    node
+}
+
+async fn names(client: &Client, path: &str) -> Vec<String> {
+    let page = client.get(path).await;
+    let items = page.is(200).body["items"].as_array().unwrap();
+    items.iter().map(|item| item["name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[tokio::test]
+async fn each_matching_name_gets_its_own_limit() {
+    let node = node_with_users(concurrency(1)).await;
+    let client = &node.client;
+    client.put("/v1/templates/paid", template("user:paid:*", concurrency(2))).await.is(201);
+
+    for name in ["user:1", "user:2", "user:paid:1", "user:paid:1"] {
+        assert_eq!(client.granted(name, json!({})).await.str("resource"), name);
+    }
+    client.acquire("user:1", json!({})).await.problem(429, "limit-exceeded");
+    client.acquire("team:1", json!({})).await.problem(404, "resource-not-found");
+    assert_eq!(client.get("/v1/resources/user:1").await.is(200).str("template"), "users");
+    assert_eq!(client.get("/v1/resources/user:paid:1").await.str("template"), "paid");
+
+    let items = ["user:3", "user:3"].map(|name| json!({"resource": name}));
+    let batch = client.post("/v1/acquire:batch", json!({"items": items})).await.body;
+    assert_eq!([&batch["items"][0]["status"], &batch["items"][1]["status"]], [200, 429]);
+
+    let view = client.get(USERS).await;
+    assert_eq!((view.str("name"), view.str("match")), ("users", "user:*"));
+    assert_eq!((view.u64("instances"), view.header("etag")), (3, Some("\"1\"")));
+}
+
+#[tokio::test]
+async fn a_change_reaches_instances_but_not_overrides() {
+    let node = node_with_users(rate(10, HOUR_MS)).await;
+    let client = &node.client;
+    let limit = async |name| {
+        let tpm = &client.stats(name).await["limits"]["tpm"];
+        (tpm["quota"].as_u64().unwrap(), tpm["used"].as_u64().unwrap())
+    };
+    client.granted("user:1", json!({"load": 4})).await;
+    client.granted("user:2", json!({"load": 6})).await;
+    let own = client.put("/v1/resources/user:2", json!({"limits": rate(50, HOUR_MS)})).await;
+    assert!(own.is_success() && own.body.get("template").is_none(), "{}", own.text);
+
+    let patch = json!({"limits": {"tpm": {"quota": 20}}});
+    assert_eq!(client.patch(USERS, patch.clone()).await.is(200).u64("version"), 2);
+    let stale = client.call(Method::PATCH, USERS, &[("If-Match", "\"1\"")], Some(patch)).await;
+    stale.problem(412, "version-conflict");
+    assert_eq!((limit("user:1").await, limit("user:2").await), ((20, 4), (50, 6)));
+
+    client.delete("/v1/resources/user:2").await.is(204);
+    assert_eq!(limit("user:2").await, (20, 6));
+    assert_eq!(client.get("/v1/resources/user:2").await.str("template"), "users");
+}
+
+#[tokio::test]
+async fn a_template_in_use_is_deleted_only_by_force() {
+    let node = node_with_users(concurrency(1)).await;
+    let client = &node.client;
+    client.granted("user:1", json!({})).await;
+    client.delete(USERS).await.problem(409, "template-in-use").says(&["force=true"]);
+    client.delete(&format!("{USERS}?force=true")).await.is(204);
+
+    for response in
+        [client.get(USERS).await, client.patch(USERS, json!({})).await, client.delete(USERS).await]
+    {
+        response.problem(404, "template-not-found").says(&["users"]);
+    }
+    for name in ["user:1", "user:2"] {
+        client.acquire(name, json!({})).await.problem(404, "resource-not-found");
+    }
+    // Both its name and its prefix are free again.
+    client.put(USERS, template("member:*", concurrency(1))).await.is(201);
+    client.put("/v1/templates/again", template("user:*", concurrency(1))).await.is(201);
+    client.granted("user:1", json!({})).await;
+}
+
+#[tokio::test]
+async fn lists_filter_by_prefix_and_template() {
+    let node = node_with_users(concurrency(1)).await;
+    let client = &node.client;
+    client.put("/v1/templates/teams", template("team:*", concurrency(1))).await.is(201);
+    for name in ["a", "user:own", "z"] {
+        client.create(name, concurrency(1)).await;
+    }
+    for name in ["team:1", "user:1", "user:2"] {
+        client.granted(name, json!({})).await;
+    }
+
+    for (path, expected) in [
+        ("resources", &["a", "team:1", "user:1", "user:2", "user:own", "z"][..]),
+        ("resources?prefix=user:", &["user:1", "user:2", "user:own"]),
+        ("resources?template=users", &["user:1", "user:2"]),
+        ("resources?template=users&cursor=user:1", &["user:2"]),
+        ("resources?template=users&prefix=team:", &[]),
+        ("resources?template=unknown", &[]),
+        ("resources?instances=false", &["a", "user:own", "z"]),
+        ("templates", &["teams", "users"]),
+        ("templates?cursor=teams", &["users"]),
+    ] {
+        assert_eq!(names(client, &format!("/v1/{path}")).await, expected, "{path}");
+    }
+    assert_eq!(client.get("/v1/templates?limit=1").await.str("next_cursor"), "teams");
+    for field in ["prefix", "template"] {
+        client.get(&format!("/v1/resources?{field}=a*")).await.is(400).says(&[field]);
+    }
+}
+
+#[tokio::test]
+async fn invalid_templates_change_nothing() {
+    let node = node_with_users(concurrency(1)).await;
+    let client = &node.client;
+    let before = client.get("/v1/templates").await.body;
+    let put = async |name, pattern| {
+        client.put(&format!("/v1/templates/{name}"), template(pattern, concurrency(2))).await
+    };
+
+    for pattern in ["user:", "*user", "a*b*", "a**", "a b*", ""] {
+        put("new", pattern).await.problem(422, "invalid-resource").says(&["match"]);
+    }
+    let bare = client.put("/v1/templates/new", json!({"limits": concurrency(1)})).await;
+    bare.problem(400, "bad-request").says(&["match"]);
+    put("new", "user:*").await.problem(409, "template-conflict").says(&["match", "users"]);
+    put("users", "other:*").await.problem(409, "template-conflict").says(&["match", "user:*"]);
+
+    let global = json!({"placement": "global", "limits": concurrency(1)});
+    client.put("/v1/resources/user:1", global).await.problem(409, "placement-conflict");
+    let global = json!({"match": "user:eu:*", "placement": "global", "limits": concurrency(1)});
+    client.put("/v1/templates/new", global).await.problem(409, "placement-conflict");
+    assert_eq!(client.get("/v1/templates").await.body, before);
+}
+
+#[tokio::test]
+async fn an_override_has_the_placement_of_its_template() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let global = json!({"match": "user:*", "placement": "global", "limits": concurrency(1)});
+    client.put(USERS, global).await.is(201);
+    assert!(client.granted("user:1", json!({})).await.id().starts_with("global."));
+    assert_eq!(client.create("user:2", concurrency(2)).await.str("placement"), "global");
+}
+
+#[tokio::test]
+async fn a_key_must_cover_every_name_of_a_template() {
+    let node = NodeInside::with_keys().await;
+    let admin = &node.client;
+    admin.put(USERS, template("user:*", concurrency(1))).await.is(201);
+    let key = async |pattern: &str| {
+        let scopes = ["acquire", "read", "resources"]
+            .map(|action| json!({"action": action, "resources": [pattern]}));
+        let created = admin.post("/v1/keys", json!({"name": "test", "scopes": scopes})).await;
+        admin.with_key(created.is(201).str("key"))
+    };
+
+    for pattern in ["users", "user:1*", "user:*1", "user:"] {
+        let narrow = key(pattern).await;
+        narrow.get(USERS).await.problem(403, "forbidden");
+        narrow.patch(USERS, json!({})).await.problem(403, "forbidden");
+        narrow.delete(USERS).await.problem(403, "forbidden");
+        narrow.put(USERS, template("user:*", concurrency(9))).await.problem(403, "forbidden");
+        assert_eq!(names(&narrow, "/v1/templates").await, [""; 0]);
+    }
+    let one = key("user:1").await;
+    one.granted("user:1", json!({})).await;
+    one.acquire("user:2", json!({})).await.problem(403, "forbidden");
+
+    let wide = key("u*").await;
+    assert_eq!(names(&wide, "/v1/templates").await, ["users"]);
+    assert_eq!(wide.get(USERS).await.is(200).u64("version"), 1);
+    wide.put(USERS, template("user:*", concurrency(2))).await.is(200);
+    wide.delete(&format!("{USERS}?force=true")).await.is(204);
+}
+
+#[tokio::test]
+async fn metrics_count_instances_under_their_template() {
+    let node = node_with_users(concurrency(1)).await;
+    let client = &node.client;
+    for n in 0..5 {
+        client.granted(&format!("user:{n}"), json!({})).await;
+    }
+    client.waiting("user:0", json!({})).await;
+
+    let text = eventually("the grants are counted", || async {
+        let text = client.get("/metrics").await.text;
+        samples(&text, "ratequeue_acquires_total").iter().any(|(_, n)| *n == 5.0).then_some(text)
+    })
+    .await;
+    let users = "resource=\"user:*\"";
+    assert_eq!(sample(&text, "ratequeue_acquires_total", &[users, "\"granted\""]), 5.0);
+    assert_eq!(sample(&text, "ratequeue_held", &[users]), 5.0);
+    assert_eq!(sample(&text, "ratequeue_queue_depth", &[users]), 1.0);
+    assert_eq!(sample(&text, "ratequeue_template_instances", &["template=\"users\""]), 5.0);
+    assert!(!text.contains("user:0"), "{text}");
+    assert_eq!(client.stats("user:1").await["throughput"]["granted_per_s"], 0.1);
+}
+
+#[tokio::test]
+async fn patching_a_matching_name_makes_it_an_override() {
+    let node = node_with_users(rate(10, HOUR_MS)).await;
+    let client = &node.client;
+    client.granted("user:1", json!({"load": 4})).await;
+    let invalid = client.patch("/v1/resources/user:1", json!({"limits": {"tpm": null}})).await;
+    invalid.problem(422, "invalid-resource");
+    assert_eq!(client.get("/v1/resources/user:1").await.str("template"), "users");
+
+    // The second name has no instance.
+    for (name, used) in [("user:1", 4), ("user:2", 0)] {
+        let patch = json!({"limits": {"tpm": {"quota": 30}}});
+        let patched = client.patch(&format!("/v1/resources/{name}"), patch).await;
+        assert_eq!(patched.is(200).body.get("template"), None);
+        assert_eq!(patched.body["limits"]["tpm"]["window_ms"], HOUR_MS);
+        assert_eq!(client.stats(name).await["limits"]["tpm"]["remaining"], 30 - used);
+    }
+    assert_eq!(client.get(USERS).await.body["limits"]["tpm"]["quota"], 10);
+}

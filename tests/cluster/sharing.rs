@@ -1,0 +1,176 @@
+//! Lanes, templates, calendar windows and pools across failover, regions and a restore.
+
+use std::fs;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, GLOBAL, done};
+use crate::harness::{Answer, Client, concurrency, eventually, rate, run};
+use crate::regions::{EU, US, near};
+use crate::turn::Turn;
+
+const LONG_MS: u64 = 600_000;
+
+async fn put(client: &Client, path: &str, body: Value) -> Answer {
+    // The groups of a new cluster reach the newest feature level one after the other.
+    eventually("the feature level has risen", || async {
+        let response = client.decided(Method::PUT, path, &[], Some(body.clone())).await;
+        (response.body["code"] != "feature-not-enabled").then_some(response)
+    })
+    .await
+}
+
+async fn pool(client: &Client, key: &str, body: Value) -> Answer {
+    client.decided(Method::POST, "/v1/acquire", &[("Idempotency-Key", key)], Some(body)).await
+}
+
+/// Creates a resource with one slot, which is held, and three lanes with waiters of unequal loads.
+async fn fill_lanes(client: &Client, resource: &str) {
+    let body = json!({
+        "limits": concurrency(1),
+        "lanes": {"a": {"weight": 3}},
+        "queue": {"max_wait_ms": LONG_MS},
+    });
+    put(client, &format!("/v1/resources/{resource}"), body).await.is(201);
+    client.granted(resource, json!({"ttl_ms": LONG_MS})).await;
+    let items: Vec<_> = (0..18)
+        .map(|n| {
+            json!({
+                "resource": resource, "lane": (["b", "c", "a"][n / 6]), "load": 1 + n * 7 % 5,
+                "wait_ms": LONG_MS, "metadata": {"n": n.to_string()},
+            })
+        })
+        .collect();
+    client.post("/v1/acquire:batch", json!({"items": items})).await.is(200);
+}
+
+/// Releases the holder `count` times, and returns the arrival number of each next holder.
+async fn next_holders(client: &Client, resource: &str, count: usize) -> Vec<u64> {
+    let mut order = Vec::new();
+    let mut holder = client.leases(resource, "held").await.remove(0);
+    for _ in 0..count {
+        client.release(holder["id"].as_str().unwrap()).await.is(200);
+        holder = eventually("the next waiter is granted", || async {
+            client.leases(resource, "held").await.pop().filter(|next| next["id"] != holder["id"])
+        })
+        .await;
+        order.push(holder["metadata"]["n"].as_str().unwrap().parse().unwrap());
+    }
+    order
+}
+
+#[tokio::test]
+async fn lanes_keep_their_order_when_the_leader_is_killed() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::formed(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let client = cluster.at(follower).clone();
+    fill_lanes(&client, "calm").await;
+    let expected = next_holders(&client, "calm", 18).await;
+    assert!(!expected.is_sorted(), "{expected:?}");
+
+    fill_lanes(&client, "r").await;
+    let mut order = next_holders(&client, "r", 7).await;
+    cluster.node_mut(leader).kill().await;
+    cluster.leader().await;
+    order.extend(next_holders(&client, "r", 11).await);
+    assert_eq!(order, expected);
+}
+
+#[tokio::test]
+async fn templates_and_pools_work_from_every_region() {
+    let _turn = Turn::shared();
+    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let (eu, us) = (cluster.at(1), cluster.at(2));
+    let users = json!({"match": "user:*", "placement": US, "limits": concurrency(1)});
+    put(eu, "/v1/templates/users", users).await.is(201);
+
+    let held = eu.granted("user:1", json!({"lane": "x"})).await;
+    assert!(held.id().starts_with(US) && held.str("lane") == "x", "{}", held.text);
+    us.acquire("user:1", json!({})).await.problem(429, "limit-exceeded");
+    let won = pool(eu, "a", json!({"any_of": ["user:1", "user:2"]})).await;
+    assert_eq!(won.is(200).str("resource"), "user:2");
+    let batch = json!({"items": [{"any_of": ["user:1", "user:3"]}, {"resource": "user:4"}]});
+    let items = eu.post("/v1/acquire:batch", batch).await.body["items"].clone();
+    assert_eq!([&items[0]["resource"], &items[1]["resource"]], ["user:3", "user:4"]);
+
+    // The placement of a template applies to every name under its prefix.
+    assert_eq!(eu.create("user:own", concurrency(2)).await.str("placement"), US);
+    let here = json!({"placement": EU, "limits": concurrency(1)});
+    put(eu, "/v1/resources/user:5", here.clone()).await.problem(409, "placement-conflict");
+    put(eu, "/v1/resources/team:1", here).await.is(201);
+    let teams = json!({"match": "team:*", "limits": concurrency(1)});
+    put(us, "/v1/templates/teams", teams.clone()).await.problem(409, "placement-conflict");
+    put(eu, "/v1/templates/teams", teams).await.is(201);
+    pool(us, "b", json!({"any_of": ["team:1", "user:1"]})).await.problem(422, "placement-mismatch");
+
+    for client in [eu, us] {
+        let templates = client.get("/v1/templates").await.body["items"].clone();
+        assert_eq!([&templates[0]["placement"], &templates[1]["placement"]], [EU, US]);
+        assert_eq!(templates[1], client.get("/v1/templates/users").await.body);
+        let instances = client.get("/v1/resources?template=users&prefix=user:").await.body;
+        assert_eq!(instances["items"].as_array().unwrap().len(), 4, "{instances}");
+        assert_eq!(instances["items"][0]["template"], "users");
+    }
+
+    eu.patch("/v1/templates/users", json!({"limits": {"slots": {"quota": 2}}})).await.is(200);
+    eu.granted("user:1", json!({})).await;
+    eu.delete("/v1/templates/users").await.problem(409, "template-in-use");
+    eu.delete("/v1/templates/users?force=true").await.is(204);
+    eu.get("/v1/templates/users").await.problem(404, "template-not-found");
+    eu.acquire("user:1", json!({})).await.problem(404, "resource-not-found");
+}
+
+async fn restore_everything(cluster: &mut Cluster) {
+    let backup = cluster.tree().path().join("all.rqb");
+    let (backup, file) = (backup.to_str().unwrap(), cluster.file.to_str().unwrap().to_owned());
+    done(&run(&["backup", "--to", backup, "--cluster", &file], &[]).await);
+    for (id, member) in &mut cluster.members {
+        member.kill().await;
+        fs::remove_dir_all(&member.data).unwrap();
+        let (id, data) = (id.to_string(), member.data.to_str().unwrap());
+        let args = ["restore", "--from", backup, "--id", &id, "--data", data, "--cluster", &file];
+        done(&run(&args, &[]).await);
+    }
+    cluster.start().await;
+    cluster.init().await;
+}
+
+#[tokio::test]
+async fn a_restore_keeps_lanes_instances_calendar_usage_and_pools() {
+    let _turn = Turn::shared();
+    let mut cluster = near(&[(EU, 1), (US, 1)]).await;
+    let client = cluster.at(1).clone();
+    let places = [EU, US, GLOBAL];
+    for place in places {
+        let pattern = format!("{place}:*");
+        let template = json!({"match": pattern, "placement": place, "limits": rate(10, LONG_MS)});
+        put(&client, &format!("/v1/templates/{place}"), template).await.is(201);
+        client.granted(&format!("{place}:1"), json!({"load": 7})).await;
+    }
+    let monthly = json!({"calls": {"kind": "rate", "quota": 1, "period": "month"}});
+    put(&client, "/v1/resources/monthly", json!({"limits": monthly})).await.is(201);
+    client.granted("monthly", json!({})).await;
+    client.create("slot", concurrency(1)).await;
+    let slot = client.granted("slot", json!({"ttl_ms": LONG_MS})).await;
+    fill_lanes(&client, "calm").await;
+    let expected = next_holders(&client, "calm", 18).await;
+    fill_lanes(&client, "r").await;
+    let mut order = next_holders(&client, "r", 7).await;
+    let either = json!({"any_of": ["monthly", "slot"], "wait_ms": 60_000, "hold_ms": 0});
+    let waiting = pool(&client, "job", either.clone()).await.is(202).id();
+
+    restore_everything(&mut cluster).await;
+
+    order.extend(next_holders(&client, "r", 11).await);
+    assert_eq!(order, expected);
+    client.release(&slot.id()).await.is(200);
+    let won = pool(&client, "job", either).await;
+    assert_eq!((won.is(200).id(), won.str("resource")), (waiting, "slot"));
+    client.acquire("monthly", json!({})).await.problem(429, "limit-exceeded");
+    for place in places {
+        assert_eq!(client.stats(&format!("{place}:1")).await["limits"]["tpm"]["used"], 7);
+        assert!(client.granted(&format!("{place}:2"), json!({})).await.id().starts_with(place));
+    }
+}
