@@ -30,6 +30,9 @@ class AsyncRouter:
 
     async def request(self, cast_to: Any, options: Any, **arguments: Any) -> Any:
         deployments = self._deployments
+        if hasattr(deployments.first, "_copy_and_prepare"):
+            # Anthropic's options may contain iterators and open files, which can be read only once.
+            options = await deployments.first._copy_and_prepare(options)
         plan = deployments.plan(options)
         if plan is None:
             return await deployments.first.request(cast_to, options, **arguments)

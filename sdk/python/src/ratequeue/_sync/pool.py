@@ -31,6 +31,9 @@ class Router:
 
     def request(self, cast_to: Any, options: Any, **arguments: Any) -> Any:
         deployments = self._deployments
+        if hasattr(deployments.first, "_copy_and_prepare"):
+            # Anthropic's options may contain iterators and open files, which can be read only once.
+            options = deployments.first._copy_and_prepare(options)
         plan = deployments.plan(options)
         if plan is None:
             return deployments.first.request(cast_to, options, **arguments)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import copy
+import json
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -38,10 +38,16 @@ class Deployments:
 
     def plan(self, options: Any) -> Optional[Attempt]:
         """Plans a request from the SDK's options. Returns None if it generates nothing, and so stays with the first member."""
-        if options.method.lower() != "post" or options.files:
+        if options.method.lower() != "post" or not isinstance(options.json_data, Mapping) or options.files:
             return None
-        # Azure's client changes the options while it builds a request.
-        plan = httpx_like.attempt(self.policy, self.first._build_request(copy.copy(options)))
+        # The SDK builds a request only with credentials, which may have to be fetched, and the winner is not known yet.
+        request = httpx_like.library(self.first._client).Request(
+            "POST",
+            self.first._prepare_url(options.url),
+            headers={name: value for name, value in (options.headers or {}).items() if isinstance(value, str)},
+            content=json.dumps({**options.json_data, **(options.extra_json or {})}, default=str),
+        )
+        plan = httpx_like.attempt(self.policy, request)
         return plan if plan is not None and plan.has_usage else None
 
     def by_resource(self, plan: Attempt) -> dict[str, Member]:
