@@ -47,4 +47,4 @@ def test_an_example_takes_a_lease_for_each_request(
 
 
 def test_wrap_with_older_sdks(older_python: Path) -> None:
-    run(older_python, "-m", "pytest", "-p", "no:cacheprovider", "tests/test_wrap.py")
+    run(older_python, "-m", "pytest", "-p", "no:cacheprovider", "tests/test_wrap.py", "tests/test_wrap_pool.py")
