@@ -28,14 +28,21 @@ async function violations(page: Page, rule?: string): Promise<string[]> {
 }
 
 async function seed(worker: Worker): Promise<void> {
-  await worker.put("azure/gpt-4.1[eastus]:a-long-name-that-has-to-be-cut-somewhere", {
-    ...perMinute("tpm", 1_000),
-    ...slots(2),
-  });
+  await worker.put(
+    "azure/gpt-4.1[eastus]:a-long-name-that-has-to-be-cut-somewhere",
+    {
+      ...perMinute("tpm", 1_000),
+      ...slots(2),
+    },
+    { lanes: { batch: { weight: 2, max: { tpm: 500 } } } },
+  );
+  await worker.putTemplate("users", "user:*", slots(1));
+  await worker.acquire("user:a-long-name-that-has-to-be-wrapped-somewhere-on-a-narrow-screen");
   await worker.put("idle", slots(1));
   for (let i = 0; i < 4; i++) {
     await worker.acquire("azure/gpt-4.1[eastus]:a-long-name-that-has-to-be-cut-somewhere", {
       load: 10,
+      lane: "batch",
       metadata: { worker: `ingest-${i}`, path: "/a/very/long/path/that/goes/on/and/on/and/on/and/on/and/on" },
     });
   }
@@ -52,6 +59,8 @@ const VIEWS: [string, string, (page: Page) => Promise<void>][] = [
       await expect(page.locator(".chart canvas")).toHaveCount(6);
     },
   ],
+  ["templates", "#/templates", (page) => expect(page.locator("[data-template]")).toBeVisible()],
+  ["template", "#/t/users", (page) => expect(page.locator("[data-instance]")).toBeVisible()],
   ["cluster", "#/cluster", async (page) => expect(page.locator("[data-node]").first()).toBeVisible()],
   ["new", "#/new", async (page) => expect(page.getByLabel("Name")).toBeVisible()],
 ];

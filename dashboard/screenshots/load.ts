@@ -11,6 +11,8 @@ interface Job {
   name: string;
   limits: Record<string, unknown>;
   workers: number;
+  /** Workers take turns among these lanes. */
+  lanes?: Record<string, unknown>;
   /** The least and the most, of the load of a call, of its work, and of the rest before the next. */
   load?: [number, number];
   workMs?: [number, number];
@@ -31,6 +33,7 @@ const JOBS: Job[] = [
   {
     name: "openai-eu",
     limits: { tpm: bucket(90_000, 60_000, 30_000), rpm: rate(500, 60_000, calls), ...slots(20) },
+    lanes: { batch: { max: { slots: 10 } }, chat: { weight: 2 }, search: { weight: 1 } },
     workers: 18,
     load: [900, 3_200],
     workMs: [1_500, 5_000],
@@ -91,8 +94,11 @@ async function work(url: string, job: Job, id: number, stop: AbortSignal): Promi
   const next = numbers(id + 1);
   const between = ([least, most]: [number, number]) => Math.round(least + next() * (most - least));
 
+  const lanes = Object.keys(job.lanes ?? { default: null });
+
   for (let n = 0; !stop.aborted; n++) {
     const call = {
+      lane: lanes[id % lanes.length] ?? "default",
       load: between(job.load ?? [1, 1]),
       // Now and then somebody is in a hurry.
       priority: (id + n) % 20 === 0 ? 1 : 5,
@@ -108,7 +114,7 @@ async function work(url: string, job: Job, id: number, stop: AbortSignal): Promi
 /** Starts all workers. Answers how to stop them, which says what went wrong, if something did. */
 export async function startLoad(url: string): Promise<() => Promise<void>> {
   const worker = new Worker(url);
-  for (const job of JOBS) await worker.put(job.name, job.limits);
+  for (const job of JOBS) await worker.put(job.name, job.limits, { lanes: job.lanes });
 
   const stop = new AbortController();
   setMaxListeners(0, stop.signal);

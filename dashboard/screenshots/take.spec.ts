@@ -31,8 +31,8 @@ test("pictures", async ({ browser }) => {
   try {
     await new Promise((done) => setTimeout(done, LOAD_MS));
     for (const [name, height, show] of [
-      ["overview", 850, overview],
-      ["resource", 930, resource],
+      ["overview", 890, overview],
+      ["resource", 1140, resource],
     ] as const) {
       const page = await browser.newPage({ viewport: { width: 1280, height }, colorScheme: "light" });
       await show(page, cluster.page(node));

@@ -69,6 +69,7 @@ test.each(["", "s", "-1s", "1,5", "1,5 s", "0,5s", "1h30", "1m30m", "5 s 1 h", "
 
 test("names the cause for a duration without a unit or beyond the maximum", () => {
   expect(parseDuration("60").error).toBe("Add a unit, such as 60 s or 60 min.");
+  expect(parseDuration("1M").error).toContain("months");
   for (const text of ["1y", "31d1ms"]) expect(parseDuration(text).error).toBe("The maximum is 31 days.");
 });
 

@@ -55,10 +55,11 @@ test("with several lanes, a lease waits behind those of its own", () => {
 
 test("the overview bounds the rows of instances, and drops idle ones", () => {
   const board = new Board();
-  board.prefixes = new Set(["user:"]);
   const granted = (resource: string, held: number) =>
     board.apply({ kind: "granted", group: "eu", at_ms: 1_000, resource, queue_depth: 0, held } as LogEvent);
 
+  expect(granted("user:early", 0)).toBe("user:early");
+  board.setPrefixes(new Set(["user:"]));
   for (let i = 0; i < INSTANCE_ROWS_MAX + 10; i++) expect(granted(`user:${i}`, i === 0 ? 1 : 0)).toBeNull();
   expect(granted("other", 0)).toBe("other");
   expect(board.rows.size).toBe(INSTANCE_ROWS_MAX + 1);

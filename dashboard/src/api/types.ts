@@ -178,6 +178,8 @@ export interface LogEvent {
   ordinal: number;
   at_ms: number;
   resource?: string;
+  /** Without `resource`: the template that was changed or deleted. */
+  template?: string;
   queue_depth?: number;
   held?: number;
   id?: string;

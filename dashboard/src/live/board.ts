@@ -100,6 +100,14 @@ export class Board {
     return row;
   }
 
+  /** Sets the prefixes of the templates. Rows that came by events under a new one are its instances. */
+  setPrefixes(prefixes: Set<string>): void {
+    this.prefixes = prefixes;
+    for (const row of this.rows.values()) {
+      if (!row.spec && this.#matchesTemplate(row.name)) this.instances.add(row);
+    }
+  }
+
   #matchesTemplate(name: string): boolean {
     if (this.prefixes.size === 0) return false;
     for (let end = 0; end <= name.length; end++) if (this.prefixes.has(name.slice(0, end))) return true;

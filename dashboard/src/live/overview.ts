@@ -43,6 +43,7 @@ export class Overview {
   /** Up to when the series of other regions have been read. */
   #farEnds = new Map<string, number>();
   #round = 0;
+  #templatesChanged = false;
 
   constructor(readonly region: string) {}
 
@@ -68,6 +69,7 @@ export class Overview {
   #apply(event: LogEvent): void {
     const unread = this.board.apply(event);
     if (unread !== null) this.#wanted.add(unread);
+    if (event.template && !event.resource) this.#templatesChanged = true;
     if (event.kind === "leader_changed") void readCluster().then(readNodes);
     changed();
   }
@@ -91,6 +93,7 @@ export class Overview {
   }
 
   async #readTemplates(): Promise<void> {
+    this.#templatesChanged = false;
     const prefixes = new Set<string>();
     let cursor: string | null = null;
     do {
@@ -101,7 +104,7 @@ export class Overview {
       for (const template of page?.items ?? []) prefixes.add(template.match.slice(0, -1));
       cursor = page?.next_cursor ?? null;
     } while (cursor);
-    this.board.prefixes = prefixes;
+    this.board.setPrefixes(prefixes);
   }
 
   #take(spec: Resource): void {
@@ -160,6 +163,7 @@ export class Overview {
     // What could not be read at the start is tried again.
     if (this.error.value) return this.#read();
     try {
+      if (this.#templatesChanged) await this.#readTemplates();
       await this.#readWanted();
       await this.#readVisible();
       await this.#readFar();

@@ -88,7 +88,8 @@ export class ResourceModel {
   #open(): void {
     this.#stream = new EventStream({
       resources: [this.name],
-      region: this.region,
+      // With a region, the stream also opens while an instance is forgotten.
+      region: this.resource.value?.placement,
       onEvent: (event) => this.#apply(event),
       onReread: () => this.refresh(),
       // History is optional, and a lost node shows in the stream.

@@ -10,26 +10,45 @@ interface FieldProps {
   hint?: string;
   error?: string | undefined;
   numeric?: boolean;
+  /** Takes two columns of a grid. */
+  wide?: boolean;
   placeholder?: string;
   /** Values to offer while typing. */
   suggestions?: readonly string[];
   onInput: (value: string) => void;
 }
 
-function Frame({ id, label, children }: { id: string; label: string; children: ComponentChildren }) {
+interface FrameProps {
+  id: string;
+  label: string;
+  wide?: boolean | undefined;
+  children: ComponentChildren;
+}
+
+function Frame({ id, label, wide, children }: FrameProps) {
   return (
-    <div class="field">
+    <div class={wide ? "field wide" : "field"}>
       <label for={id}>{label}</label>
       {children}
     </div>
   );
 }
 
-export function Field({ label, value, hint, error, numeric, placeholder, suggestions, onInput }: FieldProps) {
+export function Field({
+  label,
+  value,
+  hint,
+  error,
+  numeric,
+  wide,
+  placeholder,
+  suggestions,
+  onInput,
+}: FieldProps) {
   const id = useId();
   const note = error ?? hint;
   return (
-    <Frame id={id} label={label}>
+    <Frame id={id} label={label} wide={wide}>
       <input
         id={id}
         type="text"

@@ -152,13 +152,14 @@ export function behindHead(depth: number, last: string, hasLanes = false): strin
 /** Why a waiting lease waits, as it stands in the queue. `queue` is the queue in its order, as far as it is known. */
 export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | undefined): Sentence {
   const position = lease.position ?? queue.indexOf(lease) + 1;
-  if (position <= 1 || lease.id === head?.id) {
+  const hasLanes = queue.some((other) => other.lane !== lease.lane);
+  if ((position <= 1 && !hasLanes) || lease.id === head?.id) {
     if (!head) return ["first in the queue"];
     return head.violated.length
       ? ["first: waits for ", ...names(head.violated)]
       : ["first: about to be granted"];
   }
-  if (queue.some((other) => other.lane !== lease.lane)) {
+  if (hasLanes) {
     // Arrival order holds only within a lane.
     const own = queue.slice(0, queue.indexOf(lease)).filter((other) => other.lane === lease.lane).length;
     return own === 0 ? ["first in its lane"] : [`behind ${count(own)} in its lane`];

@@ -60,6 +60,7 @@ export function parseDuration(text: string): Parsed {
   const typed = normalize(text);
   if (typed === "0") return { value: 0 };
   if (/^\d{1,9}$/.test(typed)) return { error: `Add a unit, such as ${typed} s or ${typed} min.` };
+  if (/\d *M(?![a-zA-Z])/.test(text)) return { error: "M could mean months: write min or d." };
   const invalid = { error: "Enter a duration such as 250 ms, 1.5 s, 10 min or 1h30m." };
   if (typed.length > TEXT_MAX || !/^([\d.,_]+ *[a-z]+ *)+$/.test(typed)) return invalid;
 

@@ -129,7 +129,7 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
       <div role="cell" class={`cell-figure ${row.held ? "" : "zero"}`} data-name="Held" data-figure="held">
         {compact(row.held)}
       </div>
-      <div role="cell" class={`cell-figure ${waitMs ? "" : "zero"}`} data-name="Wait p99" data-figure="wait">
+      <div role="cell" class={`cell-figure ${waitMs ? "" : "zero"}`} data-name="Wait" data-figure="wait">
         {waitMs === 0 ? "0" : duration(waitMs)}
       </div>
       <FailureCell row={row} kind="timeouts" name="Timeouts" second={second} />
@@ -205,36 +205,36 @@ export function Table({ overview, filter, sort, loading }: Props) {
   overview.visible = shown.filter((row) => row.depth !== null || overview.region).map((row) => row.name);
 
   return (
-    <div class="table">
-      <div role="table" aria-label="Resources" aria-rowcount={rows.length + 1}>
-        <div role="rowgroup">
-          <div role="row" class="row-head" aria-rowindex={1}>
-            <span role="columnheader">Resource</span>
-            <span role="columnheader">Waiting</span>
-            <span role="columnheader">Granted</span>
-            <span role="columnheader">Held</span>
-            <span role="columnheader">Wait p99</span>
-            <span role="columnheader">Timeouts</span>
-            <span role="columnheader">429s</span>
-            <span role="columnheader">Fullest limit</span>
+    <>
+      <Legend />
+      <div class="table">
+        <div role="table" aria-label="Resources" aria-rowcount={rows.length + 1}>
+          <div role="rowgroup">
+            <div role="row" class="row-head" aria-rowindex={1}>
+              <span role="columnheader">Resource</span>
+              <span role="columnheader">Waiting</span>
+              <span role="columnheader">Granted</span>
+              <span role="columnheader">Held</span>
+              <span role="columnheader">Wait</span>
+              <span role="columnheader">Timeouts</span>
+              <span role="columnheader">429s</span>
+              <span role="columnheader">Fullest limit</span>
+            </div>
+          </div>
+          {rows.length === 0 && (
+            <Empty title="No resource matches">
+              <p>Search for something else, or show all regions and states.</p>
+            </Empty>
+          )}
+          <div role="rowgroup" ref={body} class="rows" style={{ height: `${rows.length * height}px` }}>
+            {shown.map((row, i) => (
+              <ResourceRow key={i} row={row} index={first + i} height={height} placed={placed} />
+            ))}
           </div>
         </div>
-        {rows.length === 0 && (
-          <Empty title="No resource matches">
-            <p>Search for something else, or show all regions and states.</p>
-          </Empty>
-        )}
-        <div role="rowgroup" ref={body} class="rows" style={{ height: `${rows.length * height}px` }}>
-          {shown.map((row, i) => (
-            <ResourceRow key={i} row={row} index={first + i} height={height} placed={placed} />
-          ))}
-        </div>
-      </div>
-      <div class="table-foot">
-        <Legend />
-        <p class="note">
-          {count(rows.length)} of {count(overview.board.rows.size)} shown. Wait, timeouts and the provider's
-          429s cover the last minute.
+        <p class="note table-foot">
+          {count(rows.length)} of {count(overview.board.rows.size)} shown. Wait (highest p99), timeouts and
+          the provider's 429s cover the last minute.
           {shown.some((row) => row.depth === null) &&
             " A dash means unknown: the region is unreachable, or tracks only busier resources."}
           {overview.board.prefixes.size > 0 && (
@@ -246,6 +246,6 @@ export function Table({ overview, filter, sort, loading }: Props) {
           )}
         </p>
       </div>
-    </div>
+    </>
   );
 }

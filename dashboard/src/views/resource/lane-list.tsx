@@ -14,7 +14,7 @@ function Usage({ row: { usage, share } }: { row: LaneRow }) {
       <Figure label="Grants" text={compact(usage.granted)} />
       <Figure label="Load" text={compact(usage.granted_load)} />
       <td class="bar">
-        <Meter ratio={share} label="" neutral />
+        <Meter ratio={share} neutral />
       </td>
     </>
   );
@@ -24,7 +24,7 @@ export function LaneList({ resource, stats }: { resource: Resource; stats?: Reso
   const rows = laneRows(resource, stats);
   if (rows.length === 0) return null;
   return (
-    <section class="card list wide-list" aria-label="Lanes">
+    <section class="card list wide-list lanes" aria-label="Lanes">
       <div class="section-head">
         <h2>Lanes</h2>
         {stats && <span class="muted">grants, load and share of the last 10 s</span>}

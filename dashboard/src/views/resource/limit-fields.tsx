@@ -9,7 +9,7 @@ import { limitWords, PERIODS } from "../../words/limits.ts";
 const ALGORITHMS: Choice<Algorithm>[] = [
   { value: "sliding_window", label: "Sliding window" },
   { value: "token_bucket", label: "Token bucket" },
-  { value: "fixed_window", label: "Calendar window" },
+  { value: "fixed_window", label: "Calendar" },
 ];
 const PERIOD_CHOICES = (Object.keys(PERIODS) as Period[]).map((value) => ({ value, label: value }));
 const COSTS = ["one", "load", "input", "output"];
@@ -45,6 +45,7 @@ export function LimitFields({ name, limit, draft, errors, onEdit }: Props) {
           />
           <Field
             label="Time zone"
+            wide
             placeholder="UTC"
             suggestions={Intl.supportedValuesOf("timeZone")}
             {...bind("timeZone")}

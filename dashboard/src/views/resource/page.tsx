@@ -95,11 +95,12 @@ export function ResourcePage({ name }: { name: string }) {
             </>
           )}
         </p>
-        <span class="grow" />
-        <PauseButton model={model} />
-        <button type="button" class="button" onClick={() => setEditing(true)}>
-          Change limits
-        </button>
+        <div class="head-actions">
+          <PauseButton model={model} />
+          <button type="button" class="button" onClick={() => setEditing(true)}>
+            Change limits
+          </button>
+        </div>
       </div>
       {done && (
         <p class="done" role="status">

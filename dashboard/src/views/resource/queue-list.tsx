@@ -32,6 +32,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
   const snapshot = model.snapshot.value;
   const queue = snapshot?.waiting.items ?? [];
   const head = snapshot?.stats.head;
+  const hasLanes = queue.some((lease) => lease.lane !== queue[0]?.lane);
   const found = text ? queue.filter((lease) => isFound(lease, text)) : queue;
   const passed = snapshot ? Date.now() - snapshot.readAt : 0;
   return (
@@ -39,6 +40,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
       <div class="section-head">
         <h2>Queue</h2>
         <span class="muted num">{count(snapshot?.stats.queue_depth)}</span>
+        {hasLanes && <span class="muted">by priority and arrival; positions are estimates</span>}
         <span class="grow" />
         {(queue.length > 1 || text) && (
           <label class="find">
@@ -71,6 +73,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
             return (
               <>
                 <td class="right num" data-label="#">
+                  {hasLanes && "≈"}
                   {count(lease.position)}
                 </td>
                 <LeaseCell lease={lease}>

@@ -48,8 +48,10 @@ export function TemplatePage({ name }: { name: string }) {
           {done}
         </p>
       )}
-      <LimitList resource={template} />
-      <LaneList resource={template} />
+      <div class="settings">
+        <LimitList resource={template} />
+        <LaneList resource={template} />
+      </div>
       <Instances template={template} />
       {editing && (
         <EditLimits
