@@ -11,6 +11,7 @@ did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one ma
 `n` counts within a file. A key ends with the life of its caller (clients.py). `do` is one of
 
     acquire   resource, key, load, priority, wait_ms, ttl_ms, hold_ms. The same key again is the same request again.
+              Optionally lane, or any_of for a pool.
     release   lease, used (a number, a map of dimensions, or absent), and any feedback
     extend    lease, ttl_ms, used (a running total, or absent)
     pause     resource, for_ms
@@ -21,7 +22,7 @@ did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one ma
 `outcome` is one of
 
     ok        a 2xx answer. What it says stands beside it: lease, state, token, index, expires_in_ms, charged, position,
-              refunded, debited, version, granted_ago_ms, deferred;
+              refunded, debited, version, granted_ago_ms, deferred, resource;
               each only if the answer has it. `index` is the RateQueue-Log-Index of a write,
               or the log_index of the body.
     refused   for certain nothing was granted or changed: a 4xx, or a 503 or 507 that says that nothing happened. `code`

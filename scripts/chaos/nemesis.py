@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import sharing_workload
 from disks import Disk
 from layout import Layout
 from scenarios import ONE_REGION, Scenario
@@ -49,6 +50,9 @@ def perform(scenario: Scenario, binary: Path, folder: Path, seed: int, seconds: 
 def play(scenario: Scenario, stage: Stage, seed: int, seconds: float, clients: int = _CLIENTS, after_fault: Callable[[Any], None] | None = None) -> Played:
     """Everything up to the judgement. At its end all nodes are dead, and what they have is kept."""
     folder = stage.folder
+    if scenario.has_sharing:
+        sharing_workload.prepare(stage)
+        seconds = max(seconds, sharing_workload.SECONDS_MIN)
     stage.begin_clients(workload_of(scenario, stage, clients), clients, seed)
     lay_ballast(stage, scenario.ballast)
     begun = time.monotonic_ns()
@@ -67,6 +71,8 @@ def play(scenario: Scenario, stage: Stage, seed: int, seconds: float, clients: i
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
     notes = {"margin_ms": stage.margin_ms + lag_ms, "pauses": stage.pauses, "least_ok": int(scenario.rate * seconds / 4),
              "must_bind": [resource.name for resource in stage.load.resources if resource.name != FRESH.name]}
+    if scenario.has_sharing:
+        notes["sharing"] = sharing_workload.notes(stage)
     write(folder / "run.json", {"scenario": scenario.name, "seed": seed, "regions": stage.regions, "begun": begun,
                                 "ended": ended, "notes": notes})
     stage.kill(*stage.ids)
@@ -132,7 +138,7 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
     resources: list[Resource] = []
     if scenario.regions == ONE_REGION:
         [region] = stage.regions
-        resources = usual(region, rate=scenario.rate)
+        resources = sharing_workload.resources(region) if scenario.has_sharing else usual(region, rate=scenario.rate)
     else:
         for region in stage.regions:
             resources += usual(region, f"{region}.", scenario.rate)[:2]

@@ -40,6 +40,8 @@ class Scenario:
     has_older_node: bool = False
     # Something goes wrong while the cluster is formed: scripts/sim/foundings.py.
     has_rough_founding: bool = False
+    # The workload is that of sharing_workload.py.
+    has_sharing: bool = False
 
 
 SCENARIOS = {each.name: each for each in (
@@ -61,6 +63,8 @@ SCENARIOS = {each.name: each for each in (
     Scenario("versions", ("older_version", "kill_leader"), 8_000, has_older_node=True, faults_min=4),
     Scenario("regions", ("cut_region", "cut_regions", "kill_region", "distance", "global_leader"), 8_000,
              regions=THREE_REGIONS, rate=90.0),
+    Scenario("sharing", ("kill_leader", "kill_all", "rolling_restart", "minority", "transfer_storm"), 10_000, rate=60.0,
+             changes_leaders=True, has_sharing=True),
 )}
 
 # What `make chaos` runs: a few of each kind, for seconds each.

@@ -91,6 +91,7 @@ class Stage:
     # What is said of the time of an answer may be wrong by this, and by what the clients were late.
     margin_ms = 300
     watch_every_s = 0.02
+    client_script = "clients.py"
 
     def __init__(self, nodes: Nodes, folder: Path, dice: random.Random) -> None:
         self.nodes = nodes
@@ -533,7 +534,7 @@ class Stage:
     def _begin_client(self, *dead: int) -> None:
         self._clients_begun += 1
         self._predecessors[self._clients_begun] = dead[-_PREDECESSORS_MAX:]
-        command = [sys.executable, "-S", str(_HERE / "clients.py"), str(self.folder), *map(str, (self._clients_begun, self._seed, *dead))]
+        command = [sys.executable, "-S", str(_HERE / self.client_script), str(self.folder), *map(str, (self._clients_begun, self._seed, *dead))]
         with (self.folder / "clients.log").open("ab") as log:
             self._clients[self._clients_begun] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 

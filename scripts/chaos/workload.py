@@ -24,11 +24,12 @@ class Resource:
     has_priorities: bool = False
     # Callers say at the release how much they have used.
     is_corrected: bool = False
+    lanes: dict[str, Any] | None = None
 
     def spec(self) -> dict[str, Any]:
         return {"placement": self.placement, "limits": self.limits,
                 "queue": {"max_waiting": 2_000, "max_wait_ms": 60_000},
-                "lease": {"default_ttl_ms": 2_000, "max_ttl_ms": 3_600_000}}
+                "lease": {"default_ttl_ms": 2_000, "max_ttl_ms": 3_600_000}} | ({"lanes": self.lanes} if self.lanes else {})
 
 
 @dataclass(frozen=True)

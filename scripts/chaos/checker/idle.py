@@ -25,10 +25,13 @@ def check(world: World, merged: Merged) -> Check:
 
 def _look(world: World, result: Check, group: str, decisions: list[Decision]) -> None:
     queues: dict[str, _Queue] = {}
+    # The checks in sharing/ cover resources with lanes and the members of pools.
+    shared = {name for request in world.requests.values() if request.any_of or request.lane != "default"
+              for name in (request.resource, *request.any_of)}
     for _, entry in groupby(decisions, key=lambda decision: decision.index):
         concerned: dict[str, Decision] = {}
         for decision in entry:
-            if decision.kind == "limits_changed" and decision.number == 1:
+            if decision.kind == "limits_changed" and decision.number == 1 and decision.resource not in shared:
                 queues[decision.resource] = _Queue(world, decision.resource)
             if decision.resource in queues:
                 queues[decision.resource].take(decision)

@@ -233,7 +233,7 @@ def _decision(line: str) -> Decision | None:
                         record.get("debited"))
     if kind in ("debited", "observed"):
         return Decision(index, time_us, kind, resource, lease, None, None, 0, record["units"])
-    if kind in ("deferred", "recharged", "refunded"):
+    if kind in ("deferred", "recharged", "refunded", "withdrawn"):
         return Decision(index, time_us, kind, resource, lease, None, record.get("units"), 0)
     if kind == "paused":
         return Decision(index, time_us, kind, resource, "", record["cause"], record["remaining_ms"], 0)

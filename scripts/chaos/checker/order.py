@@ -32,7 +32,8 @@ def _order(world: World, result: Check) -> None:
             result.skipped += len(places)
             continue
         result.looked += len(places)
-        _in_order(result, resource, places, leases)
+        for lane in dict.fromkeys(lease.request.lane for lease in leases):
+            _in_order(result, resource, *([lease for lease in some if lease.request.lane == lane] for some in (places, leases)))
 
 
 def _in_order(result: Check, resource: str, places: list[Lease], leases: list[Lease]) -> None:

@@ -41,7 +41,7 @@ class _Grant:
 
 @oracle("rate", "grants", why_skipped="grants whose call was longer than the window")
 def _rate(world: World, result: Check) -> None:
-    limits = world.limits.of_kind("rate")
+    limits = _sliding(world)
     judged = {resource for resource, _, _, _ in limits}
     by_resource: dict[str, list[Lease]] = {}
     for lease in world.leases.values():
@@ -71,7 +71,7 @@ def _delivery(world: World, result: Check) -> None:
             continue
         first.setdefault(lease.resource or "", []).append((lease, call))
 
-    for resource, limit, rule, bound in world.limits.of_kind("rate"):
+    for resource, limit, rule, bound in _sliding(world):
         late = max(_LATE_MS, rule.window_ms // _LATE_PARTS_OF_WINDOW) * MS
         grants = [replace(_grant(lease, limit, rule), until=int(call.until),
                           since=int(max(lease.asked, world.margin.made_since(call) - late)))
@@ -95,6 +95,11 @@ def _refund(world: World, result: Check) -> None:
                 unused = max(_given_back(lease, each.used, "load", lease.charged.get(limit, 0)) for each in lease.releases if each.at <= call.until)
                 if back > unused:
                     result.violate(f"{lease.id} is given back {back} of {limit}, and left {unused} unused", call)
+
+
+def _sliding(world: World) -> list[tuple[str, str, Rule, Bound]]:
+    """The rate limits other than calendar windows, which sharing/periods.py checks."""
+    return [each for each in world.limits.of_kind("rate") if each[2].algorithm != "fixed_window"]
 
 
 def _grant(lease: Lease, limit: str, rule: Rule) -> _Grant:

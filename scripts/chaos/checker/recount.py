@@ -151,6 +151,8 @@ class _Recount:
             return
         is_held = is_rate = False
         for limit, rule in resource.rules.items():
+            if rule.algorithm == "fixed_window":
+                continue
             if (resource.name, limit) in self._world.limits.unsteady or (decision.kind == "recharged" and rule.kind != "rate"):
                 continue
             is_told = lease is not None and lease.charged is not None
@@ -280,7 +282,9 @@ def _once(merged: Merged) -> Check:
                 result.looked += 1
                 table = {"queued": queued, "granted": granted, "ended": ended}[decision.kind]
                 before = table.setdefault(decision.lease, decision)
-                if before is not decision:
+                # The lease of a pool joins several queues in one entry.
+                is_pooled = decision.kind == "queued" and before.index == decision.index and before.resource != decision.resource
+                if before is not decision and not is_pooled:
                     result.violate(f"{name}: {decision.lease} was {decision.kind} twice", before, decision)
                 elif decision.kind != "ended" and decision.lease in ended:
                     result.violate(f"{name}: {decision.lease} was {decision.kind} after its end",

@@ -132,7 +132,7 @@ class Margin:
 class Request:
     """A key of one resource, with all acquires that were made with it."""
 
-    __slots__ = ("resource", "key", "calls", "leases", "load", "priority", "wait_ms", "ttl_ms", "began")
+    __slots__ = ("resource", "key", "calls", "leases", "load", "priority", "wait_ms", "ttl_ms", "began", "lane", "any_of")
 
     def __init__(self, record: dict[str, Any]) -> None:
         get = record.get
@@ -146,6 +146,8 @@ class Request:
         self.priority: int = PRIORITY_DEFAULT if priority is None else priority
         self.wait_ms: int = get("wait_ms") or 0
         self.ttl_ms: int | None = get("ttl_ms")
+        self.lane: str = get("lane") or "default"
+        self.any_of: list[str] = get("any_of") or []
         # No lease of it can have been made before.
         self.began: int = 0
 
@@ -361,6 +363,8 @@ class World:
             lease = self._lease(name, call)
             if lease.request is None:
                 lease.request, lease.resource = target, target.resource
+        if lease is not None and lease.request and lease.request.any_of and call.rank == HELD and call.is_ok:
+            lease.resource = record.get("resource", lease.resource)
         charged = record.get("charged")
         if charged is not None and lease is not None and lease.charged is None:
             lease.charged = self._charges.setdefault(tuple(sorted(charged.items())), charged)
