@@ -26,7 +26,8 @@ PAGES = {
     "README.md": 1,
     "docs/quickstart.md": 0,
     "docs/concepts.md": 0,
-    "docs/recipes.md": 8,
+    "docs/sharing.md": 0,
+    "docs/recipes.md": 10,
     "docs/reference/input.md": 0,
 }
 
