@@ -187,7 +187,7 @@ async fn a_node_says_what_it_is_told_to_say() {
     says_it_is_at(&node.client, "http://box.example:7600").await;
 }
 
-/// The tables of docs/internals/decisions/0043-an-earlier-histogram-for-two-libraries.md alone would be more.
+/// The tables of docs/internals/decisions/0043-base2histogram-patch.md alone would be more.
 #[tokio::test]
 async fn a_node_begins_with_little_memory() {
     // Each thread has some, and their number goes by the cores.
