@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
+use ratequeue_api::AcquireOptions;
 use ratequeue_api::client::{Acquisition, Client, Held};
 use ratequeue_api::lease::{AcquireRequest, Load};
 use tokio::sync::Notify;
@@ -29,11 +30,18 @@ pub enum Permit {
     Degraded(Slots),
 }
 
+/// The part of the queue in which a request waits.
+#[derive(Debug)]
+pub struct Place {
+    pub priority: u8,
+    pub lane: Option<String>,
+}
+
 pub async fn admit(
     proxy: &Proxy,
     resource: &Resource,
     load: &Load,
-    priority: u8,
+    place: &Place,
 ) -> Result<Permit, Rejection> {
     let (began, choice) = (Instant::now(), proxy.args.on_unavailable);
     loop {
@@ -42,12 +50,13 @@ pub async fn admit(
             until
         } else {
             let wait = proxy.args.wait.saturating_sub(began.elapsed());
-            let request = AcquireRequest {
+            let mut request = AcquireOptions::from(AcquireRequest {
                 load: load.clone(),
                 wait_ms: millis(wait),
-                priority: priority.into(),
+                priority: place.priority.into(),
                 ..AcquireRequest::default()
-            };
+            });
+            request.lane.clone_from(&place.lane);
             match acquire(proxy, &resource.name, request).await {
                 Err(error) if error.is_unavailable() && choice != OnUnavailable::Deny => {
                     mark_down(resource, &error)
@@ -74,13 +83,20 @@ fn mark_down(resource: &Resource, error: &Rejection) -> Instant {
 }
 
 /// Acquires from the cluster. If the future is dropped, the queue position is given up.
-async fn acquire(proxy: &Proxy, name: &str, request: AcquireRequest) -> Result<Held, Rejection> {
+async fn acquire(
+    proxy: &Proxy,
+    name: &str,
+    mut request: AcquireOptions,
+) -> Result<Held, Rejection> {
     let is_deny = proxy.args.on_unavailable == OnUnavailable::Deny;
     let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };
-    let request = AcquireRequest { hold_ms: millis(hold), ..request };
+    request.hold_ms = millis(hold);
     let mut pending = GiveUpOnDrop { acquisition: None, tasks: &proxy.tasks };
-    let acquisition =
-        pending.acquisition.insert(proxy.acquirer.acquisition(name, &request, &Client::new_key()));
+    let acquisition = pending.acquisition.insert(proxy.acquirer.acquisition_with(
+        name,
+        &request,
+        &Client::new_key(),
+    ));
 
     // The client alone would keep a queued request going until its wait is over.
     let progress = Notify::new();

@@ -7,7 +7,7 @@ use clap::builder::PossibleValuesParser;
 use ratequeue_input::duration::{InvalidDuration, parse_ms};
 
 use crate::provider::Provider;
-use crate::resources::{MODEL, is_valid_name};
+use crate::resources::{MODEL, is_valid_lane, is_valid_name};
 
 const DURATION_MS_MAX: u64 = 31 * 24 * 3_600_000;
 
@@ -32,6 +32,9 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value = "5")]
     #[arg(value_parser = clap::value_parser!(u8).range(0..=9))]
     pub(crate) priority: u8,
+    /// Lane of requests without a RateQueue-Lane header
+    #[arg(long, value_name = "NAME", value_parser = lane)]
+    pub(crate) lane: Option<String>,
     /// Maximum time in the queue; the resource's own maximum also applies
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(crate) wait: Duration,
@@ -68,6 +71,12 @@ fn template(text: &str) -> Result<String, &'static str> {
     is_valid_name(&text.replace(MODEL, "model"))
         .then(|| text.to_owned())
         .ok_or("expected 1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], and optionally {model}")
+}
+
+fn lane(text: &str) -> Result<String, &'static str> {
+    is_valid_lane(text)
+        .then(|| text.to_owned())
+        .ok_or("expected 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]")
 }
 
 fn on_unavailable(text: &str) -> Result<OnUnavailable, &'static str> {

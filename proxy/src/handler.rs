@@ -13,14 +13,14 @@ use reqwest::Url;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::admission::admit;
+use crate::admission::{Place, admit};
 use crate::exchange::{Exchange, Relay};
 use crate::metrics::Counted;
 use crate::provider::Provider;
 use crate::provider::feedback::header;
 use crate::provider::request::{Estimate, Inspection, decoded, inspect};
 use crate::rejection::Rejection;
-use crate::resources::{MODEL, is_valid_name};
+use crate::resources::{MODEL, is_valid_lane, is_valid_name};
 use crate::state::Proxy;
 
 /// Paths below this are served by the proxy itself.
@@ -80,7 +80,7 @@ async fn forward(
     body: Incoming,
 ) -> Result<Response<Relay>, Rejection> {
     let (body, _buffered) = read_body(proxy, &head, body).await?;
-    let priority = priority(proxy, &head)?;
+    let place = Place { priority: priority(proxy, &head)?, lane: lane(proxy, &head)? };
     if header(&head.headers, "upgrade").eq_ignore_ascii_case("websocket") {
         return Err(Rejection::bad_request("WebSocket connections are not supported"));
     }
@@ -95,8 +95,7 @@ async fn forward(
         let resource = proxy.resources.get(&name);
         let load = estimate.load(*resource.average.lock());
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
-        let admission =
-            proxy.stopping.run_until_cancelled(admit(proxy, &resource, &load, priority));
+        let admission = proxy.stopping.run_until_cancelled(admit(proxy, &resource, &load, &place));
         let permit = admission.await.ok_or_else(|| {
             let status = StatusCode::SERVICE_UNAVAILABLE;
             Rejection::new(status, "shutting-down", "the proxy is shutting down").retryable()
@@ -114,6 +113,17 @@ fn priority(proxy: &Proxy, head: &Parts) -> Result<u8, Rejection> {
         None => Ok(proxy.args.priority),
         Some([digit @ b'0'..=b'9']) => Ok(digit - b'0'),
         Some(_) => Err(Rejection::bad_request("RateQueue-Priority must be 0 (first) to 9 (last)")),
+    }
+}
+
+fn lane(proxy: &Proxy, head: &Parts) -> Result<Option<String>, Rejection> {
+    let mut values = head.headers.get_all("ratequeue-lane").iter().filter(|v| !v.is_empty());
+    match (values.next().map(HeaderValue::to_str), values.next()) {
+        (None, _) => Ok(proxy.args.lane.clone()),
+        (Some(Ok(lane)), None) if is_valid_lane(lane) => Ok(Some(lane.to_owned())),
+        (Some(_), _) => Err(Rejection::bad_request(
+            "RateQueue-Lane must be one name of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]",
+        )),
     }
 }
 

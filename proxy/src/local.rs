@@ -1,6 +1,7 @@
 //! The in-process limiter of `--on-unavailable local=FRACTION`.
 //!
-//! A token bucket is treated as a sliding window, which is stricter. Charges are not corrected.
+//! Every rate is treated as a sliding window, which is stricter. Charges are not corrected, and the
+//! settings of lanes do not apply.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -64,7 +65,7 @@ impl LocalLimiter {
                 slots.push((name.clone(), amount));
             } else if let Some(window) = self.rates.get_mut(name).filter(|_| amount > 0) {
                 window.used += amount;
-                window.charges.push_back((now + Duration::from_millis(limit.window_ms), amount));
+                window.charges.push_back((now + Duration::from_millis(limit.window_ms()), amount));
             }
         }
         Decision::Granted(slots)

@@ -1,6 +1,8 @@
 //! The provider's rate limits reach the server.
 
-use crate::setup::{Setup, send};
+use serde_json::json;
+
+use crate::setup::{RESOURCE, Setup, send};
 
 #[tokio::test]
 async fn reports_rate_limit_headers_while_the_stream_is_open() {
@@ -34,4 +36,15 @@ async fn an_overloaded_event_in_a_stream_pauses_the_resource() {
     setup.upstream.next().await.1.respond(200, headers, event).await;
     assert_eq!(response.await.unwrap().text().await.unwrap(), event);
     assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"], "throttled");
+}
+
+#[tokio::test]
+async fn a_daily_rejection_empties_a_calendar_limit() {
+    let setup = Setup::start(&["--provider", "gemini"]).await;
+    let daily = json!({"kind": "rate", "quota": 100, "period": "day", "cost": "one"});
+    let path = format!("/v1/resources/{RESOURCE}");
+    setup.node.client.put(&path, json!({"limits": {"rpd": daily}})).await.is(200);
+    let error = json!({"error": {"details": [{"violations": [{"quotaId": "RequestsPerDay"}]}]}});
+    assert_eq!(setup.exchange(429, "", error.to_string()).await.status(), 429);
+    setup.stats_at("/limits/rpd/remaining", 0).await;
 }

@@ -11,6 +11,7 @@ mod feedback;
 mod forwarding;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod lanes;
 mod lifecycle;
 mod setup;
 mod slow;

@@ -20,7 +20,22 @@ pub struct Limit {
     pub kind: String,
     pub cost: String,
     pub quota: u64,
-    pub window_ms: u64,
+    pub(super) window_ms: u64,
+    pub(super) period: String,
+}
+
+impl Limit {
+    /// Returns the window of a rate limit, or the nominal length of its calendar period.
+    pub fn window_ms(&self) -> u64 {
+        match self.period.as_str() {
+            "minute" => 60_000,
+            "hour" => 3_600_000,
+            "day" => 86_400_000,
+            "week" => 7 * 86_400_000,
+            "month" => 31 * 86_400_000,
+            _ => self.window_ms,
+        }
+    }
 }
 
 pub type Limits = BTreeMap<String, Limit>;
@@ -89,7 +104,7 @@ impl Provider {
             let Some(remaining @ ..0x20_0000_0000_0000) = text.and_then(|t| t.parse().ok()) else {
                 continue;
             };
-            let applies = |l: &Limit| filter.has_cost_of(l) && l.window_ms <= filter.window_ms;
+            let applies = |l: &Limit| filter.has_cost_of(l) && l.window_ms() <= filter.window_ms;
             let names = limits.iter().filter(|(_, limit)| applies(limit));
             report.observed.extend(names.map(|(name, _)| (name.clone(), remaining)));
         }
@@ -110,7 +125,7 @@ impl Provider {
             if status < 400 { Report::default() } else { self.observe(headers, limits) };
         let rule = self.rejections.iter().find(|rule| rule.matches(status, headers, body));
         if let Some(filter) = rule.and_then(|rule| rule.exhausts.as_ref()) {
-            let applies = |l: &Limit| filter.has_cost_of(l) && l.window_ms >= filter.window_ms;
+            let applies = |l: &Limit| filter.has_cost_of(l) && l.window_ms() >= filter.window_ms;
             let names = limits.iter().filter(|(_, limit)| applies(limit));
             report.observed.extend(names.map(|(name, _)| (name.clone(), 0)));
         }

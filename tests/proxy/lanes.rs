@@ -1,0 +1,28 @@
+//! The lane of a request.
+
+use serde_json::json;
+
+use crate::setup::{RESOURCE, Setup, USAGE, rejected, send};
+
+#[tokio::test]
+async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
+    let setup = Setup::start(&["--lane", "flag", "--wait", "0"]).await;
+    let rpm = json!({"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost": "one"});
+    let resource = json!({"limits": {"rpm": rpm}, "lanes": {"*": {"max": {"rpm": 1}}}});
+    setup.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
+    let in_lane = |lane: &str| setup.proxy.chat().header("RateQueue-Lane", lane);
+
+    for request in [setup.proxy.chat(), in_lane("tenant:a")] {
+        let response = send(request);
+        setup.upstream.next().await.1.respond(200, "", USAGE).await;
+        assert_eq!(response.await.unwrap().status(), 200);
+    }
+    for lane in ["flag", "", "tenant:a"] {
+        rejected(in_lane(lane), 429, "limit-exceeded", false).await;
+    }
+    let repeated = in_lane("a").header("RateQueue-Lane", "b");
+    for request in [in_lane("a b"), in_lane(&"a".repeat(129)), repeated] {
+        let error = rejected(request, 400, "bad-request", false).await;
+        assert!(error.to_string().contains("RateQueue-Lane"), "{error}");
+    }
+}
