@@ -103,11 +103,12 @@ pub struct LaneStats {
 
 /// Units of one limit.
 #[derive(Deserialize)]
+#[serde(transparent)]
 struct Amount(#[serde(deserialize_with = "bounded::<_, 1, LOAD_MAX>")] u64);
 
 /// A JSON object without duplicate keys.
 #[derive(Deserialize)]
-#[serde(bound = "T: Deserialize<'de>")]
+#[serde(transparent, bound = "T: Deserialize<'de>")]
 struct Unique<T>(#[serde(deserialize_with = "object::unique")] BTreeMap<String, T>);
 
 fn amounts<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, u64>, D::Error> {

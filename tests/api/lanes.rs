@@ -84,7 +84,7 @@ async fn a_ceiling_a_reserve_and_a_lane_queue_are_enforced() {
 
 #[tokio::test]
 async fn lane_settings_are_shown_and_patched() {
-    let lanes = json!({"a": {"weight": 4, "reserve": {"tpm": 2}}, "*": {"max": {"tpm": 5}}});
+    let lanes = json!({"a": {"weight": 4, "reserve": {"tpm": 2}}, "*": {"max": {"tpm": 5.0}}});
     let node = node_with_lanes(rate(100, HOUR_MS), lanes).await;
     let client = &node.client;
     let patch = async |lanes: Value| {

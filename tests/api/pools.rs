@@ -48,7 +48,7 @@ async fn a_waiter_keeps_its_id_and_is_charged_once() {
     assert_eq!(queue_depths(client).await, [1, 1]);
 
     let poll = client.keyed("/v1/acquire", "job", body(30_000));
-    let (held, _) = tokio::join!(poll, client.release(&b.id()));
+    let (held, _) = tokio::join!(poll, async { client.release(&b.id()).await });
     assert_eq!((held.is(200).id(), held.str("resource")), (waiting.id(), "b"));
     assert_eq!(held.str("lane"), "x");
     assert_eq!(queue_depths(client).await, [0, 0]);

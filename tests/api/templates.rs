@@ -140,7 +140,7 @@ async fn invalid_templates_change_nothing() {
     let bare = client.put("/v1/templates/new", json!({"limits": concurrency(1)})).await;
     bare.problem(400, "bad-request").says(&["match"]);
     put("new", "user:*").await.problem(409, "template-conflict").says(&["match", "users"]);
-    put("users", "other:*").await.problem(409, "template-conflict").says(&["match", "user:*"]);
+    put("users", "other:*").await.problem(409, "template-conflict").says(&["match cannot"]);
 
     let global = json!({"placement": "global", "limits": concurrency(1)});
     client.put("/v1/resources/user:1", global).await.problem(409, "placement-conflict");
