@@ -19,7 +19,7 @@ pub enum InvalidText {
     Nul(usize),
 }
 
-/// Decodes text and removes its byte order mark.
+/// Decodes text and removes its byte order mark. If all lines end in a bare CR, it becomes LF.
 ///
 /// # Errors
 /// The bytes are not valid in their encoding, or contain NUL.
@@ -30,6 +30,11 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, InvalidText> {
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest)
             .map_err(|error| InvalidText::Utf8(line_at(rest, error.valid_up_to())))?
             .into(),
+    };
+    let text = if text.contains('\r') && !text.contains('\n') {
+        text.replace('\r', "\n").into()
+    } else {
+        text
     };
     match text.find('\0') {
         Some(offset) => Err(InvalidText::Nul(line_at(text.as_bytes(), offset))),
@@ -66,6 +71,7 @@ mod tests {
         for bytes in [text.as_bytes().to_vec(), marked.into_bytes(), little, big] {
             assert_eq!(decode(&bytes).unwrap(), text);
         }
+        assert_eq!(decode(b"a\rb\r").unwrap(), "a\nb\n");
     }
 
     #[test]

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use ratequeue_api::client::{Acquisition, Client, ClientError, Held};
-use ratequeue_api::{AcquireRequest, Lease, Load, ReleaseRequest, Released};
+use ratequeue_api::{AcquireOptions, AcquireRequest, Lease, Load, ReleaseRequest, Released};
 use ratequeue_input::number;
 use tokio::process::{Child, Command};
 
 use super::completions::resource_names;
 use super::exec::{self, FailurePipe};
-use super::{Server, duration, failed, resource_name};
+use super::messages::failed_or_unsupported;
+use super::{DEFAULT_LANE, Server, duration, failed, lane_name, resource_name};
 use crate::exit::{self, Exit, Failed};
 use crate::server::signals::{Ending, Signals};
 
@@ -23,7 +24,10 @@ const SHORTENED_BY_MS: u64 = 5_000;
 /// Run a command while holding a lease
 ///
 /// The lease is renewed while the command runs and released when it exits. The command gets
-/// RATEQUEUE_LEASE_ID and RATEQUEUE_FENCING_TOKEN in its environment.
+/// RATEQUEUE_LEASE_ID, RATEQUEUE_FENCING_TOKEN and RATEQUEUE_RESOURCE in its environment.
+///
+/// Several resources form a pool: the first one that can grant the lease is charged, and
+/// RATEQUEUE_RESOURCE names it.
 ///
 /// If the lease is lost, the command gets SIGTERM, and SIGKILL after --grace. If ratequeue itself
 /// is killed, the command gets SIGKILL; this needs Linux and does not reach the command's own
@@ -32,9 +36,12 @@ const SHORTENED_BY_MS: u64 = 5_000;
 #[derive(Debug, Args)]
 #[command(after_help = exit::acquire_help())]
 pub struct Acquire {
-    /// Resource name
-    #[arg(value_parser = resource_name, add = resource_names())]
-    resource: String,
+    /// Resource name, or up to 16 with the same placement, in order of preference
+    #[arg(required = true, value_delimiter = ',', value_parser = resource_name, add = resource_names(), value_name = "RESOURCE")]
+    resources: Vec<String>,
+    /// Lane to queue in, such as a tenant or a kind of traffic [default: default]
+    #[arg(long, value_parser = lane_name, value_name = "NAME")]
+    lane: Option<String>,
     /// Load to acquire: a number, or dimensions such as input=1200,output=800
     #[arg(long, default_value = "1", value_parser = parse_load, value_name = "N")]
     load: Load,
@@ -137,14 +144,17 @@ impl Acquire {
         outcome
     }
 
-    fn request(&self) -> AcquireRequest {
-        AcquireRequest {
+    fn request(&self) -> AcquireOptions {
+        let mut options = AcquireOptions::from(AcquireRequest {
             load: self.load.clone(),
             wait_ms: duration::ms(self.wait),
             priority: self.priority,
             ttl_ms: self.ttl.map(duration::ms),
             ..AcquireRequest::default()
-        }
+        });
+        // Older servers reject the field.
+        options.lane = self.lane.clone().filter(|lane| lane != DEFAULT_LANE);
+        options
     }
 
     /// Waits for a grant or a signal. Without a grant, nothing is left on the server.
@@ -154,7 +164,7 @@ impl Acquire {
         signals: &mut Signals,
     ) -> Result<WaitResult, Failed> {
         let mut acquisition =
-            client.acquisition(&self.resource, &self.request(), &Client::new_key());
+            client.acquisition_any(&self.resources, &self.request(), &Client::new_key());
         let mut announced = false;
         let on_wait = |lease: &Lease| {
             if !announced && !self.quiet {
@@ -162,7 +172,7 @@ impl Acquire {
                 let position = lease.position.unwrap_or_default();
                 eprintln!(
                     "ratequeue: waiting for {} (position {position} in the queue)",
-                    self.resource
+                    self.resources.join(" or ")
                 );
             }
         };
@@ -176,7 +186,10 @@ impl Acquire {
         if !matches!(outcome, Ok(WaitResult::Held(_))) {
             give_up(&mut acquisition).await;
         }
-        outcome.map_err(failed)
+        let is_pool = self.resources.len() > 1;
+        outcome.map_err(
+            |error| if is_pool { failed_or_unsupported(error, "pools") } else { failed(error) },
+        )
     }
 
     /// Waits for the command to exit, and stops it if the lease is lost.
@@ -227,6 +240,7 @@ impl Acquire {
         let child = command
             .unwrap_or_else(|| Command::new(program))
             .args(arguments)
+            .env("RATEQUEUE_RESOURCE", &held.lease().resource)
             .env("RATEQUEUE_LEASE_ID", &held.lease().id)
             .env(
                 "RATEQUEUE_FENCING_TOKEN",
@@ -247,7 +261,7 @@ impl Acquire {
             let (granted, requested) = (granted.div_ceil(1_000), duration::show(requested));
             eprintln!(
                 "ratequeue: the lease TTL is {granted} s, not {requested}, which is the maximum for {}. It is renewed while the command runs",
-                self.resource
+                lease.resource
             );
         }
     }

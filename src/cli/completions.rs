@@ -1,11 +1,13 @@
 //! `ratequeue completions`.
 //!
 //! The printed script makes the shell run `ratequeue` with [`VARIABLE`] set, which prints the
-//! candidates: commands, flags, values and resource names.
+//! candidates: commands, flags, values, and the names of resources and templates.
 
 use clap::{Args, ValueEnum};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
+use ratequeue_api::ResourceDetail;
+use ratequeue_api::client::{Client, ClientError};
 use ratequeue_input::env;
 
 use super::{FAILOVER_TIMEOUT, block_on, failed, output};
@@ -14,7 +16,7 @@ use crate::exit::{Exit, Failed};
 
 /// The variable that the script sets to the shell's name.
 pub const VARIABLE: &str = "RATEQUEUE_COMPLETE";
-/// Maximum number of resource names offered.
+/// Maximum number of names offered.
 const NAMES_MAX: u64 = 1_000;
 
 /// Generate a shell completion script
@@ -62,24 +64,41 @@ impl Completions {
     }
 }
 
-/// Completes resource names from the nodes of `RATEQUEUE_URL`, or offers nothing if none responds.
+/// Completes resource names.
 pub fn resource_names() -> ArgValueCompleter {
-    ArgValueCompleter::new(|typed: &std::ffi::OsStr| {
-        let mut names = Vec::new();
-        let listed = block_on(async {
+    names(async |client, typed| {
+        let prefix = Some(typed).filter(|typed| !typed.is_empty());
+        let page = match client.resources_matching(prefix, None, NAMES_MAX, None).await {
+            // Older servers have no filter.
+            Err(ClientError::Problem(_)) => client.resources_as(NAMES_MAX, None).await,
+            page => page,
+        };
+        Ok(page?.items.into_iter().map(|view: ResourceDetail| view.name).collect())
+    })
+}
+
+/// Completes template names.
+pub fn template_names() -> ArgValueCompleter {
+    names(async |client, _| {
+        let page = client.templates(NAMES_MAX, None).await?;
+        Ok(page.items.into_iter().map(|view| view.base.name).collect())
+    })
+}
+
+/// Completes names from the nodes of `RATEQUEUE_URL`, or offers nothing if none responds.
+fn names(
+    list: impl AsyncFn(&Client, &str) -> Result<Vec<String>, ClientError> + Send + Sync + 'static,
+) -> ArgValueCompleter {
+    ArgValueCompleter::new(move |typed: &std::ffi::OsStr| {
+        let (typed, mut names) = (typed.to_string_lossy(), Vec::new());
+        // An error leaves the list empty.
+        let _ = block_on(async {
             let access = Access::of_environment();
             let url = env::var("RATEQUEUE_URL").unwrap_or_else(|| access.default_url().to_owned());
-            let client = access.client(&url, FAILOVER_TIMEOUT)?;
-            names = client.resources(NAMES_MAX, None).await.map_err(failed)?.items;
+            names = list(&access.client(&url, FAILOVER_TIMEOUT)?, &typed).await.map_err(failed)?;
             Ok(Exit::Done)
         });
-
-        if listed.is_err() {
-            return Vec::new();
-        }
-
-        let typed = typed.to_string_lossy();
-        let fitting = names.into_iter().filter(|view| view.name.starts_with(&*typed));
-        fitting.map(|view| CompletionCandidate::new(view.name)).collect()
+        let fitting = names.into_iter().filter(|name| name.starts_with(&*typed));
+        fitting.map(CompletionCandidate::new).collect()
     })
 }

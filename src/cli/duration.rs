@@ -39,6 +39,17 @@ pub fn about(ms: u64) -> String {
     if ms < 10_000 { format!("{ms}ms") } else { format!("{}s", ms / 1_000) }
 }
 
+/// Formats a time in its two largest units: `7h05m`, `3m20s`.
+pub fn rough(ms: u64) -> String {
+    let (seconds, minutes, hours) = (ms / 1_000, ms / 60_000, ms / 3_600_000);
+    match (hours, minutes) {
+        (24.., _) => format!("{}d{:02}h", hours / 24, hours % 24),
+        (1.., _) => format!("{hours}h{:02}m", minutes % 60),
+        (0, 1..) => format!("{minutes}m{:02}s", seconds % 60),
+        (0, 0) => format!("{seconds}s"),
+    }
+}
+
 /// Converts a duration to milliseconds.
 pub fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
@@ -61,6 +72,22 @@ mod tests {
             assert_eq!(show(ms), text);
             assert_eq!(parse(text), Ok(Duration::from_millis(ms)));
         }
+    }
+
+    #[test]
+    fn matches_the_shared_cases() {
+        let cases = include_str!("../../sdk/conformance/settings.json");
+        let cases: serde_json::Value = serde_json::from_str(cases).unwrap();
+        for case in cases["durations"].as_array().unwrap() {
+            let parsed = parse(case[0].as_str().unwrap()).ok().map(ms);
+            assert_eq!(parsed, case[1].as_u64(), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_rough_time_has_two_units() {
+        let times = [999, 200_000, 25_559_000, 90_000_000].map(rough);
+        assert_eq!(times, ["0s", "3m20s", "7h05m", "1d01h"]);
     }
 
     #[test]

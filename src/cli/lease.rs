@@ -1,12 +1,12 @@
 //! `ratequeue lease`.
 
 use clap::{Args, Subcommand, ValueEnum};
-use ratequeue_api::{Lease as View, LeaseState, Load, ReleaseRequest, Released};
+use ratequeue_api::{LeaseDetail as View, LeaseState, Load, ReleaseRequest, Released};
 
 use super::acquire::parse_load;
 use super::completions::resource_names;
 use super::output::{Failures, NONE, cell, json, pairs, print, table};
-use super::{Server, duration, failed, resource_name};
+use super::{DEFAULT_LANE, Server, duration, failed, lane_name, resource_name};
 use crate::exit::{Exit, Failed};
 
 const PAGE_ITEMS: u64 = 500;
@@ -27,6 +27,9 @@ pub struct List {
     /// Show only leases in this state
     #[arg(long, value_enum, value_name = "STATE")]
     state: Option<State>,
+    /// Show only leases in this lane
+    #[arg(long, value_parser = lane_name, value_name = "NAME")]
+    lane: Option<String>,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -91,10 +94,11 @@ impl List {
         let (mut leases, mut cursor) = (Vec::new(), None);
         loop {
             let page = client
-                .leases(&self.resource, state, PAGE_ITEMS, cursor.as_deref())
+                .leases_as::<View>(&self.resource, state, PAGE_ITEMS, cursor.as_deref())
                 .await
                 .map_err(failed)?;
-            leases.extend(page.items);
+            let is_shown = |lease: &View| self.lane.as_ref().is_none_or(|name| name == lane(lease));
+            leases.extend(page.items.into_iter().filter(is_shown));
             cursor = page.next_cursor;
             if cursor.is_none() {
                 break;
@@ -108,7 +112,7 @@ impl List {
 
 impl Get {
     async fn run(self) -> Result<Exit, Failed> {
-        let lease = self.server.client()?.lease(&self.id).await.map_err(failed)?;
+        let lease = self.server.client()?.lease_as::<View>(&self.id).await.map_err(failed)?;
         print(&if self.json { json(&lease) } else { rows(&[lease]) });
         Ok(Exit::Done)
     }
@@ -138,6 +142,7 @@ fn describe(released: &Released) -> String {
     format!("{}: {}{corrections}\n", released.id, name(released.state))
 }
 
+const LANE_COLUMN: usize = 2;
 const TITLES: [&str; 10] = [
     "LEASE",
     "RESOURCE",
@@ -151,8 +156,20 @@ const TITLES: [&str; 10] = [
     "METADATA",
 ];
 
+/// Formats one row per lease. The lane has a column only if a lease names one.
 fn rows(leases: &[View]) -> String {
-    table(&TITLES, &leases.iter().map(row).collect::<Vec<_>>())
+    let (mut titles, mut rows) = (TITLES.to_vec(), leases.iter().map(row).collect::<Vec<_>>());
+    if leases.iter().any(|lease| lease.lane.is_some()) {
+        titles.insert(LANE_COLUMN, "LANE");
+        for (row, lease) in rows.iter_mut().zip(leases) {
+            row.insert(LANE_COLUMN, lane(lease).to_owned());
+        }
+    }
+    table(&titles, &rows)
+}
+
+fn lane(lease: &View) -> &str {
+    lease.lane.as_deref().unwrap_or(DEFAULT_LANE)
 }
 
 fn row(lease: &View) -> Vec<String> {
@@ -164,7 +181,7 @@ fn row(lease: &View) -> Vec<String> {
 
     vec![
         lease.id.clone(),
-        lease.resource.clone(),
+        if lease.any_of.is_empty() { lease.resource.clone() } else { lease.any_of.join(",") },
         name(lease.state),
         cell(lease.position),
         load,

@@ -18,6 +18,14 @@ pub fn failed(error: ClientError) -> Failed {
     Failed::new(exit, text)
 }
 
+/// Like [`failed`], for a route that servers before version 0.2 lack.
+pub fn failed_or_unsupported(error: ClientError, feature: &str) -> Failed {
+    if error.code() != Some(ErrorCode::NotFound) {
+        return failed(error);
+    }
+    Failed::new(Exit::Refused, format!("this server has no {feature}: it needs version 0.2"))
+}
+
 fn exit(problem: &Problem) -> Exit {
     use ErrorCode::{Forbidden, LimitExceeded, QueueFull, Unauthenticated, Unknown, WaitTimeout};
 
@@ -58,6 +66,10 @@ fn advice(problem: &Problem) -> Option<&'static str> {
         Some(
             "Run `ratequeue resource list` to see all resources, or `ratequeue resource create` to add one.",
         )
+    } else if problem.code_name() == Problem::TEMPLATE_NOT_FOUND {
+        Some("Run `ratequeue template list` to see all templates.")
+    } else if problem.code_name() == Problem::TEMPLATE_IN_USE {
+        Some("Use --force to delete it anyway.")
     } else if code == LeaseNotFound {
         Some("Run `ratequeue lease list RESOURCE` to see its leases.")
     } else if code == LimitExceeded || problem.code_name() == Problem::PAUSED {

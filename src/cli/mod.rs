@@ -23,6 +23,7 @@ mod server;
 mod settings;
 mod stats;
 mod tail;
+mod template;
 mod this_node;
 mod top;
 mod verify;
@@ -34,7 +35,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 use ratequeue_api::client::Client;
-use ratequeue_limiter::{BadName, ResourceName};
+use ratequeue_limiter::{BadName, LaneName, ResourceName};
 use tokio::runtime::Builder;
 
 use self::connection::Access;
@@ -46,6 +47,8 @@ use crate::exit::{Exit, Failed};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a command gives up on a node.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The lane of a lease that names none.
+const DEFAULT_LANE: &str = "default";
 
 /// An exact, replicated rate limiter with a queue
 #[derive(Debug, Parser)]
@@ -65,6 +68,9 @@ enum Command {
     /// Create, change, pause and inspect resources
     #[command(subcommand)]
     Resource(resource::Resource),
+    /// Define one set of limits for every resource name with a prefix
+    #[command(subcommand)]
+    Template(template::Template),
     Doctor(doctor::Doctor),
     Backup(backup::Backup),
     Restore(restore::Restore),
@@ -136,6 +142,7 @@ fn dispatch() -> Result<Exit, Failed> {
         Command::Node(node) => node.run(),
         Command::Cluster(cluster) => block_on(cluster.run()),
         Command::Resource(resource) => block_on(resource.run()),
+        Command::Template(template) => block_on(template.run()),
         Command::Doctor(doctor) => block_on(doctor.run()),
         Command::Backup(backup) => block_on(backup.run()),
         Command::Restore(restore) => restore.run(),
@@ -210,4 +217,9 @@ fn block_on_threads(
 /// Parses a resource name argument.
 fn resource_name(text: &str) -> Result<String, BadName> {
     ResourceName::new(text).map(|name| name.to_string())
+}
+
+/// Parses a lane name argument.
+fn lane_name(text: &str) -> Result<String, BadName> {
+    LaneName::new(text).map(|name| name.to_string())
 }

@@ -6,6 +6,7 @@ use clap::Args;
 use futures::StreamExt;
 use ratequeue_api::ErrorCode;
 use ratequeue_api::detail::StatsDetail;
+use ratequeue_api::lane::LaneStats;
 use ratequeue_api::watch::{LimitStats, ResourceStats};
 
 use super::completions::resource_names;
@@ -21,12 +22,14 @@ const RESOURCES_MAX: usize = 1_000;
 /// Show holders, queues and usage of resources
 ///
 /// Prints one row per limit. Rates and wait times cover the last 10 s, as seen by the connected
-/// node. Pauses and provider 429s are listed below the table.
+/// node. Lanes, pauses, provider 429s and calendar resets are listed below the table.
 #[derive(Debug, Args)]
 pub struct Stats {
     /// Resources to show [default: all]
-    #[arg(value_name = "NAME", value_parser = resource_name, add = resource_names())]
+    #[arg(value_name = "NAME", value_parser = resource_name, add = resource_names(), conflicts_with_all = ["prefix", "template"])]
     names: Vec<String>,
+    #[command(flatten)]
+    filter: resource::Filter,
     /// Print a JSON object keyed by resource name
     #[arg(long)]
     json: bool,
@@ -38,9 +41,11 @@ impl Stats {
     pub async fn run(self) -> Result<Exit, Failed> {
         let client = self.server.client()?;
         let (names, missing) = if self.names.is_empty() {
-            let (views, missing) = resource::all(&client, RESOURCES_MAX).await?;
+            let (views, missing) = resource::all(&client, &self.filter, RESOURCES_MAX).await?;
             if views.len() > RESOURCES_MAX {
-                let text = format!("more than {RESOURCES_MAX} resources: name the ones to show");
+                let text = format!(
+                    "more than {RESOURCES_MAX} resources: name the ones to show, or use --prefix"
+                );
                 return Err(Failed::new(Exit::Usage, text));
             }
             (views.into_iter().map(|view| view.name).collect(), missing)
@@ -92,7 +97,27 @@ fn rows(all: &BTreeMap<&str, StatsDetail>) -> String {
     let all_notes = all
         .iter()
         .flat_map(|(name, stats)| notes_of(stats).map(move |note| format!("{name}: {note}")));
-    table(&TITLES, &rows.collect::<Vec<_>>()) + &notes(all_notes)
+    table(&TITLES, &rows.collect::<Vec<_>>()) + &lanes(all) + &notes(all_notes)
+}
+
+const LANE_TITLES: [&str; 8] =
+    ["RESOURCE", "LANE", "WEIGHT", "HELD", "WAITING", "GRANTED", "LOAD", "SHARE"];
+
+/// Formats one row per lane after a blank line, or nothing if no resource uses lanes.
+fn lanes(all: &BTreeMap<&str, StatsDetail>) -> String {
+    let mut rows = Vec::new();
+    for (name, stats) in all {
+        let total: u128 = stats.lanes.values().map(|lane| u128::from(lane.granted_load)).sum();
+        for (lane, usage) in &stats.lanes {
+            let LaneStats { weight, held, queue_depth, granted, granted_load, .. } = *usage;
+            let share = (u128::from(granted_load) * 100 + total / 2).checked_div(total);
+            let mut row = vec![(*name).to_owned(), lane.clone()];
+            row.extend([weight, held, queue_depth, granted, granted_load].map(|n| n.to_string()));
+            row.push(cell(share.map(|percent| format!("{percent}%"))));
+            rows.push(row);
+        }
+    }
+    if rows.is_empty() { String::new() } else { format!("\n{}", table(&LANE_TITLES, &rows)) }
 }
 
 /// Describes conditions that have no column, because most resources never have them.
@@ -105,6 +130,12 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     ]
     .into_iter()
     .flatten()
+    .chain(
+        stats
+            .resets_in_ms
+            .iter()
+            .map(|(limit, ms)| format!("{limit} resets in {}", duration::rough(*ms))),
+    )
 }
 
 fn row(name: &str, stats: &ResourceStats, (limit, usage): (&String, &LimitStats)) -> Vec<String> {

@@ -6,9 +6,9 @@ use ratequeue_api::detail::EventDetail;
 use ratequeue_api::event::EventType;
 
 use super::completions::resource_names;
-use super::output::{json_line, print_line};
+use super::output::{json_line, print_line, printable};
 use super::resource::describe_pause;
-use super::{Server, duration, failed, resource_name};
+use super::{DEFAULT_LANE, Server, duration, failed, lane_name, resource_name};
 use crate::exit::{Exit, Failed};
 
 /// Stream events such as grants, releases and pauses
@@ -22,6 +22,9 @@ pub struct Tail {
     /// Show only these kinds of events, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = kind())]
     kinds: Vec<EventType>,
+    /// Show only events about leases and requests in this lane
+    #[arg(long, value_parser = lane_name, value_name = "NAME")]
+    lane: Option<String>,
     /// Follow another region, or only `global` resources
     #[arg(long, conflicts_with = "names", value_name = "REGION")]
     region: Option<String>,
@@ -40,13 +43,15 @@ fn kind() -> impl clap::builder::TypedValueParser<Value = EventType> {
 
 impl Tail {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let Self { names: resources, kinds, region, json, server } = self;
+        let Self { names: resources, kinds, lane, region, json, server } = self;
         let mut events = server
             .client()?
             .events_of_kinds(&EventsRequest { resources, kinds: Vec::new(), region }, &kinds);
 
         loop {
             match events.next_detail().await.map_err(failed)? {
+                StreamMessage::Event(event)
+                    if lane.is_some() && lane.as_deref() != lane_of(&event) => {}
                 StreamMessage::Event(event) => {
                     let line = if json { json_line(&event) } else { line(&event) };
                     if !print_line(&line) {
@@ -71,9 +76,16 @@ impl Tail {
     }
 }
 
+/// Returns the lane of an event about a lease or a request.
+fn lane_of(event: &EventDetail) -> Option<&str> {
+    let is_about_request = event.id.is_some() || event.load.is_some();
+    event.lane.as_deref().or(is_about_request.then_some(DEFAULT_LANE))
+}
+
 /// Formats an event as one line.
 fn line(event: &EventDetail) -> String {
-    let subject = event.resource.as_deref().unwrap_or(&event.group);
+    let template = event.template.as_ref().map(|name| format!("template {name}"));
+    let subject = event.resource.as_ref().or(template.as_ref()).unwrap_or(&event.group);
     let mut line = format!("{}  {subject}  {}", time_of_day(event.at_ms), event.kind);
     let mut append = |text: String| {
         line.push(' ');
@@ -82,6 +94,9 @@ fn line(event: &EventDetail) -> String {
 
     if let Some(id) = &event.id {
         append(id.clone());
+    }
+    if let Some(lane) = &event.lane {
+        append(format!("lane {lane}"));
     }
     if let Some(load) = event.load {
         append(format!("load {load}"));
@@ -113,7 +128,7 @@ fn line(event: &EventDetail) -> String {
     if let Some((held, waiting)) = event.held.zip(event.queue_depth) {
         append(format!("({held} held, {waiting} waiting)"));
     }
-    line
+    printable(&line)
 }
 
 /// Formats a Unix time in milliseconds as a UTC time of day.

@@ -44,6 +44,24 @@ impl InvalidDocument {
         Self { line, message }
     }
 
+    /// Builds a syntax error, with a hint if its line looks pasted from a page or another format.
+    fn syntax(text: &str, line: Option<usize>, message: impl fmt::Display) -> Self {
+        let source = line.and_then(|line| text.lines().nth(line.checked_sub(1)?));
+        let source = source.unwrap_or_default();
+        let hint = if source.trim_start().starts_with("```") {
+            ". Remove the Markdown code fence"
+        } else if source.contains(['\u{a0}', '\u{200b}', '\u{202f}', '\u{feff}']) {
+            ". The line has a no-break or zero-width space"
+        } else if source.contains(['“', '”', '‘', '’']) {
+            ". The line has typographic quotes"
+        } else if ["//", "/*", "#"].iter().any(|start| source.trim_start().starts_with(start)) {
+            ". Comments start with # in TOML and YAML, and JSON has none"
+        } else {
+            ""
+        };
+        Self::new(line, format!("{message}{hint}"))
+    }
+
     /// Names the item that the error is about.
     pub fn about(self, subject: &str) -> Self {
         Self::new(self.line, format!("{subject}: {}", self.message))

@@ -32,6 +32,8 @@ impl Rules {
     pub const BODY: Self = Self { null_is_default: true, durations: false };
     /// In a merge patch, `null` differs from an absent field.
     pub const PATCH: Self = Self { null_is_default: false, durations: false };
+    /// A merge patch on the command line.
+    pub const SETTINGS: Self = Self { null_is_default: false, durations: true };
 }
 
 /// A value that does not fit its type.
@@ -140,13 +142,16 @@ impl<'de> Deserializer<'de> for Relaxed<'de> {
         self.value.deserialize_enum(name, variants, visitor).map_err(Mismatch::custom)
     }
 
-    // Delegating keeps `RawValue` working.
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Mismatch> {
-        self.value.deserialize_newtype_struct(name, visitor).map_err(Mismatch::custom)
+        // `RawValue` identifies itself to serde_json by this name.
+        if name.starts_with("$serde_json") {
+            return self.value.deserialize_newtype_struct(name, visitor).map_err(Mismatch::custom);
+        }
+        visitor.visit_newtype_struct(self)
     }
 
     serde::forward_to_deserialize_any! {
@@ -191,7 +196,7 @@ impl<'de> Entries<'de> {
             return Ok(key.into());
         }
         let field = format!("{key}_ms");
-        match (self.fields.contains(&field.as_str()), value.is_string()) {
+        match (self.fields.contains(&field.as_str()), value.is_string() || value.is_null()) {
             (false, _) => Ok(key.into()),
             (true, true) => Ok(field.into()),
             (true, false) => Err(Mismatch::custom(format!(

@@ -60,9 +60,13 @@ fn an_error_names_its_line_and_cause() {
         (Json, "{\"limits\":\n{\"a\":\n{\"quota\": 2.5}}}", ["line 3", "a.quota", "whole number"]),
         (Json, "{\"limits\":\n{\"a\":\n{\"quota\": 2,}}}", ["line 3", "JSON", "trailing comma"]),
         (Json, "{\"limits\":{\"a\":{},\n\"a\":{}}}", ["line 2", "JSON", "a is given twice"]),
+        (Toml, "```toml\n[limits.a]", ["line 1", "TOML", "code fence"]),
+        (Toml, "[limits.a]\nquota\u{a0}= 1", ["line 2", "TOML", "no-break"]),
+        (Json, "{\n// note\n}", ["line 2", "JSON", "Comments"]),
         (Json, "{\"limits\":\n{\"a\":null}}", ["line 2", "limits.a", "null"]),
         (Yaml, "limits:\n  a:\n    quota: 90,000\n", ["line 3", "a.quota", "whole number"]),
         (Yaml, "limits:\n  a: {}\n  a: {}\n", ["line 3", "duplicate", "`a`"]),
+        (Yaml, "lanes:\n  *: {weight: 2}\n", ["line 2", "alias", "Quote"]),
         (Yaml, "\nlimits: !include a.yaml\n", ["line 2", "YAML", "tag"]),
     ] {
         let error = error(text, format);
@@ -79,14 +83,10 @@ fn nesting_aliases_and_messages_are_bounded() {
         assert!(error(&text, format).contains("more than 32 levels"), "{format:?}");
     }
 
-    let mut options = tree::yaml_options();
-    assert_eq!(options.alias_limits.max_total_replayed_events, 1_000_000);
-    // A lower limit keeps the test short.
-    options.alias_limits.max_total_replayed_events = 1_000;
-    let doubling = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
+    let doubling = (1..30).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
     let text = format!("a0: &a0 x\n{}", doubling.collect::<String>());
-    let expanded = serde_saphyr::from_str_with_options::<Value>(&text, options);
-    assert!(expanded.unwrap_err().to_string().contains("alias"));
+    let expanded = error(&text, Yaml);
+    assert!(expanded.contains("aliases may expand to 1000000 items"), "{expanded}");
 
     let long = error(&format!("[limits.a]\nkind = \"\\n{}\"", "x".repeat(200_000)), Toml);
     assert!(long.len() < 600 && long.ends_with("...") && !long.contains('\n'), "{long}");

@@ -24,7 +24,11 @@ pub fn from_json(text: &str) -> Result<Value, InvalidDocument> {
     serde_json::from_str(text).map(|Tree(value)| value).map_err(|error| {
         let (message, line, column) = (error.to_string(), error.line(), error.column());
         let cause = message.trim_end_matches(&format!(" at line {line} column {column}"));
-        InvalidDocument::new(Some(line), format!("invalid JSON at column {column}: {cause}"))
+        InvalidDocument::syntax(
+            text,
+            Some(line),
+            format!("invalid JSON at column {column}: {cause}"),
+        )
     })
 }
 
@@ -39,7 +43,7 @@ pub(super) fn from_toml(text: &str) -> Result<Value, InvalidDocument> {
             }
             _ => String::new(),
         };
-        InvalidDocument::new(line, format!("invalid TOML: {cause}{hint}"))
+        InvalidDocument::syntax(text, line, format!("invalid TOML: {cause}{hint}"))
     })
 }
 
@@ -48,10 +52,25 @@ pub(super) fn from_yaml(text: &str) -> Result<Vec<Value>, InvalidDocument> {
     let trees: Vec<Tree> =
         serde_saphyr::from_multiple_with_options(text, yaml_options()).map_err(|error| {
             let cause = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-            let cause = cause.split(" at line ").next().unwrap_or_default();
-            InvalidDocument::new(yaml_line(&error), format!("invalid YAML: {cause}"))
+            let cause = explain_yaml(cause.split(" at line ").next().unwrap_or_default());
+            InvalidDocument::syntax(text, yaml_line(&error), format!("invalid YAML: {cause}"))
         })?;
     Ok(trees.into_iter().map(|Tree(value)| value).filter(|value| !value.is_null()).collect())
+}
+
+/// Rewords the messages that would not tell a user what to change.
+fn explain_yaml(cause: &str) -> String {
+    if cause.contains("too large or too complex") {
+        format!(
+            "the file is too complex: aliases may expand to {ALIAS_EVENTS_MAX} items, and a file may \
+             have {DEPTH_MAX} levels, {VALUES_MAX} values, and {YAML_ITEMS_MAX} anchors, aliases or \
+             documents"
+        )
+    } else if cause.contains("reference to unknown value") {
+        "unknown alias. Quote a key or value that starts with *, as in \"*\"".to_owned()
+    } else {
+        cause.to_owned()
+    }
 }
 
 pub(super) fn yaml_line(error: &serde_saphyr::Error) -> Option<usize> {
@@ -62,6 +81,7 @@ pub(super) fn yaml_options() -> Options {
     let mut budget = Budget::default();
     budget.max_nodes = VALUES_MAX;
     budget.max_events = 2 * VALUES_MAX;
+    budget.max_recorded_anchor_events = ALIAS_EVENTS_MAX;
     budget.max_aliases = YAML_ITEMS_MAX;
     budget.max_anchors = YAML_ITEMS_MAX;
     budget.max_merge_keys = YAML_ITEMS_MAX;

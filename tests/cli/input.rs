@@ -77,10 +77,15 @@ async fn a_directory_reports_skipped_entries_and_ignores_hidden_ones() {
     tree.file("b.YAML", &YAML.replace("  a:", "  b:"));
     tree.file("._a.toml", "\0\u{5}");
     tree.file("notes.txt", "");
+    tree.file("none.yml", "resources: {}");
 
     let output = apply(&node.client, tree.path(), &[]).await;
-    let warnings = said(&output, 0, &["notes.txt: it is not a", "sub: it is a directory"]);
-    assert_eq!(warnings.lines().count(), 2, "{warnings}");
+    let warnings = said(
+        &output,
+        0,
+        &["notes.txt: it is not a", "sub: it is a directory", "none.yml: defines no"],
+    );
+    assert_eq!(warnings.lines().count(), 3, "{warnings}");
     assert!(["a: created", "b: created"].iter().all(|line| text(&output.stdout).contains(line)));
 }
 

@@ -19,6 +19,7 @@ mod inspect;
 mod interrupted;
 mod providers;
 mod resources;
+mod sharing;
 mod shell;
 mod top;
 

@@ -7,7 +7,7 @@ use super::ClientError;
 const URLS_MAX: usize = 64;
 const EXAMPLE: &str = "use a URL such as http://127.0.0.1:7600, or several separated by commas";
 
-/// Parses node URLs that are separated by commas or whitespace, and drops empty and repeated ones.
+/// Parses node URLs that are separated by commas, and drops empty and repeated ones.
 /// `scheme` applies to those without one. Hosts are lowercased to match leader hints. A path is the
 /// prefix under which a reverse proxy serves the node.
 pub(super) fn parse(urls: &str, scheme: &str) -> Result<Vec<String>, ClientError> {
@@ -16,7 +16,7 @@ pub(super) fn parse(urls: &str, scheme: &str) -> Result<Vec<String>, ClientError
     if urls.contains('@') {
         return Err(invalid(UrlError::Credentials));
     }
-    let given = urls.split(|c: char| c == ',' || c.is_whitespace()).filter(|url| !url.is_empty());
+    let given = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
     if given.clone().count() > URLS_MAX {
         return Err(ClientError::Configuration(format!("at most {URLS_MAX} URLs are allowed")));
     }
@@ -61,7 +61,9 @@ fn check(given: &str, scheme: &str) -> Result<String, UrlError> {
         false => format!("{scheme}://{given}"),
     };
     let url = url.as_str();
-    let Ok(parsed) = Url::parse(url) else { return Err(UrlError::NoUrl(named)) };
+    let Some(parsed) = Url::parse(url).ok().filter(|parsed| parsed.port() != Some(0)) else {
+        return Err(UrlError::NoUrl(named));
+    };
 
     // Keep the authority as given, because parsing drops a default port.
     let from = url.find("://").map_or(0, |at| at + 3);
@@ -98,11 +100,20 @@ mod tests {
 
     #[test]
     fn the_forms_of_the_other_clients_are_accepted() {
-        for urls in ["a:1", "http://a:1/v1/", "http://a:1,", " a:1,,A:1\n", "a:1 http://a:1/"] {
+        for urls in ["a:1", "http://a:1/v1/", "http://a:1,", " a:1,,A:1\n"] {
             assert_eq!(parse(urls).unwrap(), ["http://a:1"], "{urls}");
         }
         assert_eq!(parse("[::1]:7600/x/v1").unwrap(), ["http://[::1]:7600/x"]);
         assert_eq!(super::parse("a:1,http://b:1", "https").unwrap(), ["https://a:1", "http://b:1"]);
+    }
+
+    #[test]
+    fn matches_the_shared_cases() {
+        let cases = include_str!("../../../sdk/conformance/settings.json");
+        let cases: serde_json::Value = serde_json::from_str(cases).unwrap();
+        for case in cases["urls"].as_array().unwrap() {
+            assert_eq!(serde_json::json!(parse(case[0].as_str().unwrap()).ok()), case[1], "{case}");
+        }
     }
 
     #[test]

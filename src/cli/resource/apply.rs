@@ -1,21 +1,22 @@
 //! `ratequeue resource apply`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{IsTerminal, stdout};
 use std::path::PathBuf;
 
 use clap::Args;
 use futures::{Stream, StreamExt, stream};
 use ratequeue_api::caps::PAGE_ITEMS_MAX;
 use ratequeue_api::client::{Client, ClientError};
-use ratequeue_api::{ErrorCode, Problem, Queue, ResourceConfig, ResourceDetail};
+use ratequeue_api::{ErrorCode, Problem, Queue, ResourceConfig, ResourceDetail, TemplateConfig};
 use ratequeue_limiter::{FeedbackSpec, ResourceName};
 use serde::Deserialize;
 
-use super::check::Checker;
+use super::check::{Checker, prefix, rejection};
 use super::{diff, files, print_changes};
 use crate::cli::output::Failures;
 use crate::cli::progress::Progress;
-use crate::cli::{Server, failed};
+use crate::cli::{REQUEST_TIMEOUT, Server, failed};
 use crate::exit::{Exit, Failed};
 
 /// Maximum number of concurrent requests. The leader commits them in shared log entries.
@@ -23,11 +24,12 @@ const CONCURRENCY: usize = 128;
 /// The number of lookups that one page of the resource list must save to be worth reading.
 const LOOKUPS_PER_PAGE: usize = 200;
 
-/// Create or replace resources from files
+/// Create or replace resources and templates from files
 ///
 /// Files are TOML, JSON or YAML, with a `[resources.NAME.limits.LIMIT]` table for each limit.
-/// Durations may have a unit, as in `window = "1m"`. The output of `resource get --json` and
-/// `resource list --json` is accepted too. If one resource fails, the others are still applied.
+/// A `[templates.NAME]` table has the same fields and `match`. Durations may have a unit, as in
+/// `window = "1m"`. The `--json` output of `get` and `list` is accepted too. If one definition
+/// fails, the others are still applied.
 #[derive(Debug, Args)]
 pub struct Apply {
     /// Files, directories of .toml, .json and .yaml files, or - for standard input
@@ -54,12 +56,27 @@ enum Outcome {
 impl Apply {
     pub async fn run(self) -> Result<Exit, Failed> {
         let paths: Vec<PathBuf> = self.paths.iter().chain(&self.file).cloned().collect();
-        let files::Definitions { resources } = files::read(&paths)?;
-        let client = self.server.client()?;
+        let files::Definitions { resources, templates, .. } = files::read(&paths)?;
+        let total = templates.len() + resources.len();
+        // The quick failover of other commands would mistake a node that is busy with these
+        // requests for a dead one.
+        let client = if total > CONCURRENCY {
+            self.server.access.client(self.server.url(), REQUEST_TIMEOUT)?
+        } else {
+            self.server.client()?
+        };
         let checker =
             if self.dry_run { Some(Checker::fetch(&client).await.map_err(failed)?) } else { None };
         let applier = Applier { client, checker };
-        let mut report = Report::new(resources.len(), self.dry_run);
+        let mut report = Report::new(total, self.dry_run);
+
+        // Templates come first, because they decide the placement of the names that they match.
+        for round in rounds(&templates) {
+            let outcomes = stream::iter(round).map(async |(name, wanted)| {
+                (format!("template {name}"), applier.template(name, wanted).await)
+            });
+            report.print(outcomes.buffered(CONCURRENCY)).await?;
+        }
 
         // A dry run has no write that would reveal an outdated list.
         let new = if self.dry_run { BTreeSet::new() } else { applier.unlisted(&resources).await };
@@ -69,6 +86,27 @@ impl Apply {
         report.print(outcomes.buffered(CONCURRENCY)).await?;
         report.finish()
     }
+}
+
+/// Groups templates so that each comes after those that enclose it. The templates of one round do
+/// not overlap, so their order does not matter.
+fn rounds(templates: &BTreeMap<String, TemplateConfig>) -> Vec<BTreeMap<&String, &TemplateConfig>> {
+    let mut sorted: Vec<_> = templates.iter().collect();
+    sorted.sort_by(|(_, a), (_, b)| prefix(&a.pattern).cmp(prefix(&b.pattern)));
+    let (mut rounds, mut enclosing) = (BTreeMap::<usize, BTreeMap<_, _>>::new(), Vec::new());
+    for (name, template) in sorted {
+        let prefix = prefix(&template.pattern);
+        enclosing.retain(|outer: &&str| prefix.starts_with(outer));
+        rounds.entry(enclosing.len()).or_default().insert(name, template);
+        enclosing.push(prefix);
+    }
+    rounds.into_values().collect()
+}
+
+/// The only field that is needed from a listed or written resource.
+#[derive(Deserialize)]
+struct Named {
+    name: String,
 }
 
 struct Applier {
@@ -84,11 +122,6 @@ impl Applier {
         &self,
         wanted: &'a BTreeMap<String, ResourceConfig>,
     ) -> BTreeSet<&'a str> {
-        #[derive(Deserialize)]
-        struct Named {
-            name: String,
-        }
-
         let mut names: BTreeSet<&str> = wanted.keys().map(String::as_str).collect();
         let (mut cursor, mut last) = (None, String::new());
         for _ in 0..wanted.len() / LOOKUPS_PER_PAGE {
@@ -118,7 +151,7 @@ impl Applier {
         ResourceName::new(name).map_err(bad_name)?;
         let body = without_newer_defaults(wanted);
         if is_probably_new {
-            match self.client.create_resource::<ResourceDetail>(name, &body).await {
+            match self.client.create_resource::<Named>(name, &body).await {
                 Err(error) if error.code() == Some(ErrorCode::VersionConflict) => {}
                 created => return created.map(|_| Outcome::Created(diff::created(wanted))),
             }
@@ -131,16 +164,39 @@ impl Applier {
             None => Outcome::Created(diff::created(wanted)),
         };
         if let Some(checker) = &self.checker {
-            checker.resource(name, &body, current.as_ref().map(|current| &*current.placement))?;
+            checker.resource(name, &body, current.as_ref())?;
         } else {
-            self.client.put_resource_as::<ResourceDetail>(name, &body).await?;
+            self.client.put_resource_as::<Named>(name, &body).await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn template(&self, name: &str, wanted: &TemplateConfig) -> Result<Outcome, ClientError> {
+        ResourceName::new(name).map_err(bad_name)?;
+        let current = self.client.template(name).await.map_err(|error| {
+            if error.code() != Some(ErrorCode::NotFound) {
+                return error;
+            }
+            let detail = "This server has no templates: it needs version 0.2.";
+            rejection(Problem::new(ErrorCode::NotFound, detail))
+        })?;
+        let outcome = match current.as_ref().map(|current| diff::planned_template(current, wanted))
+        {
+            Some(changes) if changes.is_empty() => return Ok(Outcome::Unchanged),
+            Some(changes) => Outcome::Changed(changes),
+            None => Outcome::Created(diff::created(wanted)),
+        };
+        if let Some(checker) = &self.checker {
+            checker.template(name, wanted, current.as_ref()).await?;
+        } else {
+            self.client.put_template(name, wanted).await?;
         }
         Ok(outcome)
     }
 }
 
 fn bad_name(why: impl std::fmt::Display) -> ClientError {
-    ClientError::Problem(Box::new(Problem::new(ErrorCode::BadRequest, format!("{why}."))))
+    rejection(Problem::new(ErrorCode::BadRequest, format!("{why}.")))
 }
 
 /// Omits the settings that older servers reject, where they have their default value. The output
@@ -162,13 +218,22 @@ struct Report {
     left: usize,
     dry_run: bool,
     progress: Progress,
+    /// Standard output would overwrite the progress line.
+    shares_terminal: bool,
     failures: Failures,
 }
 
 impl Report {
     fn new(total: usize, dry_run: bool) -> Self {
         let progress = Progress::new(if dry_run { "checked" } else { "processed" }, total);
-        Self { total, left: total, dry_run, progress, failures: Failures::default() }
+        Self {
+            total,
+            left: total,
+            dry_run,
+            progress,
+            shares_terminal: stdout().is_terminal(),
+            failures: Failures::default(),
+        }
     }
 
     /// Prints each outcome. Stops at the first one for which no node responded.
@@ -179,7 +244,9 @@ impl Report {
         let mut outcomes = std::pin::pin!(outcomes);
         let would = if self.dry_run { "would be " } else { "" };
         while let Some((name, outcome)) = outcomes.next().await {
-            self.progress.clear();
+            if self.shares_terminal || outcome.is_err() {
+                self.progress.clear();
+            }
             match outcome {
                 Ok(Outcome::Unchanged) => print_changes(&name, "unchanged", &[]),
                 Ok(Outcome::Created(fields)) => {
@@ -212,4 +279,26 @@ impl Report {
 fn is_unreachable(error: &ClientError) -> bool {
     matches!(error, ClientError::Unavailable(_) if error.code().is_none())
         || matches!(error, ClientError::Foreign(..))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_printed_resource_is_sent_without_the_fields_that_old_servers_reject() {
+        let slots = json!({"kind": "concurrency", "quota": 1});
+        let printed = json!({
+            "limits": {"slots": {"kind": "concurrency", "quota": 1, "overdraft": false}},
+            "queue": {"max_waiting": 10_000, "claim_ms": 5_000},
+            "feedback": {"max_pause_ms": 60_000, "headroom_percent": 0},
+        });
+        let sent = json!(without_newer_defaults(&from_value(printed).unwrap()));
+        assert_eq!(sent, json!({"limits": {"slots": slots}, "queue": {"max_waiting": 10_000}}));
+
+        let chosen = json!({"limits": {"slots": slots}, "queue": {"claim_ms": 0}});
+        assert_eq!(json!(without_newer_defaults(&from_value(chosen.clone()).unwrap())), chosen);
+    }
 }

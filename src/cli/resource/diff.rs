@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_api::resource::{Algorithm, Kind, LeaseTimes, TrueUp};
-use ratequeue_api::{Queue, ResourceConfig, ResourceDetail};
+use ratequeue_api::config::RateAlgorithm;
+use ratequeue_api::resource::{Kind, LeaseTimes, TrueUp};
+use ratequeue_api::template::TemplateDetail;
+use ratequeue_api::{Queue, ResourceConfig, ResourceDetail, TemplateConfig};
 use ratequeue_limiter::FeedbackSpec;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -14,8 +16,8 @@ use crate::http::validate::READ_ONLY;
 /// Values by dotted path, such as `limits.tpm.quota`.
 type Fields = BTreeMap<String, Value>;
 
-/// Lists the fields of a new resource.
-pub fn created(config: &ResourceConfig) -> Vec<String> {
+/// Lists the fields of a new resource or template.
+pub fn created(config: &impl Serialize) -> Vec<String> {
     flatten(config).into_iter().map(|(field, value)| format!("{field}: {value}")).collect()
 }
 
@@ -24,14 +26,25 @@ pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String>
     // Fill in the server's defaults, so that they do not show as changes.
     let mut config = config.clone();
     config.placement.get_or_insert_with(|| current.placement.clone());
-    for limit in config.limits.values_mut() {
+    for (name, limit) in &mut config.limits {
         let is_rate = limit.kind == Kind::Rate;
         limit.cost.get_or_insert_with(|| if is_rate { "load" } else { "one" }.to_owned());
         limit.overdraft = limit.overdraft.filter(|overdraft| *overdraft);
+        if limit.period.is_some() {
+            limit.algorithm.get_or_insert(RateAlgorithm::FixedWindow);
+            let zone = limit.time_zone.get_or_insert_with(|| "UTC".to_owned());
+            let stored = current.limits.get(name).and_then(|limit| limit.time_zone.as_ref());
+            if let Some(stored) = stored.filter(|stored| stored.eq_ignore_ascii_case(zone)) {
+                zone.clone_from(stored);
+            }
+        }
         if is_rate {
-            limit.algorithm.get_or_insert(Algorithm::SlidingWindow.into());
+            limit.algorithm.get_or_insert(RateAlgorithm::SlidingWindow);
             limit.true_up.get_or_insert(TrueUp::Both);
         }
+    }
+    for lane in config.lanes.values_mut() {
+        lane.weight.get_or_insert(1);
     }
     let mut new = flatten(&json!({"queue": Queue::default(), "lease": LeaseTimes::default()}));
     // Servers before version 0.2 have no feedback settings.
@@ -42,6 +55,14 @@ pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String>
     }
     new.extend(flatten(&config));
     compare(&settings(current), &new)
+}
+
+/// Like [`planned`], for a template.
+pub fn planned_template(current: &TemplateDetail, config: &TemplateConfig) -> Vec<String> {
+    let (pattern, config) = config.clone().into_parts();
+    let [old, new] =
+        [&current.pattern, &pattern].map(|pattern| flatten(&json!({"match": pattern})));
+    [compare(&old, &new), planned(current, &config)].concat()
 }
 
 /// Lists the changes between two versions of a resource.
@@ -61,6 +82,8 @@ fn compare(old: &Fields, new: &Fields) -> Vec<String> {
 fn settings(resource: &ResourceDetail) -> Fields {
     let mut fields = flatten(resource);
     fields.retain(|field, _| !field.split('.').next().is_some_and(|top| READ_ONLY.contains(&top)));
+    // Replacing an instance detaches it from its template, even if no setting changes.
+    fields.extend(resource.template.as_ref().map(|name| ("template".to_owned(), json!(name))));
     fields
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ratequeue_api::ResourceConfig;
 use ratequeue_api::object::Object;
+use ratequeue_api::{ResourceConfig, TemplateConfig};
 use ratequeue_input::caps::{RESOURCE_FILE_BYTES_MAX, RESOURCE_JSON_BYTES_MAX};
 use ratequeue_input::file::{self, ReadError};
 use ratequeue_input::text;
@@ -24,14 +24,17 @@ const ENTRIES_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct Definitions {
     pub resources: BTreeMap<String, ResourceConfig>,
+    pub templates: BTreeMap<String, TemplateConfig>,
+    /// Number of listed instances of templates, which are not applied.
+    instances: usize,
 }
 
 /// The top level of a file. Its values are converted one by one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[expect(dead_code, reason = "only checks the shape")]
 struct Sections {
-    resources: BTreeMap<String, IgnoredAny>,
+    resources: Option<BTreeMap<String, IgnoredAny>>,
+    templates: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 /// Reads files and directories. `-` is standard input. A name may be defined only once.
@@ -41,8 +44,19 @@ pub fn read(paths: &[PathBuf]) -> Result<Definitions, Failed> {
         for file in files_of(path)? {
             let (text, format) = load(&file).map_err(|why| cannot(&file, why))?;
             let found = parse(&text, format).map_err(|why| cannot(&file, why))?;
+            if found.resources.is_empty() && found.templates.is_empty() && found.instances == 0 {
+                warn(&cannot(&file, "defines no resources").text);
+            }
             merge(&mut all.resources, found.resources, &file)?;
+            merge(&mut all.templates, found.templates, &file)?;
+            all.instances += found.instances;
         }
+    }
+    if all.instances > 0 {
+        warn(&format!(
+            "skipped listed instances of templates: {}. To override one, remove its `template` field",
+            all.instances
+        ));
     }
     Ok(all)
 }
@@ -133,15 +147,25 @@ fn parse(text: &str, format: Format) -> Result<Definitions, InvalidDocument> {
         let root = &document.root;
         if let Some(items) = root.as_array() {
             for (index, item) in items.iter().enumerate() {
-                found.add_named(document, item, &[&index.to_string()])?;
+                // Applying `resource list --json` must not turn every instance into an override.
+                if item.get("template").is_some_and(Value::is_string) {
+                    found.instances += 1;
+                } else {
+                    found.add_named(document, item, &[&index.to_string()])?;
+                }
             }
         } else if root.get("name").is_some() && root.get("regions").is_none() {
             found.add_named(document, root, &[])?;
         } else {
-            document.convert::<Sections>(root, &[])?;
+            if let Sections { resources: None, templates: None } = document.convert(root, &[])? {
+                return Err(document.error_at(&[], "expected `resources` or `templates`"));
+            }
             let section = |name| root.get(name).and_then(Value::as_object).into_iter().flatten();
             for (name, value) in section("resources") {
                 add(&mut found.resources, document, name, value, &["resources", name])?;
+            }
+            for (name, value) in section("templates") {
+                add(&mut found.templates, document, name, value, &["templates", name])?;
             }
         }
     }
@@ -149,7 +173,7 @@ fn parse(text: &str, format: Format) -> Result<Definitions, InvalidDocument> {
 }
 
 impl Definitions {
-    /// Adds a definition that contains its name, as `--json` prints it.
+    /// Adds a definition that contains its name, as `--json` prints it. A template has `match`.
     fn add_named(
         &mut self,
         document: &Document<'_>,
@@ -162,7 +186,11 @@ impl Definitions {
         let settings = fields.filter(|(field, _)| !READ_ONLY.contains(&field.as_str()));
         let settings: Map<_, _> =
             settings.map(|(key, value)| (key.clone(), value.clone())).collect();
-        let added = add(&mut self.resources, document, name, &settings.into(), path);
+        let added = if settings.contains_key("match") {
+            add(&mut self.templates, document, name, &settings.into(), path)
+        } else {
+            add(&mut self.resources, document, name, &settings.into(), path)
+        };
         added.map_err(|error| error.about(name))
     }
 }
@@ -177,7 +205,7 @@ fn add<T: serde::de::DeserializeOwned>(
     let Object(definition) = document.convert(value, path).map_err(|error| {
         let rest = rest_of_name(value).filter(|_| document.format == Format::Toml);
         rest.map_or(error, |rest| {
-            let section = path.first().unwrap_or(&"resources");
+            let section = path.first().copied().unwrap_or("resources");
             let hint = format!("quote a name that contains a dot: [{section}.\"{name}.{rest}\"]");
             document.error_at(path, hint)
         })

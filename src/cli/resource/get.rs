@@ -2,11 +2,12 @@
 
 use clap::Args;
 use ratequeue_api::ResourceDetail;
-use ratequeue_api::watch::ResourceStats;
+use ratequeue_api::detail::StatsDetail;
 
-use super::{LIMIT_TITLES, describe_pause, fetch, limit_cells};
+use super::view::{self, LIMIT_TITLES, limit_cells};
+use super::{describe_pause, fetch};
 use crate::cli::completions::resource_names;
-use crate::cli::duration::show;
+use crate::cli::duration;
 use crate::cli::output::{cell, json, print, table};
 use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
@@ -31,35 +32,32 @@ impl Get {
         if self.json {
             print(&json(&resource));
         } else {
-            let stats = client.stats(&self.name).await.map_err(failed)?;
-            print(&(fields(&resource, &stats) + "\n" + &limits(&resource, &stats)));
+            let stats: StatsDetail = client.stats_as(&self.name).await.map_err(failed)?;
+            let lanes = view::lanes(&resource.lanes, Some(&stats.lanes));
+            print(&(fields(&resource, &stats) + "\n" + &limits(&resource, &stats) + &lanes));
         }
         Ok(Exit::Done)
     }
 }
 
-fn fields(resource: &ResourceDetail, stats: &ResourceStats) -> String {
-    let ResourceDetail { queue, lease, version, effective_index, .. } = resource;
-    let ttl = format!("{} (max {})", show(lease.default_ttl_ms), show(lease.max_ttl_ms));
-    let mut fields = vec![
-        ("name", resource.name.clone()),
+fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
+    let mut fields = vec![("name", resource.name.clone())];
+    fields.extend(resource.template.clone().map(|template| ("template", template)));
+    fields.extend([
         ("placement", resource.placement.clone()),
-        ("version", format!("{version} (since log index {effective_index})")),
+        ("version", view::version(resource)),
         ("held", stats.held.to_string()),
-        ("waiting", format!("{} (max {})", stats.queue_depth, queue.max_waiting)),
-        ("max wait", show(queue.max_wait_ms)),
-        ("claim timeout", show(queue.claim_ms)),
-        ("lease TTL", ttl),
-    ];
-    fields.extend(resource.feedback.map(|feedback| {
-        let (pause, headroom) = (show(feedback.max_pause_ms), feedback.headroom_percent);
-        ("feedback", format!("max pause {pause}, headroom {headroom}%"))
-    }));
+        ("waiting", format!("{} (max {})", stats.queue_depth, resource.queue.max_waiting)),
+    ]);
+    fields.extend(view::timing(resource));
     fields.extend(resource.paused.as_ref().map(|pause| ("paused", describe_pause(pause))));
-    fields.into_iter().map(|(name, value)| format!("{name:<13}  {value}\n")).collect()
+    let resets = stats.resets_in_ms.iter();
+    fields
+        .extend(resets.map(|(name, ms)| ("resets", format!("{name} in {}", duration::rough(*ms)))));
+    view::fields(&fields)
 }
 
-fn limits(resource: &ResourceDetail, stats: &ResourceStats) -> String {
+fn limits(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     let rows = resource.limits.iter().map(|(name, limit)| {
         let usage = stats.limits.get(name);
         let mut row = limit_cells(name, limit).to_vec();

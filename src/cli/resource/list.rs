@@ -6,9 +6,11 @@ use clap::Args;
 use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::Client;
 
-use super::{LIMIT_TITLES, describe_pause, limit_cells};
-use crate::cli::output::{json, notes, print, table};
-use crate::cli::{Server, failed};
+use super::describe_pause;
+use super::view::{LIMIT_TITLES, limit_cells};
+use crate::cli::completions::template_names;
+use crate::cli::output::{cell, json, notes, print, table};
+use crate::cli::{Server, failed, resource_name};
 use crate::exit::{Exit, Failed};
 
 const PAGE_ITEMS: u64 = 500;
@@ -16,6 +18,8 @@ const PAGE_ITEMS: u64 = 500;
 /// List resources and their limits
 #[derive(Debug, Args)]
 pub struct List {
+    #[command(flatten)]
+    filter: Filter,
     /// Print JSON that `resource apply` accepts
     #[arg(long)]
     json: bool,
@@ -23,9 +27,20 @@ pub struct List {
     server: Server,
 }
 
+/// Options that select resources.
+#[derive(Debug, Args)]
+pub struct Filter {
+    /// Show only resources whose names start with this text
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+    /// Show only instances of this template
+    #[arg(long, value_parser = resource_name, add = template_names(), value_name = "NAME")]
+    template: Option<String>,
+}
+
 impl List {
     pub async fn run(self) -> Result<Exit, Failed> {
-        let (views, missing) = all(&self.server.client()?, usize::MAX).await?;
+        let (views, missing) = all(&self.server.client()?, &self.filter, usize::MAX).await?;
         print(&if self.json { json(&views) } else { rows(&views) });
         missing.map_or(Ok(Exit::Done), Err)
     }
@@ -35,11 +50,16 @@ impl List {
 /// regions were unreachable.
 pub async fn all(
     client: &Client,
+    filter: &Filter,
     enough: usize,
 ) -> Result<(Vec<ResourceDetail>, Option<Failed>), Failed> {
     let (mut views, mut cursor, mut unreachable) = (Vec::new(), None, BTreeSet::new());
+    let (prefix, template) = (filter.prefix.as_deref(), filter.template.as_deref());
+    // `user:*` is how a template and an API key write the prefix `user:`.
+    let prefix = prefix.map(|text| text.trim_end_matches('*')).filter(|text| !text.is_empty());
     loop {
-        let page = client.resources_as(PAGE_ITEMS, cursor.as_deref()).await.map_err(failed)?;
+        let page = client.resources_matching(prefix, template, PAGE_ITEMS, cursor.as_deref()).await;
+        let page = page.map_err(failed)?;
         views.extend(page.items);
         unreachable.extend(page.unreachable);
         cursor = page.next_cursor;
@@ -47,30 +67,38 @@ pub async fn all(
             break;
         }
     }
+    Ok((views, incomplete(unreachable)))
+}
+
+/// Returns the error for a list that lacks the items of these regions, if there are any.
+pub fn incomplete(unreachable: BTreeSet<String>) -> Option<Failed> {
     if unreachable.is_empty() {
-        return Ok((views, None));
+        return None;
     }
 
     let regions = unreachable.into_iter().collect::<Vec<_>>().join(", ");
     let text = format!(
         "the list is incomplete: the node cannot reach {regions}. Use --url with a node there, or retry later"
     );
-    Ok((views, Some(Failed::new(Exit::Failed, text))))
+    Some(Failed::new(Exit::Failed, text))
 }
 
 /// Formats one row per limit.
 fn rows(views: &[ResourceDetail]) -> String {
+    let has_instances = views.iter().any(|view| view.template.is_some());
     let mut rows = Vec::new();
     for view in views {
         for (name, limit) in &view.limits {
             let mut row = vec![view.name.clone(), view.placement.clone(), view.version.to_string()];
             row.extend(limit_cells(name, limit));
+            row.extend(has_instances.then(|| cell(view.template.as_ref())));
             rows.push(row);
         }
     }
     let paused = views.iter().filter_map(|view| {
         Some(format!("{}: paused {}", view.name, describe_pause(view.paused.as_ref()?)))
     });
-    table(&[&["RESOURCE", "PLACEMENT", "VERSION"], &LIMIT_TITLES[..]].concat(), &rows)
-        + &notes(paused)
+    let mut titles = [&["RESOURCE", "PLACEMENT", "VERSION"], &LIMIT_TITLES[..]].concat();
+    titles.extend(has_instances.then_some("TEMPLATE"));
+    table(&titles, &rows) + &notes(paused)
 }

@@ -3,24 +3,26 @@
 mod apply;
 mod check;
 mod create;
+pub mod definition;
 mod delete;
-mod diff;
+pub mod diff;
 mod files;
 mod get;
 mod list;
 mod pause;
 mod presets;
 mod set;
+pub mod settings;
+pub mod view;
 
 use clap::Subcommand;
 use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::Client;
-use ratequeue_api::detail::LimitDetail;
 
-pub use self::list::all;
+pub use self::list::{Filter, all, incomplete};
 pub use self::pause::describe as describe_pause;
-use super::output::{cell, print, printable};
-use super::{duration, failed};
+use super::failed;
+use super::output::{print, printable};
 use crate::exit::{Exit, Failed};
 
 #[derive(Debug, Subcommand)]
@@ -60,25 +62,14 @@ async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
     })
 }
 
-fn print_changes(name: &str, action: &str, changes: &[String]) {
+pub fn print_changes(name: &str, action: &str, changes: &[String]) {
     let changes: String =
         changes.iter().map(|change| format!("  {}\n", printable(change))).collect();
     print(&format!("{}: {action}\n{changes}", printable(name)));
 }
 
-/// Column titles for [`limit_cells`].
-const LIMIT_TITLES: [&str; 8] =
-    ["LIMIT", "KIND", "ALGORITHM", "QUOTA", "WINDOW", "BURST", "COST", "TRUE-UP"];
-
-fn limit_cells(name: &str, limit: &LimitDetail) -> [String; 8] {
-    [
-        name.to_owned(),
-        limit.kind.clone(),
-        cell(limit.algorithm.as_ref()),
-        limit.quota.to_string(),
-        cell(limit.window_ms.map(duration::show)),
-        cell(limit.burst) + if limit.overdraft { "+overdraft" } else { "" },
-        cell(limit.cost.as_ref()),
-        cell(limit.true_up.as_ref()),
-    ]
+/// Prints the differences between two versions of a resource or template.
+pub fn print_update(old: &ResourceDetail, new: &ResourceDetail) {
+    let changes = diff::between(old, new);
+    print_changes(&new.name, if changes.is_empty() { "unchanged" } else { "changed" }, &changes);
 }

@@ -16,16 +16,17 @@ struct File {
 #[derive(Debug, Deserialize)]
 pub struct Preset {
     pub description: String,
-    limits: BTreeMap<String, Template>,
+    limits: BTreeMap<String, Shape>,
     settings: Map<String, Value>,
 }
 
 /// A limit without its quota.
 #[derive(Debug, Deserialize)]
-struct Template {
-    window_ms: u64,
-    /// The burst is the quota of this much time.
-    burst_ms: u64,
+struct Shape {
+    /// Absent in a calendar limit.
+    window_ms: Option<u64>,
+    /// The burst of a token bucket is the quota of this much time.
+    burst_ms: Option<u64>,
     #[serde(flatten)]
     other: Map<String, Value>,
 }
@@ -59,13 +60,15 @@ pub fn build(name: &str, quotas: &BTreeMap<&str, u64>) -> Result<ResourceConfig,
 
     let mut limits = Map::new();
     for (&limit, &quota) in quotas {
-        let Some(template) = preset.limits.get(limit) else {
+        let Some(shape) = preset.limits.get(limit) else {
             return Err(InvalidPreset::Limit { preset: name, limit: limit.to_owned(), flags });
         };
-        let mut fields = template.other.clone();
-        let (window_ms, burst) = (template.window_ms, template.burst(quota));
-        let numbers = [("quota", quota), ("window_ms", window_ms), ("burst", burst)];
-        fields.extend(numbers.map(|(field, n)| (field.to_owned(), json!(n))));
+        let mut fields = shape.other.clone();
+        let (window_ms, burst) = (shape.window_ms, shape.burst(quota));
+        let numbers = [("quota", Some(quota)), ("window_ms", window_ms), ("burst", burst)];
+        fields.extend(
+            numbers.into_iter().filter_map(|(field, n)| Some((field.to_owned(), json!(n?)))),
+        );
         limits.insert(limit.to_owned(), fields.into());
     }
     let mut resource = preset.settings.clone();
@@ -75,19 +78,18 @@ pub fn build(name: &str, quotas: &BTreeMap<&str, u64>) -> Result<ResourceConfig,
 
 /// Returns the burst for a new quota, if the limit still has the burst that a preset gave it.
 pub fn rescaled_burst(name: &str, limit: &LimitDetail, quota: u64) -> Option<u64> {
-    let mut templates = PRESETS.values().filter_map(|preset| preset.limits.get(name));
-    let template = templates.find(|template| {
-        limit.window_ms == Some(template.window_ms)
-            && limit.burst == Some(template.burst(limit.quota))
+    let mut shapes = PRESETS.values().filter_map(|preset| preset.limits.get(name));
+    let shape = shapes.find(|shape| {
+        limit.window_ms == shape.window_ms && limit.burst == shape.burst(limit.quota)
     })?;
-    Some(template.burst(quota))
+    shape.burst(quota)
 }
 
-impl Template {
-    fn burst(&self, quota: u64) -> u64 {
+impl Shape {
+    fn burst(&self, quota: u64) -> Option<u64> {
         let burst =
-            u128::from(quota) * u128::from(self.burst_ms) / u128::from(self.window_ms.max(1));
-        u64::try_from(burst).unwrap_or(u64::MAX).max(1)
+            u128::from(quota) * u128::from(self.burst_ms?) / u128::from(self.window_ms?.max(1));
+        Some(u64::try_from(burst).unwrap_or(u64::MAX).max(1))
     }
 }
 

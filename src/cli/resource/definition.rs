@@ -1,0 +1,195 @@
+//! The flags that define a resource or a template in `create`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::{ArgGroup, Args};
+use ratequeue_api::config::RateAlgorithm;
+use ratequeue_api::lane::LaneConfig;
+use ratequeue_api::resource::Kind;
+use ratequeue_api::{LimitConfig, ResourceConfig};
+use ratequeue_input::number;
+use ratequeue_limiter::caps::LOAD_MAX;
+use serde_json::{Map, Value};
+
+use super::presets::{self, PRESETS};
+use super::settings::insert;
+use crate::cli::duration;
+use crate::document::relaxed::{self, Mismatch, Rules};
+use crate::exit::{Exit, Failed};
+
+/// Limits and settings.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
+pub struct Definition {
+    /// Provider preset; needs at least one quota, such as --rpm
+    #[arg(long, group = "limits", value_parser = preset_names())]
+    preset: Option<String>,
+    /// Requests per minute
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
+    rpm: Option<u64>,
+    /// Tokens per minute
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
+    tpm: Option<u64>,
+    /// Input tokens per minute
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
+    itpm: Option<u64>,
+    /// Output tokens per minute
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
+    otpm: Option<u64>,
+    /// Requests per day
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
+    rpd: Option<u64>,
+    /// Tokens per day
+    #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
+    tpd: Option<u64>,
+    /// Maximum requests in any window, such as 100/1m; adds a limit named `rate`
+    #[arg(long, group = "limits", value_parser = parse_rate, value_name = "N/TIME")]
+    rate: Option<LimitConfig>,
+    /// Maximum requests per calendar period, such as 1000/day; adds a limit named `per_day`
+    /// (repeatable)
+    #[arg(long, group = "limits", value_parser = parse_calendar, value_name = "N/PERIOD")]
+    calendar: Vec<(String, LimitConfig)>,
+    /// IANA time zone in which calendar periods start [default: UTC, or that of the preset]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Maximum leases held at once; adds a limit named `concurrency`
+    #[arg(long, group = "limits", value_parser = quota, value_name = "N")]
+    concurrency: Option<u64>,
+    /// Settings of a lane, such as batch,weight=2,max.tpm=45000 (repeatable)
+    ///
+    /// KEY is weight, max_waiting, max.LIMIT or reserve.LIMIT. The lane `*` applies to each lane
+    /// without settings of its own.
+    #[arg(long, value_parser = parse_lane, value_name = "NAME,KEY=N,...")]
+    lane: Vec<(String, LaneConfig)>,
+    /// Maximum time that a request may wait in the queue
+    #[arg(long, value_parser = duration::parse, value_name = "TIME")]
+    max_wait: Option<Duration>,
+    /// Region that serves the resource, or `global` [default: the region of the node]
+    #[arg(long, value_name = "REGION")]
+    placement: Option<String>,
+}
+
+fn preset_names() -> PossibleValuesParser {
+    let values = PRESETS
+        .iter()
+        .map(|(name, preset)| PossibleValue::new(name.as_str()).help(preset.description.as_str()));
+    PossibleValuesParser::new(values)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected an integer in 1..={LOAD_MAX}, such as 90000 or 90,000")]
+struct InvalidQuota;
+
+fn quota(text: &str) -> Result<u64, InvalidQuota> {
+    number::parse(text).ok().filter(|quota| (1..=LOAD_MAX).contains(quota)).ok_or(InvalidQuota)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected a number of requests and a window of 1ms to 31d, such as 100/1m or 5/s")]
+struct InvalidRate;
+
+fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
+    let (quota, window) = text.split_once('/').ok_or(InvalidRate)?;
+    let (quota, window) = (self::quota(quota).ok(), window.trim());
+    let one = if window.starts_with(char::is_alphabetic) { "1" } else { "" };
+    let window = duration::parse(&format!("{one}{window}")).ok().filter(|time| !time.is_zero());
+
+    let mut limit = LimitConfig::new(Kind::Rate, quota.ok_or(InvalidRate)?);
+    limit.window_ms = Some(duration::ms(window.ok_or(InvalidRate)?));
+    limit.cost = Some("one".to_owned());
+    Ok(limit)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected a number of requests per minute, hour, day, week or month, such as 1000/day")]
+struct InvalidCalendar;
+
+fn parse_calendar(text: &str) -> Result<(String, LimitConfig), InvalidCalendar> {
+    let (quota, period) = text.split_once('/').ok_or(InvalidCalendar)?;
+    let period = period.trim().to_ascii_lowercase();
+
+    let mut limit = LimitConfig::new(Kind::Rate, self::quota(quota).map_err(|_| InvalidCalendar)?);
+    limit.algorithm = Some(RateAlgorithm::FixedWindow);
+    limit.period =
+        Some(serde_json::from_value(period.as_str().into()).map_err(|_| InvalidCalendar)?);
+    limit.cost = Some("one".to_owned());
+    Ok((format!("per_{period}"), limit))
+}
+
+#[derive(Debug, thiserror::Error)]
+enum InvalidLane {
+    #[error(
+        "expected a name and settings with integer values, such as batch,weight=2,max.tpm=45000"
+    )]
+    Syntax,
+    #[error("{0} is given twice")]
+    Twice(String),
+    #[error(transparent)]
+    Setting(#[from] Mismatch),
+}
+
+fn parse_lane(text: &str) -> Result<(String, LaneConfig), InvalidLane> {
+    let (name, settings) = text.split_once(',').ok_or(InvalidLane::Syntax)?;
+    let mut fields = Map::new();
+    for setting in settings.split(',') {
+        let (key, value) = setting.split_once('=').ok_or(InvalidLane::Syntax)?;
+        let value = number::parse(value).map_err(|_| InvalidLane::Syntax)?;
+        let path: Vec<String> = key.trim().splitn(2, '.').map(str::to_owned).collect();
+        insert(&mut fields, &path, &value.into())
+            .ok_or_else(|| InvalidLane::Twice(key.to_owned()))?;
+    }
+    Ok((name.trim().to_owned(), relaxed::convert(&Value::Object(fields), Rules::BODY)?))
+}
+
+fn add_all<T: Clone>(
+    all: &mut BTreeMap<String, T>,
+    items: &[(String, T)],
+    kind: &str,
+) -> Result<(), Failed> {
+    for (name, item) in items {
+        if all.insert(name.clone(), item.clone()).is_some() {
+            return Err(Failed::new(Exit::Usage, format!("the {kind} {name} is given twice")));
+        }
+    }
+    Ok(())
+}
+
+impl Definition {
+    pub fn config(&self) -> Result<ResourceConfig, Failed> {
+        let Self { rpm, tpm, itpm, otpm, rpd, tpd, .. } = *self;
+        let quotas = [
+            ("rpm", rpm),
+            ("tpm", tpm),
+            ("itpm", itpm),
+            ("otpm", otpm),
+            ("rpd", rpd),
+            ("tpd", tpd),
+        ];
+        let quotas: BTreeMap<_, _> =
+            quotas.into_iter().filter_map(|(name, n)| Some((name, n?))).collect();
+        let preset = self.preset.as_ref().map(|preset| presets::build(preset, &quotas));
+        let preset = preset.transpose().map_err(|why| Failed::new(Exit::Usage, why.to_string()))?;
+
+        let mut config = preset.unwrap_or_default();
+        let concurrency = self.concurrency.map(|n| LimitConfig::new(Kind::Concurrency, n));
+        for (name, limit) in [("rate", self.rate.clone()), ("concurrency", concurrency)] {
+            config.limits.extend(limit.map(|limit| (name.to_owned(), limit)));
+        }
+        add_all(&mut config.limits, &self.calendar, "limit")?;
+        add_all(&mut config.lanes, &self.lane, "lane")?;
+        if self.time_zone.is_some() {
+            let limits = config.limits.values_mut();
+            let mut calendars = limits.filter(|limit| limit.period.is_some()).peekable();
+            if calendars.peek().is_none() {
+                let text = "--time-zone needs a calendar limit, such as --calendar 1000/day";
+                return Err(Failed::new(Exit::Usage, text));
+            }
+            calendars.for_each(|limit| limit.time_zone.clone_from(&self.time_zone));
+        }
+        config.placement.clone_from(&self.placement);
+        config.queue.max_wait_ms = self.max_wait.map(duration::ms).or(config.queue.max_wait_ms);
+        Ok(config)
+    }
+}

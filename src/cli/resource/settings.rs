@@ -1,0 +1,165 @@
+//! The `KEY=VALUE` arguments of `resource set` and `template set`.
+
+use clap::Args;
+use ratequeue_api::config::{LimitUpdate, RateAlgorithm};
+use ratequeue_api::detail::LimitDetail;
+use ratequeue_api::{ResourceDetail, ResourceUpdate};
+use ratequeue_input::number;
+use serde_json::{Map, Value};
+
+use super::presets;
+use crate::document::relaxed::{self, Rules};
+use crate::exit::{Exit, Failed};
+
+/// Top-level fields of a resource. Any other first part of a key is the name of a limit.
+const SECTIONS: [&str; 6] = ["limits", "queue", "lease", "feedback", "lanes", "placement"];
+
+/// The changes to make.
+#[derive(Debug, Args)]
+pub struct Settings {
+    /// Settings to change
+    ///
+    /// KEY is LIMIT.FIELD, queue.FIELD, lease.FIELD, feedback.FIELD or lanes.LANE.FIELD. Write
+    /// limits.LIMIT.FIELD if a limit has one of those names. Fields that end in _ms also accept
+    /// durations such as 5m. The value `null` restores a default, or removes a limit or a lane.
+    #[arg(required = true, value_parser = parse_setting, value_name = "KEY=VALUE")]
+    settings: Vec<Setting>,
+}
+
+#[derive(Debug, Clone)]
+struct Setting {
+    path: Vec<String>,
+    value: Value,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum InvalidSetting {
+    #[error("expected KEY=VALUE, such as tpm.quota=120000")]
+    Syntax,
+    #[error("a limit has several fields: name one, such as {0}.quota")]
+    NoField(String),
+    #[error(
+        "expected lanes.LANE.FIELD, where FIELD is weight, max_waiting, max.LIMIT or reserve.LIMIT"
+    )]
+    NoLaneField,
+}
+
+fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
+    // The name of a lane may contain `=`.
+    let (key, text) = text.rsplit_once('=').ok_or(InvalidSetting::Syntax)?;
+    let (key, text) = (key.trim(), text.trim());
+    let mut path: Vec<String> = match key.strip_prefix("lanes.") {
+        Some(rest) => lane_path(rest),
+        None if key.split('.').count() > 3 => return Err(InvalidSetting::Syntax),
+        None => key.split('.').map(str::to_owned).collect(),
+    };
+    if text.is_empty() || path.iter().any(String::is_empty) {
+        return Err(InvalidSetting::Syntax);
+    }
+    if path.first().is_some_and(|first| !SECTIONS.contains(&first.as_str())) {
+        path.insert(0, "limits".to_owned());
+    }
+
+    let value = match (number::parse(text), serde_json::from_str(text)) {
+        (Ok(n), _) => n.into(),
+        (_, Ok(value @ (Value::Null | Value::Bool(_) | Value::String(_)))) => value,
+        _ => text.into(),
+    };
+    match path.as_slice() {
+        [section, _] if section == "limits" && !value.is_null() => {
+            Err(InvalidSetting::NoField(key.to_owned()))
+        }
+        [section, _] if section == "lanes" && !value.is_null() => Err(InvalidSetting::NoLaneField),
+        _ => Ok(Setting { path, value }),
+    }
+}
+
+/// Splits `LANE.FIELD` from the right, because the name of a lane may contain dots.
+fn lane_path(key: &str) -> Vec<String> {
+    let parts: Vec<&str> = key.split('.').collect();
+    let field_parts = match parts.as_slice() {
+        [_, .., "max" | "reserve", _] => 2,
+        [_, .., "weight" | "max_waiting" | "max" | "reserve"] => 1,
+        _ => 0,
+    };
+    let (lane, field) = parts.split_at(parts.len() - field_parts);
+    let field = field.iter().map(|part| (*part).to_owned());
+    ["lanes".to_owned(), lane.join(".")].into_iter().chain(field).collect()
+}
+
+/// Adds a value to a merge patch. Returns `None` if the path, or a part of it, is already set.
+pub(super) fn insert(patch: &mut Map<String, Value>, path: &[String], value: &Value) -> Option<()> {
+    match path.split_first()? {
+        (key, []) => patch.insert(key.clone(), value.clone()).is_none().then_some(()),
+        (key, rest) => {
+            let inner = patch.entry(key).or_insert_with(|| Map::new().into());
+            insert(inner.as_object_mut()?, rest, value)
+        }
+    }
+}
+
+impl Settings {
+    /// Builds the merge patch.
+    pub fn update(&self) -> Result<ResourceUpdate, Failed> {
+        let mut patch = Map::new();
+        for Setting { path, value } in &self.settings {
+            insert(&mut patch, path, value).ok_or_else(|| {
+                Failed::new(Exit::Usage, format!("{} is set more than once", path.join(".")))
+            })?;
+        }
+        relaxed::convert(&Value::Object(patch), Rules::SETTINGS)
+            .map_err(|error| Failed::new(Exit::Usage, error.to_string()))
+    }
+}
+
+/// Rejects misspelled names, and keeps a preset's burst in proportion to a new quota.
+pub fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Result<(), Failed> {
+    for (name, change) in &mut update.limits {
+        match (resource.limits.get(name), change) {
+            (Some(limit), Some(change)) => {
+                switch_window(change, limit);
+                let keeps_shape = change.burst.is_none()
+                    && change.window_ms.is_none()
+                    && change.algorithm.is_none()
+                    && change.kind.is_none();
+                if let Some(Some(quota)) = change.quota.filter(|_| keeps_shape) {
+                    change.burst = presets::rescaled_burst(name, limit, quota).map(Some);
+                }
+            }
+            (Some(_), None) => {}
+            (None, Some(change)) if change.kind.is_some() => {}
+            (None, _) => {
+                let names: Vec<&str> = resource.limits.keys().map(String::as_str).collect();
+                let text = format!(
+                    "{} has no limit named {name:?}: its limits are {}. To add a limit, also set its kind.",
+                    resource.name,
+                    names.join(", ")
+                );
+                return Err(Failed::new(Exit::Refused, text));
+            }
+        }
+    }
+
+    let mut lanes = update.lanes.iter().flatten().flatten();
+    match lanes.find(|(name, change)| change.is_none() && !resource.lanes.contains_key(*name)) {
+        Some((name, _)) => {
+            let text = format!("{} has no settings for a lane named {name:?}", resource.name);
+            Err(Failed::new(Exit::Refused, text))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Resets the fields that no longer apply when a limit changes between a window and a period.
+fn switch_window(change: &mut LimitUpdate, limit: &LimitDetail) {
+    if limit.period.is_none() && change.period.flatten().is_some() {
+        change.algorithm.get_or_insert(Some(RateAlgorithm::FixedWindow));
+        change.window_ms.get_or_insert(None);
+        change.burst.get_or_insert(None);
+        change.overdraft.get_or_insert(None);
+    } else if limit.period.is_some() && change.window_ms.flatten().is_some() {
+        change.algorithm.get_or_insert(None);
+        change.period.get_or_insert(None);
+        change.time_zone.get_or_insert(None);
+    }
+}

@@ -1,0 +1,83 @@
+//! Formats the settings of resources and templates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ratequeue_api::ResourceDetail;
+use ratequeue_api::detail::LimitDetail;
+use ratequeue_api::lane::{LaneDetail, LaneStats};
+
+use crate::cli::duration::show;
+use crate::cli::output::{cell, pairs, printable, table};
+
+/// Column titles for [`limit_cells`].
+pub const LIMIT_TITLES: [&str; 8] =
+    ["LIMIT", "KIND", "ALGORITHM", "QUOTA", "WINDOW", "BURST", "COST", "TRUE-UP"];
+
+pub fn limit_cells(name: &str, limit: &LimitDetail) -> [String; 8] {
+    let zone = limit.time_zone.as_deref().unwrap_or("UTC");
+    let period = limit.period.as_ref().map(|period| format!("{period}@{zone}"));
+    [
+        name.to_owned(),
+        limit.kind.clone(),
+        cell(limit.algorithm.as_ref()),
+        limit.quota.to_string(),
+        cell(period.or(limit.window_ms.map(show))),
+        cell(limit.burst) + if limit.overdraft { "+overdraft" } else { "" },
+        cell(limit.cost.as_ref()),
+        cell(limit.true_up.as_ref()),
+    ]
+}
+
+pub fn version(resource: &ResourceDetail) -> String {
+    format!("{} (since log index {})", resource.version, resource.effective_index)
+}
+
+/// Returns the wait, lease and feedback settings as labeled values.
+pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
+    let ResourceDetail { queue, lease, feedback, .. } = resource;
+    let ttl = format!("{} (max {})", show(lease.default_ttl_ms), show(lease.max_ttl_ms));
+    let mut fields = vec![
+        ("max wait", show(queue.max_wait_ms)),
+        ("claim timeout", show(queue.claim_ms)),
+        ("lease TTL", ttl),
+    ];
+    fields.extend(feedback.map(|feedback| {
+        let (pause, headroom) = (show(feedback.max_pause_ms), feedback.headroom_percent);
+        ("feedback", format!("max pause {pause}, headroom {headroom}%"))
+    }));
+    fields
+}
+
+/// Formats labeled values, one per line.
+pub fn fields(fields: &[(&str, String)]) -> String {
+    fields.iter().map(|(name, value)| format!("{name:<13}  {}\n", printable(value))).collect()
+}
+
+/// Formats the configured and the active lanes after a blank line, or nothing if there are none.
+/// Without `stats`, the usage columns are omitted.
+pub fn lanes(
+    settings: &BTreeMap<String, LaneDetail>,
+    stats: Option<&BTreeMap<String, LaneStats>>,
+) -> String {
+    let active = stats.into_iter().flat_map(BTreeMap::keys);
+    let names: BTreeSet<&String> = settings.keys().chain(active).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+
+    let default = LaneDetail::default();
+    let rows = names.into_iter().map(|name| {
+        let lane = settings.get(name).or_else(|| settings.get("*")).unwrap_or(&default);
+        let (weight, max_waiting) = (lane.weight.max(1).to_string(), cell(lane.max_waiting));
+        let mut row =
+            vec![name.clone(), weight, pairs(&lane.max), pairs(&lane.reserve), max_waiting];
+        if let Some(usage) = stats.map(|stats| stats.get(name)) {
+            row.push(cell(usage.map(|usage| usage.held)));
+            row.push(cell(usage.map(|usage| usage.queue_depth)));
+        }
+        row
+    });
+    let mut titles = vec!["LANE", "WEIGHT", "MAX", "RESERVE", "MAX WAITING"];
+    titles.extend(stats.into_iter().flat_map(|_| ["HELD", "WAITING"]));
+    format!("\n{}", table(&titles, &rows.collect::<Vec<_>>()))
+}

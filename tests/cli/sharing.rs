@@ -1,0 +1,282 @@
+//! Lanes, templates, calendar limits and pools.
+
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+use super::harness::{Client, Node, Start, concurrency, eventually, program, run, url_in};
+use super::{against, ended, fed, node, said, text};
+
+const FILE: &str = "
+templates:
+  users:
+    match: user:*
+    limits:
+      slots: {kind: concurrency, quota: 2}
+resources:
+  shared:
+    limits:
+      tpm: {kind: rate, quota: 90000, window: 1m}
+      rpd: {kind: rate, quota: 1000, period: day, time_zone: Europe/Berlin, cost: one}
+      rpmo: {kind: rate, quota: 9000, period: month, cost: one}
+    lanes:
+      chat: {weight: 4, reserve: {tpm: 20000.0}}
+      '*': {max: {tpm: 45000}, max_waiting: 100}
+";
+
+/// Runs a command line that has no quotes, and returns its output with single spaces.
+async fn cli(client: &Client, line: &str) -> String {
+    let output = ended(&against(client, &line.split(' ').collect::<Vec<_>>()).await, 0);
+    output
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n")
+        .collect()
+}
+
+async fn fails(client: &Client, line: &str, code: i32, words: &[&str]) {
+    said(&against(client, &line.split(' ').collect::<Vec<_>>()).await, code, words);
+}
+
+#[track_caller]
+fn has(output: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(output.contains(part), "{part:?} is missing from:\n{output}");
+    }
+}
+
+async fn apply(client: &Client, file: &str) -> String {
+    ended(&fed(client, &["resource", "apply", "-"], file).await, 0)
+}
+
+async fn node_with_file() -> Node {
+    let node = Node::start().await;
+    has(&apply(&node.client, FILE).await, &["template users: created", "shared: created"]);
+    node
+}
+
+#[tokio::test]
+async fn a_file_defines_lanes_calendar_limits_and_templates() {
+    let node = node_with_file().await;
+    let client = &node.client;
+    assert_eq!(apply(client, FILE).await, "template users: unchanged\nshared: unchanged\n");
+    let get = cli(client, "resource get shared").await;
+    has(&get, &["rpd rate fixed_window 1000 day@Europe/Berlin", "month@UTC", "resets rpd in "]);
+    has(&get, &["chat 4 - tpm=20000 - 0 0\n", "* 1 tpm=45000 - 100 - -\n"]);
+    has(&cli(client, "stats shared").await, &["shared: rpd resets in "]);
+
+    let changed = FILE.replace("weight: 4, ", "").replace("quota: 2}", "quota: 3}");
+    let expected = "template users: changed\n  limits.slots.quota: 2 -> 3\n\
+                    shared: changed\n  lanes.chat.weight: 4 -> 1\n";
+    assert_eq!(apply(client, &changed).await, expected);
+}
+
+#[tokio::test]
+async fn printed_lists_apply_back_and_keep_instances_attached() {
+    let node = node_with_file().await;
+    let client = &node.client;
+    client.granted("user:1", json!({})).await;
+    let templates = cli(client, "template list --json").await;
+    assert_eq!(apply(client, &templates).await, "template users: unchanged\n");
+
+    let resources = cli(client, "resource list --json").await;
+    let output = fed(client, &["resource", "apply", "-"], &resources).await;
+    said(&output, 0, &["skipped listed instances of templates: 1"]);
+    assert_eq!(text(&output.stdout), "shared: unchanged\n");
+
+    let same = json!({"resources": {"user:1": {"limits": concurrency(2)}}}).to_string();
+    assert_eq!(apply(client, &same).await, "user:1: changed\n  template: \"users\" -> -\n");
+    assert_eq!(client.get("/v1/resources/user:1").await.body.get("template"), None);
+}
+
+#[tokio::test]
+async fn a_dry_run_rejects_what_the_real_run_rejects() {
+    let node = node_with_file().await;
+    let slots = concurrency(1);
+    let zone =
+        json!({"d": {"kind": "rate", "quota": 1, "period": "day", "time_zone": "Mars/Base"}});
+    let file = json!({
+        "templates": {
+            "good": {"match": "good:*", "limits": slots, "placement": "global"},
+            "no-star": {"match": "a:", "limits": slots},
+            "nested": {"match": "good:a*", "limits": slots},
+            "over": {"match": "sh*", "limits": slots, "placement": "global"},
+            "repeats": {"match": "good:*", "limits": slots},
+            "taken": {"match": "user:*", "limits": slots},
+            "users": {"match": "other:*", "limits": slots},
+        },
+        "resources": {
+            "good:1": {"limits": slots},
+            "good:2": {"limits": slots, "placement": "local"},
+            "max": {"limits": slots, "lanes": {"a": {"max": {"tpm": 1}}}},
+            "reserve": {"limits": slots, "lanes": {"a": {"reserve": {"slots": 2}}}},
+            "zone": {"limits": zone},
+        },
+    });
+    let mut printed = Vec::new();
+    for flags in [&["--dry-run"][..], &[]] {
+        let args = [&["resource", "apply", "-"], flags].concat();
+        let output = fed(&node.client, &args, &file.to_string()).await;
+        let errors = said(&output, 1, &["lanes.a.max.tpm", "limits.d.time_zone", "match"]);
+        let summary = errors.lines().last().unwrap().to_owned();
+        has(
+            &summary,
+            &["9 of 12", "template no-star, template over, template taken, template users"],
+        );
+        printed.push((text(&output.stdout).replace("would be ", ""), summary));
+    }
+    assert_eq!(printed[0], printed[1]);
+}
+
+#[tokio::test]
+async fn a_dry_run_knows_the_feature_level() {
+    let start = Start::with(&["node", "--form", "--id", "1", "--feature-level-max", "3"]);
+    let nodes = "nodes = [{id = 1, http = '127.0.0.1:1', peer = '127.0.0.1:2'}]";
+    let file = start.tree().file("cluster.toml", &format!("name = 'a'\n[regions.eu]\n{nodes}"));
+    let start = start.env("RATEQUEUE_CLUSTER", file.to_str().unwrap());
+    // `Start::run` would wait for the highest level.
+    let start = start.env("RATEQUEUE_PEER", "127.0.0.1:0");
+    let mut node = start.process();
+    let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
+    let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
+    let is_ready = async || client.get("/readyz").await.is_success().then_some(());
+    eventually("the node is ready", is_ready).await;
+
+    let output = fed(&client, &["resource", "apply", "-", "--dry-run"], FILE).await;
+    said(&output, 1, &["feature level", "2 of 2"]);
+}
+
+#[tokio::test]
+async fn create_and_set_take_lanes_and_calendar_limits() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let create = "resource create r --rate 100/1m --calendar 1000/day --time-zone Asia/Tokyo";
+    cli(client, &format!("{create} --lane a.b=c,weight=4,reserve.rate=20 --lane *,max.rate=50"))
+        .await;
+    let resource = client.get("/v1/resources/r").await.body;
+    assert_eq!(resource["limits"]["per_day"]["time_zone"], "Asia/Tokyo");
+    assert_eq!(resource["lanes"]["a.b=c"], json!({"weight": 4, "reserve": {"rate": 20}}));
+
+    let set =
+        cli(client, "resource set r lanes.a.b=c.weight=2 lanes.*=null lanes.n.max.rate=9").await;
+    has(&set, &["lanes.a.b=c.weight: 4 -> 2", "lanes.*.max.rate: 50 -> -", "n.max.rate: - -> 9"]);
+    let set = cli(client, "resource set r rate.period=hour per_day.window=12h").await;
+    has(&set, &["rate.period: - -> \"hour\"", "per_day.window_ms: - -> 43200000"]);
+
+    for (line, code, word) in [
+        ("resource set r lanes.n.wieght=2", 2, "max_waiting"),
+        ("resource set r lanes.typo=null", 1, "typo"),
+        ("resource set r lanes.n.max.none=1", 1, "lanes.n.max.none"),
+        ("resource create s --rate 1/s --time-zone UTC", 2, "calendar limit"),
+        ("resource create s --calendar 1/year", 2, "month"),
+        ("resource create s --rate 1/s --lane a,weight=0", 2, "1 to 1000"),
+        ("resource create s --rate 1/s --lane a,weight=1 --lane a,weight=2", 2, "twice"),
+    ] {
+        fails(client, line, code, &[word]).await;
+    }
+}
+
+#[tokio::test]
+async fn the_gemini_preset_resets_at_pacific_midnight() {
+    let node = Node::start().await;
+    cli(&node.client, "resource create gemini --preset gemini --rpm 10 --rpd 250").await;
+    cli(&node.client, "resource set gemini rpd.quota=500").await;
+    let list = cli(&node.client, "resource list").await;
+    has(&list, &["rpd rate fixed_window 500 day@America/Los_Angeles - one"]);
+}
+
+#[tokio::test]
+async fn templates_are_created_changed_listed_and_deleted() {
+    let node = node().await;
+    let client = &node.client;
+    let create = "template create users --match user:* --concurrency 1";
+    has(&cli(client, create).await, &["users: created", "match: \"user:*\""]);
+    fails(client, create, 1, &["already exists", "template set"]).await;
+    client.granted("user:1", json!({})).await;
+    client.create("user:vip", concurrency(9)).await;
+
+    has(&cli(client, "template set users concurrency.quota=2").await, &["quota: 1 -> 2"]);
+    has(&cli(client, "template get users").await, &["match user:*\n", "instances 1\n"]);
+    has(&cli(client, "template list").await, &["users user:* local 1 concurrency concurrency - 2"]);
+    has(&cli(client, "resource get user:1").await, &["template users\n"]);
+    for (filter, names) in
+        [("--prefix user:", &["user:1", "user:vip"][..]), ("--template users", &["user:1"])]
+    {
+        for command in ["resource list", "stats"] {
+            let table = cli(client, &format!("{command} {filter}")).await;
+            let listed: Vec<_> =
+                table.lines().skip(1).filter_map(|row| row.split(' ').next()).collect();
+            assert_eq!(listed, names, "{command} {filter}");
+        }
+    }
+
+    let url = node.url();
+    let env = [("RATEQUEUE_URL", &*url), ("RATEQUEUE_COMPLETE", "fish")];
+    let completed = run(&["--", "ratequeue", "template", "delete", "us"], &env).await;
+    assert_eq!(ended(&completed, 0).trim(), "users");
+
+    fails(client, "template delete users", 1, &["template-in-use", "--force"]).await;
+    assert_eq!(cli(client, "template delete users --force").await, "users: deleted\n");
+    fails(client, "template get users", 1, &["not found", "template list"]).await;
+}
+
+#[tokio::test]
+async fn lanes_appear_in_leases_stats_and_events() {
+    let node = Node::start().await;
+    let client = &node.client;
+    cli(client, "resource create r --concurrency 9 --lane batch,max.concurrency=1").await;
+    client.granted("r", json!({"load": 1})).await;
+    assert!(!cli(client, "lease list r").await.contains("LANE"));
+    let id = client.granted("r", json!({"lane": "batch", "load": 3})).await.id();
+
+    has(
+        &cli(client, "lease list r").await,
+        &["RESOURCE LANE STATE", "r default held", "r batch held"],
+    );
+    has(&cli(client, &format!("lease get {id}")).await, &["r batch held"]);
+    let listed: Value =
+        serde_json::from_str(&cli(client, "lease list r --lane batch --json").await).unwrap();
+    assert_eq!((listed.as_array().unwrap().len(), &listed[0]["lane"]), (1, &json!("batch")));
+    has(&cli(client, "stats r").await, &["LANE WEIGHT HELD WAITING GRANTED", "r batch 1 1 0 "]);
+    fails(client, "acquire r --lane batch -- true", 75, &["lane:concurrency"]).await;
+    fails(client, "acquire r --lane a,b -- true", 64, &["--lane"]).await;
+
+    let mut tail = program();
+    tail.args(["tail", "r", "--lane", "chat", "--url", &node.url()]).stdout(Stdio::piped());
+    let mut tail = tail.kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
+    // The stream starts at an unknown time, so keep causing events until one arrives.
+    let cause = async {
+        for _ in 0..200 {
+            cli(client, "acquire r -- true").await;
+            cli(client, "acquire r --lane chat -- true").await;
+        }
+    };
+    tokio::select! {
+        line = lines.next_line() => has(&line.unwrap().unwrap(), &[" lane chat "]),
+        () = cause => panic!("no event arrived"),
+    }
+}
+
+#[tokio::test]
+async fn a_pool_tells_the_command_which_resource_won() {
+    let node = node().await;
+    let client = &node.client;
+    client.create("s", concurrency(1)).await;
+    let winner = "-- printenv RATEQUEUE_RESOURCE";
+    assert_eq!(cli(client, &format!("acquire s {winner}")).await, "s\n");
+    assert_eq!(cli(client, &format!("acquire r s {winner}")).await, "r\n");
+    client.granted("r", json!({})).await;
+    assert_eq!(cli(client, &format!("acquire r,s {winner}")).await, "s\n");
+
+    let lease = client.granted("s", json!({})).await.id();
+    fails(client, "acquire r s -- true", 75, &["--wait"]).await;
+    fails(client, "acquire r none -- true", 65, &["none"]).await;
+    let mut waiting = program();
+    waiting.args(format!("acquire r s --wait 1m --url {} {winner}", node.url()).split(' '));
+    let waiting = waiting.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let is_queued = async || (client.stats("s").await["queue_depth"] == 1).then_some(());
+    eventually("the request waits", is_queued).await;
+    client.release(&lease).await.is(200);
+    assert_eq!(ended(&waiting.wait_with_output().await.unwrap(), 0), "s\n");
+}
