@@ -118,12 +118,16 @@ impl State {
         let is_override = resource.instance().is_none() && resource.pattern().is_none();
         let Some(template) = template.filter(|_| is_override) else { return Ok(false) };
 
-        let (spec, role) = (template.spec.clone(), self.role_under(template));
-        let version = (template.version, template.effective_index);
+        let (spec, mut role) = (template.spec.clone(), self.role_under(template));
+        // A lease that has just expired can still report usage, which needs its instance.
+        if let Role::Instance(instance) = &mut role {
+            instance.keep_until = entry.now.after_us(caps::REMEMBERED_US_MIN);
+        }
+        let version = template.version;
+        // The change then gives it the version of the template.
+        self.records.edit_resource(id)?.version = version.saturating_sub(1);
         self.replace_spec(entry, id, spec.clone())?;
         self.remove_calendars(&spec);
-        let record = self.records.edit_resource(id)?;
-        (record.version, record.effective_index) = version;
         self.set_role(id, role).map(|()| true)
     }
 

@@ -50,12 +50,14 @@ impl State {
     pub(crate) fn cancel(&mut self, entry: &mut Entry, cancel: &Cancel) -> Outcome {
         let leases = cancel.leases.iter().take(caps::CANCEL_LEASES_MAX);
         // Last in the queue first. Otherwise cancelling the head could grant one of the others.
+        // With lanes that can still happen, and such a grant lapses.
         let mut leases: Vec<_> = leases.map(|id| (self.cancel_order(id.seq), *id)).collect();
         leases.sort_unstable();
-        for (_, id) in leases.into_iter().rev() {
+        for (waited, id) in leases.into_iter().rev() {
             self.with_known_lease(entry, id, |state, entry| {
                 let lease = state.records.lease(id.seq)?;
-                if lease.is_waiting() || lease.is_unclaimed() || lease.is_undelivered() {
+                let was_waiting = waited.is_some() && !lease.is_ended();
+                if was_waiting || lease.is_unclaimed() || lease.is_undelivered() {
                     state.abandon_lease(entry, id.seq)?;
                 }
                 Ok(())

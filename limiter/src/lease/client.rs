@@ -83,6 +83,13 @@ impl State {
                 if claim_ms == 0 {
                     return self.skip_waiter(seq);
                 }
+                // Another queue of a pool may skip detached waiters.
+                self.records
+                    .lease(seq)?
+                    .others()
+                    .to_vec()
+                    .into_iter()
+                    .for_each(|id| self.touch(id));
                 self.edit_live(seq, |lease| lease.client.presence = Presence::Detached)
             }
             // The lease was granted, but its client never received it.

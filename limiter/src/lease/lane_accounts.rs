@@ -37,8 +37,7 @@ impl EditLane<'_> {
     fn activate(&mut self) {
         let priority = self.lease.priority;
         if self.queue.before(priority, u64::MAX).count == 0 {
-            let start = self.record.times.get(priority).max(self.clock.times.get(priority));
-            self.record.times.set(priority, start);
+            self.record.times.raise(priority, self.clock.times.get(priority));
         }
     }
 
@@ -148,7 +147,8 @@ impl State {
         if is_next {
             record.times.set(turn.priority, turn.finish);
             if let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
-                clock.times.set(turn.priority, turn.finish);
+                // A refund, a cancellation or a new weight can put a turn behind the resource's time.
+                clock.times.raise(turn.priority, turn.finish);
             }
         }
         if !is_next || !ceilings.is_empty() || !reserves.is_empty() {

@@ -232,9 +232,7 @@ impl State {
         let record = self.records.changes.edit(RecordKey::Lane(lane_id), &mut lane.record);
         if record.is_blocked && !is_blocked {
             // Like idleness, the time at a ceiling earns no credit.
-            for (priority, time) in &mut record.times.0 {
-                *time = clock.times.get(*priority).max(*time);
-            }
+            clock.times.0.iter().for_each(|(priority, time)| record.times.raise(*priority, *time));
         }
         record.is_blocked = is_blocked;
         match record.idle_until {

@@ -172,8 +172,11 @@ impl State {
             return Err(InvariantViolation::new("the lease to grant is not waiting"));
         }
         debug_assert!(!resource.deleted, "a deleted resource grants nothing");
+        // Beside a reserve, a bucket with overdraft grants before it is full.
         debug_assert!(
-            resource.fits(&tracked.load, entry.now, level),
+            resource.fits(&tracked.load, entry.now, level)
+                || (!resource.spec.lanes.is_empty()
+                    && resource.limits().any(|limit| limit.spec.overdraft)),
             "the lease to grant does not fit"
         );
 

@@ -4,6 +4,7 @@
 //! sliding window, a fixed window or concurrency, a reserve counts all usage of its lane. The
 //! reserve of a token bucket is a bucket, and the refill that it cannot hold is free for any lane.
 
+use crate::limit::bucket::BucketRates;
 use crate::limit::{Counter, Fit, Limit, Usage, bucket_rates, window_rates};
 use crate::model::spec::{LimitSpec, Rule};
 use crate::model::time::LogTime;
@@ -68,6 +69,16 @@ fn backlog(usage: &Usage, rule: Rule, now: LogTime) -> u128 {
 }
 
 impl Limit<'_> {
+    /// The time at which the whole limit has space for a grant from a reserve. It does not wait for
+    /// the overdraft of another lane to drain, as long as the debt stays within the limit's bound.
+    pub fn fit_reserved(&self, needed: u64, cost: u64) -> Fit {
+        if let (Usage::Bucket(bucket), true) = (&self.counter.usage, needed > 0) {
+            let rates = BucketRates { burst: self.spec.max_cost(), ..bucket_rates(self.spec.rule) };
+            return Fit::At(bucket.fits_at(rates, needed.max(cost)));
+        }
+        self.fit(needed)
+    }
+
     /// The first time from `from` on at which `needed` fits beside the unused reserves.
     pub fn fit_beside(&self, reserves: &[Reserve<'_>], needed: u64, from: LogTime) -> Fit {
         if reserves.is_empty() || needed == 0 {

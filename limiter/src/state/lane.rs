@@ -45,6 +45,11 @@ impl VirtualTimes {
         self.find(priority).unwrap_or(0)
     }
 
+    /// Moves a time forward to at least `time`.
+    pub fn raise(&mut self, priority: u8, time: u128) {
+        self.set(priority, self.get(priority).max(time));
+    }
+
     pub fn set(&mut self, priority: u8, time: u128) {
         match self.0.binary_search_by_key(&priority, |(at, _)| *at) {
             Ok(place) => self.0.get_mut(place).into_iter().for_each(|entry| entry.1 = time),
@@ -59,7 +64,7 @@ impl VirtualTimes {
 /// The state that the lanes of a resource share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LaneClock {
-    /// The virtual times of the last grants.
+    /// The latest virtual times that a grant has reached.
     pub times: VirtualTimes,
     /// With reserves: the time at which the resource was last settled. Searches start there.
     pub settled: LogTime,

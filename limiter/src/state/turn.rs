@@ -114,7 +114,7 @@ impl State {
             if is_possible { part.fit(part.needed(load, LANE_RULES)) } else { Fit::OnRelease }
         });
         let limits = resource.limits().map(|limit| match reserve.contains_key(limit.name) {
-            true => limit.fit(limit.needed(load, LANE_RULES)),
+            true => limit.fit_reserved(limit.needed(load, LANE_RULES), limit.cost(load)),
             false => self.limit_fit((lane.resource, resource), &limit, request, from),
         });
         own.chain(limits).fold(resource.pause_fit(), Ord::max)

@@ -69,7 +69,10 @@ impl State {
         let lease = self.lease_record(id)?;
         let deleted =
             self.records.resources.get(lease.resource).is_none_or(|resource| resource.deleted);
-        if deleted && matches!(lease.stage, LeaseStage::Held(_)) {
+        // An instance may have yet to follow the deletion of its template.
+        let is_doomed =
+            || !self.records.template_changes.is_empty() && self.current(lease.resource).is_none();
+        if lease.is_held() && (deleted || is_doomed()) {
             return None;
         }
         self.client_view(id.seq, lease, at)
