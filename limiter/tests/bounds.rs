@@ -8,6 +8,8 @@
     missing_docs
 )]
 
+mod sharing;
+
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{

@@ -21,15 +21,16 @@ use std::path::{Path, PathBuf};
 use goldenscript::ArgumentConsumer;
 use language::{Result, print};
 use ratequeue_limiter::{
-    Acquire, Applied, Call, Cancel, Command, Detach, Extend, Keepalive, LEVEL_MAX, LeaseId,
-    LogTime, Outcome, Reattach, Recharge, Release, Reply, RequestId, ResourceName,
+    Acquire, Applied, Call, Cancel, Command, Detach, Extend, Keepalive, LEVEL_MAX, LaneUsage,
+    LeaseId, LogTime, Outcome, Reattach, Recharge, Release, Reply, RequestId, ResourceName,
+    ResourceView,
 };
 use twins::Twins;
 
 /// Outcomes of one entry that are listed; more are counted.
 const OUTCOMES_LISTED_MAX: usize = 12;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 209;
+const SCRIPTS: usize = 239;
 
 struct Script {
     twins: Twins,
@@ -134,6 +135,9 @@ impl Script {
                 (acquire.request.to_string(), Command::Call(Call { acquire, call }))
             }
             "tick" => ("tick".to_owned(), Command::Tick),
+            "period" => {
+                ("period".to_owned(), Command::BeginPeriod(language::sharing::begin_period(args)?))
+            }
             "api_key" => {
                 let (subject, change) = language::api_key::change(args, self.serial)?;
                 (subject, Command::ChangeKey(change))
@@ -200,14 +204,18 @@ impl Script {
     }
 
     /// `crowd NAME N [arguments of acquire]`: N acquires in one entry, with the keys `<key>1`,
-    /// `<key>2`, ...
+    /// `<key>2`, ... With `spread=true`, they go to the resources `NAME1`, `NAME2`, ...
     fn crowd(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
+        let is_spread = args.lookup_parse("spread")?.unwrap_or(false);
         let mut first = language::acquire(args, 0)?;
         let count: u64 = args.next_pos().ok_or("how many?")?.parse()?;
-        let key = first.request.to_string();
+        let (key, name) = (first.request.to_string(), first.resource.clone());
         let mut entry = Vec::new();
         for n in 1..=count {
             first.request = RequestId::new(&format!("{key}{n}"))?;
+            if is_spread {
+                first.resource = ResourceName::new(&format!("{name}{n}"))?;
+            }
             entry.push((first.request.to_string(), Command::Acquire(Acquire::clone(&first))));
         }
         self.apply(entry)
@@ -216,9 +224,7 @@ impl Script {
     /// Words that only look.
     fn look(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let state = &mut self.twins.state;
-        let mut resource = || -> Result<ResourceName> {
-            Ok(ResourceName::new(&args.next_pos().ok_or("which resource?")?.value)?)
-        };
+        let mut resource = || language::resource(args);
 
         Ok(match name {
             "get" => state
@@ -231,6 +237,25 @@ impl Script {
             "claims" => {
                 let claims: Vec<_> = state.claims(None, 100).iter().map(print::claim).collect();
                 if claims.is_empty() { "no claims".to_owned() } else { claims.join("\n") }
+            }
+            "route" => state
+                .prefix_claim(&resource()?)
+                .map_or("none".to_owned(), |claim| print::claim(&claim)),
+            "templates" => {
+                let line = |view: &ResourceView| {
+                    let pattern = view.pattern.as_ref().unwrap();
+                    format!("{} for {pattern}: {} instances", view.name, state.instances(pattern))
+                };
+                let lines: Vec<_> = state.templates(None, 100).iter().map(line).collect();
+                format!("{} resources\n{}", state.resources_len(), lines.join("\n"))
+            }
+            "lanes" => {
+                let line = |LaneUsage { name, weight, queue_depth, held }| {
+                    format!("{name}: weight {weight}, waiting {queue_depth}, held {held}")
+                };
+                let lines: Vec<_> =
+                    state.lane_usage(&resource()?, 10).into_iter().map(line).collect();
+                if lines.is_empty() { "no lanes".to_owned() } else { lines.join("\n") }
             }
             "api_keys" => {
                 let keys: Vec<_> =

@@ -13,10 +13,12 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, Command, Condition, DeleteResource, Extend, Feedback, Kind, LeaseId,
-    LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata, Patch, PatchResource,
-    Priority, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName, ResourcePatch,
-    ResourceSpec, State, TtlMs, WaitMs, WorkOutcome,
+    Acquire, Algorithm, BeginPeriod, Calendar, CalendarPeriod, ClaimName, Command, Condition,
+    DeleteResource, Extend, Feedback, Kind, LEVEL_SHARING, LaneKey, LaneName, LanePatch, LaneSpec,
+    LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata, NamePattern,
+    Patch, PatchResource, Placement, Priority, PutResource, QueueSpec, RecordKey, Release, Reply,
+    RequestId, ResourceName, ResourcePatch, ResourceSpec, State, TtlMs, WaitMs, WorkOutcome,
+    ZoneName,
 };
 
 /// Digests of a state at level 1 after each entry of [`work`], as commit 66656ad computes them.
@@ -193,4 +195,117 @@ fn a_nested_field_sets_the_level_of_its_command() {
         level_of_patch(ResourcePatch { feedback: Patch::Reset, ..ResourcePatch::default() }),
         4
     );
+}
+
+/// The commands of [`sharing_commands`] and the records that they leave, a line each.
+const SHARING: &str = include_str!("stored/sharing.hex");
+
+/// Uses every field that lanes, templates, calendar windows and pools have added to commands.
+fn sharing_commands() -> Vec<Command> {
+    let name = |name| ResourceName::new(name).unwrap();
+    let (template, pattern) = (name("users").of_template(), NamePattern::new("u:*").ok());
+    let (rpd, key) = (LimitName::new("rpd").unwrap(), LaneKey::new("a").unwrap());
+    let calendar = Calendar { period: CalendarPeriod::Day, zone: ZoneName::new("CET").unwrap() };
+    let (period, zone) = (calendar.period, calendar.zone.clone());
+
+    let daily = LimitDraft {
+        kind: Some(Kind::Rate),
+        quota: Some(9),
+        period: Some(period),
+        ..LimitDraft::default()
+    };
+    let (max, reserve) = ([(rpd.clone(), 5)].into(), [(rpd.clone(), 2)].into());
+    let lane = LaneSpec { weight: 3, max, reserve, max_waiting: Some(7) };
+    let spec = ResourceSpec::new(
+        [(rpd.clone(), daily)].into(),
+        QueueSpec::default(),
+        LeaseSpec::default(),
+    );
+    let spec = spec.unwrap().with_lanes([(key.clone(), lane)].into()).unwrap();
+
+    let limit = LimitPatch {
+        period: Patch::Set(period),
+        time_zone: Patch::Set(zone),
+        ..LimitPatch::default()
+    };
+    let lane = LanePatch {
+        weight: Patch::Set(4),
+        max: Patch::Set([(rpd.clone(), Some(4))].into()),
+        reserve: Patch::Keep,
+        max_waiting: Patch::Reset,
+    };
+    let (limits, lanes) = ([(rpd, Some(limit))].into(), Patch::Set([(key, Some(lane))].into()));
+    let patch = ResourcePatch { limits, lanes, ..ResourcePatch::default() };
+
+    let pooled = |key| {
+        let Command::Acquire(acquire) = acquire(key, Load::Scalar(3)) else { unreachable!() };
+        let (lane, alternatives) = (LaneName::new("a").ok(), vec![name("u:2")]);
+        Command::Acquire(Acquire { resource: name("u:1"), lane, alternatives, ..acquire })
+    };
+    let (placement, condition) = (Placement::new("eu").unwrap(), Condition::Any);
+    vec![
+        Command::Claim(ClaimName {
+            resource: template.clone(),
+            placement,
+            after: 0,
+            pattern: pattern.clone(),
+        }),
+        Command::PutResource(PutResource {
+            request: request("put"),
+            resource: template.clone(),
+            spec,
+            condition,
+            pattern,
+        }),
+        pooled("a"),
+        pooled("b"),
+        pooled("c"),
+        Command::PatchResource(PatchResource {
+            request: request("patch"),
+            resource: template,
+            patch,
+            condition,
+        }),
+        Command::BeginPeriod(BeginPeriod { calendar, number: 20_000, remaining_ms: 5_000 }),
+        Command::DeleteResource(DeleteResource {
+            request: request("delete"),
+            resource: name("other").of_template(),
+            condition,
+            force: true,
+        }),
+    ]
+}
+
+fn hex(value: &impl serde::Serialize) -> String {
+    postcard::to_stdvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[test]
+fn the_commands_and_records_of_sharing_keep_their_bytes() {
+    let (mut state, mut lines) = (State::at_level(LEVEL_SHARING), String::new());
+    for (index, command) in (1..).zip(sharing_commands()) {
+        assert_eq!(command.level(), LEVEL_SHARING, "{command:?}");
+        lines += &format!("command {index}: {}\n", hex(&command));
+        state.apply(index, LogTime(index * 1_000), vec![command]);
+    }
+    for (key, record) in state.to_records() {
+        lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
+    }
+
+    // A template change is stored only while it has more instances than one entry can convert.
+    let crowd = (0..3_000).map(|n| {
+        let Command::Acquire(acquire) = acquire(&format!("k{n}"), Load::Scalar(1)) else {
+            unreachable!()
+        };
+        Command::Acquire(Acquire {
+            resource: ResourceName::new(&format!("u:x{n}")).unwrap(),
+            ..acquire
+        })
+    });
+    let Command::PutResource(put) = sharing_commands().remove(1) else { unreachable!() };
+    let put = Command::PutResource(PutResource { request: request("again"), ..put });
+    state.apply(9, LogTime(9_000), crowd.chain([put]).collect());
+    let change = state.to_records().find(|(key, _)| matches!(key, RecordKey::TemplateChange(_)));
+    lines += &format!("TemplateChange: {}\n", hex(&change.unwrap()));
+    assert_eq!(lines, SHARING, "\nthe format changed:\n{lines}");
 }

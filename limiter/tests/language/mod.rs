@@ -14,13 +14,20 @@
 //! api_key create ID NAME [secret=N] [scope=ACTION/PATTERN] [first=yes] [expires=N] [id=REQUEST]
 //! api_key rotate ID secret=N until=N [id=REQUEST]      api_key revoke ID [now=N] [id=REQUEST]
 //! claim NAME PLACEMENT [after=N]      unclaim NAME NUMBER [token=N]      fence NAME NUMBER
+//! put and patch: [lane.LANE=SETTINGS|null]      acquire: [lane=LANE] [or=NAME/NAME]
+//! put '*TEMPLATE' and claim '*TEMPLATE': match=PATTERN      delete '*TEMPLATE' [force=true]
+//! period PERIOD NUMBER left=T [zone=ZONE]: the leader reports the period of a calendar
 //! ```
+//! `SETTINGS` is `weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. A calendar window is
+//! `fixed/10/period.day/zone.CET`.
+//!
 //! `RULE` is `window/10/60s`, `bucket/10/60s`, `concurrency/2` or `rate/10/60s`, and then fields:
 //! `/burst.5`, `/cost.input`, `/true_up.none`, `/overdraft.true`. `CHANGE` is fields: `quota.20/burst.null`. A lease
 //! is named by the key of its request.
 
 pub mod api_key;
 pub mod print;
+pub mod sharing;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -91,6 +98,7 @@ fn kind(text: &str) -> Result<(Kind, Option<Algorithm>)> {
     Ok(match text {
         "window" => (Kind::Rate, Some(Algorithm::SlidingWindow)),
         "bucket" => (Kind::Rate, Some(Algorithm::TokenBucket)),
+        "fixed" => (Kind::Rate, Some(Algorithm::FixedWindow)),
         "rate" => (Kind::Rate, None),
         "concurrency" => (Kind::Concurrency, None),
         _ => return Err(format!("no kind of limit: {text}").into()),
@@ -142,6 +150,8 @@ fn limit_patch(text: &str) -> Result<LimitPatch> {
             "burst" => patch.burst = set(value, number)?,
             "cost" => patch.cost = set(value, cost)?,
             "overdraft" => patch.overdraft = set(value, number)?,
+            "period" => patch.period = set(value, sharing::period)?,
+            "zone" => patch.time_zone = set(value, sharing::zone)?,
             "true_up" => patch.true_up = set(value, true_up)?,
             _ => return Err(format!("no field of a limit: {field}").into()),
         }
@@ -166,6 +176,8 @@ fn limit_draft(text: &str) -> Result<LimitDraft> {
             "cost" => draft.cost = Some(cost(value)?),
             "overdraft" => draft.overdraft = Some(number(value)?),
             "true_up" => draft.true_up = Some(true_up(value)?),
+            "period" => draft.period = Some(sharing::period(value)?),
+            "zone" => draft.time_zone = Some(sharing::zone(value)?),
             "algorithm" => draft.algorithm = self::kind(value)?.1,
             _ => return Err(format!("no field of a limit: {field}").into()),
         }
@@ -187,8 +199,13 @@ fn take<'a>(args: &mut ArgumentConsumer<'a>, key: &str) -> Option<&'a str> {
     args.lookup(key).map(|arg| arg.value.as_str())
 }
 
-fn resource(args: &mut ArgumentConsumer<'_>) -> Result<ResourceName> {
-    Ok(ResourceName::new(&args.next_pos().ok_or("which resource?")?.value)?)
+/// The name of a resource, or `*NAME` for a template.
+pub fn resource(args: &mut ArgumentConsumer<'_>) -> Result<ResourceName> {
+    let name = &args.next_pos().ok_or("which resource?")?.value;
+    Ok(match name.strip_prefix('*') {
+        Some(template) => ResourceName::new(template)?.of_template(),
+        None => ResourceName::new(name)?,
+    })
 }
 
 /// The request id of a change: the one given, or one of its own.
@@ -218,13 +235,16 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
 
     queue.max_waiting =
         take(args, "max_waiting").map(number).transpose()?.unwrap_or(queue.max_waiting);
-    let mut limits = BTreeMap::new();
+    let pattern = sharing::pattern(args)?;
+    let (mut limits, mut lanes) = (BTreeMap::new(), ResourcePatch::default());
     for arg in args.rest_key() {
-        limits.insert(limit_name(arg)?, limit_draft(&arg.value)?);
+        if !sharing::add_lane(arg, &mut lanes)? {
+            limits.insert(limit_name(arg)?, limit_draft(&arg.value)?);
+        }
     }
 
-    let spec = ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?;
-    Ok(PutResource { request, resource, spec, condition, pattern: None })
+    let spec = ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?.patched(&lanes)?;
+    Ok(PutResource { request, resource, spec, condition, pattern })
 }
 
 /// The claim, and the fencing token, of a put that needs one.
@@ -255,7 +275,7 @@ pub fn claim(args: &mut ArgumentConsumer<'_>) -> Result<ClaimName> {
         resource,
         placement,
         after: take(args, "after").map(number).transpose()?.unwrap_or(0),
-        pattern: None,
+        pattern: sharing::pattern(args)?,
     })
 }
 
@@ -299,6 +319,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
             "feedback" => patch.feedback = Patch::Reset,
             "queue" => patch.queue = Patch::Reset,
             "lease" => patch.lease = Patch::Reset,
+            _ if sharing::add_lane(arg, &mut patch)? => {}
             _ if value == "null" => _ = patch.limits.insert(limit_name(arg)?, None),
             _ => _ = patch.limits.insert(limit_name(arg)?, Some(limit_patch(value)?)),
         }
@@ -325,7 +346,7 @@ pub fn delete(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<DeleteReso
         resource: resource(args)?,
         request: request(args, serial)?,
         condition: condition(args)?,
-        force: false,
+        force: take(args, "force").map_or(Ok(false), number)?,
     })
 }
 
@@ -341,8 +362,8 @@ pub fn acquire(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Acquire> 
         wait_ms: logged(take(args, "wait").map(time_ms).transpose()?.unwrap_or(0))?,
         ttl_ms: ttl(args)?,
         metadata: Metadata::default(),
-        lane: None,
-        alternatives: Vec::new(),
+        lane: sharing::lane(args)?,
+        alternatives: sharing::alternatives(args)?,
     };
 
     let mut metadata = BTreeMap::new();

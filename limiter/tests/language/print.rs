@@ -2,11 +2,12 @@
 //! by their request keys.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use ratequeue_limiter::{
-    Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, LeaseId, LeaseView, LimitName, Load,
-    Outcome, PauseView, Phase, Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule,
-    TrueUp, caps,
+    Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, LaneAmounts, LeaseId, LeaseView,
+    LimitName, Load, Outcome, PauseView, Phase, Placement, Refusal, Reply, ResourceUsage,
+    ResourceView, Rule, TrueUp, caps,
 };
 
 /// More events than this are counted rather than listed.
@@ -22,6 +23,11 @@ pub fn time(us: u64) -> String {
         us if us.is_multiple_of(1_000) => format!("{}ms", us / 1_000),
         us => format!("{us}us"),
     }
+}
+
+/// An optional value after a label.
+fn prefixed(label: &str, value: Option<impl Display>) -> String {
+    value.map_or(String::new(), |value| format!("{label}{value}"))
 }
 
 fn ms(ms: u64) -> String {
@@ -165,7 +171,9 @@ pub fn said(view: &LeaseView) -> String {
         }
     };
     let meta: Vec<_> = view.metadata.iter().map(|(key, value)| format!(" {key}={value}")).collect();
-    format!("{} load {load} prio {}{}", view.resource, view.priority, meta.concat())
+    let lane = prefixed(" lane ", view.lane.as_ref());
+    let others: String = view.any_of.iter().skip(1).map(|name| format!(" or {name}")).collect();
+    format!("{}{others} load {load} prio {}{lane}{}", view.resource, view.priority, meta.concat())
 }
 
 /// A claim.
@@ -176,8 +184,9 @@ pub fn claim(view: &ClaimView) -> String {
         String::new()
     };
     format!(
-        "{} in {}, number {}, at {}{token}",
+        "{}{} in {}, number {}, at {}{token}",
         view.resource,
+        prefixed(" for ", view.pattern.as_ref()),
         view.placement,
         view.number,
         time(view.at.0)
@@ -211,7 +220,11 @@ pub fn resource(view: &ResourceView) -> String {
             Rule::SlidingWindow { quota, window_ms } => {
                 format!("window {quota} per {}", ms(window_ms))
             }
-            Rule::FixedWindow { quota, period } => format!("{quota} per {}", period.as_str()),
+            Rule::FixedWindow { quota, period } => format!(
+                "{quota} per {}{}",
+                period.as_str(),
+                prefixed(" in ", spec.time_zone.as_ref())
+            ),
             Rule::Concurrency { quota } => format!("concurrency {quota}"),
         };
         let cost = match &spec.cost {
@@ -227,6 +240,17 @@ pub fn resource(view: &ResourceView) -> String {
         let overdraft = if spec.overdraft { ", overdraft" } else { "" };
         lines.push(format!("  {name}: {rule}, cost {cost}{true_up}{overdraft}"));
     }
+    for (key, lane) in &view.spec.lanes {
+        let list = |units: &LaneAmounts| {
+            (!units.is_empty()).then(|| amounts(&Vec::from_iter(units.clone())))
+        };
+        let (max, reserve) =
+            (prefixed(", max ", list(&lane.max)), prefixed(", reserve ", list(&lane.reserve)));
+        let max_waiting = prefixed(", max_waiting ", lane.max_waiting);
+        lines.push(format!("  lane {key}: weight {}{max}{reserve}{max_waiting}", lane.weight));
+    }
+    lines[0] += &prefixed(", instance of ", view.template.as_ref());
+    lines[0] += &prefixed(", match ", view.pattern.as_ref());
     let FeedbackSpec { max_pause_ms, headroom_percent } = view.spec.feedback;
     if view.spec.feedback != FeedbackSpec::default() {
         lines.push(format!("  max_pause {}, headroom {headroom_percent}%", ms(max_pause_ms)));
@@ -353,10 +377,15 @@ impl Labels {
         }
     }
 
-    /// A line for each event, or for each kind of event when there are many.
+    /// A line for each event, or for each kind of event and template when there are many.
     pub fn events(&self, events: &[Event]) -> Vec<String> {
         if events.len() <= EVENTS_LISTED_MAX {
-            return events.iter().map(|event| format!("  . {}", self.event(event))).collect();
+            return events
+                .iter()
+                .map(|event| {
+                    format!("  . {}{}", self.event(event), prefixed(", lane ", event.lane.as_ref()))
+                })
+                .collect();
         }
 
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
@@ -378,7 +407,8 @@ impl Labels {
                 EventKind::Resumed => "resumed",
                 EventKind::Withdrawn { .. } => "withdrawn",
             };
-            *counts.entry(format!("{}: {kind}", event.resource)).or_default() += 1;
+            let name = event.pattern.as_ref().map_or(event.resource.as_str(), |all| all.as_str());
+            *counts.entry(format!("{name}: {kind}")).or_default() += 1;
         }
 
         counts.into_iter().map(|(kind, n)| format!("  . {kind} {n} times")).collect()

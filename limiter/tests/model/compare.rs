@@ -6,6 +6,7 @@ use ratequeue_limiter::{
 
 use crate::naive::{Answer, Happens, LeaseStage};
 use crate::run::{Run, ensure};
+use crate::steps::NAMES;
 
 impl Run {
     /// The same lease of both, also when it is new.
@@ -53,6 +54,7 @@ impl Run {
                 *version == resource.version
             }
             (Answer::Deleted, Ok(Reply::Deleted)) | (Answer::Noted, Ok(Reply::Noted)) => true,
+            (Answer::OneOf(answers), Err(refusal)) => answers.contains(&refused(refusal)?),
             (answer, Err(refusal)) => *answer == refused(refusal)?,
             _ => false,
         };
@@ -62,7 +64,7 @@ impl Run {
 
     /// What happened to the leases of each resource, in order.
     pub fn compare_events(&self, applied: &Applied) -> Result<(), String> {
-        for name in ["x", "y"] {
+        for name in NAMES {
             let mine = self
                 .model
                 .events
@@ -79,6 +81,7 @@ impl Run {
                     }
                     EventKind::Deferred { lease, .. } => Some((lease, Happens::Deferred)),
                     EventKind::Recharged { lease } => Some((lease, Happens::Recharged)),
+                    EventKind::Withdrawn { lease } => Some((lease, Happens::Withdrawn)),
                     _ => None,
                 })
                 .collect();
@@ -108,6 +111,7 @@ fn violated(blocked: &Blocked) -> Result<Vec<String>, String> {
         .violated
         .iter()
         .map(|name| name.as_ref().map_or("queue".to_owned(), ToString::to_string))
+        .chain(blocked.ceilings.iter().map(|name| format!("lane:{name}")))
         .collect())
 }
 
@@ -129,6 +133,10 @@ fn refused(refusal: &Refusal) -> Result<Answer, String> {
         Refusal::InvalidResource(_) => Answer::Invalid,
         Refusal::Paused { .. } => Answer::Paused,
         Refusal::Malformed(_) => Answer::Malformed,
+        Refusal::LaneQueueFull { blocked, .. } => Answer::LaneFull(violated(blocked)?),
+        Refusal::IsInstance { .. } => Answer::IsInstance,
+        Refusal::TemplateInUse => Answer::TemplateInUse,
+        Refusal::MemberNotFound(name) => Answer::NoMember(name.to_string()),
         // The model has no claims: `catalog.rs` has.
         Refusal::TooManyResources
         | Refusal::TooManyLeases
@@ -140,16 +148,12 @@ fn refused(refusal: &Refusal) -> Result<Answer, String> {
         | Refusal::Internal(_)
         | Refusal::ResourceExists
         | Refusal::ClaimOutdated { .. }
-        | Refusal::LaneQueueFull { .. }
         | Refusal::TooManyLanes
         | Refusal::ClaimConflict(_)
         | Refusal::TemplateConflict(_)
-        | Refusal::TemplateInUse
         | Refusal::TooManyTemplates
         | Refusal::TooManyInstances
         | Refusal::TemplatesBusy
-        | Refusal::IsInstance { .. }
-        | Refusal::MemberNotFound(_)
         | Refusal::NamePast(_) => {
             return Err(format!("unexpected: {refusal}"));
         }

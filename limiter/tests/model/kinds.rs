@@ -8,7 +8,7 @@ use crate::naive::{Answer, Happens, LeaseStage};
 pub type Tally = BTreeMap<&'static str, u64>;
 
 /// What a long run must have seen, each at least once in a thousand sequences.
-pub const KINDS: [&str; 40] = [
+pub const KINDS: [&str; 60] = [
     "waiting",
     "held",
     "limit exceeded",
@@ -49,6 +49,26 @@ pub const KINDS: [&str; 40] = [
     "is deferred",
     "is recharged",
     "waits to be recharged",
+    "ceiling exceeded",
+    "lane full",
+    "lane unblocked",
+    "overtakes another lane",
+    "granted out of turn",
+    "is instance",
+    "template in use",
+    "converted",
+    "taken over",
+    "override",
+    "reverted",
+    "evicted",
+    "used after its eviction",
+    "reset",
+    "reset to an earlier period",
+    "no member",
+    "refused by a pool",
+    "granted by an alternative",
+    "rejected in one place",
+    "is withdrawn",
 ];
 
 pub fn kind_of(answer: &Answer) -> &'static str {
@@ -56,6 +76,7 @@ pub fn kind_of(answer: &Answer) -> &'static str {
         Answer::Waiting(_) => "waiting",
         Answer::Held(_) => "held",
         Answer::LimitExceeded(by) if by == &["queue"] => "only the queue",
+        Answer::LimitExceeded(by) if by[0].starts_with("lane:") => "ceiling exceeded",
         Answer::LimitExceeded(_) => "limit exceeded",
         Answer::QueueFull(_) => "queue full",
         Answer::WaitTimeout => "wait timeout",
@@ -81,6 +102,11 @@ pub fn kind_of(answer: &Answer) -> &'static str {
         Answer::WrongVersion(_) => "wrong version",
         Answer::Invalid => "invalid",
         Answer::Noted => "noted",
+        Answer::LaneFull(_) => "lane full",
+        Answer::IsInstance => "is instance",
+        Answer::TemplateInUse => "template in use",
+        Answer::NoMember(_) => "no member",
+        Answer::OneOf(_) => "refused by a pool",
     }
 }
 
@@ -89,6 +115,7 @@ pub fn kind_of_event(what: Happens) -> &'static str {
         Happens::Queued => "is queued",
         Happens::Deferred => "is deferred",
         Happens::Recharged => "is recharged",
+        Happens::Withdrawn => "is withdrawn",
         Happens::Granted => "is granted",
         Happens::Ends(LeaseStage::Released) => "is released",
         Happens::Ends(LeaseStage::Expired) => "is expired",

@@ -1,12 +1,13 @@
 //! One run: each step taken by the model and by the core, and everything compared after it.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use ratequeue_limiter::{LeaseId, LogTime, State, caps};
+use ratequeue_limiter::{self as core, LEVEL_SHARING, LeaseId, LogTime, RecordKey, State, caps};
 
 use crate::history::History;
 use crate::kinds::{Tally, kind_of, kind_of_event};
-use crate::naive::Model;
+use crate::naive::{LeaseStage, Model, Resource};
 use crate::steps::{Advance, Step, translate};
 use crate::twins::Twins;
 
@@ -27,6 +28,9 @@ pub struct Run {
     /// The sum of the digests after every entry.
     digests: u64,
 }
+
+/// The most ticks that a state may need to come to rest.
+const TICKS_MAX: usize = 500;
 
 pub fn ensure(holds: bool, text: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(text()) }
@@ -55,6 +59,7 @@ pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<(Tally, u64), Stri
     }
 
     run.twins.as_mut().map_or(Ok(()), Twins::finish)?;
+    run.comes_to_rest()?;
     let passed_over = run.model.leases.iter().filter(|lease| lease.passed_over).count() as u64;
     *run.tally.entry("passed over").or_default() += passed_over;
     Ok((run.tally, run.digests))
@@ -78,6 +83,33 @@ impl Run {
         if step.advance == Advance::Due(0) && due.is_some() {
             self.acts_alone_at(stamp)?;
         }
+        while let Some(at) = self.tick_before(stamp) {
+            self.entry(at, &Step { commands: Vec::new(), ..*step })?;
+        }
+        self.entry(stamp, step)
+    }
+
+    /// The time of an empty entry that the model needs before one at `stamp`, if any.
+    fn tick_before(&self, stamp: LogTime) -> Option<LogTime> {
+        // Pools couple resources, so the order in which they became due matters.
+        let due = self.state.next_due().filter(|due| *due < stamp);
+        if due.is_some() && self.model.leases.iter().any(|lease| lease.pool.is_some()) {
+            return due;
+        }
+
+        // The model learns of evictions only between entries. An expired lease that has outlived
+        // its retention can no longer report usage to an evicted instance.
+        let (now, interval) = (self.state.now().0, caps::INSTANCE_EVICTION_US);
+        let has_instances = self.model.resources.iter().any(|resource| resource.template.is_some());
+        let is_outlived = self.model.leases.iter().any(|lease| {
+            lease.life == LeaseStage::Expired
+                && (now + 1..=stamp.0).contains(&(lease.ended_at + caps::REMEMBERED_US_MIN))
+        });
+        (has_instances && (stamp.0 / interval > now / interval || is_outlived)).then_some(stamp)
+    }
+
+    fn entry(&mut self, stamp: LogTime, step: &Step) -> Result<(), String> {
+        let now = self.state.now();
         self.index += 1;
         self.model.targets = self.targets();
         let lease_of = |request| self.model.targets.get(&request).map(|lease| self.ids[*lease]);
@@ -87,11 +119,15 @@ impl Run {
         let is_readable = commands.iter().all(|command| command.level() <= self.model.level);
         ensure(is_readable, || "a command needs a higher level".to_owned())?;
         let applied = self.state.apply(self.index, stamp, commands.clone());
-        self.digests = self.digests.wrapping_add(self.state.digest());
+        // Hashing packs idle instances. The twins do it after every entry, and this state less often.
+        let is_hashed = self.model.level < LEVEL_SHARING || self.index.is_multiple_of(4);
+        if is_hashed {
+            self.digests = self.digests.wrapping_add(self.state.digest());
+        }
         if let Some(twins) = &mut self.twins {
             let other = twins.apply(stamp, commands)?;
             ensure(other == applied, || format!("a twin answers {other:?}, not {applied:?}"))?;
-            ensure(twins.state.digest() == self.state.digest(), || {
+            ensure(!is_hashed || twins.state.digest() == self.state.digest(), || {
                 "a twin has another digest".to_owned()
             })?;
         }
@@ -109,8 +145,9 @@ impl Run {
             self.compare(answer, outcome).map_err(|error| format!("{command:?}: {error}"))?;
         }
 
+        self.note_evictions()?;
         let events = self.model.events.iter().map(|(_, _, what)| kind_of_event(*what));
-        for kind in answers.iter().map(kind_of).chain(events) {
+        for kind in answers.iter().map(kind_of).chain(events).chain(self.model.seen.drain(..)) {
             *self.tally.entry(kind).or_default() += 1;
         }
 
@@ -138,7 +175,41 @@ impl Run {
     fn acts_alone_at(&self, due: LogTime) -> Result<(), String> {
         let mut alone = rebuilt(&self.state)?;
         let applied = alone.apply(self.index + 1, due, Vec::new());
-        ensure(!applied.events.is_empty(), || format!("nothing happens at the due time {due}"))
+        // Lanes and instances are unblocked and evicted without an event.
+        let records = |state: &State| {
+            state
+                .to_records()
+                .filter(|(key, _)| matches!(key, RecordKey::Resource(_) | RecordKey::Lane(_)))
+                .collect::<Vec<_>>()
+        };
+        let is_shared = |resource: &Resource| resource.lanes.is_on || resource.template.is_some();
+        let acts = !applied.events.is_empty()
+            || (self.model.resources.iter().any(is_shared)
+                && records(&alone) != records(&self.state));
+        ensure(acts, || format!("nothing happens at the due time {due}"))
+    }
+
+    /// Without clients the ticks come to an end, and no lane or unpaused instance is left.
+    fn comes_to_rest(&mut self) -> Result<(), String> {
+        let state = &mut self.state;
+        for (index, number) in (self.index + 1..).zip(100..).take(TICKS_MAX) {
+            let begin = |calendar: &core::Calendar| {
+                let calendar = calendar.clone();
+                core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms: 1 })
+            };
+            let (due, resets) = (state.next_due(), state.periods().keys().map(begin).collect());
+            if due.is_none() && number > 101 {
+                let lane = state.to_records().find(|(key, _)| matches!(key, RecordKey::Lane(_)));
+                let views = state.resources(Bound::Unbounded, 10);
+                let instance =
+                    views.iter().find(|view| view.template.is_some() && view.paused.is_none());
+                return ensure(lane.is_none() && instance.is_none(), || {
+                    format!("never evicted: {lane:?} {instance:?}")
+                });
+            }
+            state.apply(index, due.unwrap_or_default(), resets);
+        }
+        Err(format!("endless ticks: still due at {:?}", state.next_due()))
     }
 
     /// The leases that requests stand for now; of those forgotten too, which must not be found.

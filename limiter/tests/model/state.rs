@@ -7,7 +7,7 @@ use crate::history::KnownLease;
 use crate::naive::LeaseStage;
 use crate::run::{Run, ensure};
 use crate::steps::translate::resource_name;
-use crate::steps::{Command, Kind, Step};
+use crate::steps::{Command, Kind, LANES, Step, is_template};
 
 impl Run {
     pub fn check_history(&mut self, applied: &Applied) -> Result<(), String> {
@@ -15,6 +15,8 @@ impl Run {
             let lease = &self.model.leases[self.ids.iter().position(|other| *other == id).unwrap()];
             KnownLease {
                 priority: lease.acquire.priority,
+                lane: lease.acquire.lane,
+                is_pooled: !lease.acquire.alternatives.is_empty(),
                 deadline: LogTime(lease.deadline),
                 until: LogTime(lease.until),
                 claim_until: lease.claim_until.map(LogTime),
@@ -29,10 +31,11 @@ impl Run {
         for id in 0..self.model.resources.len() {
             let changed = step.commands.iter().any(|command| {
                 matches!(command, Command::Put { resource, .. } | Command::Patch { resource, .. }
-                    if *resource == self.model.resources[id].name)
+                    | Command::Delete { resource, .. }
+                    if *resource == self.model.resources[id].name || is_template(resource))
             });
             let name = resource_name(self.model.resources[id].name);
-            if self.model.resources[id].deleted {
+            if self.model.resources[id].deleted || self.model.resources[id].is_evicted {
                 continue;
             }
             let usage = self.state.usage(&name, self.state.now()).ok_or("the resource is gone")?;
@@ -50,6 +53,27 @@ impl Run {
             }
         }
 
+        Ok(())
+    }
+
+    /// Tells the model which instances the core has evicted. They must equal new ones.
+    pub fn note_evictions(&mut self) -> Result<(), String> {
+        let now = self.model.now;
+        for id in 0..self.model.resources.len() {
+            let resource = &self.model.resources[id];
+            let is_there = !resource.deleted && !resource.is_evicted;
+            if !is_there || self.state.has_resource(&resource_name(resource.name)) {
+                continue;
+            }
+            let is_fresh = resource.template.is_some()
+                && !self.model.has_leases(id)
+                && !resource.lanes.is_on
+                && resource.pause.until() <= now
+                && resource.limits.values().all(|limit| limit.used(0, now) == 0);
+            ensure(is_fresh, || format!("{resource:?} is gone"))?;
+            self.model.resources[id].is_evicted = true;
+            self.model.seen.push("evicted");
+        }
         Ok(())
     }
 
@@ -72,24 +96,59 @@ impl Run {
                 Phase::Ended(_) => true,
             };
             ensure(timer, || format!("{id} has other times than {lease:?}: {:?}", view.phase))?;
+
+            let name = |id: usize| self.model.resources[id].name;
+            let any_of = lease.pool.iter().flat_map(|_| lease.places()).map(name);
+            let is_placed = view.resource.as_str() == name(lease.resource)
+                && view.any_of.iter().map(|name| name.as_str()).eq(any_of)
+                && view.lane.as_ref().map_or("default", |lane| lane.as_str()) == lease.acquire.lane;
+            ensure(is_placed, || format!("{view:?} is not in the place of {lease:?}"))?;
         }
 
         (0..self.model.resources.len()).try_for_each(|id| self.check_resource(id))
     }
 
+    /// The template, the head of the queue and the lanes of a resource.
+    fn check_sharing(&self, id: usize) -> Result<(), String> {
+        let (model, resource) = (&self.model, &self.model.resources[id]);
+        let name = resource_name(resource.name);
+        let view = self.state.resource(&name).ok_or("the resource is gone")?;
+        let template = resource.template.map(|id| resource_name(model.resources[id].name));
+        ensure((&view.template, view.version) == (&template, resource.version), || {
+            format!("{view:?} should be version {} of {template:?}", resource.version)
+        })?;
+
+        let head = self.state.queue_head(&name, self.state.now()).map(|head| head.lease);
+        let expected = model.head(id).map(|lease| self.ids[lease]);
+        ensure(head == expected, || format!("the head of {name} is {head:?}, not {expected:?}"))?;
+
+        let lanes = self.state.lane_usage(&name, LANES.len());
+        for lane in LANES.iter().filter(|_| resource.lanes.is_on) {
+            let usage = lanes.iter().find(|usage| usage.name.as_str() == *lane);
+            let counts = usage.map_or((0, 0), |usage| (usage.queue_depth, usage.held));
+            let (waiting, held) =
+                (model.lane_queue(id, lane).len(), model.lane_held(id, lane).count());
+            ensure(counts == (waiting as u64, held as u64), || {
+                format!("{usage:?} should have {waiting} waiting and {held} held")
+            })?;
+        }
+        Ok(())
+    }
+
     fn check_resource(&self, id: usize) -> Result<(), String> {
         let (now, resource) = (self.state.now(), &self.model.resources[id]);
         let name = resource_name(resource.name);
-        if resource.deleted {
+        if resource.deleted || resource.is_evicted {
             return Ok(());
         }
+        self.check_sharing(id)?;
 
         let usage = self.state.usage(&name, now).ok_or("the resource is gone")?;
         for limit in &usage.limits {
             let tracked = &resource.limits[limit.name.as_str()];
             let held = match tracked.spec.kind {
                 Kind::Concurrency => self.model.held_cost(id, limit.name.as_str()),
-                Kind::Window | Kind::Bucket => 0,
+                Kind::Window | Kind::Bucket | Kind::Fixed(_) => 0,
             };
             let used = tracked.used(held, now.0);
             ensure(limit.used == used, || {
@@ -113,8 +172,9 @@ impl Run {
         let skipped = (queue.len() - self.model.queue(id).len()) as u64;
         ensure(usage.skipped == skipped, || format!("{skipped} should be skipped"))?;
 
-        views.retain(|view| !self.state.is_skipped(view.id));
-        for (view, position) in views.iter().zip(1..) {
+        // With lanes, positions are estimates. A pool's lease shows that of its best queue.
+        views.retain(|view| !resource.lanes.is_on && !self.state.is_skipped(view.id));
+        for (view, position) in views.iter().zip(1..).filter(|(view, _)| view.any_of.is_empty()) {
             let right = matches!(&view.phase, Phase::Waiting(place) if place.position == position);
             ensure(right, || format!("{} is not at place {position}", view.id))?;
         }

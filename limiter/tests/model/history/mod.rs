@@ -8,6 +8,9 @@ use ratequeue_limiter::{Event, EventKind, LeaseId, LeaseState, LogTime, Resource
 #[derive(Debug, Clone, Copy)]
 pub struct KnownLease {
     pub priority: u8,
+    pub lane: &'static str,
+    /// True for the lease of a pool, which may join several queues.
+    pub is_pooled: bool,
     pub deadline: LogTime,
     pub until: LogTime,
     /// By when it had to be claimed.
@@ -18,7 +21,7 @@ pub struct KnownLease {
 
 #[derive(Debug, Clone)]
 struct Seen {
-    resource: ResourceName,
+    places: Vec<ResourceName>,
     priority: u8,
     state: LeaseState,
 }
@@ -56,6 +59,7 @@ impl History {
                     self.granted(event, lease, &known)?;
                 }
                 EventKind::Ended { lease, state, .. } => self.ended(lease, state, known(lease))?,
+                EventKind::Withdrawn { lease } => self.withdrawn(event, lease)?,
                 EventKind::Deleted => self.deleted(&event.resource),
                 _ => {}
             }
@@ -72,7 +76,7 @@ impl History {
         let (mut waiting, mut held) = (0..=0, 0);
         for (lease, seen) in &self.leases {
             match seen.state {
-                _ if seen.resource != event.resource => {}
+                _ if !seen.places.contains(&event.resource) => {}
                 LeaseState::Waiting => {
                     let counts = u64::from(!of(*lease).may_be_overtaken);
                     waiting = waiting.start() + counts..=waiting.end() + 1;
@@ -87,12 +91,16 @@ impl History {
     }
 
     fn begin(&mut self, event: &Event, lease: LeaseId, known: KnownLease, state: LeaseState) {
-        let seen = Seen { resource: event.resource.clone(), priority: known.priority, state };
+        let seen = Seen { places: vec![event.resource.clone()], priority: known.priority, state };
         self.leases.insert(lease, seen);
     }
 
     fn queued(&mut self, event: &Event, lease: LeaseId, known: KnownLease) -> Result<(), String> {
-        ensure(!self.leases.contains_key(&lease), || format!("{lease} joined the queue again"))?;
+        if let Some(seen) = self.leases.get_mut(&lease) {
+            let is_new = known.is_pooled && !seen.places.contains(&event.resource);
+            seen.places.push(event.resource.clone());
+            return ensure(is_new, || format!("{lease} joined the queue again"));
+        }
         ensure(self.leases.keys().all(|other| other.seq < lease.seq), || {
             format!("{lease} is not a new number")
         })?;
@@ -100,7 +108,16 @@ impl History {
         Ok(())
     }
 
-    /// Nobody of the same or a higher priority who came before may still wait.
+    fn withdrawn(&mut self, event: &Event, lease: LeaseId) -> Result<(), String> {
+        let places =
+            &mut self.leases.get_mut(&lease).ok_or("an unknown lease is withdrawn")?.places;
+        let before = places.len();
+        places.retain(|place| *place != event.resource);
+        ensure(before > 1 && places.len() == before - 1, || format!("{lease} waits in {places:?}"))
+    }
+
+    /// No earlier lease of the lane with the same or a higher priority may still wait, and a pool's
+    /// lease has left its other queues.
     fn granted(
         &mut self,
         event: &Event,
@@ -112,10 +129,15 @@ impl History {
         ensure(before.is_none_or(|state| state == LeaseState::Waiting), || {
             format!("{lease} was {before:?}")
         })?;
+        let is_elsewhere = |seen: &Seen| seen.places != [event.resource.clone()];
+        ensure(!self.leases.get(&lease).is_some_and(is_elsewhere), || {
+            format!("{lease} still waits elsewhere")
+        })?;
         let mine = (known.priority, lease.seq);
         let overtaken = self.leases.iter().find(|(other, seen)| {
-            let before = seen.resource == event.resource && (seen.priority, other.seq) < mine;
-            seen.state == LeaseState::Waiting && before && !of(**other).may_be_overtaken
+            let before = seen.places.contains(&event.resource) && (seen.priority, other.seq) < mine;
+            let counts = |other: KnownLease| other.lane == known.lane && !other.may_be_overtaken;
+            seen.state == LeaseState::Waiting && before && counts(of(**other))
         });
         ensure(overtaken.is_none(), || format!("{lease} overtook {overtaken:?}"))?;
         self.begin(event, lease, known, LeaseState::Held);
@@ -154,6 +176,7 @@ impl History {
 
     /// The held leases of a deleted resource are forgotten without an event of their own.
     fn deleted(&mut self, resource: &ResourceName) {
-        self.leases.retain(|_, seen| seen.resource != *resource || seen.state != LeaseState::Held);
+        self.leases
+            .retain(|_, seen| !seen.places.contains(resource) || seen.state != LeaseState::Held);
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::lanes::Lanes;
 use super::limit::Tracked;
-use super::{Answer, LeaseStage, Model, Pause, Presence, RememberedRequest, Resource};
-use crate::steps::{Change, Command, Condition, Kind, Limit, Spec, TrueUp};
+use super::{Answer, Model, Pause, RememberedRequest, Resource};
+use crate::steps::{Change, Command, Condition, Kind, Lane, LaneChange, Limit, Spec, TrueUp};
 
 impl Model {
     pub(super) fn change_once(&mut self, request: u64, command: &Command) -> Answer {
@@ -32,60 +33,24 @@ impl Model {
 
     fn change(&mut self, command: &Command) -> Answer {
         match command {
-            Command::Put { resource, spec, condition, .. } => {
-                let found = self.find(resource);
-                if let Some(wrong) = self.wrong_version(found, *condition) {
-                    return wrong;
-                }
-                if let Some(id) = found
-                    && self.level > 1
-                    && self.resources[id].spec == *spec
-                {
-                    return Answer::Put { created: false, version: self.resources[id].version };
-                }
-                let id = found.unwrap_or_else(|| {
-                    let (limits, spec) = (BTreeMap::new(), spec.clone());
-                    self.resources.push(Resource {
-                        name: resource,
-                        spec,
-                        limits,
-                        version: 0,
-                        deleted: false,
-                        pause: Pause::default(),
-                    });
-                    self.resources.len() - 1
-                });
-                self.respec(id, spec.clone());
-                Answer::Put { created: found.is_none(), version: self.resources[id].version }
-            }
+            Command::Put { resource, spec, condition, .. } => self.put(resource, spec, *condition),
             Command::Patch { resource, limit, change, condition, .. } => {
-                let Some(id) = self.find(resource) else { return Answer::NoResource };
+                let found = self.find(resource).filter(|id| self.resources[*id].template.is_none());
+                let Some(id) = found else {
+                    let template = self.template_for(resource);
+                    return template.map_or(Answer::NoResource, |_| Answer::IsInstance);
+                };
                 if let Some(wrong) = self.wrong_version(Some(id), *condition) {
                     return wrong;
                 }
                 let mut spec = self.resources[id].spec.clone();
-                if !patched(&mut spec, limit, change) {
+                if !patched(&mut spec, limit, change) || !spec.has_valid_lanes() {
                     return Answer::Invalid;
                 }
-                self.respec(id, spec);
+                self.replace_spec(id, spec);
                 Answer::Patched { version: self.resources[id].version }
             }
-            Command::Delete { resource, .. } => {
-                let Some(id) = self.find(resource) else { return Answer::NoResource };
-                let aside = self.places(id, |presence| presence == Presence::PassedOver);
-                for lease in self.queue(id).into_iter().chain(aside) {
-                    self.end_lease(lease, LeaseStage::Rejected, Some(Answer::ResourceDeleted));
-                }
-                self.resources[id].deleted = true;
-                for lease in self
-                    .leases
-                    .iter_mut()
-                    .filter(|lease| lease.resource == id && lease.life == LeaseStage::Held)
-                {
-                    lease.forgotten = true;
-                }
-                Answer::Deleted
-            }
+            Command::Delete { resource, force, .. } => self.delete(resource, *force),
             Command::Pause { resource, for_ms, .. } => {
                 let until = for_ms.map_or(u64::MAX, |ms| self.now + ms * 1000);
                 self.change_pause(resource, |pause| pause.manual_until = until)
@@ -97,8 +62,80 @@ impl Model {
         }
     }
 
-    fn change_pause(&mut self, resource: &str, change: impl FnOnce(&mut Pause)) -> Answer {
-        let Some(id) = self.find(resource) else { return Answer::NoResource };
+    fn put(&mut self, name: &'static str, spec: &Spec, condition: Condition) -> Answer {
+        let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
+        let created = found.is_none_or(|id| self.resources[id].template.is_some());
+        let wrong = self.wrong_version(found, condition);
+        if let Some(wrong) = wrong.filter(|_| !created || condition != Condition::Absent) {
+            return wrong;
+        }
+
+        let id = found.unwrap_or_else(|| self.create(name, spec));
+        if self.resources[id].template.take().is_some() {
+            self.seen.push("override");
+        }
+        if created || self.level == 1 || self.resources[id].spec != *spec {
+            self.replace_spec(id, spec.clone());
+        }
+        Answer::Put { created, version: self.resources[id].version }
+    }
+
+    /// Creates a resource without limits, or revives an evicted instance with its usage.
+    pub(super) fn create(&mut self, name: &'static str, spec: &Spec) -> usize {
+        let id = self.find(name).unwrap_or_else(|| {
+            self.resources.push(Resource {
+                name,
+                spec: spec.clone(),
+                limits: BTreeMap::new(),
+                version: 0,
+                deleted: false,
+                pause: Pause::default(),
+                lanes: Lanes::default(),
+                template: None,
+                is_evicted: false,
+                rank: 0,
+                is_changed: false,
+            });
+            self.resources.len() - 1
+        });
+        self.resources_made += 1;
+        let resource = &mut self.resources[id];
+        (resource.version, resource.is_evicted, resource.rank) = (0, false, self.resources_made);
+        id
+    }
+
+    fn delete(&mut self, name: &str, force: bool) -> Answer {
+        let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
+        let Some(id) = found else { return Answer::NoResource };
+        let instances = self.instances(id);
+        if !force && instances.iter().any(|id| self.has_leases(*id)) {
+            return Answer::TemplateInUse;
+        }
+
+        match self.template_for(name).filter(|_| self.resources[id].template.is_none()) {
+            Some(template) => {
+                self.seen.push("reverted");
+                self.follow(id, template);
+            }
+            None => self.resources[id].deleted = true,
+        }
+        instances.iter().for_each(|id| self.resources[*id].deleted = true);
+        self.forget_calendars();
+        self.settle(id);
+        instances.into_iter().for_each(|id| self.visit(id));
+        Answer::Deleted
+    }
+
+    fn replace_spec(&mut self, id: usize, spec: Spec) {
+        self.respec(id, spec);
+        self.resources[id].version += 1;
+        self.settle(id);
+        self.publish(id);
+        self.forget_calendars();
+    }
+
+    fn change_pause(&mut self, resource: &'static str, change: impl FnOnce(&mut Pause)) -> Answer {
+        let Some(id) = self.find_or_instantiate(resource) else { return Answer::NoResource };
         change(&mut self.resources[id].pause);
         self.turns(id);
         Answer::Patched { version: self.resources[id].version }
@@ -114,7 +151,8 @@ impl Model {
         (!right).then_some(Answer::WrongVersion(version))
     }
 
-    fn respec(&mut self, id: usize, spec: Spec) {
+    /// Carries the usage over to a new spec. The caller settles the resource.
+    pub(super) fn respec(&mut self, id: usize, spec: Spec) {
         let resource = &mut self.resources[id];
         resource.limits.retain(|name, _| spec.limits.contains_key(name));
         for (name, limit) in &spec.limits {
@@ -136,14 +174,8 @@ impl Model {
         }
 
         resource.spec = spec;
-        resource.version += 1;
-        for lease in self.queue(id) {
-            if let Some(why) = self.impossible(id, &self.leases[lease].acquire.load) {
-                self.end_lease(lease, LeaseStage::Rejected, Some(why));
-            }
-        }
-
-        self.turns(id);
+        resource.is_changed = true;
+        self.respec_lanes(id);
     }
 }
 
@@ -154,10 +186,25 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
         return true;
     }
 
+    if let Change::Lane(key, change) = change {
+        let set = |amounts: &mut BTreeMap<_, _>, units: Option<u64>| match units {
+            Some(units) => _ = amounts.insert(name, units),
+            None => _ = amounts.remove(name),
+        };
+        let lane = spec.lanes.entry(key).or_insert(Lane::UNCONFIGURED);
+        match *change {
+            LaneChange::Weight(weight) => lane.weight = weight,
+            LaneChange::Max(units) => set(&mut lane.max, units),
+            LaneChange::Reserve(units) => set(&mut lane.reserve, units),
+            LaneChange::Remove => _ = spec.lanes.remove(key),
+        }
+        return true;
+    }
+
     let known = spec.limits.get_mut(name);
     match (known, change) {
         (_, Change::Remove) => _ = spec.limits.remove(name),
-        (_, Change::ClaimMs(_)) => unreachable!("done above"),
+        (_, Change::ClaimMs(_) | Change::Lane(..)) => unreachable!("done above"),
         (None, Change::Add(limit)) => _ = spec.limits.insert(name, limit.clone()),
         (None, _) => return false,
         (Some(known), Change::Add(limit)) => {
@@ -169,6 +216,9 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
         (Some(known), Change::Cost(cost)) => known.cost = *cost,
         (Some(known), Change::Window(window_ms)) => {
             known.window_ms = *window_ms;
+            if let Kind::Fixed(_) = known.kind {
+                known.kind = Kind::Window;
+            }
             return known.kind != Kind::Concurrency;
         }
         (Some(known), Change::Burst(burst)) => {

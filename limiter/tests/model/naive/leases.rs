@@ -12,53 +12,77 @@ impl Model {
                 return Answer::Conflict;
             }
             self.call_for(lease, call);
-            return match self.leases[lease].shown() {
-                LeaseStage::Waiting => Answer::Waiting(lease),
-                LeaseStage::Held => Answer::Held(lease),
-                ended => self.leases[lease].why.clone().unwrap_or(Answer::Ended(ended)),
-            };
+            return self.acquired(lease);
         }
 
         if self.memos.iter().any(|memo| memo.request == acquire.request) {
             return Answer::Conflict;
         }
 
-        let Some(id) = self.find(acquire.resource) else { return Answer::NoResource };
-        if let Some(answer) = self.impossible(id, &acquire.load) {
-            return answer;
+        if !acquire.alternatives.is_empty() {
+            return self.acquire_any(acquire, call);
+        }
+        let Some(id) = self.find_or_instantiate(acquire.resource) else {
+            return Answer::NoResource;
+        };
+        let lease = self.admission(id, acquire).map(|now| self.accept(acquire, call, &[id], now));
+        self.turns(id);
+        lease.map_or_else(|refusal| refusal, |lease| self.acquired(lease))
+    }
+
+    pub(super) fn acquired(&self, lease: usize) -> Answer {
+        match self.leases[lease].shown() {
+            LeaseStage::Waiting => Answer::Waiting(lease),
+            LeaseStage::Held => Answer::Held(lease),
+            ended => self.leases[lease].why.clone().unwrap_or(Answer::Ended(ended)),
+        }
+    }
+
+    /// Returns true if a resource grants a request at once, and false if it queues it.
+    pub(super) fn admission(&mut self, id: usize, acquire: &Acquire) -> Result<bool, Answer> {
+        if let Some(answer) = self.impossible_for(id, acquire) {
+            return Err(answer);
+        }
+        self.open_lane(id, acquire.lane);
+        if self.admits(id, acquire) {
+            return Ok(true);
         }
 
-        let queue = self.queue(id);
-        let behind =
-            queue.iter().any(|lease| self.leases[*lease].acquire.priority <= acquire.priority);
-        let mut blocking = self.blocking(id, &acquire.load);
-        let granted = !behind
-            && blocking.is_empty()
-            && !self.is_paused(id)
-            && self.first_deferred(id).is_none();
-        let spec = &self.resources[id].spec;
-
-        let wait_ms = acquire.wait_ms.min(spec.max_wait_ms);
-        let aside = self.places(id, |presence| presence == Presence::PassedOver).len();
-        if !granted && (wait_ms == 0 || queue.len() + aside >= spec.max_waiting as usize) {
-            if blocking.is_empty() {
-                blocking.push("queue".to_owned());
-            }
-            return if wait_ms == 0 && self.is_paused(id) {
-                Answer::Paused
-            } else if wait_ms == 0 {
-                Answer::LimitExceeded(blocking)
-            } else {
-                Answer::QueueFull(blocking)
-            };
+        let (spec, waiters) = (&self.resources[id].spec, self.places(id, |_| true));
+        let in_lane = waiters.iter().filter(|id| self.leases[**id].acquire.lane == acquire.lane);
+        let waits = acquire.wait_ms.min(spec.max_wait_ms) > 0;
+        if !waits && self.is_paused(id) {
+            Err(Answer::Paused)
+        } else if !waits {
+            Err(Answer::LimitExceeded(self.violated(id, acquire)))
+        } else if waiters.len() >= spec.max_waiting as usize {
+            Err(Answer::QueueFull(self.violated(id, acquire)))
+        } else if spec
+            .lane(acquire.lane)
+            .max_waiting
+            .is_some_and(|max| in_lane.count() >= max as usize)
+        {
+            Err(Answer::LaneFull(self.violated(id, acquire)))
+        } else {
+            Ok(false)
         }
+    }
 
-        let lease = self.leases.len();
+    /// Creates a lease, and grants it or puts it in the queue of each place.
+    pub(super) fn accept(
+        &mut self,
+        acquire: &Acquire,
+        call: u64,
+        places: &[usize],
+        is_granted: bool,
+    ) -> usize {
+        let (lease, spec) = (self.leases.len(), &self.resources[places[0]].spec);
+        let max_wait_ms = places.iter().map(|id| self.resources[*id].spec.max_wait_ms).max();
         self.leases.push(Lease {
             acquire: acquire.clone(),
-            resource: id,
+            resource: places[0],
             life: LeaseStage::Waiting,
-            until: self.now + wait_ms * 1000,
+            until: self.now + acquire.wait_ms.min(max_wait_ms.unwrap()) * 1000,
             alive_until: self.now + 15_000_000,
             ttl_ms: acquire.ttl_ms.unwrap_or(spec.default_ttl_ms).min(spec.max_ttl_ms),
             deadline: 0,
@@ -72,15 +96,20 @@ impl Model {
             ended_at: 0,
             forgotten: false,
             progress: Progress::default(),
+            pool: (!is_granted && !acquire.alternatives.is_empty()).then(|| places[1..].to_vec()),
+            lane_charges: Vec::new(),
+            is_out_of_turn: false,
         });
 
-        if granted {
-            self.grant(lease);
-            return Answer::Held(lease);
+        if is_granted {
+            self.grant(lease, false);
+            return lease;
         }
-
-        self.events.push((id, lease, Happens::Queued));
-        Answer::Waiting(lease)
+        for id in places {
+            self.activate_lane(*id, lease);
+            self.events.push((*id, lease, Happens::Queued));
+        }
+        lease
     }
 
     pub(super) fn release(&mut self, request: u64, report: &Report) -> Answer {
@@ -104,6 +133,7 @@ impl Model {
                     }
                     self.report(lease, report, false);
                     self.leases[lease].progress.released_late = true;
+                    self.turns(id);
                 }
                 return Answer::Expired;
             }

@@ -132,7 +132,8 @@ impl Tracked {
                 Happened::Carry { .. } | Happened::Drain { .. } | Happened::Quota { .. } => {}
             }
         }
-        counting.retain(|(at, _, _)| counts_until(*at, &self.spec) > now);
+        counting
+            .retain(|(at, _, _)| self.calendar().is_some() || counts_until(*at, &self.spec) > now);
         counting
     }
 
@@ -140,7 +141,9 @@ impl Tracked {
     pub fn used(&self, held: u64, now: u64) -> u64 {
         match self.spec.kind {
             Kind::Concurrency => held,
-            Kind::Window => self.counting(now).iter().map(|(_, _, units)| units).sum(),
+            Kind::Window | Kind::Fixed(_) => {
+                self.counting(now).iter().map(|(_, _, units)| units).sum()
+            }
             Kind::Bucket => {
                 u64::try_from(self.backlog(now).div_ceil(u128::from(window_us(&self.spec))))
                     .unwrap()
@@ -153,7 +156,9 @@ impl Tracked {
             return true;
         }
         match self.spec.kind {
-            Kind::Concurrency | Kind::Window => self.used(held, now) + units <= self.spec.quota,
+            Kind::Concurrency | Kind::Window | Kind::Fixed(_) => {
+                self.used(held, now) + units <= self.spec.quota
+            }
             Kind::Bucket if self.spec.overdraft && self.backlog(now) == 0 => true,
             Kind::Bucket => {
                 let scale = u128::from(window_us(&self.spec));
@@ -161,6 +166,33 @@ impl Tracked {
                     <= u128::from(capacity(&self.spec)) * scale
             }
         }
+    }
+
+    /// The period and the time zone of a calendar window.
+    pub fn calendar(&self) -> Option<(u64, &'static str)> {
+        let Kind::Fixed(zone) = self.spec.kind else { return None };
+        Some((self.spec.window_ms, zone))
+    }
+
+    /// Begins a new calendar period.
+    pub fn reset(&mut self) {
+        self.era += 1;
+        self.history.clear();
+        self.grants.clear();
+    }
+
+    /// The exact usage, and the factor by which it is scaled.
+    pub fn exact(&self, held: u64, now: u64) -> (u128, u128) {
+        match self.spec.kind {
+            Kind::Bucket => (self.backlog(now), window_us(&self.spec).into()),
+            _ => (self.used(held, now).into(), 1),
+        }
+    }
+
+    /// Charges a reserve, which its lane may exceed.
+    pub fn count(&mut self, lease: usize, units: u64, now: u64) -> Charged {
+        self.history.push((now, Happened::Charge { lease: Some(lease), units }));
+        Charged { uid: self.uid, era: self.era, units, owner: lease }
     }
 
     pub fn charge(&mut self, lease: usize, units: u64, now: u64) -> Charged {
@@ -221,7 +253,7 @@ impl Tracked {
 
     fn refundable(&self, lease: usize, now: u64) -> u64 {
         match self.spec.kind {
-            Kind::Window => self
+            Kind::Window | Kind::Fixed(_) => self
                 .counting(now)
                 .iter()
                 .filter(|(_, of, _)| *of == Some(lease))
@@ -244,7 +276,7 @@ impl Tracked {
     fn debitable(&self, now: u64) -> u64 {
         let most = capacity(&self.spec) + self.spec.quota;
         match self.spec.kind {
-            Kind::Window => most.saturating_sub(self.used(0, now)),
+            Kind::Window | Kind::Fixed(_) => most.saturating_sub(self.used(0, now)),
             Kind::Bucket => {
                 let scale = u128::from(window_us(&self.spec));
                 u64::try_from((u128::from(most) * scale).saturating_sub(self.backlog(now)) / scale)
@@ -266,7 +298,7 @@ impl Tracked {
             let most = match self.spec.kind {
                 Kind::Concurrency => return,
                 Kind::Window if now - at >= window => return,
-                Kind::Window => u128::from(self.spec.quota) * u128::from(window),
+                Kind::Window | Kind::Fixed(_) => u128::from(self.spec.quota) * u128::from(window),
                 Kind::Bucket => {
                     u128::from(max_cost(&self.spec)) * u128::from(window)
                         + u128::from(self.spec.quota) * u128::from(now - at)
@@ -295,6 +327,7 @@ impl Tracked {
                 return;
             }
             (Kind::Concurrency, Kind::Concurrency) => return,
+            (Kind::Fixed(_), _) if before.calendar() == self.calendar() => return,
             (Kind::Bucket, Kind::Bucket) => {
                 let scaled = before.backlog(now) * u128::from(window_us(&new));
                 vec![(
@@ -310,10 +343,8 @@ impl Tracked {
                     .map(|(at, _, units)| (latest(at), Happened::Charge { lease: None, units }))
                     .collect()
             }
-            (Kind::Window, Kind::Bucket) | (Kind::Bucket, Kind::Window) => {
-                vec![(now, Happened::Charge { lease: None, units: before.used(0, now) })]
-            }
             (Kind::Concurrency, _) | (_, Kind::Concurrency) => Vec::new(),
+            _ => vec![(now, Happened::Charge { lease: None, units: before.used(0, now) })],
         };
 
         self.era += 1;

@@ -4,15 +4,21 @@
 //! It says what each command must come to and what must happen to every lease. It has no bound on
 //! its work; the steps are few enough that the core's bounds are not reached.
 
+mod calendars;
 mod changes;
+mod lanes;
 mod leases;
 pub mod limit;
+mod pools;
 mod reports;
+mod shares;
+mod templates;
 mod turns;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::steps::{Acquire, Command, Cost, Limit, Load, Report, Spec};
+use lanes::Lanes;
 use limit::{Charged, Tracked, cost, max_cost};
 use reports::{Pause, Progress};
 
@@ -53,17 +59,32 @@ pub enum Answer {
     NotHeld(LeaseStage),
     Ended(LeaseStage),
     ResourceDeleted,
-    Released { life: LeaseStage, refunded: Vec<(String, u64)>, debited: Vec<(String, u64)> },
+    Released {
+        life: LeaseStage,
+        refunded: Vec<(String, u64)>,
+        debited: Vec<(String, u64)>,
+    },
     Extended(usize),
     Attended(usize, LeaseStage),
-    Put { created: bool, version: u64 },
-    Patched { version: u64 },
+    Put {
+        created: bool,
+        version: u64,
+    },
+    Patched {
+        version: u64,
+    },
     Deleted,
     WrongVersion(Option<u64>),
     Invalid,
     Paused,
     Malformed,
     Noted,
+    LaneFull(Vec<String>),
+    IsInstance,
+    TemplateInUse,
+    NoMember(String),
+    /// The refusals of a pool's resources. Estimates decide which one is reported.
+    OneOf(Vec<Answer>),
 }
 
 /// What happens to a lease.
@@ -73,6 +94,7 @@ pub enum Happens {
     Granted,
     Deferred,
     Recharged,
+    Withdrawn,
     Ends(LeaseStage),
 }
 
@@ -94,9 +116,13 @@ pub struct Lease {
     /// Why a waiting lease ended, as its request is answered.
     why: Option<Answer>,
     released: Option<Answer>,
-    ended_at: u64,
+    pub ended_at: u64,
     pub forgotten: bool,
     pub progress: Progress,
+    /// While a pool's lease waits: its resources besides `resource`.
+    pub pool: Option<Vec<usize>>,
+    lane_charges: Vec<Charged>,
+    is_out_of_turn: bool,
 }
 
 #[derive(Debug)]
@@ -107,6 +133,16 @@ pub struct Resource {
     pub version: u64,
     pub deleted: bool,
     pub pause: Pause,
+    pub lanes: Lanes,
+    /// The template of an instance.
+    pub template: Option<usize>,
+    /// True if the core has evicted this instance. The model keeps its usage, so only puts, deletes
+    /// and `rank` may depend on this.
+    pub is_evicted: bool,
+    /// Resources that are due at the same time are settled in the order of their creation.
+    rank: u64,
+    /// True until the waiters have been checked against a new spec.
+    is_changed: bool,
 }
 
 #[derive(Debug)]
@@ -130,6 +166,13 @@ pub struct Model {
     pub targets: BTreeMap<u64, usize>,
     /// What happened in the entry under way: resource, lease, what.
     pub events: Vec<(usize, usize, Happens)>,
+    /// Rare situations that the entry has met, for the tally.
+    pub seen: Vec<&'static str>,
+    resources_made: u64,
+    /// The number of the current period and its start, by period length and time zone.
+    periods: BTreeMap<(u64, &'static str), (i64, u64)>,
+    /// The resources that have yet to be settled because a pool's lease changed them.
+    touched: VecDeque<usize>,
 }
 
 impl Model {
@@ -147,9 +190,13 @@ impl Model {
         }
         self.now = self.now.max(stamp);
         self.events.clear();
-        for id in 0..self.resources.len() {
-            self.settle(id);
-        }
+        self.settle_all();
+    }
+
+    fn settle_all(&mut self) {
+        let mut ids: Vec<_> = (0..self.resources.len()).collect();
+        ids.sort_by_key(|id| self.resources[*id].rank);
+        ids.into_iter().for_each(|id| self.visit(id));
     }
 
     /// Forgets what is old, at the end of an entry, at most `budget` records.
@@ -197,8 +244,7 @@ impl Model {
     pub fn places(&self, resource: usize, has: impl Fn(Presence) -> bool) -> Vec<usize> {
         let mut queue: Vec<usize> = (0..self.leases.len())
             .filter(|id| {
-                self.leases[*id].resource == resource
-                    && self.leases[*id].life == LeaseStage::Waiting
+                self.leases[*id].is_in(resource) && self.leases[*id].life == LeaseStage::Waiting
             })
             .filter(|id| has(self.leases[*id].presence))
             .collect();
@@ -230,6 +276,7 @@ impl Model {
         if self.level > 1 { cost.max(1) } else { cost }
     }
 
+    /// The refusal for a load that no lane can ever be granted.
     fn impossible(&self, id: usize, load: &Load) -> Option<Answer> {
         let limits = &self.resources[id].limits;
         let dimension = limits.iter().find(|(_, limit)| limit.spec.cost == Cost::DimensionA);
@@ -242,6 +289,7 @@ impl Model {
     }
 
     fn end_lease(&mut self, lease: usize, life: LeaseStage, why: Option<Answer>) {
+        self.leave_pool(lease, self.leases[lease].resource);
         let now = self.now;
         let ended = &mut self.leases[lease];
         ended.life = life;
@@ -251,7 +299,8 @@ impl Model {
         self.events.push((ended.resource, lease, Happens::Ends(life)));
     }
 
-    fn grant(&mut self, lease: usize) {
+    fn grant(&mut self, lease: usize, was_queued: bool) {
+        self.charge_lane(lease, was_queued);
         let granted = &mut self.leases[lease];
         granted.life = LeaseStage::Held;
         let resource = granted.resource;
@@ -272,6 +321,12 @@ impl Model {
     }
 
     pub fn decide(&mut self, command: &Command) -> Answer {
+        let answer = self.answer(command);
+        self.settle_touched();
+        answer
+    }
+
+    fn answer(&mut self, command: &Command) -> Answer {
         match command {
             Command::Acquire(acquire, call) => self.acquire(acquire, *call),
             Command::Reattach { request, call } => {
@@ -282,12 +337,14 @@ impl Model {
             Command::Detach { calls, for_good } => {
                 for (request, call) in calls {
                     let Some(lease) = self.target(*request) else { continue };
+                    let id = self.leases[lease].resource;
                     let is_last = *call != 0 && self.leases[lease].call == *call;
                     if *for_good && is_last {
                         self.abandon(*request);
                     } else if is_last {
                         self.detach(lease);
                     }
+                    self.turns(id);
                 }
                 Answer::Noted
             }
@@ -298,25 +355,11 @@ impl Model {
                 self.defer_if_late(lease);
                 Answer::Attended(lease, self.leases[lease].shown())
             }
-            Command::Cancel { requests } => {
-                let mut leases: Vec<_> =
-                    requests.iter().filter_map(|request| self.target(*request)).collect();
-                leases.sort_by_key(|id| {
-                    let lease = &self.leases[*id];
-                    ((lease.life == LeaseStage::Waiting).then_some(lease.acquire.priority), *id)
-                });
-                for id in leases.into_iter().rev() {
-                    let lease = &self.leases[id];
-                    let undelivered = lease.progress.deferral.is_some() && lease.call != 0;
-                    if lease.life == LeaseStage::Waiting
-                        || lease.claim_until.is_some()
-                        || undelivered
-                    {
-                        self.abandon(lease.acquire.request);
-                    }
-                }
+            Command::BeginPeriod { period_ms, zone, number } => {
+                self.begin_period((*period_ms, *zone), *number);
                 Answer::Noted
             }
+            Command::Cancel { requests } => self.cancel(requests),
             Command::Keepalive { requests } => {
                 for request in requests {
                     self.keep_alive(self.target(*request));
@@ -330,6 +373,26 @@ impl Model {
             | Command::Resume { request, .. }
             | Command::Delete { request, .. } => self.change_once(*request, command),
         }
+    }
+
+    fn cancel(&mut self, requests: &[u64]) -> Answer {
+        let order = |id: usize| {
+            let lease = &self.leases[id];
+            ((lease.life == LeaseStage::Waiting).then_some(lease.acquire.priority), id)
+        };
+        let leases = requests.iter().filter_map(|request| self.target(*request));
+        let mut leases: Vec<_> = leases.map(order).collect();
+        leases.sort_unstable();
+        for (waited, id) in leases.into_iter().rev() {
+            let lease = &self.leases[id];
+            let resource = lease.resource;
+            let undelivered = lease.progress.deferral.is_some() && lease.call != 0;
+            if waited.is_some() || lease.claim_until.is_some() || undelivered {
+                self.abandon(lease.acquire.request);
+            }
+            self.turns(resource);
+        }
+        Answer::Noted
     }
 
     /// Ends a lease that no client has received.
@@ -350,7 +413,11 @@ impl Model {
 
     fn keep_alive(&mut self, lease: Option<usize>) {
         if let Some(lease) = lease.filter(|lease| self.leases[*lease].life == LeaseStage::Waiting) {
+            let Lease { until, alive_until, .. } = self.leases[lease];
             self.leases[lease].alive_until = self.now + 15_000_000;
+            if until.min(alive_until) != until.min(self.now + 15_000_000) {
+                self.touch_pool(lease);
+            }
         }
     }
 }

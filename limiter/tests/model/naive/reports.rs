@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::limit::{capacity, cost};
+use super::shares::Correction;
 use super::{Happens, Lease, LeaseStage, Model};
 use crate::steps::{Cost, Kind, Load, Report, TrueUp, Used};
 
@@ -20,6 +21,8 @@ pub struct Progress {
     /// The usage already debited for, by limit uid.
     counted: BTreeMap<u64, u64>,
     throttled: Option<(u64, Option<u64>)>,
+    /// The scalar usage according to the last report that had one.
+    total: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -105,8 +108,9 @@ impl Model {
         corrections.unwrap_or_default()
     }
 
-    fn true_up(&mut self, lease: usize, used: Used, refunds: bool) -> (Amounts, Amounts) {
-        let lease = &mut self.leases[lease];
+    fn true_up(&mut self, id: usize, used: Used, refunds: bool) -> (Amounts, Amounts) {
+        let lease = &mut self.leases[id];
+        let mut of_lane = BTreeMap::new();
         lease.progress.reports.push(used);
         let (mut refunded, mut debited) = (Vec::new(), Vec::new());
         for (name, limit) in &mut self.resources[lease.resource].limits {
@@ -123,12 +127,24 @@ impl Model {
 
             let counted = lease.progress.counted.get(&limit.uid).copied().unwrap_or(charged);
             if actual > counted {
-                debited.push(((*name).to_owned(), limit.debit(actual - counted, self.now)));
+                let units = limit.debit(actual - counted, self.now);
+                debited.push(((*name).to_owned(), units));
+                of_lane.insert(*name, Correction::Debit(units));
                 lease.progress.counted.insert(limit.uid, actual);
             } else if refunds && actual < charged && limit.spec.true_up == TrueUp::Both {
                 let units = limit.refund_unused(charge.unwrap(), charged - actual, self.now);
                 refunded.push(((*name).to_owned(), units));
+                of_lane.insert(*name, Correction::Unused(charged - actual));
             }
+        }
+
+        let (load, known) = (lease.acquire.load.total(), lease.progress.total);
+        lease.progress.total = lease.actual(Cost::Load).or(known);
+        let total = lease.progress.total.map(|total| if refunds { total } else { total.max(load) });
+        self.open_lane(self.leases[id].resource, self.leases[id].acquire.lane);
+        self.correct_lane(id, |limit| of_lane.get(limit).copied());
+        if let Some(total) = total {
+            self.correct_virtual_time(id, known.unwrap_or(0).max(load), total);
         }
         refunded.retain(|(_, units)| *units > 0);
         debited.retain(|(_, units)| *units > 0);

@@ -1,10 +1,14 @@
 //! What time and the callers do to the leases of a queue, and whose turn it is then.
 
+use super::shares::Correction;
 use super::{Answer, Lease, LeaseStage, Model, Presence};
 
 impl Model {
     /// What time has done to a resource, and then the turns of its queue.
     pub(super) fn settle(&mut self, id: usize) {
+        if self.resources[id].deleted {
+            return self.drain(id);
+        }
         let now = self.now;
         let timer = |lease: &Lease| match lease.life {
             LeaseStage::Waiting => lease.until.min(lease.alive_until),
@@ -20,7 +24,7 @@ impl Model {
         let mut due: Vec<usize> = (0..self.leases.len())
             .filter(|lease| {
                 let lease = &self.leases[*lease];
-                lease.resource == id && !lease.forgotten && timer(lease) <= now
+                lease.is_in(id) && !lease.forgotten && timer(lease) <= now
             })
             .collect();
 
@@ -47,7 +51,33 @@ impl Model {
             }
         }
 
+        if std::mem::take(&mut self.resources[id].is_changed) {
+            self.queue(id).into_iter().for_each(|lease| self.reject_if_impossible(lease, id));
+        }
         self.turns(id);
+    }
+
+    /// Rejects the waiters of a deleted resource, and drops its held leases.
+    fn drain(&mut self, id: usize) {
+        let aside = self.places(id, |presence| presence == Presence::PassedOver);
+        for lease in self.queue(id).into_iter().chain(aside) {
+            self.reject(lease, id, Answer::ResourceDeleted);
+        }
+        for lease in &mut self.leases {
+            lease.forgotten |= lease.resource == id && lease.life == LeaseStage::Held;
+        }
+    }
+
+    fn reject_if_impossible(&mut self, lease: usize, id: usize) {
+        if let Some(why) = self.impossible_for(id, &self.leases[lease].acquire) {
+            self.reject(lease, id, why);
+        }
+    }
+
+    fn pass_over(&mut self, lease: usize) {
+        self.leases[lease].presence = Presence::PassedOver;
+        self.leases[lease].passed_over = true;
+        self.touch_pool(lease);
     }
 
     /// Nobody has claimed it: what it was charged is given back as far as it counts.
@@ -60,6 +90,7 @@ impl Model {
                 limit.refund(charge, charge.units, self.now);
             }
         }
+        self.correct_lane(lease, |_| Some(Correction::Undelivered));
         self.end_lease(lease, LeaseStage::Lapsed, None);
     }
 
@@ -85,10 +116,11 @@ impl Model {
             self.leases[lease].call = call;
         }
 
-        if was == Presence::PassedOver
-            && let Some(why) = self.impossible(id, &self.leases[lease].acquire.load)
-        {
-            self.end_lease(lease, LeaseStage::Rejected, Some(why));
+        if was == Presence::PassedOver {
+            let places = self.leases[lease].places();
+            places.iter().for_each(|id| self.activate_lane(*id, lease));
+            self.touch_pool(lease);
+            places.into_iter().for_each(|id| self.reject_if_impossible(lease, id));
         }
 
         self.turns(id);
@@ -102,10 +134,13 @@ impl Model {
 
         match detached.life {
             LeaseStage::Waiting if detached.presence == Presence::Attached => {
-                detached.presence =
-                    if claim_ms == 0 { Presence::PassedOver } else { Presence::Detached };
-                detached.passed_over |= claim_ms == 0;
-                detached.alive_until = self.now + 15_000_000;
+                detached.presence = Presence::Detached;
+                self.keep_alive(Some(lease));
+                if claim_ms == 0 {
+                    self.pass_over(lease);
+                } else {
+                    self.touched.extend(self.leases[lease].pool.iter().flatten());
+                }
             }
             LeaseStage::Held if detached.claim_until.is_none() => {
                 detached.claim_until = Some(self.now + claim_ms * 1000);
@@ -120,23 +155,23 @@ impl Model {
     }
 
     pub(super) fn turns(&mut self, id: usize) {
-        if self.resources[id].deleted || !self.recharge_deferred(id) {
+        if self.resources[id].deleted {
             return;
         }
-
-        for lease in self.queue(id) {
+        let may_grant = self.recharge_deferred(id);
+        loop {
+            self.refresh_lanes(id);
+            let Some((lease, fits)) = self.next_waiter(id).filter(|_| may_grant) else { return };
             if self.leases[lease].presence == Presence::Detached
                 && self.resources[id].spec.claim_ms == 0
             {
-                self.leases[lease].presence = Presence::PassedOver;
-                self.leases[lease].passed_over = true;
-                continue;
-            }
-            if self.is_paused(id) || !self.blocking(id, &self.leases[lease].acquire.load).is_empty()
-            {
+                self.pass_over(lease);
+            } else if fits {
+                self.leave_pool(lease, id);
+                self.grant(lease, true);
+            } else {
                 return;
             }
-            self.grant(lease);
         }
     }
 }

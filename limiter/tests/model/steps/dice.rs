@@ -6,22 +6,24 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::LEVEL_MAX;
 
+use super::sharing::Features;
 use super::{
     Acquire, Advance, Change, Command, Condition, Cost, Kind, Limit, Load, Report, Spec, Step,
     TrueUp, Used,
 };
 
 const RESOURCES: [&str; 2] = ["x", "y"];
-const LIMITS: [&str; 4] = ["l1", "l2", "l3", "l4"];
+pub(super) const LIMITS: [&str; 4] = ["l1", "l2", "l3", "l4"];
 
-struct Dice {
-    rng: StdRng,
+pub(super) struct Dice {
+    pub rng: StdRng,
+    pub features: Features,
     requests: u64,
     acquires: Vec<Acquire>,
     /// Large and slow rates only, so that there is much to give back.
     roomy: bool,
     level: u32,
-    puts: BTreeMap<&'static str, Spec>,
+    pub puts: BTreeMap<&'static str, Spec>,
 }
 
 /// The feature level of a seed: mostly the last one.
@@ -42,6 +44,7 @@ pub fn steps(seed: u64, commands: usize) -> Vec<Step> {
 pub fn steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
     let mut dice = Dice {
         rng: StdRng::seed_from_u64(seed),
+        features: Features::of(level, seed),
         requests: 0,
         acquires: Vec::new(),
         roomy: seed.is_multiple_of(3),
@@ -51,6 +54,7 @@ pub fn steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
 
     let mut steps: Vec<Step> = RESOURCES
         .iter()
+        .chain(dice.features.templates.then_some(&"*all"))
         .map(|resource| {
             let put = dice.put(resource, Condition::Any);
             Step {
@@ -73,15 +77,15 @@ pub fn steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
 }
 
 impl Dice {
-    fn one_in(&mut self, n: u32) -> bool {
+    pub fn one_in(&mut self, n: u32) -> bool {
         self.rng.random_range(0..n) == 0
     }
 
-    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+    pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.rng.random_range(0..from.len())]
     }
 
-    fn request(&mut self) -> u64 {
+    pub fn request(&mut self) -> u64 {
         self.requests += 1;
         self.requests
     }
@@ -110,7 +114,11 @@ impl Dice {
     }
 
     fn command(&mut self) -> Command {
+        if let Some(command) = self.sharing_command() {
+            return command;
+        }
         let resource = if self.one_in(4) { RESOURCES[1] } else { RESOURCES[0] };
+        let resource = self.instance_or(resource);
         let kinds = match self.level {
             1 => 200,
             2 | 3 => 232,
@@ -158,7 +166,7 @@ impl Dice {
                 let condition = self.condition();
                 self.put(resource, condition)
             }
-            _ => Command::Delete { request: self.request(), resource },
+            _ => Command::Delete { request: self.request(), resource, force: false },
         }
     }
 
@@ -200,6 +208,8 @@ impl Dice {
             priority: self.pick(&[5, 5, 5, 5, 4, 6, 0]),
             wait_ms: if self.one_in(4) { 0 } else { self.rng.random_range(1..20_000) },
             ttl_ms: if self.one_in(3) { None } else { Some(self.rng.random_range(1..60_000)) },
+            lane: self.lane(),
+            alternatives: self.alternatives(resource),
         };
 
         self.acquires.push(acquire.clone());
@@ -224,6 +234,11 @@ impl Dice {
     }
 
     fn limit(&mut self) -> Limit {
+        let limit = self.limit_without_calendar();
+        self.calendar_or(limit)
+    }
+
+    fn limit_without_calendar(&mut self) -> Limit {
         if self.roomy {
             let kind = self.pick(&[Kind::Bucket, Kind::Bucket, Kind::Window]);
             let (quota, window_ms) =
@@ -245,9 +260,7 @@ impl Dice {
             quota: self.rng.random_range(2..8),
             window_ms: match kind {
                 Kind::Concurrency => 1,
-                Kind::Window | Kind::Bucket => {
-                    self.pick(&[1, 64, 333, 1_000, 6_400, 20_000, 60_000, 60_000])
-                }
+                _ => self.pick(&[1, 64, 333, 1_000, 6_400, 20_000, 60_000, 60_000]),
             },
             burst: if kind == Kind::Bucket && self.one_in(2) {
                 Some(self.rng.random_range(1..9))
@@ -264,7 +277,7 @@ impl Dice {
             ]),
             true_up: match kind {
                 Kind::Concurrency => TrueUp::Both,
-                Kind::Window | Kind::Bucket => self.pick(&[
+                _ => self.pick(&[
                     TrueUp::Both,
                     TrueUp::Both,
                     TrueUp::Both,
@@ -276,7 +289,7 @@ impl Dice {
         }
     }
 
-    fn put(&mut self, resource: &'static str, condition: Condition) -> Command {
+    pub fn put(&mut self, resource: &'static str, condition: Condition) -> Command {
         let mut limits = BTreeMap::new();
         for _ in 0..self.rng.random_range(1..4) {
             limits.insert(self.pick(&LIMITS), self.limit());
@@ -299,7 +312,9 @@ impl Dice {
             max_ttl_ms,
             max_pause_ms: if self.level > 3 { self.pick(&[0, 500, 3_000]) } else { 60_000 },
             headroom_percent: if self.level > 3 { self.pick(&[0, 25, 50]) } else { 0 },
+            lanes: BTreeMap::new(),
         };
+        let spec = self.with_lanes(spec);
 
         let spec =
             if self.one_in(4) { self.puts.get(resource).cloned().unwrap_or(spec) } else { spec };
@@ -307,7 +322,7 @@ impl Dice {
         Command::Put { request: self.request(), resource, spec, condition }
     }
 
-    fn patch(&mut self, resource: &'static str) -> Command {
+    pub fn patch(&mut self, resource: &'static str) -> Command {
         let change = match self.rng.random_range(0..12) {
             0..6 => Change::Quota(self.rng.random_range(1..10)),
             6 => Change::Window(self.pick(&[1, 64, 333, 1_000, 6_400, 20_000, 60_000, 60_000])),

@@ -6,11 +6,22 @@
 //! means something.
 
 mod dice;
+mod sharing;
 pub mod translate;
 
 use std::collections::BTreeMap;
 
 pub use dice::{level, steps, steps_at};
+
+/// The names that can be resources. Templates match the last two.
+pub const NAMES: [&str; 4] = ["x", "y", "u:a", "u:b"];
+/// The stored names of the templates and their prefixes, shortest first.
+pub const TEMPLATES: [(&str, &str); 2] = [("*all", "u:"), ("*one", "u:a")];
+pub const LANES: [&str; 3] = ["default", "a", "b"];
+
+pub fn is_template(name: &str) -> bool {
+    name.starts_with('*')
+}
 
 /// What a limit limits, as the model sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +29,8 @@ pub enum Kind {
     Window,
     Bucket,
     Concurrency,
+    /// A calendar window in this time zone. Its period is a minute or an hour.
+    Fixed(&'static str),
 }
 
 /// What an acquire costs.
@@ -61,6 +74,52 @@ pub struct Spec {
     pub max_ttl_ms: u64,
     pub max_pause_ms: u64,
     pub headroom_percent: u64,
+    pub lanes: BTreeMap<&'static str, Lane>,
+}
+
+/// The settings of a lane.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lane {
+    pub weight: u64,
+    pub max: BTreeMap<&'static str, u64>,
+    pub reserve: BTreeMap<&'static str, u64>,
+    pub max_waiting: Option<u32>,
+}
+
+impl Lane {
+    pub const UNCONFIGURED: Self =
+        Self { weight: 1, max: BTreeMap::new(), reserve: BTreeMap::new(), max_waiting: None };
+}
+
+impl Spec {
+    pub fn lane(&self, name: &str) -> &Lane {
+        static UNCONFIGURED: Lane = Lane::UNCONFIGURED;
+        self.lanes.get(name).or(self.lanes.get("*")).unwrap_or(&UNCONFIGURED)
+    }
+
+    pub fn has_valid_lanes(&self) -> bool {
+        let is_valid = |(name, lane): (&&str, &Lane)| {
+            let is_below_max =
+                |(limit, units): (&&str, &u64)| lane.max.get(limit).is_none_or(|max| units <= max);
+            lane.max.keys().chain(lane.reserve.keys()).all(|limit| self.limits.contains_key(limit))
+                && lane.reserve.iter().all(is_below_max)
+                && (*name != "*" || lane.reserve.is_empty())
+        };
+        let reserved = |limit: &str| {
+            self.lanes.values().filter_map(|lane| lane.reserve.get(limit)).sum::<u64>()
+        };
+        self.lanes.iter().all(is_valid)
+            && self.limits.iter().all(|(name, limit)| reserved(name) <= limit.quota)
+    }
+}
+
+/// A change to the settings of a lane. A ceiling or a reserve is for the limit of the patch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LaneChange {
+    Weight(u64),
+    Max(Option<u64>),
+    Reserve(Option<u64>),
+    Remove,
 }
 
 /// One change of one limit, by a patch.
@@ -74,12 +133,22 @@ pub enum Change {
     Remove,
     /// Of the resource.
     ClaimMs(Option<u64>),
+    Lane(&'static str, LaneChange),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Load {
     Scalar(u64),
     Map { a: u64, b: u64 },
+}
+
+impl Load {
+    pub fn total(&self) -> u64 {
+        match self {
+            Self::Scalar(n) => *n,
+            Self::Map { a, b } => a + b,
+        }
+    }
 }
 
 /// A usage report, which may omit dimensions.
@@ -106,6 +175,8 @@ pub struct Acquire {
     pub priority: u8,
     pub wait_ms: u64,
     pub ttl_ms: Option<u64>,
+    pub lane: &'static str,
+    pub alternatives: Vec<&'static str>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,6 +197,7 @@ pub enum Command {
     Delete {
         request: u64,
         resource: &'static str,
+        force: bool,
     },
     /// By a call of this number; 0 is none.
     Acquire(Acquire, u64),
@@ -163,6 +235,11 @@ pub enum Command {
     },
     Keepalive {
         requests: Vec<u64>,
+    },
+    BeginPeriod {
+        period_ms: u64,
+        zone: &'static str,
+        number: i64,
     },
     Tick,
 }

@@ -8,7 +8,8 @@ use ratequeue_limiter::{
 };
 
 use super::{
-    Acquire, Change, Command, Condition, Cost, Kind, Limit, Load, Report, Spec, TrueUp, Used,
+    Acquire, Change, Command, Condition, Cost, Kind, Lane, LaneChange, Limit, Load, Report, Spec,
+    TEMPLATES, TrueUp, Used,
 };
 
 /// An id that no lease has.
@@ -19,7 +20,37 @@ fn limit_name(name: &str) -> LimitName {
 }
 
 pub fn resource_name(name: &str) -> core::ResourceName {
-    core::ResourceName::new(name).unwrap()
+    match name.strip_prefix('*') {
+        Some(template) => core::ResourceName::new(template).unwrap().of_template(),
+        None => core::ResourceName::new(name).unwrap(),
+    }
+}
+
+fn calendar(period_ms: u64, zone: &str) -> core::Calendar {
+    let period =
+        if period_ms == 60_000 { core::CalendarPeriod::Minute } else { core::CalendarPeriod::Hour };
+    core::Calendar { period, zone: core::ZoneName::new(zone).unwrap() }
+}
+
+fn lane((key, lane): (&&str, &Lane)) -> (core::LaneKey, core::LaneSpec) {
+    let amounts = |units: &BTreeMap<&str, u64>| {
+        units.iter().map(|(limit, units)| (limit_name(limit), *units)).collect()
+    };
+    let Lane { weight, max_waiting, .. } = *lane;
+    let (max, reserve) = (amounts(&lane.max), amounts(&lane.reserve));
+    (core::LaneKey::new(key).unwrap(), core::LaneSpec { weight, max, reserve, max_waiting })
+}
+
+fn lane_patch(limit: &str, change: LaneChange) -> Option<core::LanePatch> {
+    let mut patch = core::LanePatch::default();
+    let amount = |units| Patch::Set([(limit_name(limit), units)].into());
+    match change {
+        LaneChange::Weight(weight) => patch.weight = Patch::Set(weight),
+        LaneChange::Max(units) => patch.max = amount(units),
+        LaneChange::Reserve(units) => patch.reserve = amount(units),
+        LaneChange::Remove => return None,
+    }
+    Some(patch)
 }
 
 fn request(number: u64) -> core::RequestId {
@@ -82,6 +113,16 @@ fn draft(limit: &Limit) -> LimitDraft {
         Kind::Concurrency => return LimitDraft { kind: Some(core::Kind::Concurrency), ..draft },
         Kind::Window => Algorithm::SlidingWindow,
         Kind::Bucket => Algorithm::TokenBucket,
+        Kind::Fixed(zone) => {
+            let core::Calendar { period, zone } = calendar(limit.window_ms, zone);
+            return LimitDraft {
+                kind: Some(core::Kind::Rate),
+                period: Some(period),
+                time_zone: Some(zone),
+                true_up: Some(true_up(limit.true_up)),
+                ..draft
+            };
+        }
     };
 
     LimitDraft {
@@ -107,7 +148,9 @@ fn spec(spec: &Spec) -> core::ResourceSpec {
         max_pause_ms: spec.max_pause_ms,
         headroom_percent: spec.headroom_percent,
     };
-    core::ResourceSpec::new(limits, queue, lease).unwrap().with_feedback(feedback).unwrap()
+    let lanes = spec.lanes.iter().map(lane).collect();
+    let spec = core::ResourceSpec::new(limits, queue, lease).unwrap();
+    spec.with_feedback(feedback).unwrap().with_lanes(lanes).unwrap()
 }
 
 fn set<T>(value: Option<T>) -> Patch<T> {
@@ -117,7 +160,7 @@ fn set<T>(value: Option<T>) -> Patch<T> {
 fn change(change: &Change) -> Option<LimitPatch> {
     let mut patch = LimitPatch::default();
     match change {
-        Change::Remove | Change::ClaimMs(_) => return None,
+        Change::Remove | Change::ClaimMs(_) | Change::Lane(..) => return None,
         Change::Quota(quota) => patch.quota = Patch::Set(*quota),
         Change::Window(window_ms) => patch.window_ms = Patch::Set(*window_ms),
         Change::Burst(burst) => patch.burst = set(*burst),
@@ -133,7 +176,8 @@ fn change(change: &Change) -> Option<LimitPatch> {
                 cost: set(draft.cost),
                 true_up: set(draft.true_up),
                 overdraft: draft.overdraft.map_or(Patch::Keep, Patch::Set),
-                ..LimitPatch::default()
+                period: draft.period.map_or(Patch::Keep, Patch::Set),
+                time_zone: draft.time_zone.map_or(Patch::Keep, Patch::Set),
             };
         }
     }
@@ -146,10 +190,18 @@ fn patch(limit: &str, next: &Change) -> core::ResourcePatch {
     if let Change::ClaimMs(claim_ms) = next {
         patch.queue =
             Patch::Set(core::QueuePatch { claim_ms: set(*claim_ms), ..Default::default() });
+    } else if let Change::Lane(key, change) = next {
+        let key = core::LaneKey::new(key).unwrap();
+        patch.lanes = Patch::Set([(key, lane_patch(limit, *change))].into());
     } else {
         patch.limits.insert(limit_name(limit), change(next));
     }
     patch
+}
+
+fn pattern(name: &str) -> Option<core::NamePattern> {
+    let (_, prefix) = TEMPLATES.iter().find(|(template, _)| *template == name)?;
+    core::NamePattern::new(&format!("{prefix}*")).ok()
 }
 
 fn condition(condition: Condition) -> core::Condition {
@@ -170,7 +222,7 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
                 resource: resource_name(resource),
                 spec: spec(next),
                 condition: condition(*when),
-                pattern: None,
+                pattern: pattern(resource),
             })
         }
         Command::Patch { request: id, resource, limit, change: next, condition: when } => {
@@ -181,12 +233,12 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
                 condition: condition(*when),
             })
         }
-        Command::Delete { request: id, resource } => {
+        Command::Delete { request: id, resource, force } => {
             core::Command::DeleteResource(core::DeleteResource {
                 request: request(*id),
                 resource: resource_name(resource),
                 condition: core::Condition::Any,
-                force: false,
+                force: *force,
             })
         }
         Command::Acquire(asked, 0) => core::Command::Acquire(acquire(asked)),
@@ -230,6 +282,10 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
         Command::Keepalive { requests } => core::Command::Keepalive(core::Keepalive {
             leases: requests.iter().map(|request| lease_of(*request)).collect(),
         }),
+        Command::BeginPeriod { period_ms, zone, number } => {
+            let (calendar, number) = (calendar(*period_ms, zone), *number);
+            core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms: 20_000 })
+        }
         Command::Tick => core::Command::Tick,
     }
 }
@@ -243,8 +299,8 @@ fn acquire(asked: &Acquire) -> core::Acquire {
         wait_ms: core::WaitMs::new(asked.wait_ms).unwrap(),
         ttl_ms: asked.ttl_ms.map(ttl),
         metadata: core::Metadata::default(),
-        lane: None,
-        alternatives: Vec::new(),
+        lane: (asked.lane != "default").then(|| core::LaneName::new(asked.lane).unwrap()),
+        alternatives: asked.alternatives.iter().map(|name| resource_name(name)).collect(),
     }
 }
 

@@ -1,0 +1,77 @@
+//! The words for lanes, templates, calendar windows and pools.
+
+use std::collections::BTreeMap;
+
+use goldenscript::{Argument, ArgumentConsumer};
+use ratequeue_limiter::{
+    BeginPeriod, Calendar, CalendarPeriod, LaneKey, LaneName, LanePatch, LimitName, NamePattern,
+    Patch, ResourceName, ResourcePatch, ZoneName,
+};
+
+use super::{Result, number, set, take, time_ms};
+
+pub fn period(text: &str) -> Result<CalendarPeriod> {
+    use CalendarPeriod::{Day, Hour, Minute, Month, Week};
+    let found = [Minute, Hour, Day, Week, Month].into_iter().find(|one| one.as_str() == text);
+    Ok(found.ok_or("no such period")?)
+}
+
+pub fn zone(text: &str) -> Result<ZoneName> {
+    Ok(ZoneName::new(text)?)
+}
+
+pub fn begin_period(args: &mut ArgumentConsumer<'_>) -> Result<BeginPeriod> {
+    let period = period(&args.next_pos().ok_or("which period?")?.value)?;
+    Ok(BeginPeriod {
+        calendar: Calendar { period, zone: zone(take(args, "zone").unwrap_or("UTC"))? },
+        number: args.next_pos().ok_or("which number?")?.parse()?,
+        remaining_ms: time_ms(take(args, "left").ok_or("how much of it is left?")?)?,
+    })
+}
+
+pub fn pattern(args: &mut ArgumentConsumer<'_>) -> Result<Option<NamePattern>> {
+    Ok(take(args, "match").map(NamePattern::new).transpose()?)
+}
+
+pub fn lane(args: &mut ArgumentConsumer<'_>) -> Result<Option<LaneName>> {
+    Ok(take(args, "lane").map(LaneName::new).transpose()?)
+}
+
+pub fn alternatives(args: &mut ArgumentConsumer<'_>) -> Result<Vec<ResourceName>> {
+    let names = take(args, "or").into_iter().flat_map(|names| names.split('/'));
+    names.map(|name| Ok(ResourceName::new(name)?)).collect()
+}
+
+/// Adds an argument `lane.LANE=SETTINGS` to a patch. Returns false for any other argument.
+pub fn add_lane(arg: &Argument, patch: &mut ResourcePatch) -> Result<bool> {
+    let Some(key) = arg.key.as_deref().and_then(|key| key.strip_prefix("lane.")) else {
+        return Ok(false);
+    };
+    let settings = (arg.value != "null").then(|| lane_patch(&arg.value)).transpose()?;
+    insert(&mut patch.lanes, LaneKey::new(key)?, settings);
+    Ok(true)
+}
+
+fn lane_patch(text: &str) -> Result<LanePatch> {
+    let mut patch = LanePatch::default();
+    let units = |text: &str| (text != "null").then(|| number(text)).transpose();
+    for part in text.split('/') {
+        match part.split('.').collect::<Vec<_>>()[..] {
+            ["weight", value] => patch.weight = set(value, number)?,
+            ["max_waiting", value] => patch.max_waiting = set(value, number)?,
+            ["max", limit, value] => insert(&mut patch.max, LimitName::new(limit)?, units(value)?),
+            ["reserve", limit, value] => {
+                insert(&mut patch.reserve, LimitName::new(limit)?, units(value)?)
+            }
+            _ => return Err(format!("no setting of a lane: {part}").into()),
+        }
+    }
+    Ok(patch)
+}
+
+fn insert<K: Ord, V>(patch: &mut Patch<BTreeMap<K, V>>, key: K, value: V) {
+    match patch {
+        Patch::Set(map) => _ = map.insert(key, value),
+        Patch::Keep | Patch::Reset => *patch = Patch::Set([(key, value)].into()),
+    }
+}

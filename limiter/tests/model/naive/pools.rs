@@ -1,0 +1,106 @@
+//! Pools: one lease that waits in several queues.
+
+use super::{Answer, Happens, Lease, LeaseStage, Model};
+use crate::steps::Acquire;
+
+impl Lease {
+    /// The resources in which the lease is listed.
+    pub fn places(&self) -> Vec<usize> {
+        std::iter::once(self.resource).chain(self.pool.iter().flatten().copied()).collect()
+    }
+
+    pub fn is_in(&self, id: usize) -> bool {
+        self.resource == id || self.pool.as_ref().is_some_and(|others| others.contains(&id))
+    }
+}
+
+impl Model {
+    pub(super) fn acquire_any(&mut self, acquire: &Acquire, call: u64) -> Answer {
+        let mut ids = Vec::new();
+        for name in std::iter::once(&acquire.resource).chain(&acquire.alternatives) {
+            let Some(id) = self.find_or_instantiate(name) else {
+                return Answer::NoMember((*name).to_owned());
+            };
+            ids.push(id);
+        }
+        self.touched.extend(&ids);
+
+        let (mut places, mut refusals) = (Vec::new(), Vec::new());
+        for id in &ids {
+            match self.admission(*id, acquire) {
+                Ok(true) => {
+                    self.seen.extend((*id != ids[0]).then_some("granted by an alternative"));
+                    return Answer::Held(self.accept(acquire, call, &[*id], true));
+                }
+                Ok(false) => places.push(*id),
+                Err(refusal) => refusals.push(refusal),
+            }
+        }
+        if !places.is_empty() {
+            let lease = self.accept(acquire, call, &places, false);
+            self.settle_touched();
+            return self.acquired(lease);
+        }
+
+        // A refusal that a retry can overcome is the more useful one.
+        let is_final = |refusal: &Answer| {
+            matches!(refusal, Answer::LoadExceeds(_) | Answer::DimensionNeeded(_))
+        };
+        if !refusals.iter().all(is_final) {
+            refusals.retain(|refusal| !is_final(refusal));
+        }
+        Answer::OneOf(refusals)
+    }
+
+    /// Rejects a waiter of one resource. It keeps its other places.
+    pub(super) fn reject(&mut self, lease: usize, id: usize, why: Answer) {
+        if self.leases[lease].places().len() > 1 {
+            self.seen.push("rejected in one place");
+            self.withdraw(lease, id);
+        } else {
+            self.end_lease(lease, LeaseStage::Rejected, Some(why));
+        }
+    }
+
+    /// Makes a pool's lease an ordinary waiter of one resource.
+    pub(super) fn leave_pool(&mut self, lease: usize, kept: usize) {
+        if self.leases[lease].pool.is_none() {
+            return;
+        }
+        for id in self.leases[lease].places().into_iter().filter(|id| *id != kept) {
+            self.withdraw(lease, id);
+        }
+        self.touched.push_back(kept);
+        let (lease, spec) = (&mut self.leases[lease], &self.resources[kept].spec);
+        lease.ttl_ms = lease.acquire.ttl_ms.unwrap_or(spec.default_ttl_ms).min(spec.max_ttl_ms);
+        lease.pool = None;
+    }
+
+    fn withdraw(&mut self, lease: usize, id: usize) {
+        let mut others = self.leases[lease].places();
+        others.retain(|other| *other != id);
+        self.leases[lease].resource = others.remove(0);
+        self.leases[lease].pool = Some(others);
+        self.events.push((id, lease, Happens::Withdrawn));
+        self.touched.push_back(id);
+    }
+
+    /// Has every resource of a pool's lease settled.
+    pub(super) fn touch_pool(&mut self, lease: usize) {
+        if self.leases[lease].pool.is_some() {
+            self.touched.extend(self.leases[lease].places());
+        }
+    }
+
+    /// Settles a resource, and then those that this has changed.
+    pub(super) fn visit(&mut self, id: usize) {
+        self.touched.push_back(id);
+        self.settle_touched();
+    }
+
+    pub(super) fn settle_touched(&mut self) {
+        while let Some(id) = self.touched.pop_front() {
+            self.settle(id);
+        }
+    }
+}

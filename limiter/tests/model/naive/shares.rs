@@ -1,0 +1,230 @@
+//! The ceilings and reserves of lanes, and the loads that fit beside them.
+
+use super::limit::{Tracked, capacity, cost, max_cost};
+use super::{Answer, LeaseStage, Model};
+use crate::steps::{Acquire, Kind, LANES, Limit};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    Ceiling,
+    Reserve,
+}
+
+/// The counter of a ceiling or a reserve.
+#[derive(Debug)]
+pub struct Counter {
+    /// The uid of the whole limit.
+    whole: u64,
+    pub tracked: Tracked,
+}
+
+/// A correction of a lease's charge under one limit.
+#[derive(Debug, Clone, Copy)]
+pub enum Correction {
+    Debit(u64),
+    Unused(u64),
+    Undelivered,
+}
+
+/// The capacity that corresponds to a part of the quota, rounded down.
+fn scaled(whole: &Limit, quota: u64) -> u64 {
+    capacity(whole) * quota / whole.quota
+}
+
+fn part_of(whole: &Limit, quota: u64) -> Limit {
+    let quota = quota.min(whole.quota);
+    let burst = (whole.kind == Kind::Bucket).then(|| scaled(whole, quota).max(1));
+    Limit { quota, burst, ..whole.clone() }
+}
+
+impl Model {
+    /// Carries the usage of every lane over to the present spec.
+    pub(super) fn respec_lanes(&mut self, id: usize) {
+        let has_leases = self.has_leases(id);
+        let resource = &mut self.resources[id];
+        resource.lanes.is_on |= has_leases && !resource.spec.lanes.is_empty();
+        let mut known = std::mem::take(&mut resource.lanes.parts);
+        for lane in LANES {
+            let settings = resource.spec.lane(lane);
+            for (part, amounts) in
+                [(Part::Ceiling, &settings.max), (Part::Reserve, &settings.reserve)]
+            {
+                for (name, quota) in amounts {
+                    let (key, whole) = ((lane, part, *name), &resource.limits[name]);
+                    let spec = part_of(&whole.spec, *quota);
+                    let tracked = match known.remove(&key).filter(|old| old.whole == whole.uid) {
+                        Some(Counter { mut tracked, .. }) => {
+                            tracked.respec(spec, self.now);
+                            tracked.cap_backlog(self.now);
+                            tracked
+                        }
+                        None => {
+                            self.limits_made += 1;
+                            Tracked::new(spec, self.limits_made, self.now)
+                        }
+                    };
+                    resource.lanes.parts.insert(key, Counter { whole: whole.uid, tracked });
+                }
+            }
+        }
+    }
+
+    /// The held leases of a lane.
+    pub fn lane_held(&self, id: usize, lane: &str) -> impl Iterator<Item = &Acquire> {
+        let held = self
+            .leases
+            .iter()
+            .filter(move |lease| lease.resource == id && lease.life == LeaseStage::Held);
+        held.map(|lease| &lease.acquire).filter(move |acquire| acquire.lane == lane)
+    }
+
+    /// A lane's ceilings or reserves, each with the cost of its held leases.
+    fn parts(&self, id: usize, lane: &str, part: Part) -> Vec<(&'static str, &Tracked, u64)> {
+        let parts = self.resources[id].lanes.parts.iter();
+        let own = parts.filter(|(key, _)| (key.0, key.1) == (lane, part));
+        own.map(|(key, Counter { tracked, .. })| {
+            let held = self.lane_held(id, lane).map(|held| cost(&tracked.spec, &held.load));
+            (key.2, tracked, held.sum())
+        })
+        .collect()
+    }
+
+    /// The reserves of the other lanes in a limit.
+    fn reserves_beside(&self, id: usize, lane: &str, limit: &str) -> Vec<(&Tracked, u64)> {
+        let others = LANES.iter().filter(|other| **other != lane);
+        let reserves = others.flat_map(|other| self.parts(id, other, Part::Reserve));
+        reserves
+            .filter(|(name, ..)| *name == limit)
+            .map(|(_, reserve, held)| (reserve, held))
+            .collect()
+    }
+
+    /// The refusal for a load that its lane can never be granted.
+    pub(super) fn impossible_for(&self, id: usize, acquire: &Acquire) -> Option<Answer> {
+        let spec = &self.resources[id].spec;
+        let exceeds = |(name, limit): &(&&str, &Limit)| {
+            let reserves = self.reserves_beside(id, acquire.lane, name);
+            let quotas = reserves.iter().map(|(reserve, _)| reserve.spec.quota);
+            let mut most =
+                capacity(limit) - quotas.clone().map(|quota| scaled(limit, quota)).sum::<u64>();
+            if limit.overdraft && most > 0 {
+                most = most.max(limit.quota - quotas.sum::<u64>());
+            }
+            let ceiling = spec.lane(acquire.lane).max.get(*name);
+            let ceiling = ceiling.map_or(u64::MAX, |max| max_cost(&part_of(limit, *max)));
+            self.needed(limit, &acquire.load) > most.min(ceiling)
+        };
+        self.impossible(id, &acquire.load).or_else(|| {
+            spec.limits
+                .iter()
+                .find(exceeds)
+                .map(|(name, _)| Answer::LoadExceeds((*name).to_owned()))
+        })
+    }
+
+    /// Returns true if a load fits one limit beside the unused reserves of the other lanes.
+    fn fits_beside(&self, id: usize, name: &str, acquire: &Acquire) -> bool {
+        let (limit, held) = (&self.resources[id].limits[name], self.held_cost(id, name));
+        let mut needed = self.needed(&limit.spec, &acquire.load);
+        let reserves = self.reserves_beside(id, acquire.lane, name);
+        if reserves.is_empty() {
+            return limit.fits(needed, held, self.now);
+        }
+
+        let (mut taken, scale) = limit.exact(held, self.now);
+        let mut open = capacity(&limit.spec);
+        for (reserve, held) in reserves {
+            let withheld = scaled(&limit.spec, reserve.spec.quota);
+            taken += (u128::from(withheld) * scale).saturating_sub(reserve.exact(held, self.now).0);
+            open -= withheld;
+        }
+        if limit.spec.overdraft {
+            needed = needed.min(open.max(1));
+        }
+        taken + u128::from(needed) * scale <= u128::from(capacity(&limit.spec)) * scale
+    }
+
+    pub(super) fn fits_in_turn(&self, id: usize, acquire: &Acquire) -> bool {
+        let mut names = self.resources[id].limits.keys();
+        !self.is_paused(id) && names.all(|name| self.fits_beside(id, name, acquire))
+    }
+
+    /// Returns true if a load fits out of turn, on the reserves of its lane.
+    pub(super) fn fits_reserve(&self, id: usize, acquire: &Acquire) -> bool {
+        let reserves = self.parts(id, acquire.lane, Part::Reserve);
+        let fits = |(name, limit): (&&str, &Tracked)| {
+            let Some((_, reserve, held)) = reserves.iter().find(|(own, ..)| own == name) else {
+                return self.fits_beside(id, name, acquire);
+            };
+            let needed = self.needed(&limit.spec, &acquire.load);
+            // The overdraft of another lane does not delay a reserve.
+            let (used, scale) = limit.exact(self.held_cost(id, name), self.now);
+            used + u128::from(needed) * scale <= u128::from(max_cost(&limit.spec)) * scale
+                && needed <= max_cost(&reserve.spec)
+                && reserve.fits(needed, *held, self.now)
+        };
+        !reserves.is_empty() && !self.is_paused(id) && self.resources[id].limits.iter().all(fits)
+    }
+
+    /// The ceilings of its lane that a load does not fit now.
+    pub(super) fn full_ceilings(&self, id: usize, acquire: &Acquire) -> Vec<&'static str> {
+        let ceilings = self.parts(id, acquire.lane, Part::Ceiling).into_iter();
+        let full = ceilings.filter(|(_, ceiling, held)| {
+            !ceiling.fits(self.needed(&ceiling.spec, &acquire.load), *held, self.now)
+        });
+        full.map(|(name, ..)| name).collect()
+    }
+
+    /// The limits and ceilings that a refusal names.
+    pub(super) fn violated(&self, id: usize, acquire: &Acquire) -> Vec<String> {
+        let blocking = self.blocking(id, &acquire.load);
+        let limits = self.resources[id].limits.keys().map(|name| (*name).to_owned());
+        let limits =
+            limits.filter(|name| blocking.contains(name) || !self.fits_beside(id, name, acquire));
+        let ceilings = self.full_ceilings(id, acquire).into_iter();
+        let violated: Vec<_> = limits.chain(ceilings.map(|name| format!("lane:{name}"))).collect();
+        if violated.is_empty() { vec!["queue".to_owned()] } else { violated }
+    }
+
+    pub(super) fn charge_parts(&mut self, id: usize) {
+        let is_reserved = self.fits_reserve(self.leases[id].resource, &self.leases[id].acquire);
+        let (now, lease) = (self.now, &mut self.leases[id]);
+        for ((lane, part, _), Counter { tracked, .. }) in
+            &mut self.resources[lease.resource].lanes.parts
+        {
+            if *lane != lease.acquire.lane {
+                continue;
+            }
+            let units = cost(&tracked.spec, &lease.acquire.load);
+            lease.lane_charges.push(match part {
+                Part::Ceiling => tracked.charge(id, units, now),
+                // The bucket of a reserve pays only for as much as it holds.
+                Part::Reserve if tracked.spec.kind == Kind::Bucket && !is_reserved => {
+                    let free = capacity(&tracked.spec).saturating_sub(tracked.used(0, now));
+                    tracked.count(id, units.min(free), now)
+                }
+                Part::Reserve => tracked.count(id, units, now),
+            });
+        }
+    }
+
+    /// Applies the corrections of a lease, by limit, to the counters of its lane.
+    pub(super) fn correct_lane(&mut self, id: usize, of: impl Fn(&str) -> Option<Correction>) {
+        let (now, lease) = (self.now, &self.leases[id]);
+        for ((lane, _, name), Counter { tracked, .. }) in
+            &mut self.resources[lease.resource].lanes.parts
+        {
+            let charge = lease.lane_charges.iter().find(|charge| charge.uid == tracked.uid);
+            match (of(name).filter(|_| *lane == lease.acquire.lane), charge) {
+                (Some(Correction::Debit(units)), _) => _ = tracked.debit(units, now),
+                (Some(Correction::Unused(units)), Some(charge)) => {
+                    tracked.refund_unused(charge, units.min(charge.units), now);
+                }
+                (Some(Correction::Undelivered), Some(charge)) => {
+                    _ = tracked.refund(charge, charge.units, now)
+                }
+                (None, _) | (_, None) => {}
+            }
+        }
+    }
+}

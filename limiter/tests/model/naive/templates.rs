@@ -1,0 +1,62 @@
+//! Templates. Every instance is converted at once, and none is ever forgotten.
+
+use super::{LeaseStage, Model};
+use crate::steps::{NAMES, TEMPLATES};
+
+impl Model {
+    /// The template with the longest prefix of a name.
+    pub(super) fn template_for(&self, name: &str) -> Option<usize> {
+        let matching = TEMPLATES.iter().rev().filter(|(_, prefix)| name.starts_with(prefix));
+        matching.filter_map(|(template, _)| self.find(template)).next()
+    }
+
+    /// The instances of a template, in name order.
+    pub(super) fn instances(&self, template: usize) -> Vec<usize> {
+        let ids = NAMES.iter().filter_map(|name| self.find(name));
+        ids.filter(|id| self.resources[*id].template == Some(template)).collect()
+    }
+
+    pub fn has_leases(&self, id: usize) -> bool {
+        self.leases.iter().any(|lease| {
+            let is_live = matches!(lease.life, LeaseStage::Waiting | LeaseStage::Held);
+            is_live && !lease.forgotten && lease.is_in(id)
+        })
+    }
+
+    pub(super) fn find_or_instantiate(&mut self, name: &'static str) -> Option<usize> {
+        let found = self.find(name);
+        if found.is_some_and(|id| !self.resources[id].is_evicted) {
+            return found;
+        }
+        let template = self.template_for(name)?;
+        let id = self.create(name, &self.resources[template].spec.clone());
+        if found.is_some() {
+            self.seen.push("used after its eviction");
+            self.resources[id].version = self.resources[template].version;
+        } else {
+            self.follow(id, template);
+            self.resources[id].is_changed = false;
+        }
+        Some(id)
+    }
+
+    /// Makes a resource an instance with the present spec of a template.
+    pub(super) fn follow(&mut self, id: usize, template: usize) {
+        self.respec(id, self.resources[template].spec.clone());
+        self.resources[id].version = self.resources[template].version;
+        self.resources[id].template = Some(template);
+    }
+
+    /// Applies a template to all instances that it now matches best.
+    pub(super) fn publish(&mut self, template: usize) {
+        for name in NAMES {
+            let Some(id) = self.find(name) else { continue };
+            let Some(before) = self.resources[id].template else { continue };
+            if self.template_for(name) == Some(template) {
+                self.seen.push(if before == template { "converted" } else { "taken over" });
+                self.follow(id, template);
+            }
+        }
+        self.instances(template).into_iter().for_each(|id| self.visit(id));
+    }
+}

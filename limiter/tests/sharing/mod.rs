@@ -1,0 +1,113 @@
+//! The promises of lanes and templates that take many leases to test.
+
+mod lanes;
+mod templates;
+
+use ratequeue_limiter::{
+    Acquire, Algorithm, Applied, CalendarPeriod, Command, Condition, Cost, Kind, LEVEL_MAX,
+    LaneKey, LaneName, LaneSpec, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata,
+    NamePattern, Outcome, Priority, PutResource, QueueSpec, RequestId, ResourceName, ResourceSpec,
+    State, WaitMs, caps,
+};
+
+struct Group {
+    state: State,
+    index: u64,
+    now: LogTime,
+    requests: u64,
+}
+
+impl Group {
+    fn new() -> Self {
+        Self { state: State::at_level(LEVEL_MAX), index: 0, now: LogTime(0), requests: 0 }
+    }
+
+    fn with(spec: &ResourceSpec) -> Self {
+        let mut group = Self::new();
+        let put = group.put("api", spec);
+        group.decide(put).unwrap();
+        group
+    }
+
+    fn apply(&mut self, commands: Vec<Command>) -> Applied {
+        self.index += 1;
+        self.state.apply(self.index, self.now, commands)
+    }
+
+    fn decide(&mut self, command: Command) -> Outcome {
+        self.apply(vec![command]).outcomes.remove(0)
+    }
+
+    fn request(&mut self) -> RequestId {
+        self.requests += 1;
+        RequestId::new(&format!("r{}", self.requests)).unwrap()
+    }
+
+    /// A put of a resource, or of a template if the name is a `match`.
+    fn put(&mut self, name: &str, spec: &ResourceSpec) -> Command {
+        let prefix = name.strip_suffix('*');
+        Command::PutResource(PutResource {
+            request: self.request(),
+            resource: prefix
+                .map_or_else(|| resource(name), |prefix| resource(prefix).of_template()),
+            spec: spec.clone(),
+            condition: Condition::Any,
+            pattern: prefix.map(|_| NamePattern::new(name).unwrap()),
+        })
+    }
+
+    /// An acquire that does not wait.
+    fn acquire(&mut self, name: &str, load: u64) -> Acquire {
+        Acquire {
+            request: self.request(),
+            resource: resource(name),
+            load: Load::Scalar(load),
+            priority: Priority::DEFAULT,
+            wait_ms: WaitMs::NONE,
+            ttl_ms: None,
+            metadata: Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
+        }
+    }
+
+    /// An acquire that waits in a lane of `api`.
+    fn wait(&mut self, lane: &str, load: u64) -> Acquire {
+        let (lane, wait_ms) = (LaneName::new(lane).ok(), WaitMs::new(60_000).unwrap());
+        Acquire { lane, wait_ms, ..self.acquire("api", load) }
+    }
+}
+
+fn resource(name: &str) -> ResourceName {
+    ResourceName::new(name).unwrap()
+}
+
+fn units() -> LimitName {
+    LimitName::new("units").unwrap()
+}
+
+fn slots(quota: u64, cost: Cost) -> LimitDraft {
+    let (kind, quota, cost) = (Some(Kind::Concurrency), Some(quota), Some(cost));
+    LimitDraft { kind, quota, cost, ..LimitDraft::default() }
+}
+
+/// A rate. The period of a fixed window is a minute.
+fn rate(algorithm: Algorithm, quota: u64, window_ms: u64) -> LimitDraft {
+    let is_fixed = algorithm == Algorithm::FixedWindow;
+    LimitDraft {
+        kind: Some(Kind::Rate),
+        algorithm: Some(algorithm),
+        quota: Some(quota),
+        window_ms: (!is_fixed).then_some(window_ms),
+        period: is_fixed.then_some(CalendarPeriod::Minute),
+        ..LimitDraft::default()
+    }
+}
+
+/// A resource with one limit, `units`, and the longest queue.
+fn spec(limit: LimitDraft, lanes: &[(&str, LaneSpec)]) -> ResourceSpec {
+    let queue = QueueSpec { max_waiting: caps::MAX_WAITING_MAX, ..QueueSpec::default() };
+    let lanes = lanes.iter().map(|(key, lane)| (LaneKey::new(key).unwrap(), lane.clone()));
+    let spec = ResourceSpec::new([(units(), limit)].into(), queue, LeaseSpec::default());
+    spec.unwrap().with_lanes(lanes.collect()).unwrap()
+}

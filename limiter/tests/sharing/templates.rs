@@ -1,0 +1,141 @@
+//! Lazy conversion, eviction and the bound on template changes.
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use ratequeue_limiter::{
+    Acquire, Algorithm, BeginPeriod, Calendar, CalendarPeriod, Command, Cost, LaneName, LaneSpec,
+    LogTime, Record, RecordKey, Refusal, Release, Reply, ResourceSpec, State, ZoneName, caps,
+};
+
+use super::{Group, rate, resource, slots, spec, units};
+
+impl Group {
+    /// Creates idle instances, `user:a0` and so on, with requests that can never fit.
+    fn instantiate(&mut self, count: usize) {
+        let crowd = (0..count).map(|n| self.acquire(&format!("user:a{n}"), caps::LOAD_MAX));
+        let crowd = crowd.map(Command::Acquire).collect();
+        self.apply(crowd);
+    }
+
+    fn pending_changes(&self) -> usize {
+        let is_change =
+            |(key, _): &(RecordKey, Record)| matches!(key, RecordKey::TemplateChange(_));
+        self.state.to_records().filter(is_change).count()
+    }
+}
+
+fn random_spec(random: &mut StdRng) -> ResourceSpec {
+    let algorithms = [Algorithm::SlidingWindow, Algorithm::TokenBucket, Algorithm::FixedWindow];
+    let (quota, window_ms) = (random.random_range(3..30_u64), random.random_range(500..9_000));
+    let ceiling = LaneSpec { max: [(units(), quota / 2 + 1)].into(), ..LaneSpec::default() };
+    spec(rate(algorithms[random.random_range(0..3_usize)], quota, window_ms), &[("a", ceiling)])
+}
+
+/// Each `user:z` instance has an ordinary twin that gets every change as a put. The other instances
+/// use up the work budget, so the sweep lags many changes and resets behind.
+#[test]
+fn a_lazy_instance_decides_like_a_resource_that_is_changed_at_once() {
+    const PAIRS: [&str; 2] = ["user:z", "twin:z"];
+    let (mut lagging, mut granted) = (0, 0);
+    for seed in 0..2 {
+        let (mut group, mut random) = (Group::new(), StdRng::seed_from_u64(seed));
+        for round in 0..60 {
+            let mut entry = Vec::new();
+            if round == 0 || random.random_bool(0.5) {
+                let spec = random_spec(&mut random);
+                entry.push(group.put("user:*", &spec));
+                entry.extend((0..30).map(|n| group.put(&format!("twin:z{n}"), &spec)));
+            } else if random.random_bool(0.3) {
+                let calendar = Calendar { period: CalendarPeriod::Minute, zone: ZoneName::UTC };
+                entry.push(Command::BeginPeriod(BeginPeriod {
+                    calendar,
+                    number: round,
+                    remaining_ms: 9_000,
+                }));
+            }
+            for _ in 0..4 {
+                let (n, load) = (random.random_range(0..30), random.random_range(1..10));
+                let lane = random.random_bool(0.3).then(|| LaneName::new("a").unwrap());
+                for name in PAIRS {
+                    let acquire = group.acquire(&format!("{name}{n}"), load);
+                    entry.push(Command::Acquire(Acquire { lane: lane.clone(), ..acquire }));
+                }
+            }
+
+            group.now = group.now.after_us(random.random_range(0..400_000));
+            let mut outcomes = group.apply(entry).outcomes;
+            let mut releases = Vec::new();
+            for pair in outcomes.split_off(outcomes.len() - 8).chunks(2) {
+                let [Ok(Reply::Acquired(lazy)), Ok(Reply::Acquired(eager))] = pair else {
+                    assert_eq!(pair[0], pair[1], "seed {seed}, round {round}");
+                    continue;
+                };
+                releases
+                    .extend([lazy.id, eager.id].map(|id| Command::Release(Release::new(id, None))));
+                granted += 1;
+            }
+            if round % 10 == 5 {
+                lagging += group.pending_changes();
+                group.state.check().unwrap();
+                group.state = State::from_records(group.state.to_records()).unwrap();
+            }
+            for n in 0..30 {
+                let usage = |name| group.state.usage(&resource(&format!("{name}{n}")), group.now);
+                let [lazy, eager] = PAIRS.map(usage);
+                assert!(
+                    lazy.is_none() || lazy == eager,
+                    "seed {seed}, round {round}: {lazy:?}, {eager:?}"
+                );
+            }
+            group.apply(releases);
+            if round == 0 {
+                group.instantiate(8_000);
+            }
+        }
+    }
+    assert!(lagging > 20 && granted > 100, "{lagging} pending changes, {granted} grants");
+}
+
+#[test]
+fn pending_template_changes_are_bounded() {
+    let mut group = Group::new();
+    let put = |group: &mut Group, quota| group.put("user:*", &spec(slots(quota, Cost::Load), &[]));
+    let first = put(&mut group, 1);
+    group.decide(first).unwrap();
+    group.instantiate(caps::WORK_PER_ENTRY_MAX + 1);
+
+    let most = caps::TEMPLATE_CHANGES_MAX as u64;
+    let changes = (0..=most).map(|n| put(&mut group, n + 2)).collect();
+    let mut outcomes = group.apply(changes).outcomes;
+    assert_eq!(outcomes.pop(), Some(Err(Refusal::TemplatesBusy)));
+    assert!(outcomes.iter().all(Result::is_ok));
+    assert_eq!(group.state.resource(&resource("user:a999")).unwrap().version, most + 1);
+
+    // The first tick completes the oldest change.
+    group.decide(Command::Tick).unwrap();
+    let retry = put(&mut group, 1);
+    group.decide(retry).unwrap();
+}
+
+#[test]
+fn an_unused_instance_is_evicted_within_a_minute() {
+    for start_ms in (0..17_000).step_by(2_000) {
+        let mut group = Group::new();
+        group.now = LogTime(start_ms * 1_000 + 1);
+        let put = group.put("user:*", &spec(rate(Algorithm::TokenBucket, 10, 1_000), &[]));
+        group.decide(put).unwrap();
+        group.instantiate(3_000);
+        let acquire = Command::Acquire(group.acquire("user:z", 10));
+        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("refused") };
+        group.decide(Command::Release(Release::new(view.id, None))).unwrap();
+
+        let deadline = group.now.after_ms(60_000);
+        while let Some(tick) = group.state.next_tick().filter(|tick| *tick <= deadline) {
+            let before = group.state.resources_len();
+            group.now = tick;
+            group.apply(Vec::new());
+            assert!(before - group.state.resources_len() <= caps::WORK_PER_ENTRY_MAX);
+        }
+        assert_eq!((group.state.resources_len(), group.state.next_due()), (0, None));
+    }
+}
