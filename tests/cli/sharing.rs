@@ -210,6 +210,10 @@ async fn templates_are_created_changed_listed_and_deleted() {
         }
     }
 
+    let set = cli(client, "resource set user:new concurrency.quota=7").await;
+    has(&set, &["user:new: changed", "quota: 2 -> 7", "template: \"users\" -> -"]);
+    fails(client, "resource set other concurrency.quota=7", 1, &["not found"]).await;
+
     let url = node.url();
     let env = [("RATEQUEUE_URL", &*url), ("RATEQUEUE_COMPLETE", "fish")];
     let completed = run(&["--", "ratequeue", "template", "delete", "us"], &env).await;

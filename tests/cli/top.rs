@@ -56,6 +56,16 @@ async fn a_queue_is_seen_to_grow_with_what_blocks_it() {
 }
 
 #[tokio::test]
+async fn a_right_to_left_override_in_metadata_is_escaped() {
+    let node = node().await;
+    node.client.granted("r", json!({"metadata": {"a": "\u{202e}b"}})).await;
+    let mut terminal = top(&node.client);
+    terminal.shows(">r 0 1").await;
+    terminal.press(KEY_ENTER);
+    terminal.shows("a=\\u{202e").await;
+}
+
+#[tokio::test]
 async fn keys_that_come_with_a_new_size_count() {
     let node = node_in_use().await;
     let mut terminal = top(&node.client);

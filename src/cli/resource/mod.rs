@@ -54,12 +54,13 @@ impl Resource {
 
 /// Reads a resource that must exist.
 async fn fetch(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
-    client.resource_as(name).await.map_err(failed)?.ok_or_else(|| {
-        let text = format!(
-            "resource {name} not found. Run `ratequeue resource list` to see all resources."
-        );
-        Failed::new(Exit::Refused, text)
-    })
+    client.resource_as(name).await.map_err(failed)?.ok_or_else(|| not_found(name))
+}
+
+fn not_found(name: &str) -> Failed {
+    let text =
+        format!("resource {name} not found. Run `ratequeue resource list` to see all resources.");
+    Failed::new(Exit::Refused, text)
 }
 
 pub fn print_changes(name: &str, action: &str, changes: &[String]) {

@@ -2,12 +2,14 @@
 
 use clap::Args;
 use ratequeue_api::ResourceDetail;
+use ratequeue_api::client::{Client, ClientError};
 
+use super::check::prefix;
 use super::settings::{Settings, complete};
-use super::{fetch, print_update};
+use super::{not_found, print_update};
 use crate::cli::completions::resource_names;
 use crate::cli::output::{json, print};
-use crate::cli::{Server, failed, resource_name};
+use crate::cli::{Server, failed, resource_name, template};
 use crate::exit::{Exit, Failed};
 
 const EXAMPLES: &str = "\
@@ -42,7 +44,10 @@ impl Set {
     pub async fn run(self) -> Result<Exit, Failed> {
         let mut update = self.settings.update()?;
         let client = self.server.client()?;
-        let old = fetch(&client, &self.name).await?;
+        let old = match client.resource_as(&self.name).await.map_err(failed)? {
+            Some(resource) => resource,
+            None => future_instance(&client, &self.name).await?,
+        };
         complete(&mut update, &old)?;
         let new: ResourceDetail =
             client.patch_resource(&self.name, &update).await.map_err(failed)?;
@@ -54,4 +59,18 @@ impl Set {
         }
         Ok(Exit::Done)
     }
+}
+
+/// Returns the instance that a template would create for a name. A patch of the name overrides it.
+async fn future_instance(client: &Client, name: &str) -> Result<ResourceDetail, Failed> {
+    let templates = match template::all(client).await {
+        // The server has no templates, or the key may not list them.
+        Err(ClientError::Problem(_)) => Vec::new(),
+        listed => listed.map_err(failed)?.0,
+    };
+    let matching = templates.into_iter().filter(|view| name.starts_with(prefix(&view.pattern)));
+    let longest = matching.max_by_key(|view| view.pattern.len());
+    let mut instance = longest.ok_or_else(|| not_found(name))?.base;
+    instance.template = Some(std::mem::replace(&mut instance.name, name.to_owned()));
+    Ok(instance)
 }
