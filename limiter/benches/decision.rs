@@ -19,9 +19,9 @@ use std::time::{Duration, Instant};
 use criterion::{Criterion, Throughput};
 use ratequeue_limiter::{
     Acquire, Algorithm, Command, Condition, DeleteResource, EventKind, Extent, Kind, LEVEL_MAX,
-    LeaseId, LeaseSpec, LeaseState, LimitDraft, LimitName, Load, LogTime, Metadata, Period,
-    Priority, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName, ResourceSpec, State,
-    TtlMs, WaitMs,
+    LaneName, LeaseId, LeaseSpec, LeaseState, LimitDraft, LimitName, Load, LogTime, Metadata,
+    NamePattern, Period, Priority, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName,
+    ResourceSpec, State, TtlMs, WaitMs,
 };
 
 /// That of the program.
@@ -44,6 +44,8 @@ struct Group {
     index: u64,
     now: LogTime,
     names: Vec<ResourceName>,
+    /// If not empty, each acquire names one of them.
+    lanes: Vec<LaneName>,
     held: VecDeque<LeaseId>,
     requests: u64,
     random: u64,
@@ -91,6 +93,7 @@ impl Group {
             index: 0,
             now: LogTime(0),
             names,
+            lanes: Vec::new(),
             held: VecDeque::new(),
             requests: 0,
             random: 0x9e37_79b9,
@@ -137,6 +140,12 @@ impl Group {
         self.random
     }
 
+    /// The lanes in turn, so that each has the same number of waiters.
+    fn next_lane(&self) -> Option<LaneName> {
+        let at = self.requests.checked_rem(self.lanes.len() as u64)?;
+        self.lanes.get(usize::try_from(at).ok()?).cloned()
+    }
+
     fn acquires(&mut self, count: u64) -> Vec<Acquire> {
         let some = |group: &mut Self| {
             group.requests += 1;
@@ -149,7 +158,7 @@ impl Group {
                 wait_ms: WaitMs::new(86_400_000).expect("a wait"),
                 ttl_ms: None,
                 metadata: Metadata::default(),
-                lane: None,
+                lane: group.next_lane(),
                 alternatives: Vec::new(),
             }
         };
@@ -231,6 +240,65 @@ fn waiting(count: u64) -> Group {
     let mut group = Group::new(1, &spec(&[("slots", concurrency(1))]));
     group.fill(count + 1);
     group
+}
+
+/// One slot and 200,000 waiters, spread over so many lanes.
+fn lanes(count: u64) -> Group {
+    let mut group = Group::new(1, &spec(&[("slots", concurrency(1))]));
+    group.lanes =
+        (0..count).map(|n| LaneName::new(&format!("lane-{n:08}")).expect("a name")).collect();
+    group.fill(200_001);
+    group
+}
+
+/// Puts the template of all resources, with a quota for a month.
+fn put_template(group: &mut Group, quota: u64) {
+    let window_ms = Some(31 * 86_400_000);
+    let monthly = LimitDraft { quota: Some(quota), window_ms, ..rate(Algorithm::SlidingWindow) };
+    group.apply(Command::PutResource(PutResource {
+        request: RequestId::new(&format!("template-{quota}")).expect("an id"),
+        resource: ResourceName::new("all").expect("a name").of_template(),
+        spec: spec(&[("monthly", monthly)]),
+        condition: Condition::Any,
+        pattern: NamePattern::new("resource-*").ok(),
+    }));
+}
+
+/// So many instances of one template, each with usage that keeps it from being evicted.
+fn instances(count: u64) -> Group {
+    let mut group = uncontended(0);
+    put_template(&mut group, 1 << 40);
+    let name = |n| ResourceName::new(&format!("resource-{n:08}")).expect("a name");
+    let names: Vec<_> = (0..count).map(name).collect();
+    for name in &names {
+        group.names = vec![name.clone()];
+        group.fill(1);
+        let lease = group.held.pop_front().expect("a grant");
+        group.now = group.now.after_us(STEP_US);
+        group.apply(Command::Release(Release::new(lease, None)));
+    }
+    Group { names, ..group }
+}
+
+/// The time that a template change takes to bind 1,000,000 instances, and to be swept through them.
+fn template_change() {
+    let mut group = instances(1_000_000);
+    let begun = Instant::now();
+    put_template(&mut group, 7);
+    let (took, index) = (begun.elapsed(), group.index);
+    let is_changed =
+        |name| group.state.resource(name).is_some_and(|view| view.effective_index == index);
+    assert!(group.names.iter().all(is_changed));
+
+    let begun = Instant::now();
+    while group.state.next_due() == Some(LogTime(0)) {
+        group.apply(Command::Tick);
+    }
+    println!(
+        "a template change binds 1000000 instances after {took:.1?}; the sweep takes {} entries and {:.1?}",
+        group.index - index,
+        begun.elapsed()
+    );
 }
 
 fn benches(c: &mut Criterion) {
@@ -374,6 +442,13 @@ fn main() {
     if std::env::args().any(|arg| arg == "--ratios") {
         ratio("100 and 1000000 resources", uncontended(100), uncontended(1_000_000));
         ratio("100 and 100000 waiting", waiting(100), waiting(100_000));
+        return;
+    }
+
+    if std::env::args().any(|arg| arg == "--sharing") {
+        ratio("100 and 100000 lanes", lanes(100), lanes(100_000));
+        ratio("100 and 1000000 instances", instances(100), instances(1_000_000));
+        template_change();
         return;
     }
 

@@ -12,9 +12,9 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, ClaimName, Command, Condition, Kind, LeaseSpec, LimitDraft, LimitName,
-    Load, LogTime, Metadata, Placement, Priority, PutResource, QueueSpec, RequestId, ResourceName,
-    ResourceSpec, State, WaitMs, caps,
+    Acquire, Algorithm, ClaimName, Command, Condition, Extent, Kind, LEVEL_MAX, LeaseSpec,
+    LimitDraft, LimitName, Load, LogTime, Metadata, NamePattern, Placement, Priority, PutResource,
+    QueueSpec, RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
 };
 
 /// How many of each thing are made.
@@ -83,6 +83,7 @@ fn bytes_each(state: &mut State, at: LogTime, command: impl Fn(u64) -> Command) 
 
 /// Seldom is a bound so far away that it says nothing.
 fn assert_takes(what: &str, bytes: i64, bound: i64) {
+    println!("{what}: {bytes} bytes");
     assert!((bound - 50..=bound).contains(&bytes), "{what} takes {bytes} bytes, not {bound}");
 }
 
@@ -90,7 +91,7 @@ fn assert_takes(what: &str, bytes: i64, bound: i64) {
 fn a_resource_takes_little_and_its_creation_is_forgotten() {
     let mut state = State::new();
     let made = bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("a resource that was just made", made, 780);
+    assert_takes("a resource that was just made", made, 670);
 
     let later = LogTime(2 * caps::REMEMBERED_US_MIN);
     let given_back = bytes_each(&mut state, later, |_| Command::Tick);
@@ -113,9 +114,42 @@ fn bytes_loaded(state: &State) -> i64 {
 fn a_resource_that_is_loaded_takes_as_little() {
     let mut state = State::new();
     bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
-    assert_takes("one that was just made", bytes_loaded(&state), 760);
+    assert_takes("one that was just made", bytes_loaded(&state), 640);
     bytes_each(&mut state, LogTime(2 * caps::REMEMBERED_US_MIN), |_| Command::Tick);
     assert_takes("a loaded resource", bytes_loaded(&state), 340);
+}
+
+#[test]
+fn an_idle_instance_takes_at_most_200_bytes_and_its_name() {
+    let Command::PutResource(mut template) = put("users", limits()) else { panic!("not a put") };
+    template.resource = template.resource.of_template();
+    template.pattern = NamePattern::new("user:*").ok();
+    // A window of an hour outlasts the retention of the leases.
+    let hourly = |limit: LimitDraft| LimitDraft { window_ms: Some(3_600_000), ..limit };
+    let limits = limits().into_iter().map(|(name, limit)| (name, hourly(limit))).collect();
+    template.spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
+    let mut state = State::at_level(LEVEL_MAX);
+    let start = LogTime(1 << 44);
+    state.apply(1, start, vec![Command::PutResource(template)]);
+
+    let name = |nth| format!("user:{nth:08}");
+    let mut bytes = bytes_each(&mut state, start, |nth| acquire(&name(nth), nth));
+    for minutes in 1..=2 {
+        bytes += bytes_each(&mut state, start.after_ms(minutes * 61_000), |_| Command::Tick);
+    }
+    // Two checkpoints end the tracking of the changes that the leases made.
+    let freed = allocation_counter::measure(|| {
+        for _ in 0..2 {
+            state.freeze(Extent::Full).unwrap();
+            state.abandon();
+        }
+    });
+    bytes += freed.bytes_current / i64::try_from(MADE).unwrap();
+
+    assert_eq!((state.resources_len() as u64, state.leases_live()), (MADE, 0));
+    let bound = 200 + i64::try_from(name(0).len()).unwrap();
+    assert_takes("an idle instance", bytes, bound);
+    assert_takes("a loaded instance", bytes_loaded(&state), bound);
 }
 
 #[test]
@@ -129,12 +163,12 @@ fn a_claim_takes_little() {
             pattern: None,
         })
     };
-    assert_takes("a claim", bytes_each(&mut State::new(), LogTime(0), claim), 200);
+    assert_takes("a claim", bytes_each(&mut State::new(), LogTime(0), claim), 210);
 }
 
 #[test]
 fn a_lease_takes_little_in_any_stage() {
-    for (quota, what, bound) in [(MADE + 1, "a held lease", 420), (1, "a waiting lease", 440)] {
+    for (quota, what, bound) in [(MADE + 1, "a held lease", 430), (1, "a waiting lease", 450)] {
         let mut state = State::new();
         state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", MADE)]);
         let live = bytes_each(&mut state, LogTime(0), |nth| acquire("api", nth));

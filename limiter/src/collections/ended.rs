@@ -32,6 +32,9 @@ impl EndedLeases {
         if self.leases.pop_front().is_some() {
             self.bare = self.bare.saturating_sub(1);
         }
+        if self.leases.len() < self.leases.capacity() / 8 {
+            self.leases.shrink_to(2 * self.leases.len());
+        }
     }
 
     /// Finds the first lease with metadata. Later calls skip the leases before it.

@@ -21,7 +21,7 @@ impl State {
         match self.find_retry(entry, &request)? {
             None => change(self, entry).map(|reply| self.remember(entry, request, body, reply)),
             Some(Retained::Change(id)) => match self.records.remembered.get(id) {
-                Some(remembered) if remembered.body == body => Ok(remembered.reply.clone()),
+                Some(remembered) if remembered.body == body => Ok(remembered.reply.clone().into()),
                 Some(_) | None => Err(Refusal::IdempotencyConflict),
             },
             Some(Retained::Lease(_)) => Err(Refusal::IdempotencyConflict),
@@ -40,7 +40,7 @@ impl State {
             request,
             body,
             at: entry.now,
-            reply: reply.clone(),
+            reply: reply.clone().into(),
             renewed: false,
         };
         self.records

@@ -116,6 +116,7 @@ impl State {
         while budget > 0 {
             budget = self.refresh_lanes(entry.now, id, budget)?;
             let resource = self.records.resource(id)?;
+            Self::head(resource).map(|seq| self.records.lease(seq)).transpose()?;
             let next = self.next_waiter(id, resource, entry.now).filter(|_| budget > 0);
             let Some((seq, fits)) = next else { break };
             let lease = self.records.lease(seq)?;

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use crate::collections::shared::Shared;
-use crate::model::outcome::Reply;
 use crate::model::spec::ResourceSpec;
 use crate::state::State;
 use crate::state::indexes::Indexes;
-use crate::state::records::{Record, RecordChanges, RecordKey, Records};
+use crate::state::records::{ChangeReply, Record, RecordChanges, RecordKey, Records};
 use crate::state::violation::Inconsistent;
 
 /// Rebuilds a state from records that may arrive in any order.
@@ -74,7 +73,8 @@ fn spec_in(record: &mut Record) -> Option<&mut Arc<ResourceSpec>> {
         return Some(&mut resource.spec);
     }
     let Record::RememberedRequest(change) = record else { return None };
-    let (Reply::Put { resource, .. } | Reply::Patched(resource)) = &mut change.reply else {
+    let (ChangeReply::Put { resource, .. } | ChangeReply::Patched(resource)) = &mut change.reply
+    else {
         return None;
     };
     Arc::get_mut(resource).map(|resource| &mut resource.spec)

@@ -4,6 +4,7 @@
 //! and counting are generic over that list. Ids are never reused.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,7 @@ use crate::collections::paged::Paged;
 use crate::model::api_key::ApiKey;
 use crate::model::level::{Features, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::name::RequestId;
-use crate::model::outcome::Reply;
+use crate::model::outcome::{Reply, ResourceView};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::calendar::Calendars;
@@ -357,8 +358,39 @@ pub struct RememberedRequest {
     pub(crate) request: RequestId,
     pub(crate) body: u64,
     pub(crate) at: LogTime,
-    pub(crate) reply: Reply,
+    pub(crate) reply: ChangeReply,
     /// True once `at` has been moved past a gap in the log.
     pub(crate) renewed: bool,
 }
 stored!(RememberedRequest: [request, body] at [reply] { 1: renewed since LEVEL_FEEDBACK });
+
+/// A [`Reply`] that takes little memory for the usual changes. It is stored as one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Reply", into = "Reply")]
+pub(crate) enum ChangeReply {
+    Put { created: bool, resource: Arc<ResourceView> },
+    Patched(Arc<ResourceView>),
+    Other(Box<Reply>),
+}
+
+impl From<Reply> for ChangeReply {
+    fn from(reply: Reply) -> Self {
+        if let Reply::Put { created, resource } = reply {
+            Self::Put { created, resource }
+        } else if let Reply::Patched(resource) = reply {
+            Self::Patched(resource)
+        } else {
+            Self::Other(Box::new(reply))
+        }
+    }
+}
+
+impl From<ChangeReply> for Reply {
+    fn from(reply: ChangeReply) -> Self {
+        match reply {
+            ChangeReply::Put { created, resource } => Self::Put { created, resource },
+            ChangeReply::Patched(resource) => Self::Patched(resource),
+            ChangeReply::Other(reply) => *reply,
+        }
+    }
+}
