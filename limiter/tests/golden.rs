@@ -30,7 +30,7 @@ use twins::Twins;
 /// Outcomes of one entry that are listed; more are counted.
 const OUTCOMES_LISTED_MAX: usize = 12;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 239;
+const SCRIPTS: usize = 240;
 
 struct Script {
     twins: Twins,

@@ -10,7 +10,7 @@ use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
 use crate::state::indexes::Retained;
 use crate::state::lease::{DEFAULT_LANE, LeaseStage};
-use crate::state::turn::{NEW, Request};
+use crate::state::request::{NEW, Request};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 

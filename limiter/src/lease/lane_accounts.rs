@@ -161,6 +161,35 @@ impl State {
         Ok(())
     }
 
+    /// Charges the rates of a deferred lease to its lane again.
+    pub(crate) fn recharge_lane(
+        &mut self,
+        now: LogTime,
+        id: u64,
+        seq: u64,
+    ) -> Result<(), InvariantViolation> {
+        let Some(EditLane { lease, record, spec, .. }) = self.edit_lane(id, seq) else {
+            return Ok(());
+        };
+        let settings = spec.lane(&record.name);
+        let charge = |amounts, counters, is_reserve: bool| -> Box<[Charge]> {
+            let charges = map_parts_mut(spec, amounts, counters, |mut limit| {
+                let free = limit.spec.rule.capacity().saturating_sub(limit.used(now));
+                let most = if is_reserve && limit.is_bucket() { free } else { u64::MAX };
+                let cost = limit.cost(&lease.load).min(most);
+                limit.spec.rule.is_rate().then(|| limit.charge(cost, now))
+            });
+            charges.flatten().collect()
+        };
+        let ceilings = charge(&settings.max, &mut record.ceilings, false);
+        let reserves = charge(&settings.reserve, &mut record.reserves, true);
+
+        let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
+        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        lease.edit_share(|share| (share.ceilings, share.reserves) = (ceilings, reserves));
+        Ok(())
+    }
+
     /// Applies corrections, by the id of their limit's counter, to the lane of a lease.
     pub(crate) fn correct_lane(
         &mut self,

@@ -6,8 +6,10 @@
 //!
 //! A retry does not prove that the first response was lost, so a client may already be using the
 //! lease. It therefore keeps its slots, its fencing token and at least its deadline. If it is
-//! extended, released or expires while deferred, the refund is taken back.
+//! extended, released or expires while deferred, the refund is taken back. The charges to its lane
+//! move along with those to the limits.
 
+use crate::lease::lane_accounts::Correction;
 use crate::model::event::EventKind;
 use crate::model::lease_id::LeaseId;
 use crate::state::lease::{Deferral, LeaseStage};
@@ -30,6 +32,7 @@ impl State {
         }
 
         let deadline = holding.deadline;
+        self.correct_lane(now, lease.resource, seq, |_| Some(Correction::Undelivered));
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let lease = changes.edit(RecordKey::Lease(seq), lease);
         let LeaseStage::Held(holding) = &mut lease.stage else { return Ok(()) };
@@ -43,6 +46,7 @@ impl State {
             limit.list(units, &mut refunded);
         }
         holding.charges.iter_mut().for_each(|charge| charge.close());
+        lease.edit_share(|share| (share.ceilings, share.reserves) = Default::default());
         lease.progress.get_or_insert_default().deferral = Some(deferral);
         resource.live.deferred.insert(seq);
         entry.emit(resource, EventKind::Deferred { lease: id, refunded });
@@ -61,14 +65,15 @@ impl State {
         while budget > 0 {
             let resource = self.records.resource(id)?;
             let Some(seq) = resource.live.deferred.first().copied() else { break };
-            let load = &self.records.lease(seq)?.load;
-            if resource.recharge_at(load, self.level()).is_none_or(|at| at > entry.now) {
+            if self.recharge_at(seq, entry.now).is_none_or(|at| at > entry.now) {
                 break;
             }
-            if resource.impossible(load).is_some() {
+            let lease = self.records.lease(seq)?;
+            if resource.impossible_in(lease.lane(), &lease.load).is_some() {
                 self.abort_deferral(entry, seq)?;
             } else {
                 self.charge_again(entry, seq)?;
+                self.recharge_lane(entry.now, id, seq)?;
             }
             budget -= 1;
         }
@@ -113,6 +118,10 @@ impl State {
         }
         entry
             .emit(resource, EventKind::Debited { lease: LeaseId { seq, tag: lease.tag }, debited });
+        let (id, refunded) = (lease.resource, deferral.refunded);
+        self.correct_lane(entry.now, id, seq, |limit| {
+            refunded.get(&limit).copied().map(Correction::Debit)
+        });
         Ok(())
     }
 

@@ -11,8 +11,8 @@ use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lane::{Lane, map_parts};
 use crate::state::lease::LeaseRecord;
+use crate::state::request::Request;
 use crate::state::resource::Resource;
-use crate::state::turn::Request;
 
 impl State {
     /// The reasons why a request cannot be granted now.

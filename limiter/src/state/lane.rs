@@ -1,4 +1,4 @@
-//! The record of a lane, and its place in the order of its resource.
+//! The record of a lane.
 //!
 //! Lanes share a resource by self-clocked fair queuing (S. Golestani, 1994). A lane's virtual time
 //! advances by load / weight with each grant, and the waiter with the lowest result goes next. A
@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::collections::lane_order::{Listing, Turn};
+use crate::collections::lane_order::Listing;
 use crate::collections::queue::LaneQueue;
 use crate::limit::{Counter, Fit, Limit, part};
 use crate::model::lane::LaneAmounts;
@@ -17,7 +17,6 @@ use crate::model::load::Load;
 use crate::model::name::LaneName;
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
-use crate::state::State;
 use crate::state::changes::Tracked;
 use crate::state::lease::{LeaseRecord, Presence};
 
@@ -175,56 +174,5 @@ impl Lane {
     pub fn start(&self, clock: &LaneClock, priority: u8) -> u128 {
         let is_active = self.queue.before(priority, u64::MAX).count > 0;
         self.times.get(priority).max(if is_active { 0 } else { clock.times.get(priority) })
-    }
-}
-
-impl State {
-    /// The hash of a lane in `Indexes::lanes`.
-    pub(crate) fn lane_hash(&self, resource: u64, name: &LaneName) -> u64 {
-        self.indexes.lanes.hash(name.as_str()) ^ resource.wrapping_mul(0x9e37_79b9_7f4a_7c15)
-    }
-
-    /// The id of a lane that is in use. O(1) on average.
-    pub(crate) fn lane_id(&self, resource: u64, name: &LaneName) -> Option<u64> {
-        let is = |id| {
-            let lane = self.records.lanes.get(id);
-            lane.is_some_and(|lane| lane.resource == resource && lane.name == *name)
-        };
-        self.indexes.lanes.find(self.lane_hash(resource, name), is)
-    }
-
-    pub(crate) fn lane(&self, resource: u64, name: &LaneName) -> Option<&Lane> {
-        self.records.lanes.get(self.lane_id(resource, name)?)
-    }
-
-    /// The listing that follows from a lane's record and waiters.
-    pub(crate) fn listing_of(&self, lane: &Lane, spec: &ResourceSpec) -> Listing {
-        let asleep = |fit: Fit| fit.time().map_or(Listing::Unlisted, Listing::Asleep);
-        let head = lane.queue.head();
-        match head.and_then(|(_, seq)| Some((seq, self.records.leases.get(seq)?))) {
-            Some((_, lease)) if lane.is_blocked => {
-                asleep(lane.ceiling_fit(spec, &lease.load_in(spec)))
-            }
-            Some((seq, lease)) => {
-                let cost = virtual_cost(lease.load.total(), spec.lane(&lane.name).weight);
-                let finish = lane.times.get(lease.priority).saturating_add(cost);
-                Listing::Ready(Turn { priority: lease.priority, finish, seq })
-            }
-            None => match lane.idle_until {
-                Some(until) if !lane.times.0.is_empty() => Listing::Asleep(until),
-                Some(_) => asleep(lane.empty_fit(spec)),
-                None => Listing::Unlisted,
-            },
-        }
-    }
-
-    /// Updates the listing of a lane, if it exists.
-    pub(crate) fn relist_lane(&mut self, id: u64) -> Option<()> {
-        let lane = self.records.lanes.get(id)?;
-        let listing = self.listing_of(lane, &self.records.resources.get(lane.resource)?.spec);
-        let lane = self.records.lanes.get_mut(id)?;
-        let order = self.records.resources.get_mut(lane.resource)?.live.lanes.as_mut()?;
-        order.relist(id, &mut lane.listing, listing);
-        Some(())
     }
 }

@@ -16,8 +16,8 @@ use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
+use crate::state::request::Request;
 use crate::state::stored::lease::{StoredEnd, StoredLease};
-use crate::state::turn::Request;
 
 /// A lease in any stage. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

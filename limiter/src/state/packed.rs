@@ -13,9 +13,7 @@ use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
 use crate::state::pause::PauseState;
-use crate::state::records::{Record, RecordChanges, RecordKey};
 use crate::state::resource::{Resource, ResourceRecord, Role, Sharing};
-use crate::state::table::{RecordTable, WrongKind};
 use crate::state::template::Instance;
 
 /// The size of the cache of origins.
@@ -24,15 +22,15 @@ const ORIGINS_KNOWN: usize = 1021;
 /// All resources. It dereferences to those that are not packed.
 #[derive(Debug, Default)]
 pub(crate) struct ResourceTable {
-    unpacked: Paged<Resource>,
-    packed: Paged<Tracked<Packed>>,
+    pub(super) unpacked: Paged<Resource>,
+    pub(super) packed: Paged<Tracked<Packed>>,
     /// A direct-mapped cache, by the address of the spec.
     origins: Vec<Option<Arc<Origin>>>,
 }
 
 /// An idle instance.
 #[derive(Debug, Clone)]
-struct Packed {
+pub(super) struct Packed {
     name: ResourceName,
     origin: Arc<Origin>,
     /// [`Own`], encoded.
@@ -53,7 +51,7 @@ struct Origin {
 type Own = (Box<[Counter]>, u32, Option<Box<PauseState>>, u64, LogTime, Option<u64>);
 
 impl Packed {
-    fn unpack(&self) -> ResourceRecord {
+    pub(super) fn unpack(&self) -> ResourceRecord {
         let own = postcard::from_bytes::<Own>(&self.own);
         debug_assert!(own.is_ok(), "this process encoded the bytes");
         let (counters, limits_made, pause, followed, keep_until, eviction) =
@@ -73,12 +71,6 @@ impl Packed {
             pause,
             sharing: Some(Box::new(Sharing { role, lanes: None })),
         }
-    }
-}
-
-impl From<Packed> for Record {
-    fn from(packed: Packed) -> Self {
-        Self::Resource(packed.unpack())
     }
 }
 
@@ -103,17 +95,8 @@ impl ResourceTable {
         self.packed.iter().map(|(id, packed)| (id, packed.unpack()))
     }
 
-    /// Unpacks an instance, if it is packed. It counts as edited, so it is packed again later.
-    pub fn unpack(&mut self, id: u64, changes: &mut RecordChanges) {
-        if let Some(packed) = self.packed.remove(id) {
-            let mut record = packed.map(|packed| packed.unpack());
-            changes.edit(RecordKey::Resource(id), &mut record);
-            self.unpacked.insert(id, record.into());
-        }
-    }
-
     /// Packs a resource if it is an idle instance. Its hash must be fresh.
-    fn pack(&mut self, id: u64) -> Option<()> {
+    pub(super) fn pack(&mut self, id: u64) -> Option<()> {
         let record = self.unpacked.get(id).filter(|record| !record.deleted)?;
         let instance = record.instance().filter(|instance| instance.eviction.is_some())?;
         let Instance { template, pattern, followed, keep_until, eviction } = instance;
@@ -154,41 +137,5 @@ impl Deref for ResourceTable {
 impl DerefMut for ResourceTable {
     fn deref_mut(&mut self) -> &mut Paged<Resource> {
         &mut self.unpacked
-    }
-}
-
-impl RecordTable for ResourceTable {
-    fn len(&self) -> usize {
-        self.count()
-    }
-
-    fn id_from(&self, from: u64) -> Option<u64> {
-        self.unpacked.first_from(from).into_iter().chain(self.packed.first_from(from)).min()
-    }
-
-    fn record(&self, id: u64) -> Option<Record> {
-        self.unpacked.record(id).or_else(|| self.copy_packed(id).map(Record::from))
-    }
-
-    fn load(
-        &mut self,
-        key: RecordKey,
-        record: Record,
-        changes: &mut RecordChanges,
-    ) -> Result<bool, WrongKind> {
-        let is_duplicate =
-            self.unpacked.load(key, record, changes)? || self.packed.get(key.id()).is_some();
-        self.pack(key.id());
-        Ok(is_duplicate)
-    }
-
-    fn rehash(&mut self, key: RecordKey, changes: &mut RecordChanges) {
-        self.unpacked.rehash(key, changes);
-        self.pack(key.id());
-    }
-
-    fn carry(&mut self, id: u64, changes: &RecordChanges) -> Option<Option<Record>> {
-        let packed = self.packed.get_mut(id).map(|packed| changes.carry(packed));
-        packed.or_else(|| self.unpacked.carry(id, changes))
     }
 }

@@ -179,19 +179,6 @@ impl ResourceRecord {
         self.paused_until() <= now
             && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
     }
-
-    /// The time at which a deferred lease can be recharged. It holds its slots already, and does
-    /// not wait at all if the limits have become too small for it.
-    pub(crate) fn recharge_at(&self, load: &Load, level: Level) -> Option<LogTime> {
-        if self.impossible(load).is_some() {
-            return Some(LogTime(0));
-        }
-        let rates = self.limits().filter(|limit| limit.spec.rule.is_rate());
-        rates
-            .map(|limit| limit.fit(limit.needed(load, level)))
-            .fold(self.pause_fit(), Ord::max)
-            .time()
-    }
 }
 
 /// A resource in memory: its record and its derived state.

@@ -105,14 +105,10 @@ impl State {
 
         let timer = resource.live.timers.first().map(|(at, _)| *at);
         let lane = resource.live.lanes.as_ref().and_then(|order| Some(order.asleep.first()?.0));
+        let from = resource.lane_clock().map_or(LogTime(0), |clock| clock.settled);
         let next_grant = match resource.live.deferred.first() {
-            Some(seq) => self
-                .records
-                .leases
-                .get(*seq)
-                .and_then(|lease| resource.recharge_at(&lease.load, self.level())),
+            Some(seq) => self.recharge_at(*seq, from),
             None => {
-                let from = resource.lane_clock().map_or(LogTime(0), |clock| clock.settled);
                 let reserved = self.reserved_heads(id, resource, from).map(|(_, fit)| fit);
                 self.head_fit(id, resource, from)
                     .and_then(|fit| reserved.fold(fit, Ord::min).time())

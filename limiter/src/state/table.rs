@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::collections::paged::Paged;
 use crate::state::changes::Tracked;
 use crate::state::lane::{Lane, LaneRecord};
+use crate::state::packed::{Packed, ResourceTable};
 use crate::state::records::{Meta, Record, RecordChanges, RecordKey};
 use crate::state::resource::{Resource, ResourceRecord};
 
@@ -212,5 +213,58 @@ impl Container for Tracked<Meta> {
         let existed = !self.is_absent();
         *self = record;
         existed
+    }
+}
+
+impl From<Packed> for Record {
+    fn from(packed: Packed) -> Self {
+        Self::Resource(packed.unpack())
+    }
+}
+
+impl ResourceTable {
+    /// Unpacks an instance, if it is packed. It counts as edited, so it is packed again later.
+    pub fn unpack(&mut self, id: u64, changes: &mut RecordChanges) {
+        if let Some(packed) = self.packed.remove(id) {
+            let mut record = packed.map(|packed| packed.unpack());
+            changes.edit(RecordKey::Resource(id), &mut record);
+            self.unpacked.insert(id, record.into());
+        }
+    }
+}
+
+impl RecordTable for ResourceTable {
+    fn len(&self) -> usize {
+        self.count()
+    }
+
+    fn id_from(&self, from: u64) -> Option<u64> {
+        self.unpacked.first_from(from).into_iter().chain(self.packed.first_from(from)).min()
+    }
+
+    fn record(&self, id: u64) -> Option<Record> {
+        self.unpacked.record(id).or_else(|| self.copy_packed(id).map(Record::from))
+    }
+
+    fn load(
+        &mut self,
+        key: RecordKey,
+        record: Record,
+        changes: &mut RecordChanges,
+    ) -> Result<bool, WrongKind> {
+        let is_duplicate =
+            self.unpacked.load(key, record, changes)? || self.packed.get(key.id()).is_some();
+        self.pack(key.id());
+        Ok(is_duplicate)
+    }
+
+    fn rehash(&mut self, key: RecordKey, changes: &mut RecordChanges) {
+        self.unpacked.rehash(key, changes);
+        self.pack(key.id());
+    }
+
+    fn carry(&mut self, id: u64, changes: &RecordChanges) -> Option<Option<Record>> {
+        let packed = self.packed.get_mut(id).map(|packed| changes.carry(packed));
+        packed.or_else(|| self.unpacked.carry(id, changes))
     }
 }

@@ -11,20 +11,8 @@ use crate::model::outcome::Refusal;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lane::{LANE_RULES, Lane, map_parts, virtual_cost};
+use crate::state::request::Request;
 use crate::state::resource::{Resource, ResourceRecord};
-
-/// A new request or a waiter, as one resource sees it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Request<'a> {
-    pub load: &'a Load,
-    pub priority: u8,
-    pub lane: &'a LaneName,
-    /// The number of its lease, or [`NEW`].
-    pub seq: u64,
-}
-
-/// The lease number of a request that has none yet. It sorts after every waiter.
-pub(crate) const NEW: u64 = u64::MAX;
 
 impl ResourceRecord {
     /// Returns the refusal for a load that its lane can never be granted.
@@ -118,6 +106,28 @@ impl State {
             false => self.limit_fit((lane.resource, resource), &limit, request, from),
         });
         own.chain(limits).fold(resource.pause_fit(), Ord::max)
+    }
+
+    /// The time at which a deferred lease can be recharged, within its lane's ceilings and beside
+    /// the reserves of other lanes. It holds its slots already, and does not wait at all if the
+    /// limits have become too small for it.
+    pub(crate) fn recharge_at(&self, seq: u64, from: LogTime) -> Option<LogTime> {
+        let lease = self.records.leases.get(seq)?;
+        let (id, load) = (lease.resource, &lease.load);
+        let resource = self.records.resources.get(id)?;
+        if resource.impossible_in(lease.lane(), load).is_some() {
+            return Some(LogTime(0));
+        }
+        let rates = resource.limits().filter(|limit| limit.spec.rule.is_rate());
+        let request = lease.request_with(seq, load);
+        let limits = rates.map(|limit| self.limit_fit((id, resource), &limit, request, from));
+        let ceilings = self.lane(id, lease.lane()).into_iter().flat_map(|lane| {
+            let max = &resource.spec.lane(&lane.name).max;
+            map_parts(&resource.spec, max, &lane.ceilings, |part| {
+                part.spec.rule.is_rate().then(|| part.fit(part.needed(load, LANE_RULES)))
+            })
+        });
+        limits.chain(ceilings.flatten()).fold(resource.pause_fit(), Ord::max).time()
     }
 
     /// The turn of a request that is, or would be, the first of its lane, and whether it is next.

@@ -11,8 +11,8 @@ use crate::state::changes::Tracked;
 use crate::state::estimate::late_after_ms;
 use crate::state::indexes::Retained;
 use crate::state::lease::{Holding, LeaseRecord, LeaseStage, Presence};
+use crate::state::request::NEW;
 use crate::state::resource::Resource;
-use crate::state::turn::NEW;
 
 impl State {
     /// An API key, or the tombstone of a revoked one. O(log n).
@@ -217,8 +217,7 @@ impl State {
     fn client_view(&self, seq: u64, lease: &LeaseRecord, at: LogTime) -> Option<LeaseView> {
         let mut view = self.lease_view(seq, lease, at)?;
         if let (true, Phase::Held(grant)) = (lease.is_deferred(), &view.phase) {
-            let resource = self.records.resources.get(lease.resource)?;
-            let recharge_at = resource.recharge_at(&lease.load, self.level());
+            let recharge_at = self.recharge_at(seq, at.max(self.now()));
             let in_ms = recharge_at.map(|recharge_at| recharge_at.in_ms(at.max(self.now())));
             view.phase = Phase::Waiting(QueuePosition {
                 position: 1,

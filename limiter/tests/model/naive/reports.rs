@@ -201,6 +201,8 @@ impl Model {
         lease.progress.deferral = Some((lease.deadline - now, refunded));
         lease.deadline = lease.deadline.max(now + resource.spec.max_wait_ms * 1000);
         let resource = lease.resource;
+        self.correct_lane(id, |_| Some(Correction::Undelivered));
+        self.leases[id].lane_charges.clear();
         self.events.push((resource, id, Happens::Deferred));
         self.turns(resource);
     }
@@ -214,15 +216,18 @@ impl Model {
     /// Recharges deferred leases, oldest first; returns false if one has to wait.
     pub(super) fn recharge_deferred(&mut self, resource: usize) -> bool {
         while let Some(id) = self.first_deferred(resource) {
-            let load = self.leases[id].acquire.load.clone();
-            if self.impossible(resource, &load).is_some() {
+            let acquire = self.leases[id].acquire.clone();
+            let load = acquire.load.clone();
+            if self.impossible_for(resource, &acquire).is_some() {
                 self.abort_deferral(id);
                 continue;
             }
-            let is_rate = |name: &String| {
-                self.resources[resource].limits[name.as_str()].spec.kind != Kind::Concurrency
-            };
-            if self.is_paused(resource) || self.blocking(resource, &load).iter().any(is_rate) {
+            let ceilings = self.full_ceilings(resource, &acquire);
+            let is_blocked = self.resources[resource].limits.iter().any(|(name, limit)| {
+                limit.spec.kind != Kind::Concurrency
+                    && (ceilings.contains(name) || !self.fits_beside(resource, name, &acquire))
+            });
+            if self.is_paused(resource) || is_blocked {
                 return false;
             }
 
@@ -237,6 +242,7 @@ impl Model {
                         .insert(name, limit.charge(owner, cost(&limit.spec, &load), self.now));
                 }
             }
+            self.recharge_parts(id, id + 1_000_000 * self.leases[id].progress.recharges);
             self.events.push((resource, id, Happens::Recharged));
         }
         true
@@ -248,6 +254,10 @@ impl Model {
             limits
                 .filter(|limit| limit.uid == uid)
                 .for_each(|limit| _ = limit.debit(units, self.now));
+            let mut limits = self.resources[self.leases[id].resource].limits.iter();
+            if let Some(own) = limits.find(|(_, limit)| limit.uid == uid).map(|(name, _)| *name) {
+                self.correct_lane(id, |name| (name == own).then_some(Correction::Debit(units)));
+            }
         }
     }
 

@@ -123,7 +123,7 @@ impl Model {
     }
 
     /// Returns true if a load fits one limit beside the unused reserves of the other lanes.
-    fn fits_beside(&self, id: usize, name: &str, acquire: &Acquire) -> bool {
+    pub(super) fn fits_beside(&self, id: usize, name: &str, acquire: &Acquire) -> bool {
         let (limit, held) = (&self.resources[id].limits[name], self.held_cost(id, name));
         let mut needed = self.needed(&limit.spec, &acquire.load);
         let reserves = self.reserves_beside(id, acquire.lane, name);
@@ -204,6 +204,25 @@ impl Model {
                     tracked.count(id, units.min(free), now)
                 }
                 Part::Reserve => tracked.count(id, units, now),
+            });
+        }
+    }
+
+    /// Charges the rates of a deferred lease to its lane again.
+    pub(super) fn recharge_parts(&mut self, id: usize, owner: usize) {
+        let (now, lease) = (self.now, &mut self.leases[id]);
+        for ((lane, part, _), Counter { tracked, .. }) in
+            &mut self.resources[lease.resource].lanes.parts
+        {
+            if *lane != lease.acquire.lane || tracked.spec.kind == Kind::Concurrency {
+                continue;
+            }
+            let units = cost(&tracked.spec, &lease.acquire.load);
+            let free = capacity(&tracked.spec).saturating_sub(tracked.used(0, now));
+            lease.lane_charges.push(match (part, tracked.spec.kind) {
+                (Part::Ceiling, _) => tracked.charge(owner, units, now),
+                (Part::Reserve, Kind::Bucket) => tracked.count(owner, units.min(free), now),
+                (Part::Reserve, _) => tracked.count(owner, units, now),
             });
         }
     }
