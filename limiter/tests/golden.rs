@@ -222,6 +222,7 @@ impl Script {
     }
 
     /// Words that only look.
+    #[expect(clippy::too_many_lines, reason = "one arm for each word")]
     fn look(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let state = &mut self.twins.state;
         let mut resource = || language::resource(args);

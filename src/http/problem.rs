@@ -178,6 +178,7 @@ impl From<OutOfBounds> for Failure {
 }
 
 impl From<Refusal> for Failure {
+    #[expect(clippy::too_many_lines, reason = "one arm for each refusal")]
     fn from(refusal: Refusal) -> Self {
         let text = format!("{refusal}.");
         match &refusal {
@@ -300,6 +301,7 @@ impl From<ServiceError> for Failure {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each cause")]
 fn caused(cause: Cause, resource: Option<&ResourceName>) -> Failure {
     if let (Cause::Refused(Refusal::ResourceNotFound), Some(name)) = (&cause, resource) {
         return not_found(name);

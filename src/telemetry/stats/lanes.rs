@@ -54,8 +54,13 @@ impl ByLane {
         if self.named.len() > caps::LANES_CONFIGURED_MAX
             && let GrantedIn::Named(_, spec) = lane
         {
-            let removed = self.named.extract_if(.., |name, _| !is_configured(name, spec));
-            removed.for_each(|(_, grants)| self.others.add(grants));
+            for (name, grants) in std::mem::take(&mut self.named) {
+                if is_configured(&name, spec) {
+                    self.named.insert(name, grants);
+                } else {
+                    self.others.add(grants);
+                }
+            }
         }
         self.add(lane, load, false);
     }

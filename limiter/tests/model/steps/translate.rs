@@ -213,6 +213,7 @@ fn condition(condition: Condition) -> core::Condition {
 }
 
 /// A command of the core; `lease_of` knows the leases of requests.
+#[expect(clippy::too_many_lines, reason = "one arm for each command")]
 pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> core::Command {
     let lease_of = |request: u64| lease_of(request).unwrap_or(NOBODY);
     match command {
