@@ -73,16 +73,22 @@ async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
     let mut cluster = Cluster::described_in(&[("eu", 3), ("us", 1)]);
     cluster.global = "[global]\nround_trip_ms = 0\n".to_owned();
     cluster.write();
+    let certs = cluster.certify().await;
     for member in cluster.members.values_mut() {
         member.args = ["--checkpoint-interval", "1s"].map(str::to_owned).to_vec();
+        member.secure(&certs);
     }
     cluster.start().await;
     cluster.init().await;
 
     let client = cluster.at(1);
     client.create("r", rate(1_000, 600_000)).await;
+    client.patch("/v1/resources/r", json!({"lanes": {"batch": {"weight": 2}}})).await.is(200);
+    let template = json!({"match": "user:*", "limits": rate(1_000, 600_000)});
+    client.put("/v1/templates/users", template).await.is(201);
+    client.granted("user:1", json!({})).await;
     for used in [5, 15] {
-        let lease = client.granted("r", json!({"load": 10})).await;
+        let lease = client.granted("r", json!({"load": 10, "lane": "batch"})).await;
         let release = format!("/v1/leases/{}/release", lease.id());
         client.post(&release, json!({"used": used})).await.is(200);
     }
