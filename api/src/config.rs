@@ -53,6 +53,9 @@ macro_rules! with_definition {
                 deserialize_with = "object::map"
             )]
             pub lanes: BTreeMap<String, LaneConfig>,
+            /// The way in which leases are granted. Defaults to `committed`.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub grants: Option<Grants>,
         }
     };
 }
@@ -79,16 +82,28 @@ impl TemplateConfig {
     /// Builds a template that applies `resource` to the names that match `pattern`.
     #[must_use]
     pub fn new(pattern: impl Into<String>, resource: ResourceConfig) -> Self {
-        let ResourceConfig { placement, limits, queue, lease, feedback, lanes } = resource;
-        Self { pattern: pattern.into(), placement, limits, queue, lease, feedback, lanes }
+        let ResourceConfig { placement, limits, queue, lease, feedback, lanes, grants } = resource;
+        Self { pattern: pattern.into(), placement, limits, queue, lease, feedback, lanes, grants }
     }
 
     /// Splits the template into its pattern and the definition of its instances.
     #[must_use]
     pub fn into_parts(self) -> (String, ResourceConfig) {
-        let Self { pattern, placement, limits, queue, lease, feedback, lanes } = self;
-        (pattern, ResourceConfig { placement, limits, queue, lease, feedback, lanes })
+        let Self { pattern, placement, limits, queue, lease, feedback, lanes, grants } = self;
+        (pattern, ResourceConfig { placement, limits, queue, lease, feedback, lanes, grants })
     }
+}
+
+/// The way in which a resource grants leases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Grants {
+    /// Every grant is replicated before its response.
+    Committed,
+    /// Any node grants from memory, out of capacity that it has reserved. Limits stay exact, but
+    /// order, fencing tokens and idempotency are weaker.
+    Fast,
 }
 
 /// The algorithm of a rate limit.
@@ -303,6 +318,10 @@ pub struct ResourceUpdate {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "patched_lanes")]
     #[schema(value_type = Option<BTreeMap<String, LaneUpdate>>)]
     pub lanes: Option<Option<LanesUpdate>>,
+    /// The way in which leases are granted.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<Grants>)]
+    pub grants: Option<Option<Grants>>,
 }
 
 /// A merge patch of one limit. The fields have the same meaning as in a limit.

@@ -78,6 +78,9 @@ extends! {
         /// Waiting, for a pool: the resources in whose queues the lease waits.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub any_of: (Vec<String>),
+        /// The lease was granted from a node's memory. Do not fence with its token.
+        #[serde(skip_serializing_if = "is_default")]
+        pub fast: (bool),
         /// Likely mistakes in the request, such as a dimension that no limit counts.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub warnings: (Vec<String>),
@@ -199,6 +202,10 @@ pub struct ResourceDetail {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, crate::lane::LaneConfig>)]
     pub lanes: BTreeMap<String, LaneDetail>,
+    /// The way in which leases are granted. Absent in responses of version 0.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<crate::config::Grants>)]
+    pub grants: Option<String>,
     /// The name of the template, if the resource is an instance of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,

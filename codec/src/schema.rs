@@ -65,9 +65,11 @@ pub const LANE: Schema = schema(18, "lane", 1, RECORD_MAX);
 pub const TEMPLATE_CHANGE: Schema = schema(19, "template change", 1, RECORD_MAX);
 /// A group's current calendar periods.
 pub const CALENDARS: Schema = schema(20, "calendars", 1, RECORD_MAX);
+/// A block of fast grants.
+pub const BLOCK: Schema = schema(21, "block", 1, RECORD_MAX);
 
 /// Every schema that this version can read, by ordinal.
-pub const SCHEMAS: [Schema; 20] = [
+pub const SCHEMAS: [Schema; 21] = [
     CHECKPOINT,
     META,
     RESOURCE,
@@ -88,6 +90,7 @@ pub const SCHEMAS: [Schema; 20] = [
     LANE,
     TEMPLATE_CHANGE,
     CALENDARS,
+    BLOCK,
 ];
 
 const fn schema(ordinal: u8, name: &'static str, version: u8, bytes_max: usize) -> Schema {
@@ -106,9 +109,9 @@ mod tests {
     #[test]
     fn ordinals_are_unique_and_in_order() {
         let ordinals: Vec<u8> = SCHEMAS.iter().map(|schema| schema.ordinal).collect();
-        assert_eq!(ordinals, (1..=20).collect::<Vec<u8>>());
+        assert_eq!(ordinals, (1..=21).collect::<Vec<u8>>());
         assert_eq!(schema_of(4), Some(LEASE));
         assert_eq!(schema_of(0), None);
-        assert_eq!(schema_of(21), None);
+        assert_eq!(schema_of(22), None);
     }
 }

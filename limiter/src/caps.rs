@@ -155,3 +155,27 @@ pub const CALENDARS_MAX: usize = 512;
 pub const ZONE_NAME_LEN_MAX: usize = 40;
 /// Resources of one pool.
 pub const POOL_RESOURCES_MAX: usize = 16;
+/// The time for which a holder may grant from a block, from its request, in microseconds.
+pub const BLOCK_VALID_US: u64 = 2_000_000;
+/// The holder stops this much earlier, which covers clocks that differ by 500 ppm.
+pub const BLOCK_MARGIN_US: u64 = 5_000;
+/// The time after a block's validity in which its holder can still close it without a write-off.
+pub const BLOCK_GRACE_US: u64 = 5_000_000;
+/// Permits of one block.
+pub const BLOCK_PERMITS_MAX: u64 = 4_096;
+/// Blocks of one holder for one resource.
+pub const BLOCKS_PER_HOLDER_MAX: usize = 2;
+/// Blocks of one group.
+pub const BLOCKS_MAX: usize = 100_000;
+/// The longest TTL of a permit, in milliseconds.
+pub const BLOCK_TTL_MS_MAX: u64 = 15 * 60 * 1000;
+/// A holder asks for no block of a resource that has a limit with less capacity.
+pub const BLOCK_CAPACITY_MIN: u64 = 32;
+/// A holder keeps a block for this long after the last request, in microseconds.
+pub const BLOCK_DEMAND_US: u64 = 30_000_000;
+/// The time for which a holder does not ask again after a refusal, in microseconds.
+pub const BLOCK_RETRY_US: u64 = 250_000;
+/// Settles, closes and opens of one command.
+pub const SYNC_ITEMS_MAX: usize = 1_000;
+/// Approximate bytes of one such command, which must fit a request that is forwarded to the leader.
+pub const SYNC_BYTES_MAX: usize = 400 * 1024;

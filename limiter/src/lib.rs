@@ -27,18 +27,24 @@
 //! | `state` | Records, indexes and reads |
 //! | `lease` | The lifecycle of a lease |
 //! | `commands` | Applying a log entry |
+//! | `holder` | One node's side of fast grants, which reads the state and is not part of it |
 
 pub mod caps;
 mod collections;
 mod commands;
+mod holder;
 mod lease;
 mod limit;
 mod model;
 mod state;
 
 pub use commands::Applied;
+pub use holder::{FastRequest, Holder, Miss, Report};
 pub use limit::throttle::Throttle;
 pub use model::api_key::{Action, ApiKey, BadKeyId, KeyId, Scope, SecretDigest};
+pub use model::block::{
+    Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, Units,
+};
 pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
     Acquire, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach,
@@ -50,8 +56,8 @@ pub use model::feedback::{Feedback, FeedbackSpec, PauseCause, PauseView, WorkOut
 pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
-    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_MAX,
-    LEVEL_NAMES, LEVEL_SHARING,
+    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
+    LEVEL_MAX, LEVEL_NAMES, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
@@ -68,10 +74,11 @@ pub use model::patch::{
     FeedbackPatch, LanePatch, LeasePatch, LimitPatch, Patch, QueuePatch, ResourcePatch,
 };
 pub use model::spec::{
-    Algorithm, Cost, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,
+    Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, LimitSpec, QueueSpec,
     ResourceSpec, Rule, TrueUp,
 };
 pub use model::time::LogTime;
+pub use state::block::Block;
 pub use state::calendar::{Calendars, CurrentPeriod};
 pub use state::changes::{Extent, NotCut, Period};
 pub use state::check::Broken;

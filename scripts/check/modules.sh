@@ -29,7 +29,7 @@ without() {
   done < <(grep -rnE "\b($words)" "$module" --include='*.rs' | grep -vE '^[^:]*:[0-9]+: *//' | cut -d: -f1,2)
 }
 
-layers limiter/src caps model limit collections state lease commands
+layers limiter/src caps model limit collections state lease commands holder
 layers raft/src caps calendar sync node error health histogram timing transport time_left format replica checkpoint replay consensus backup propose group peers
 layers src document config exit auth verify_log backup telemetry node cluster service http server cli
 without src/service axum clap http:: StatusCode hyper

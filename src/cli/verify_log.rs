@@ -231,6 +231,7 @@ fn describe(decision: &Decision) -> String {
         DecisionKind::Paused { remaining_ms: None, cause } => write!(line, "paused ({cause})"),
         DecisionKind::UsageWarning => write!(line, "usage warning"),
         DecisionKind::Resumed => write!(line, "resumed"),
+        DecisionKind::Block => write!(line, "block"),
     };
     line
 }

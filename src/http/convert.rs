@@ -4,7 +4,7 @@ pub mod lanes;
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::config::{LimitUpdate, Period, RateAlgorithm};
+use ratequeue_api::config::{Grants as WireGrants, LimitUpdate, Period, RateAlgorithm};
 use ratequeue_api::detail::{FeedbackSettings, LimitDetail};
 use ratequeue_api::key::KeyAction;
 use ratequeue_api::lease::{LeaseState as WireState, Load as WireLoad, Released as WireReleased};
@@ -14,7 +14,7 @@ use ratequeue_api::{
     ResourceConfig, ResourceDetail, ResourceUpdate,
 };
 use ratequeue_limiter::{
-    Action, Algorithm, CalendarPeriod, Cost, Feedback, FeedbackPatch, FeedbackSpec,
+    Action, Algorithm, CalendarPeriod, Cost, Feedback, FeedbackPatch, FeedbackSpec, Grants,
     InvalidResource, Kind, LeasePatch, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName,
     LimitPatch, LimitSpec, Load, NamePattern, Patch, Phase, QueuePatch, QueueSpec, Released,
     ResourcePatch, ResourceSpec, ResourceView, TrueUp, WorkOutcome, ZoneName,
@@ -52,6 +52,13 @@ fn algorithm(algorithm: RateAlgorithm) -> Algorithm {
         RateAlgorithm::TokenBucket => Algorithm::TokenBucket,
         RateAlgorithm::FixedWindow => Algorithm::FixedWindow,
         RateAlgorithm::SlidingWindow | _ => Algorithm::SlidingWindow,
+    }
+}
+
+fn grants(grants: WireGrants) -> Grants {
+    match grants {
+        WireGrants::Fast => Grants::Fast,
+        WireGrants::Committed | _ => Grants::Committed,
     }
 }
 
@@ -136,8 +143,10 @@ pub fn resource_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure>
     };
 
     let lanes = lanes::specs(&resource.lanes)?;
-    let spec = ResourceSpec::new(limits, queue, lease);
-    spec.and_then(|spec| spec.with_feedback(feedback)?.with_lanes(lanes)).map_err(invalid)
+    let grants = resource.grants.map(grants).unwrap_or_default();
+    ResourceSpec::new(limits, queue, lease)
+        .and_then(|spec| spec.with_feedback(feedback)?.with_lanes(lanes)?.with_grants(grants))
+        .map_err(invalid)
 }
 
 fn saturating_u32(n: u64) -> u32 {
@@ -204,7 +213,14 @@ pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure>
         headroom_percent: patch(feedback.headroom_percent, |n| n),
     });
     let lanes = try_patch(&change.lanes, lanes::patches)?;
-    Ok(ResourcePatch { limits, queue, lease, feedback, lanes })
+    Ok(ResourcePatch {
+        limits,
+        queue,
+        lease,
+        feedback,
+        lanes,
+        grants: patch(change.grants, grants),
+    })
 }
 
 pub fn cost_name(cost: &Cost) -> &str {
@@ -243,7 +259,7 @@ fn wire_limit(spec: &LimitSpec) -> LimitDetail {
 }
 
 pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
-    let ResourceSpec { limits, queue, lease, feedback, lanes } = &*view.spec;
+    let ResourceSpec { limits, queue, lease, feedback, lanes, grants } = &*view.spec;
     let mut settings = FeedbackSettings::default();
     settings.max_pause_ms = feedback.max_pause_ms;
     settings.headroom_percent = feedback.headroom_percent;
@@ -262,6 +278,11 @@ pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
         LeaseTimes { default_ttl_ms: lease.default_ttl_ms, max_ttl_ms: lease.max_ttl_ms };
     resource.feedback = Some(settings);
     resource.lanes = lanes::details(lanes);
+    let grants = match grants {
+        Grants::Committed => "committed",
+        Grants::Fast => "fast",
+    };
+    resource.grants = Some(grants.to_owned());
     resource.template = view.template.as_ref().map(|name| name.template_name().to_owned());
     resource.paused = view.paused.as_ref().map(wire_pause);
     resource.version = view.version;
@@ -371,6 +392,7 @@ pub fn lease(view: &LeaseView, group: &str, in_full: bool) -> LeaseDetail {
     });
 
     lease.lane = view.lane.as_ref().map(ToString::to_string);
+    lease.fast = view.is_fast;
     lease.any_of = view.any_of.iter().map(ToString::to_string).collect();
     match &view.phase {
         Phase::Waiting(place) => {

@@ -6,6 +6,7 @@ use ratequeue_raft::Group;
 use ratequeue_storage::Identity;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::holders::Holders;
 use super::regions::Regions;
 
 /// A node that belongs to a cluster.
@@ -16,6 +17,8 @@ pub struct Member {
     pub region: Group,
     /// The group that spans all regions. It holds the catalog and the global resources.
     pub global: Group,
+    /// The holders of fast grants, in the order of [`Member::groups`].
+    pub holders: [Holders; 2],
     pub regions: Arc<Regions>,
     /// A corrupt checkpoint store was quarantined at startup.
     pub moved_aside: bool,

@@ -5,6 +5,7 @@ pub mod catalog;
 pub mod changes;
 pub mod descriptors;
 mod error;
+pub mod holders;
 mod levels;
 pub mod member;
 mod options;
@@ -39,9 +40,11 @@ pub use voters::global_voters;
 
 use crate::auth::keyring::Keyring;
 use crate::config::GLOBAL;
+use crate::telemetry::fast::FastCounters;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::stats::Stats;
 use changes::Changes;
+use holders::Holders;
 use regions::{Regions, address};
 use slow_reads::SlowReadQueue;
 
@@ -78,6 +81,7 @@ pub struct Node {
     /// The queue for rendering metrics.
     pub scrapes: SlowReadQueue,
     pub metrics: Metrics,
+    pub fast: FastCounters,
     /// Permits for event streams.
     pub event_streams: Arc<Semaphore>,
     pub changes: Changes,
@@ -129,6 +133,7 @@ impl Node {
             lists: SlowReadQueue::new(Duration::ZERO),
             scrapes: SlowReadQueue::new(SCRAPE_INTERVAL_MIN),
             metrics: Metrics::default(),
+            fast: FastCounters::default(),
             event_streams: Arc::new(Semaphore::new(EVENT_STREAMS_MAX as usize)),
             changes: Changes::default(),
             keyring,
@@ -245,7 +250,9 @@ impl Node {
         let regions =
             Regions::new(options.own.clone(), options.cluster.clone(), global.clone(), peers);
         let moved_aside = opened.moved_aside.is_some();
-        Ok(Member { identity, region, global, regions: Arc::new(regions), moved_aside, _levels })
+        let holders = [&region, &global].map(|group| Holders::new(group, &self.fast));
+        let regions = Arc::new(regions);
+        Ok(Member { identity, region, global, holders, regions, moved_aside, _levels })
     }
 
     async fn open_group(
@@ -350,6 +357,19 @@ impl Node {
             self.stats.follow(&member.global),
             self.stats.sample(member.groups())
         );
+    }
+
+    /// Reports fast grants to both groups. Runs forever.
+    pub async fn sync_blocks(&self) {
+        let [region, global] = &self.joined().await.holders;
+        tokio::join!(region.sync(), global.sync());
+    }
+
+    /// Gives back the blocks of fast grants. [`Node::sync_blocks`] must still be running.
+    pub async fn close_blocks(&self) {
+        if let Some([region, global]) = self.member().map(|member| &member.holders) {
+            tokio::join!(region.close(), global.close());
+        }
     }
 
     /// Monitors the reachability of other regions. Runs forever.

@@ -115,6 +115,7 @@ impl Listening {
             tokio::spawn(async move {
                 tokio::join!(
                     node.count(),
+                    node.sync_blocks(),
                     node.answer(relay),
                     node.watch_regions(),
                     install_admin_key(&node),
@@ -196,7 +197,7 @@ impl Running {
         self.node.stop();
         self.server.close();
         // The server finishes in bounded time once the node is stopping.
-        let _ = self.serving.await;
+        let _ = tokio::join!(self.serving, self.node.close_blocks());
         self.working.abort();
         self.node.shutdown().await
     }

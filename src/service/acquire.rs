@@ -1,6 +1,7 @@
 //! Acquires leases. A single request is a batch of one item.
 //!
-//! 1. **Decide.** Each item is routed to its group, decided, and waits for its grant.
+//! 1. **Decide.** Each item is granted from a block of this node, or else is routed to its group,
+//!    decided, and waits for its grant.
 //! 2. **Refresh.** A result that went stale while it waited for the other items is checked again.
 //! 3. **Commit.** The disconnect guards are disarmed, and the response is sent without delay.
 
@@ -10,19 +11,21 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    Acquire, LeaseState, LeaseView, LimitUsage, Load, Phase, Refusal, Reply, State,
+    Acquire, FastRequest, LeaseState, LeaseView, LimitUsage, Load, Miss, Phase, Refusal, Reply,
+    State,
 };
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, timeout};
 
 use super::batch::Submission;
-use super::disconnect::DisconnectGuard;
+use super::disconnect::{DisconnectGuard, new_call};
 use super::error::{Cause, ServiceError};
 use super::relay::{RemoteLeaseGuard, whole_ms};
 use super::router::{Attempt, Handled, RequestKind, Router, decided, local, placement_of};
 use super::wait::LongPoll;
-use super::{Decided, RequestContext, Routed, Service, warnings};
+use super::{Decided, RequestContext, Routed, Service, fast, warnings};
 use crate::auth::Permit;
+use crate::node::holders::Holders;
 use crate::node::peer_calls::Verdict;
 
 /// Longest wait for this node to apply a grant, so that it can report the remaining quota.
@@ -89,19 +92,41 @@ struct PendingItem {
     refreshes: u8,
 }
 
+/// The first step of an item, which needs no waiting.
+enum Start {
+    /// It was granted from a block.
+    Fast(Decided<PendingLease>),
+    /// Its command is ready for a local group.
+    Prepared(DisconnectGuard, Submission),
+    /// It must be routed.
+    Unrouted,
+}
+
 impl Service {
     /// Acquires a lease for each item, and returns the results in the same order. The caller must
     /// send them without further waiting.
     pub async fn acquire(&self, items: Vec<AcquireItem>) -> Vec<Attempt<Acquired>> {
         let is_batch = items.len() > 1;
-        let mut started: Vec<_> =
-            items.iter().map(|item| is_batch.then(|| self.prepare(item)).flatten()).collect();
-        Submission::start_all(started.iter_mut().flatten().map(|(_, submission)| submission));
+        let mut starts: Vec<_> = items.iter().map(|item| self.start(item)).collect();
+        if is_batch {
+            Submission::start_all(starts.iter_mut().filter_map(|start| match start {
+                Start::Prepared(_, submission) => Some(submission),
+                Start::Fast(_) | Start::Unrouted => None,
+            }));
+        }
 
-        let deciding = items.into_iter().zip(started).map(|(item, started)| {
-            let guard = started.map(|(guard, submission)| guard.track(submission));
+        let deciding = items.into_iter().zip(starts).map(|(item, start)| {
             let item = Arc::new(item);
+            let (fast, guard) = match start {
+                Start::Fast(decided) => (Some(decided), None),
+                Start::Prepared(guard, submission) => (None, Some(guard.track(submission))),
+                Start::Unrouted => (None, None),
+            };
             async move {
+                if let Some(decided) = fast {
+                    let result = Ok(Routed::Local(decided));
+                    return PendingItem { item, result, remote: None, refreshes: 0 };
+                }
                 if guard.is_some() || !is_batch {
                     return self.decide(item, guard).await;
                 }
@@ -120,16 +145,48 @@ impl Service {
         while pending.iter().any(|item| self.is_stale(item)) {
             pending = join_all(pending.into_iter().map(|item| Box::pin(self.refresh(item)))).await;
         }
-        pending.into_iter().map(|item| self.commit(item)).collect()
+        let commit = |pending: PendingItem| {
+            let resource = pending.item.acquire.resource.clone();
+            self.keep_in_region(self.commit(pending), |_| Some(resource))
+        };
+        pending.into_iter().map(commit).collect()
     }
 
-    /// Prepares an item for batched submission, if a local group is known to own its resource.
-    fn prepare(&self, item: &AcquireItem) -> Option<(DisconnectGuard, Submission)> {
-        let member = self.node.joined_member().ok().filter(|_| !self.node.is_stopping())?;
-        let group = member.group_of(&placement_of(member, &item.acquire).ok()??)?;
-        let guard = DisconnectGuard::new(group, item.context.can_retry);
-        let submission = guard.submission(&item.acquire);
-        Some((guard, submission))
+    /// Grants an item from a block, or prepares its command, if a local group has its resource.
+    fn start(&self, item: &AcquireItem) -> Start {
+        let AcquireItem { acquire, context, .. } = item;
+        let member = self.node.joined_member().ok().filter(|_| !self.node.is_stopping());
+        let Some(member) = member else { return Start::Unrouted };
+
+        let (owner, call) = (context.caller.key_id(), new_call());
+        let request = FastRequest { acquire, owner, call, is_keyed: context.can_retry };
+        let as_of = Instant::now();
+        let grant = |holders: &'_ Holders| {
+            holders.group.read_now(|state, now| {
+                Some(holders.grant((state, now), state.grants(&acquire.resource)?, request))
+            })
+        };
+        let found = member.holders.iter().find_map(|it| Some((&it.group, grant(it)?)));
+        let group = match found {
+            Some((group, Ok(view))) => {
+                let permit = fast::Permit { lease: view.id, owner };
+                let index =
+                    if let Phase::Held(it) = &view.phase { Some(it.log_index) } else { None };
+                let guard = DisconnectGuard::of_permit(group, permit, call, context.can_retry);
+                let lease = PendingLease { guard, view, as_of };
+                return Start::Fast(Decided::new(lease, group, index));
+            }
+            Some((_, Err(Miss::Unsettled))) => None,
+            Some((group, Err(_))) if acquire.alternatives.is_empty() => Some(group),
+            Some(_) | None => {
+                placement_of(member, acquire).ok().flatten().and_then(|at| member.group_of(&at))
+            }
+        };
+        group.map_or(Start::Unrouted, |group| {
+            let guard = DisconnectGuard::new(group, context.can_retry);
+            let submission = guard.submission(acquire);
+            Start::Prepared(guard, submission)
+        })
     }
 
     async fn decide(
@@ -152,8 +209,16 @@ impl Service {
         item: &AcquireItem,
         started: Option<DisconnectGuard>,
     ) -> Attempt<PendingLease> {
-        if started.is_none() && self.node.is_stopping() {
-            return Err(Cause::ShuttingDown.into());
+        if started.is_none() {
+            if self.node.is_stopping() {
+                return Err(Cause::ShuttingDown.into());
+            }
+            // The retry of a fast grant finds its lease only after the settle.
+            for holders in &self.node.joined_member()?.holders {
+                if !Box::pin(holders.wait_settled(&item.acquire)).await {
+                    return Err(SubmitError::UnknownOutcome.into());
+                }
+            }
         }
         let router = Router::new(&self.node, &item.context, RequestKind::Acquire)?;
         let started = Mutex::new(started);
@@ -240,11 +305,15 @@ impl Service {
             return pending;
         }
         let PendingItem { item, result, remote, refreshes } = pending;
-        let result = if let Ok(Routed::Local(Decided { mut value, group, index })) = result {
+        let result = if let Ok(Routed::Local(Decided { mut value, group, index, .. })) = result {
+            let settled = value.guard.settle().await.map_err(ServiceError::after_effect);
             value.age();
             let PendingLease { mut guard, view, .. } = value;
             let lease = (view, index.unwrap_or_default());
-            let polled = self.poll(&item, &mut guard, lease, Duration::from_millis(1)).await;
+            let polled = match settled {
+                Ok(()) => self.poll(&item, &mut guard, lease, Duration::from_millis(1)).await,
+                Err(error) => Err(error),
+            };
             local(&group, self.hold_result(&item, guard, polled).await)
         } else {
             // The other region handles the same request as a retry. The lease exists by now, so a
@@ -263,7 +332,7 @@ impl Service {
 
     fn commit(&self, pending: PendingItem) -> Attempt<Acquired> {
         let PendingItem { item, result, remote, refreshes: _ } = pending;
-        let Decided { mut value, group, index } = match result? {
+        let Decided { mut value, group, index, .. } = match result? {
             Routed::Local(decided) => decided,
             Routed::Relayed(reply) => {
                 remote.into_iter().for_each(RemoteLeaseGuard::commit);

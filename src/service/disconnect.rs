@@ -9,6 +9,7 @@
 
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -20,7 +21,12 @@ use ratequeue_raft::{Applied, Group, LeaseRead};
 
 use super::batch::{Decision, Submission};
 use super::error::ServiceError;
+use super::fast::Permit;
 use super::router::decided;
+
+/// The time for which the disconnect of a fast grant waits for its settle. After that the lease
+/// runs to its deadline.
+const SETTLE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Tracks one request for a lease. Dropping it before [`DisconnectGuard::commit`] counts as a client
 /// disconnect.
@@ -36,6 +42,8 @@ enum Stage {
     /// The acquire is in flight and may create a lease.
     Deciding(BoxFuture<'static, Decision>),
     Lease(LeaseId),
+    /// A fast grant, which may not be a lease yet.
+    Permit(Permit),
     /// There is nothing to clean up.
     Idle,
 }
@@ -43,8 +51,24 @@ enum Stage {
 impl DisconnectGuard {
     /// Creates a guard. `can_retry` means that the client can ask for the same lease again.
     pub fn new(group: &Group, can_retry: bool) -> Self {
-        let call = rand::random::<u64>().max(NO_CALL + 1);
-        Self { group: group.clone(), call, can_retry, stage: Stage::Idle }
+        Self { group: group.clone(), call: new_call(), can_retry, stage: Stage::Idle }
+    }
+
+    /// Creates the guard of a fast grant that the request `call` has received.
+    pub fn of_permit(group: &Group, permit: Permit, call: u64, can_retry: bool) -> Self {
+        Self { group: group.clone(), call, can_retry, stage: Stage::Permit(permit) }
+    }
+
+    /// Turns a fast grant into a lease, so that it can be read and changed.
+    ///
+    /// # Errors
+    /// The group is unavailable.
+    pub async fn settle(&mut self) -> Result<(), ServiceError> {
+        if let Stage::Permit(permit) = self.stage {
+            permit.make_lease(&self.group).await?;
+            self.stage = Stage::Lease(permit.lease);
+        }
+        Ok(())
     }
 
     /// Creates a guard for a read that does not wait, which leaves the attached request in place.
@@ -69,7 +93,7 @@ impl DisconnectGuard {
     pub async fn decision(&mut self) -> Decision {
         let decision = poll_fn(|context| match &mut self.stage {
             Stage::Deciding(deciding) => deciding.poll_unpin(context),
-            Stage::Lease(_) | Stage::Idle => Poll::Pending,
+            Stage::Lease(_) | Stage::Permit(_) | Stage::Idle => Poll::Pending,
         });
         let decision = decision.await;
         self.stage = lease_of(&decision).map_or(Stage::Idle, Stage::Lease);
@@ -157,6 +181,9 @@ impl Drop for DisconnectGuard {
             let lease = match stage {
                 Stage::Lease(lease) => Some(lease),
                 Stage::Deciding(deciding) => lease_of(&deciding.await),
+                Stage::Permit(permit) => {
+                    permit.wait_settled(&group, SETTLE_WAIT_MAX).await.then_some(permit.lease)
+                }
                 Stage::Idle => None,
             };
             // At feature level 1 the waiter is cancelled when its keepalives stop.
@@ -167,6 +194,11 @@ impl Drop for DisconnectGuard {
             }
         });
     }
+}
+
+/// Generates the number that identifies a request in the log.
+pub fn new_call() -> u64 {
+    rand::random::<u64>().max(NO_CALL + 1)
 }
 
 fn lease_of(decision: &Decision) -> Option<LeaseId> {

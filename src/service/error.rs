@@ -130,6 +130,10 @@ impl ServiceError {
         )
     }
 
+    pub fn is_lease_not_found(&self) -> bool {
+        matches!(*self.cause, Cause::Refused(Refusal::LeaseNotFound))
+    }
+
     /// Returns true if a change failed in a way that it does for a name that a template matches.
     pub fn may_be_instance(&self) -> bool {
         matches!(

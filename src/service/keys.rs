@@ -6,7 +6,7 @@ use std::time::Duration;
 use ratequeue_api::Secret;
 use ratequeue_limiter::{
     Action, ApiKey, ChangeKey, Command, KeyChange, KeyId, KeyName, LEVEL_FEEDBACK, LeaseId,
-    NamePattern, Refusal, Reply, RequestId, Scope, SecretDigest,
+    NamePattern, Refusal, Reply, RequestId, Scope, SecretDigest, State,
 };
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, sleep};
@@ -152,8 +152,11 @@ impl Service {
     /// Returns true if the lease is in a group of this node and belongs to the caller's key.
     pub fn is_own_lease(&self, caller: &Caller, group: &str, lease: LeaseId) -> bool {
         let group = caller.key().and_then(|_| self.node.member()?.group_of(group));
-        let request = group.and_then(|group| group.read(|state| state.lease_request(lease)));
-        request.is_some_and(|(request, resource)| caller.owns(&request, &resource))
+        let is_own = |state: &State| match state.lease_request(lease) {
+            Some((request, resource)) => caller.owns(&request, &resource),
+            None => state.is_unsettled(lease, caller.key_id()),
+        };
+        group.is_some_and(|group| group.read(is_own))
     }
 
     /// Returns true if one more denied request may be written to the audit log.
@@ -295,7 +298,7 @@ impl Service {
         let command = Command::ChangeKey(ChangeKey { request, change });
         let (reply, index) = decided(global.submit(command).await?)?;
         let Reply::Key(key) = reply else { return Err(ServiceError::unexpected_reply()) };
-        Ok(Decided { value: key, group: global.clone(), index })
+        Ok(Decided::new(key, global, index))
     }
 }
 

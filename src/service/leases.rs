@@ -15,6 +15,7 @@ use super::acquire::REFRESHES_MAX;
 use super::batch::Submission;
 use super::disconnect::DisconnectGuard;
 use super::error::ServiceError;
+use super::fast::Permit;
 use super::router::{Attempt, RequestKind, Router, decided};
 use super::wait::LongPoll;
 use super::{RequestContext, Routed, Service, warnings};
@@ -108,15 +109,15 @@ impl Service {
     ) -> Attempt<LeaseView> {
         let router = Router::new(&self.node, context, RequestKind::Read)?;
         let (caller, until) = (&context.caller, Instant::now() + hold);
-        let read = async |group: Group| {
-            if !authorize(&group, lease, caller, Action::Read).await? {
-                return Ok((self.observe(&group, lease, caller, until).await?, None));
+        let read_once = async |group: &Group| {
+            if !authorize(group, lease, caller, Action::Read).await? {
+                return Ok((self.observe(group, lease, caller, until).await?, None));
             }
             let mut guard = if hold.is_zero() {
-                DisconnectGuard::passive(&group)
+                DisconnectGuard::passive(group)
             } else {
                 // The client has the id, so it can always come back.
-                DisconnectGuard::new(&group, true)
+                DisconnectGuard::new(group, true)
             };
             let min_time_left = Duration::from_millis(1);
             let may_deliver = !hold.is_zero();
@@ -124,11 +125,13 @@ impl Service {
             let view = poll_own(poll, &mut guard, lease).await;
             Ok((self.finish(guard, caller, view)?, None))
         };
+        let permit = Permit { lease, owner: caller.key_id() };
+        let read = async |group: Group| permit.run(&group, || read_once(&group)).await;
 
         for _ in 0..REFRESHES_MAX {
             match router.by_lease(group, lease, &read).await {
                 Ok(Routed::Relayed(reply)) if !hold.is_zero() && reply.is_late(&self.node) => {}
-                result => return result,
+                result => return self.keep_lease_in_region(lease, result),
             }
         }
         router.by_lease(group, lease, &read).await
@@ -176,7 +179,9 @@ impl Service {
         let ReleaseItem { group, release, context } = item;
         let group = self.node.joined_member().ok()?.group_of(group)?;
         authorize_locally(group, release.lease, &context.caller, Action::Resources)?.ok()?;
-        Some(Submission::new(group, Command::Release(release.clone())))
+        let permit = Permit { lease: release.lease, owner: context.caller.key_id() };
+        let submission = || Submission::new(group, Command::Release(release.clone()));
+        (!permit.is_unsettled(group)).then(submission)
     }
 
     async fn release_one(
@@ -186,13 +191,13 @@ impl Service {
     ) -> Attempt<Updated<Released>> {
         let router = Router::new(&self.node, context, RequestKind::LeaseUpdate)?;
         let started = Mutex::new(started);
-        let handle = async |group: Group| {
+        let release_once = async |group: &Group| {
             let started = started.lock().take();
             let submission = match started {
                 Some(started) => started,
                 None => {
-                    authorize(&group, release.lease, &context.caller, Action::Resources).await?;
-                    Submission::new(&group, Command::Release(release.clone()))
+                    authorize(group, release.lease, &context.caller, Action::Resources).await?;
+                    Submission::new(group, Command::Release(release.clone()))
                 }
             };
             let (reply, warnings, index) =
@@ -202,7 +207,9 @@ impl Service {
             };
             Ok((Updated { value, warnings }, index))
         };
-        router.by_lease(group, release.lease, handle).await
+        let permit = Permit { lease: release.lease, owner: context.caller.key_id() };
+        let handle = async |group: Group| permit.run(&group, || release_once(&group)).await;
+        self.keep_lease_in_region(permit.lease, router.by_lease(group, permit.lease, handle).await)
     }
 
     /// Extends a held lease, and applies the usage and feedback that come with it.
@@ -216,9 +223,9 @@ impl Service {
         context: &RequestContext,
     ) -> Attempt<Updated<LeaseView>> {
         let router = Router::new(&self.node, context, RequestKind::LeaseUpdate)?;
-        let handle = async |group: Group| {
-            authorize(&group, extend.lease, &context.caller, Action::Resources).await?;
-            let submission = Submission::new(&group, Command::Extend(extend.clone()));
+        let extend_once = async |group: &Group| {
+            authorize(group, extend.lease, &context.caller, Action::Resources).await?;
+            let submission = Submission::new(group, Command::Extend(extend.clone()));
             let (reply, warnings, index) =
                 update(submission, extend.lease, extend.used.as_ref()).await?;
             let Reply::Extended(value) = reply else {
@@ -226,7 +233,9 @@ impl Service {
             };
             Ok((Updated { value, warnings }, index))
         };
-        router.by_lease(group, extend.lease, handle).await
+        let permit = Permit { lease: extend.lease, owner: context.caller.key_id() };
+        let handle = async |group: Group| permit.run(&group, || extend_once(&group)).await;
+        self.keep_lease_in_region(permit.lease, router.by_lease(group, permit.lease, handle).await)
     }
 
     /// Lists the holders and then the waiters of a resource. `render` builds the response on the

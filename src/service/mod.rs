@@ -10,6 +10,7 @@ mod cluster;
 mod disconnect;
 pub mod error;
 mod events;
+mod fast;
 mod keys;
 mod leases;
 mod lists;
@@ -61,12 +62,18 @@ pub struct Decided<T> {
     pub group: Group,
     /// The log index of the decision, or `None` for a read.
     pub index: Option<u64>,
+    /// The group whose leader the client should contact next, if that is not `group`.
+    pub contact: Option<Group>,
 }
 
 impl<T> Decided<T> {
+    fn new(value: T, group: &Group, index: Option<u64>) -> Self {
+        Self { value, group: group.clone(), index, contact: None }
+    }
+
     fn map<U>(self, map: impl FnOnce(T) -> U) -> Decided<U> {
-        let Self { value, group, index } = self;
-        Decided { value: map(value), group, index }
+        let Self { value, group, index, contact } = self;
+        Decided { value: map(value), group, index, contact }
     }
 }
 

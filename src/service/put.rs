@@ -20,6 +20,7 @@ use ratequeue_limiter::{
 use ratequeue_raft::{Group, SubmitError};
 
 use super::error::{Cause, ServiceError};
+use super::fast::await_holders;
 use super::relay::{REPLY_TIMEOUT, RelayError};
 use super::resources::exists_in;
 use super::router::{RequestKind, Router, not_relayed};
@@ -87,7 +88,11 @@ impl Service {
             let router = Router::new(&node, context, RequestKind::Put)?;
             PutResourceFlow { member, context, router, put, wanted }.run().await
         });
-        putting.await.unwrap_or_else(|_| Err(SubmitError::UnknownOutcome.into())).map_err(about)
+        let put = putting.await.unwrap_or_else(|_| Err(SubmitError::UnknownOutcome.into()));
+        if let Ok(Routed::Local(Decided { group, index, .. })) = &put {
+            await_holders(group, &resource, *index).await;
+        }
+        put.map_err(about)
     }
 }
 
@@ -419,5 +424,5 @@ impl PutResourceFlow<'_> {
 }
 
 fn here(group: &Group, put: Put, index: u64) -> Routed<Put> {
-    Routed::Local(Decided { value: put, group: group.clone(), index: Some(index) })
+    Routed::Local(Decided::new(put, group, Some(index)))
 }

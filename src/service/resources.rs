@@ -9,8 +9,9 @@ use ratequeue_limiter::{
 use ratequeue_raft::{Applied, Group, SubmitError};
 
 use super::error::{Cause, ServiceError};
+use super::fast::await_holders;
 use super::router::{Handled, RequestKind, Router, decided};
-use super::{RequestContext, Routed, Service, templates};
+use super::{Decided, RequestContext, Routed, Service, templates};
 use crate::node::Node;
 
 /// Longest time that a delete waits for its name to be freed in the catalog.
@@ -70,7 +71,9 @@ impl Service {
                 }
                 (changed, _) => changed,
             };
-            changed.map_err(|error| error.about(resource))
+            let (view, index) = changed.map_err(|error| error.about(resource))?;
+            await_holders(&group, resource, index).await;
+            Ok((view, index))
         };
         router.change_resource(resource, change).await
     }
@@ -95,7 +98,20 @@ impl Service {
             let Reply::Deleted = reply else { return Err(ServiceError::unexpected_reply()) };
             Ok(((), index))
         };
-        router.change_resource(resource, handle).await
+        let deleted = router.change_resource(resource, handle).await;
+        match &deleted {
+            Ok(Routed::Local(Decided { group, index, .. })) => {
+                await_holders(group, resource, *index).await;
+            }
+            // This may be a retry of the delete.
+            Err(error) if error.is_not_found() => {
+                for group in self.node.joined_member()?.groups() {
+                    await_holders(group, resource, None).await;
+                }
+            }
+            Ok(Routed::Relayed(_)) | Err(_) => {}
+        }
+        deleted
     }
 }
 

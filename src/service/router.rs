@@ -4,7 +4,7 @@
 //! placement, the router reads the catalog linearizably and tries again. The first attempt had no
 //! effect in that case.
 
-use ratequeue_limiter::{Acquire, LeaseId, Refusal, Reply, ResourceName};
+use ratequeue_limiter::{Acquire, LeaseId, Reply, ResourceName};
 use ratequeue_raft::{Applied, Group};
 
 use super::error::{Cause, ServiceError};
@@ -322,7 +322,7 @@ pub fn placement_of(member: &Member, acquire: &Acquire) -> Result<Option<String>
 /// Wraps the result of a local handler.
 pub fn local<T>(group: &Group, handled: Handled<T>) -> Attempt<T> {
     match handled {
-        Ok((value, index)) => Ok(Routed::Local(Decided { value, group: group.clone(), index })),
+        Ok((value, index)) => Ok(Routed::Local(Decided::new(value, group, index))),
         Err(error) => Err(error.by(group)),
     }
 }
@@ -360,8 +360,7 @@ pub fn not_relayed(region: &str, error: RelayError) -> ServiceError {
 
 /// Explains a missing lease that predates a restore from a backup.
 fn explain_restore(group: &Group, lease: LeaseId, error: ServiceError) -> ServiceError {
-    let is_missing = matches!(&*error.cause, Cause::Refused(Refusal::LeaseNotFound));
-    if is_missing && group.read(|state| state.is_of_earlier_epoch(lease)) {
+    if error.is_lease_not_found() && group.read(|state| state.is_of_earlier_epoch(lease)) {
         return Cause::LeaseBeforeRestore.into();
     }
     error

@@ -73,7 +73,7 @@ impl Service {
 
         let Some(region) = &query.region else {
             let (value, group) = (read(both).await?, member.region.clone());
-            return Ok(Routed::Local(Decided { value, group, index: None }));
+            return Ok(Routed::Local(Decided::new(value, &group, None)));
         };
         member.check_region(region)?;
         let router = Router::new(&self.node, context, RequestKind::Read)?;

@@ -1,4 +1,5 @@
 //! Per-resource statistics and Prometheus metrics.
 
+pub mod fast;
 pub mod metrics;
 pub mod stats;

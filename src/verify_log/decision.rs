@@ -126,6 +126,8 @@ pub enum DecisionKind {
     UsageWarning,
     /// A pause ended.
     Resumed,
+    /// A block of fast grants changed.
+    Block,
     /// A pool's lease left this queue without ending here.
     Withdrawn {
         /// The lease id as the API shows it.
@@ -215,6 +217,7 @@ impl DecisionKind {
             }
             EventKind::UsageWarning => Self::UsageWarning,
             EventKind::Resumed => Self::Resumed,
+            EventKind::Block(_) => Self::Block,
             EventKind::Withdrawn { lease } => Self::Withdrawn { lease: shown(*lease) },
         }
     }

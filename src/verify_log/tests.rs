@@ -243,6 +243,7 @@ fn a_grant_too_many_is_a_breach_of_every_limit_that_it_exceeds() {
         priority: 5,
         fencing_token: 9,
         waited_us: 0,
+        path: ratequeue_limiter::GrantPath::Committed,
     });
     let (breaches, first) = group.audit.breaches();
     assert_eq!(breaches, 3, "{first:?}");
@@ -260,7 +261,14 @@ fn a_grant_during_a_pause_is_a_breach() {
     let acquire = group.acquire(1);
     group.apply(0, vec![Command::Pause(pause), acquire]);
     let (lease, load, priority) = (group.leases[0], 1, 5);
-    group.granted(EventKind::Granted { lease, load, priority, fencing_token: 1, waited_us: 0 });
+    group.granted(EventKind::Granted {
+        lease,
+        load,
+        priority,
+        fencing_token: 1,
+        waited_us: 0,
+        path: ratequeue_limiter::GrantPath::Committed,
+    });
     assert_eq!(group.audit.breaches().1[0].detail, "granted during a pause");
 }
 
@@ -280,7 +288,14 @@ fn a_fencing_token_that_does_not_grow_is_a_breach() {
     group.apply(0, vec![acquire]);
     let lease = group.leases[0];
     let (load, priority) = (1, 5);
-    group.granted(EventKind::Granted { lease, load, priority, fencing_token: 1, waited_us: 0 });
+    group.granted(EventKind::Granted {
+        lease,
+        load,
+        priority,
+        fencing_token: 1,
+        waited_us: 0,
+        path: ratequeue_limiter::GrantPath::Committed,
+    });
     let (_, first) = group.audit.breaches();
     assert_eq!(first[0].detail, "the fencing token 1 follows 1");
 }

@@ -16,6 +16,7 @@ mod delivery;
 mod description;
 mod event_readers;
 mod events;
+mod fast;
 mod feedback;
 #[path = "../harness/mod.rs"]
 mod harness;

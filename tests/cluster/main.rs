@@ -32,6 +32,7 @@ mod backup;
 mod bootstrap;
 mod cluster;
 mod failover;
+mod fast;
 mod forming;
 mod forward;
 mod founding;

@@ -4,6 +4,7 @@
 //!   node.rs    a node as a process: started, killed, started again in the same folder
 //!   inside.rs  a node in the process of the test, for tests that ask nothing of a process
 //!   described.rs  answers against docs/openapi.json
+//!   fast.rs    fast resources and their grants
 //!   http.rs    calls, and answers that say what was wrong with them
 //!   proxy.rs   a load balancer before a node, which delays, swallows and cuts
 //!   terminal.rs  a program in a terminal, as a person sees it
@@ -15,6 +16,7 @@
 #![allow(dead_code, unused_imports)]
 
 mod described;
+mod fast;
 mod http;
 mod inside;
 mod node;

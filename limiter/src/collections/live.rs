@@ -5,6 +5,8 @@ use std::ops::{Deref, DerefMut};
 
 use crate::collections::lane_order::LaneOrder;
 use crate::collections::queue::Queue;
+use crate::model::block::{Units, units_of};
+use crate::model::spec::LimitSpec;
 use crate::model::time::LogTime;
 
 /// The live leases of a resource, or a null pointer while there are none.
@@ -22,6 +24,28 @@ pub(crate) struct Leases {
     pub timers: BTreeSet<(LogTime, u64)>,
     /// The lanes, while any is in use.
     pub lanes: Option<Box<LaneOrder>>,
+    /// The sums over the blocks of fast grants, while there are any.
+    pub blocks: Option<Box<Reservations>>,
+}
+
+/// The capacity that the blocks of one resource reserve.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Reservations {
+    pub blocks: u64,
+    /// Permits that are not leases yet.
+    pub slots: u64,
+    pub units: Units,
+}
+
+impl Leases {
+    /// The units of a limit that blocks reserve.
+    pub fn reserved(&self, limit: &LimitSpec) -> u64 {
+        match &self.blocks {
+            None => 0,
+            Some(blocks) if limit.rule.is_rate() => units_of(&blocks.units, &limit.cost),
+            Some(blocks) => blocks.slots,
+        }
+    }
 }
 
 pub(crate) static NONE: Leases = Leases {
@@ -30,12 +54,13 @@ pub(crate) static NONE: Leases = Leases {
     held: BTreeSet::new(),
     timers: BTreeSet::new(),
     lanes: None,
+    blocks: None,
 };
 
 impl LiveLeases {
     /// Frees the allocation once the last lease has ended.
     pub fn shrink(&mut self) {
-        if self.timers.is_empty() && self.lanes.is_none() {
+        if self.timers.is_empty() && self.lanes.is_none() && self.blocks.is_none() {
             debug_assert!(
                 self.held.is_empty() && self.queue.kept() == 0,
                 "a live lease has a timer"

@@ -1,6 +1,5 @@
 //! The acquire command, which is granted, queued or refused.
 
-use crate::caps;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::model::command::{Acquire, NO_CALL};
@@ -101,7 +100,7 @@ impl State {
     }
 
     /// The load of an acquire as a resource spells it.
-    fn load_for(&self, id: u64, acquire: &Acquire) -> Result<Load, InvariantViolation> {
+    pub(crate) fn load_for(&self, id: u64, acquire: &Acquire) -> Result<Load, InvariantViolation> {
         if !self.level().aliases_dimensions() || matches!(acquire.load, Load::Scalar(_)) {
             return Ok(acquire.load.clone());
         }
@@ -210,11 +209,7 @@ impl State {
             }
             Admission::Queued
         };
-        if self.leases_live() >= caps::LEASES_LIVE_MAX {
-            Err(Refusal::TooManyLeases)
-        } else {
-            Ok(turn)
-        }
+        if self.lease_space() == 0 { Err(Refusal::TooManyLeases) } else { Ok(turn) }
     }
 }
 

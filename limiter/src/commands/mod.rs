@@ -2,6 +2,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod api_key;
+pub(crate) mod block;
 pub(crate) mod calendar;
 pub(crate) mod change;
 pub(crate) mod claim;
@@ -103,6 +104,8 @@ impl State {
             Command::Cancel(cancel) => self.cancel(entry, &cancel),
             Command::Recharge(recharge) => self.recharge(entry, recharge),
             Command::BeginPeriod(begin) => Ok(self.begin_period(entry, &begin)),
+            Command::SyncBlocks(sync) => self.sync_blocks(entry, sync),
+            Command::Adopt(adopt) => self.adopt(entry, adopt),
         }
     }
 }

@@ -16,7 +16,8 @@ impl State {
         // Due and leftover work split the share, so that neither starves the other.
         let is_done = self.indexes.left_over.is_empty() && !self.is_sweeping();
         let for_timed = if is_done { share } else { share / 2 };
-        let timed = for_timed - self.run_timed(entry, for_timed);
+        let for_resources = self.run_block_timers(entry, for_timed);
+        let timed = for_timed - self.run_timed(entry, for_resources);
         let mut left = self.finish_left_over(entry, share - timed);
         left = self.sweep_resets(entry, left);
         left = self.sweep_templates(entry, left);

@@ -8,7 +8,7 @@ use crate::model::event::EventKind;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::name::ResourceName;
 use crate::model::outcome::Refusal;
-use crate::model::spec::{Cost, LeaseSpec, QueueSpec, ResourceSpec};
+use crate::model::spec::{Cost, Grants, LeaseSpec, QueueSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::calendar::Periods;
 use crate::state::records::RecordKey;
@@ -39,6 +39,7 @@ impl State {
             lease: LeaseSpec::default(),
             feedback: FeedbackSpec::default(),
             lanes: BTreeMap::new(),
+            grants: Grants::default(),
         };
         let mut record = ResourceRecord {
             name,

@@ -114,6 +114,7 @@ impl State {
         };
         let is_idle = resource.live.timers.is_empty()
             && resource.live.lanes.is_none()
+            && resource.live.blocks.is_none()
             && resource.sweep.is_none()
             && resource.resumes_at().is_none()
             && resource.paused_until() != INDEFINITE;

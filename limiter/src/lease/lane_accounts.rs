@@ -118,7 +118,7 @@ impl State {
             lease.request_with(seq, &lease.load),
         );
         debug_assert!(
-            lane.ceiling_fit(&resource.spec, &lease.load).is_by(now),
+            lease.is_fast || lane.ceiling_fit(&resource.spec, &lease.load).is_by(now),
             "a ceiling is exceeded"
         );
         let is_reserved = self.reserved_fit(resource, lane, request, now).is_by(now);
@@ -144,18 +144,20 @@ impl State {
             })
             .collect();
 
-        if is_next {
+        // A fast grant takes virtual time even if it overtook a waiter.
+        let is_out_of_turn = !is_next && !lease.is_fast;
+        if !is_out_of_turn {
             record.times.set(turn.priority, turn.finish);
-            if let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
-                // A refund, a cancellation or a new weight can put a turn behind the resource's time.
-                clock.times.raise(turn.priority, turn.finish);
-            }
         }
-        if !is_next || !ceilings.is_empty() || !reserves.is_empty() {
+        if is_next && let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
+            // A refund, a cancellation or a new weight can put a turn behind the resource's time.
+            clock.times.raise(turn.priority, turn.finish);
+        }
+        if is_out_of_turn || !ceilings.is_empty() || !reserves.is_empty() {
             let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
             changes.edit(RecordKey::Lease(seq), lease).edit_share(|share| {
                 (share.ceilings, share.reserves, share.is_out_of_turn) =
-                    (ceilings, reserves, !is_next);
+                    (ceilings, reserves, is_out_of_turn);
             });
         }
         Ok(())

@@ -18,6 +18,7 @@
 
 use crate::caps;
 use crate::collections::index;
+use crate::model::block::GrantPath;
 use crate::model::command::Acquire;
 use crate::model::event::{Corrections, EventKind, Rejection};
 use crate::model::lease_id::LeaseId;
@@ -103,7 +104,14 @@ impl State {
             client: Client::of_call(call),
             progress: None,
             share,
+            is_fast: false,
         };
+        self.insert_lease(seq, lease);
+        Ok(seq)
+    }
+
+    /// Stores a new lease, which is not listed in any resource yet.
+    pub(crate) fn insert_lease(&mut self, seq: u64, lease: LeaseRecord) {
         let request_hash = self.indexes.requests.hash(lease.request.as_str());
         self.indexes.requests.insert(request_hash, Retained::Lease(seq).number());
         let replaced = self
@@ -111,7 +119,6 @@ impl State {
             .leases
             .insert(seq, self.records.changes.create(RecordKey::Lease(seq), lease));
         debug_assert!(replaced.is_none(), "the number of a lease is never used twice");
-        Ok(seq)
     }
 
     /// Puts a new lease at the end of its priority in each of its queues.
@@ -167,30 +174,46 @@ impl State {
     ) -> Result<(), InvariantViolation> {
         let level = self.level();
         self.charge_lane(entry.now, id, seq)?;
-        let EditLease { lease: tracked, resource, meta, changes } = self.records.lease_mut(seq)?;
-        if !tracked.is_waiting() {
-            return Err(InvariantViolation::new("the lease to grant is not waiting"));
-        }
-        debug_assert!(!resource.deleted, "a deleted resource grants nothing");
+        let EditLease { lease, resource, meta, changes } = self.records.lease_mut(seq)?;
         // Beside a reserve, a bucket with overdraft grants before it is full.
         debug_assert!(
-            resource.fits(&tracked.load, entry.now, level)
+            resource.fits(&lease.load, entry.now, level)
                 || (!resource.spec.lanes.is_empty()
                     && resource.limits().any(|limit| limit.spec.overdraft)),
             "the lease to grant does not fit"
         );
-
         let meta = changes.edit(RecordKey::Meta, meta);
         meta.fencing_token += 1;
-        let fencing_token = meta.fencing_token;
+        let token = (meta.fencing_token, entry.index);
+        self.hold(entry, seq, token, GrantPath::Committed)
+    }
+
+    /// Makes a new or waiting lease held, with its fencing token and the log index of its grant.
+    pub(crate) fn hold(
+        &mut self,
+        entry: &mut Entry,
+        seq: u64,
+        (fencing_token, log_index): (u64, u64),
+        path: GrantPath,
+    ) -> Result<(), InvariantViolation> {
+        let level = self.level();
+        let EditLease { lease: tracked, resource, changes, .. } = self.records.lease_mut(seq)?;
+        if !tracked.is_waiting() {
+            return Err(InvariantViolation::new("the lease to grant is not waiting"));
+        }
+        debug_assert!(!resource.deleted, "a deleted resource grants nothing");
+
         let timer = tracked.timer();
         let lease = changes.edit(RecordKey::Lease(seq), tracked);
-        let record = changes.edit(RecordKey::Resource(id), &mut resource.record);
-        let charges = record
-            .limits_mut()
-            .map(|mut limit| limit.charge(limit.cost(&lease.load), entry.now))
-            .collect();
-        if level.bounds_carry_over() {
+        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let charges = record.limits_mut().map(|mut limit| {
+            // The rates of an adopted permit are charged by its settle or by the write-off.
+            let is_unknown = path == GrantPath::Adopted && limit.spec.rule.is_rate();
+            limit.charge(if is_unknown { 0 } else { limit.cost(&lease.load) }, entry.now)
+        });
+        let charges = charges.collect();
+        // The client of a permit has been promised its TTL already.
+        if level.bounds_carry_over() && !path.is_fast() {
             lease.ttl_ms = lease.ttl_ms.min(record.spec.lease.max_ttl_ms);
         }
         let deadline = entry.now.after_ms(lease.ttl_ms);
@@ -198,7 +221,7 @@ impl State {
             fencing_token,
             granted: entry.now,
             deadline,
-            log_index: entry.index,
+            log_index,
             charges,
         });
         if lease.client.presence != Presence::Attached {
@@ -219,6 +242,7 @@ impl State {
             priority: lease.priority,
             fencing_token,
             waited_us: entry.now.since_us(lease.arrived),
+            path,
         };
         entry.emit_in(resource, lease.named_lane(), granted);
         Ok(())

@@ -39,6 +39,8 @@ pub(crate) struct Limit<'a, C = &'a Counter> {
     pub name: &'a LimitName,
     pub spec: &'a LimitSpec,
     pub counter: C,
+    /// The units that blocks have reserved. They do not drain.
+    pub reserved: u64,
 }
 
 /// The state of a limit's algorithm.
@@ -85,7 +87,7 @@ impl Charge {
 pub(crate) enum Fit {
     /// From this time on, possibly in the past, if nothing else is charged.
     At(LogTime),
-    /// Only after a release, or the reset of a fixed window.
+    /// Only after a release, the end of a block, or the reset of a fixed window.
     OnRelease,
 }
 
@@ -243,24 +245,38 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
 
     /// Returns true if `cost` fits now. A cost of 0 always does.
     pub fn fits(&self, cost: u64, now: LogTime) -> bool {
-        cost == 0
-            || match &self.counter.usage {
-                Usage::Bucket(bucket) => bucket.fits(bucket_rates(self.spec.rule), cost, now),
-                Usage::Window(window) => window.fits(window_rates(self.spec.rule), cost, now),
-                Usage::Fixed(fixed) => fixed.fits(self.spec.rule.quota(), cost.into()),
-                Usage::Concurrency(held) => held.fits(cost.into(), self.spec.rule),
-            }
+        cost == 0 || self.has_space_for(cost.saturating_add(self.reserved), now)
+    }
+
+    fn has_space_for(&self, cost: u64, now: LogTime) -> bool {
+        match &self.counter.usage {
+            Usage::Bucket(bucket) => bucket.fits(bucket_rates(self.spec.rule), cost, now),
+            Usage::Window(window) => window.fits(window_rates(self.spec.rule), cost, now),
+            Usage::Fixed(fixed) => fixed.fits(self.spec.rule.quota(), cost.into()),
+            Usage::Concurrency(held) => held.fits(cost.into(), self.spec.rule),
+        }
     }
 
     /// The time at which a cost of at most the capacity fits.
     pub fn fit(&self, cost: u64) -> Fit {
         if cost == 0 {
-            return Fit::At(LogTime(0));
+            return Fit::ALWAYS;
         }
+        let cost = cost.saturating_add(self.reserved);
+        if self.reserved > 0 && cost > self.spec.rule.capacity() {
+            Fit::OnRelease
+        } else {
+            self.space_for(cost)
+        }
+    }
+
+    fn space_for(&self, cost: u64) -> Fit {
         match &self.counter.usage {
             Usage::Bucket(bucket) => Fit::At(bucket.fits_at(bucket_rates(self.spec.rule), cost)),
             Usage::Window(window) => Fit::At(window.fits_at(window_rates(self.spec.rule), cost)),
-            Usage::Concurrency(_) | Usage::Fixed(_) if self.fits(cost, LogTime(0)) => Fit::ALWAYS,
+            Usage::Concurrency(_) | Usage::Fixed(_) if self.has_space_for(cost, LogTime(0)) => {
+                Fit::ALWAYS
+            }
             Usage::Concurrency(_) | Usage::Fixed(_) => Fit::OnRelease,
         }
     }
@@ -280,13 +296,14 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         match &self.counter.usage {
             Usage::Fixed(fixed) if fixed.used > 0 => fixed.ends_at,
             Usage::Bucket(_) | Usage::Window(_) | Usage::Concurrency(_) | Usage::Fixed(_) => {
-                self.fit(self.spec.rule.capacity()).time().unwrap_or_default()
+                self.space_for(self.spec.rule.capacity()).time().unwrap_or_default()
             }
         }
     }
 
     /// Estimates the microseconds until `amount` has fit; `None` if that takes a release.
     pub fn fits_in_us(&self, amount: u128, now: LogTime) -> Option<u64> {
+        let amount = amount.saturating_add(self.reserved.into());
         match &self.counter.usage {
             Usage::Bucket(bucket) => {
                 Some(bucket.fits_in_us(bucket_rates(self.spec.rule), amount, now))
@@ -335,7 +352,8 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             window_ms: rule.window_ms(),
             cost: self.spec.cost.clone(),
             used,
-            remaining: rule.capacity().saturating_sub(used),
+            reserved: self.reserved,
+            remaining: rule.capacity().saturating_sub(used).saturating_sub(self.reserved),
             next_in_ms: next_us.map(|us| us.div_ceil(1000)),
             resets_in_ms: reset_us.map(|us| us.div_ceil(1000)),
         }

@@ -89,6 +89,7 @@ impl Limit<'_> {
         // An overdraft needs all that its lane can have of a full bucket.
         let most = rule.capacity().saturating_sub(withheld).max(1);
         let needed = if self.spec.overdraft { needed.min(most) } else { needed };
+        let needed = needed.saturating_add(self.reserved);
         let fits = |at: &LogTime| {
             let unused: u128 = reserves.iter().map(|reserve| reserve.unused(*at)).sum();
             backlog(usage, rule, *at).saturating_add(unused + u128::from(needed) * scale(rule))

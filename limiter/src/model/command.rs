@@ -7,10 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId, SecretDigest};
+use crate::model::block::{Adopt, SyncBlocks};
 use crate::model::calendar::BeginPeriod;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING};
+use crate::model::level::{
+    LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING,
+};
 use crate::model::load::Load;
 use crate::model::name::{LaneName, NamePattern, Placement, RequestId, ResourceName};
 use crate::model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
@@ -65,6 +68,10 @@ pub enum Command {
     Recharge(Recharge),
     /// Reports the current period of a calendar.
     BeginPeriod(BeginPeriod),
+    /// Settles permits, and closes and opens blocks.
+    SyncBlocks(SyncBlocks),
+    /// Turns an unsettled permit into a lease.
+    Adopt(Adopt),
 }
 
 impl Command {
@@ -90,7 +97,9 @@ impl Command {
                 validate_report(used.as_ref(), feedback)
             }
             Self::Pause(pause) => pause.validate(),
+            Self::SyncBlocks(sync) => sync.validate(),
             Self::Resume(_)
+            | Self::Adopt(_)
             | Self::BeginPeriod(_)
             | Self::Cancel(_)
             | Self::Recharge(_)
@@ -123,6 +132,7 @@ impl Command {
             Self::Call(call) => call.acquire.extension_level().max(LEVEL_CALLERS),
             Self::Claim(claim) => claim.extension_level(),
             Self::BeginPeriod(_) => LEVEL_SHARING,
+            Self::SyncBlocks(_) | Self::Adopt(_) => LEVEL_FAST,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -155,6 +165,8 @@ impl Command {
             Self::Pause(pause) => Some(&pause.resource),
             Self::Resume(resume) => Some(&resume.resource),
             Self::Release(_)
+            | Self::SyncBlocks(_)
+            | Self::Adopt(_)
             | Self::BeginPeriod(_)
             | Self::Cancel(_)
             | Self::Recharge(_)
@@ -276,7 +288,7 @@ impl Acquire {
         std::iter::once(&self.resource).chain(&self.alternatives)
     }
 
-    fn validate(&self) -> Result<(), OutOfBounds> {
+    pub(crate) fn validate(&self) -> Result<(), OutOfBounds> {
         if !self.alternatives.is_empty() {
             Bounds::POOL.check("the length of any_of", self.alternatives.len() as u64 + 1)?;
             let mut members = self.members().enumerate();

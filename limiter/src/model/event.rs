@@ -1,5 +1,6 @@
 //! The events that applying an entry produces.
 
+use crate::model::block::{BlockEvent, GrantPath};
 use crate::model::feedback::{PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::name::{LaneName, LimitName, NamePattern, ResourceName};
@@ -53,6 +54,8 @@ pub enum EventKind {
         fencing_token: u64,
         /// The time spent in the queue, in microseconds.
         waited_us: u64,
+        /// The way in which it was granted.
+        path: GrantPath,
     },
     /// A lease ended.
     Ended {
@@ -137,6 +140,8 @@ pub enum EventKind {
         /// The lease.
         lease: LeaseId,
     },
+    /// A block of fast grants changed.
+    Block(BlockEvent),
     /// A pool's lease left this queue without ending here.
     Withdrawn {
         /// The lease.

@@ -9,7 +9,7 @@
 //! | 1 | The rules of release 66656ad |
 //! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work budget per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
 //! | 3 | API keys; forwarding commands in batches |
-//! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools |
+//! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,8 @@ pub const LEVEL_BATCH: u32 = 3;
 pub const LEVEL_FEEDBACK: u32 = 4;
 /// Adds lanes, templates, calendar windows and pools.
 pub const LEVEL_SHARING: u32 = 4;
+/// Adds fast grants.
+pub const LEVEL_FAST: u32 = 4;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_FEEDBACK;
 

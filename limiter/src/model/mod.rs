@@ -1,6 +1,7 @@
 //! Commands, outcomes, events and the values in them. This module makes no decisions.
 
 pub(crate) mod api_key;
+pub(crate) mod block;
 pub(crate) mod calendar;
 pub(crate) mod command;
 pub(crate) mod event;

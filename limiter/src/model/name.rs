@@ -103,7 +103,7 @@ name! {
 }
 name! {
     /// An idempotency key, chosen by the client: 1 to 128 visible ASCII characters.
-    RequestId, check_request_id, read: check_request_id
+    RequestId, check_request_id, read: check_read_request_id
 }
 
 name! {
@@ -311,6 +311,19 @@ fn check_read_limit_name(text: &str) -> Result<(), BadName> {
         WHY_LIMIT_NAME,
         first && rest && free && text.len() <= caps::LIMIT_NAME_LEN_MAX,
     )
+}
+
+impl RequestId {
+    /// The request id of a lease without an idempotency key. It keeps the prefix that names its
+    /// owner, and has a space, so that no client can send it.
+    pub(crate) fn unkeyed(owner: Option<impl fmt::Display>, seq: u64) -> Self {
+        Self(format!("{}: {seq}", owner.map_or_else(String::new, |owner| owner.to_string())).into())
+    }
+}
+
+/// Validates a stored request id, which may come from [`RequestId::unkeyed`].
+fn check_read_request_id(text: &str) -> Result<(), BadName> {
+    check_request_id(text).or_else(|_| check_request_id(&text.replacen(": ", ":", 1)))
 }
 
 fn check_request_id(text: &str) -> Result<(), BadName> {

@@ -8,7 +8,7 @@ use crate::caps;
 use crate::model::api_key::ApiKey;
 use crate::model::feedback::PauseView;
 use crate::model::lease_id::LeaseId;
-use crate::model::level::{LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, NamePattern, Placement, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
@@ -351,10 +351,13 @@ pub struct LeaseView {
     pub lane: Option<LaneName>,
     /// The resources in whose queues a pool's lease waits. Empty for any other lease.
     pub any_of: Vec<ResourceName>,
+    /// True if it was granted from a block.
+    pub is_fast: bool,
 }
 stored!(LeaseView: [id, resource, phase] load [priority, metadata] {
     1: lane since LEVEL_SHARING,
     2: any_of since LEVEL_SHARING,
+    3: is_fast since LEVEL_FAST,
 });
 
 /// The stage of a lease, with its details.
@@ -469,7 +472,9 @@ pub struct LimitUsage {
     pub cost: Cost,
     /// In use now, rounded up.
     pub used: u64,
-    /// Free now, rounded down.
+    /// Reserved by blocks.
+    pub reserved: u64,
+    /// Neither in use nor reserved now, rounded down.
     pub remaining: u64,
     /// The time until the next unit is free; `None` if that takes a release, or none is in use.
     pub next_in_ms: Option<u64>,
@@ -529,6 +534,8 @@ pub struct ResourceUsage {
     /// Waiters that are skipped because their client is away. They count towards `max_waiting`,
     /// but not towards `queue_depth`.
     pub skipped: u64,
+    /// Blocks of fast grants.
+    pub blocks: u64,
     /// The active pause, if any.
     pub paused: Option<PauseView>,
     /// Each limit, in name order.

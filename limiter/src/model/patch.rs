@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::model::calendar::CalendarPeriod;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{LaneAmounts, LaneSpec};
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::name::{LaneKey, LimitName, ZoneName};
 use crate::model::spec::{
-    Algorithm, Cost, InvalidResource, Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec, TrueUp,
+    Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec,
+    TrueUp,
 };
 use crate::model::stored::{Anchor, Extensible, next, stored};
 
@@ -149,10 +150,13 @@ pub struct ResourcePatch {
     pub feedback: Patch<FeedbackPatch>,
     /// Lanes to change or configure; `None` removes the settings of one.
     pub lanes: Patch<BTreeMap<LaneKey, Option<LanePatch>>>,
+    /// The way in which leases are granted.
+    pub grants: Patch<Grants>,
 }
 stored!(ResourcePatch: [] limits [queue, lease] {
     1: feedback since LEVEL_FEEDBACK,
     2: lanes since LEVEL_SHARING,
+    3: grants since LEVEL_FAST,
 });
 
 impl ResourcePatch {
@@ -272,6 +276,7 @@ impl ResourceSpec {
         patch
             .lanes
             .merge(&mut next.lanes, |lanes, key, lane| lane.apply(lanes.entry(key).or_default()));
+        patch.grants.apply_or_default(&mut next.grants, Grants::Committed);
         next.validate()?;
         Ok(next)
     }

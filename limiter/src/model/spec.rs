@@ -12,7 +12,7 @@ use crate::caps;
 use crate::model::calendar::{Calendar, CalendarPeriod};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{self, LaneSpec};
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LaneKey, LaneName, LimitName, NamePattern, ZoneName};
 use crate::model::numbers::Bounds;
@@ -31,11 +31,24 @@ pub struct ResourceSpec {
     pub feedback: FeedbackSpec,
     /// The settings of lanes.
     pub lanes: BTreeMap<LaneKey, LaneSpec>,
+    /// The way in which leases are granted.
+    pub grants: Grants,
 }
 stored!(ResourceSpec: [] limits [queue, lease] {
     1: feedback since LEVEL_FEEDBACK,
     2: lanes since LEVEL_SHARING,
+    3: grants since LEVEL_FAST,
 });
+
+/// The way in which a resource grants leases.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Grants {
+    /// Every grant is committed to the log before its response.
+    #[default]
+    Committed,
+    /// Any node may grant from capacity that it has reserved through the log.
+    Fast,
+}
 
 /// One limit, complete and valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -429,8 +442,8 @@ impl ResourceSpec {
             .into_iter()
             .map(|(name, draft)| draft.finish(&name).map(|spec| (name, spec)))
             .collect::<Result<_, _>>()?;
-        let (feedback, lanes) = Default::default();
-        let spec = Self { limits, queue, lease, feedback, lanes };
+        let (feedback, lanes, grants) = Default::default();
+        let spec = Self { limits, queue, lease, feedback, lanes, grants };
         spec.validate()?;
         Ok(spec)
     }
@@ -451,6 +464,30 @@ impl ResourceSpec {
     pub fn with_lanes(self, lanes: BTreeMap<LaneKey, LaneSpec>) -> Result<Self, InvalidResource> {
         let spec = Self { lanes, ..self };
         spec.validate().map(|()| spec)
+    }
+
+    /// Replaces the way in which leases are granted.
+    ///
+    /// # Errors
+    /// [`InvalidResource`] if another setting rules fast grants out.
+    pub fn with_grants(self, grants: Grants) -> Result<Self, InvalidResource> {
+        let spec = Self { grants, ..self };
+        spec.validate().map(|()| spec)
+    }
+
+    /// Checks that a block can reserve everything that a grant needs.
+    fn validate_fast(&self) -> Result<(), InvalidResource> {
+        let mut limits = self.limits.iter();
+        let weighted = limits.find(|(_, limit)| !limit.rule.is_rate() && limit.cost != Cost::One);
+        let parted = self.lanes.iter().find(|(_, lane)| lane.max.len() + lane.reserve.len() > 0);
+        let obstacle = match (weighted, parted) {
+            (Some((name, _)), _) => {
+                format!("the concurrency limit {name} has a cost other than one")
+            }
+            (_, Some((key, _))) => format!("the lane {key} has a max or a reserve"),
+            (None, None) => return Ok(()),
+        };
+        Err(InvalidResource::new("grants", format!("cannot be fast while {obstacle}")))
     }
 
     /// The settings that apply to a lane.
@@ -529,6 +566,9 @@ impl ResourceSpec {
             ));
         }
 
+        if self.grants == Grants::Fast {
+            self.validate_fast()?;
+        }
         lane::validate(&self.lanes, |name| Some(self.limits.get(name)?.rule.quota()))
             .map_err(|(field, allowed)| InvalidResource { field, allowed })
     }

@@ -47,6 +47,7 @@ impl State {
         self.check_retained()?;
         self.check_names()?;
         self.check_templates()?;
+        self.check_blocks()?;
         self.check_calendars_counted()?;
         self.check_claims()
     }
@@ -96,7 +97,7 @@ impl State {
 
             let mut granted_since = held.filter(|lease| {
                 matches!(&lease.stage, LeaseStage::Held(holding)
-                    if holding.log_index > resource.effective_index)
+                    if holding.log_index > resource.effective_index && !lease.is_fast)
             });
             ensure(
                 cost <= u128::from(quota)

@@ -4,9 +4,10 @@ use crate::caps;
 use crate::collections::queue::Sum;
 use crate::limit::{Fit, Limit};
 use crate::model::level::Level;
+use crate::model::load::Load;
 use crate::model::name::LimitName;
 use crate::model::outcome::Blocked;
-use crate::model::spec::Cost;
+use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lane::{Lane, map_parts};
@@ -128,10 +129,13 @@ impl State {
 
 /// The age beyond which a held lease must be recharged before it is delivered; `None` if never.
 pub(crate) fn late_after_ms(resource: &Resource, lease: &LeaseRecord, level: Level) -> Option<u64> {
-    if !level.recharges_late_grants() || lease.recharges() >= caps::RECHARGES_MAX {
-        return None;
-    }
-    let charged = resource.limits().filter(|limit| limit.cost(&lease.load) > 0);
-    let window_ms = charged.filter_map(|limit| limit.spec.rule.window_ms()).min()?;
+    let may_be_late = level.recharges_late_grants() && lease.recharges() < caps::RECHARGES_MAX;
+    delivery_margin_ms(&resource.spec, &lease.load).filter(|_| may_be_late)
+}
+
+/// The age beyond which a grant of this load is late; `None` if no rate limit is charged.
+pub(crate) fn delivery_margin_ms(spec: &ResourceSpec, load: &Load) -> Option<u64> {
+    let charged = spec.limits.values().filter(|limit| load.cost(&limit.cost) > 0);
+    let window_ms = charged.filter_map(|limit| limit.rule.window_ms()).min()?;
     Some((window_ms / caps::LATE_WINDOW_DIVISOR).max(caps::LATE_MS_MIN))
 }

@@ -58,6 +58,12 @@ pub(crate) struct Indexes {
     pub awaiting_reset: BTreeSet<u64>,
     /// Resources that a pool's lease has changed and that need settling. Empty between commands.
     pub touched: VecDeque<u64>,
+    /// Blocks by the name of their resource, which may have been deleted since.
+    pub blocks: BTreeMap<ResourceName, Vec<u64>>,
+    /// Blocks by the time of their write-off or removal.
+    pub block_timers: BTreeSet<(LogTime, u64)>,
+    /// The permits of all blocks that are not leases yet.
+    pub permits: u64,
 }
 
 /// The record that a request id refers to.

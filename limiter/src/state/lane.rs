@@ -119,7 +119,7 @@ pub(crate) fn map_parts<T>(
 ) -> impl Iterator<Item = T> {
     amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
         let spec = part::spec_of(spec.limits.get(name)?, *quota);
-        Some(map(Limit { name, spec: &spec, counter }))
+        Some(map(Limit { name, spec: &spec, counter, reserved: 0 }))
     })
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn map_parts_mut<T>(
 ) -> impl Iterator<Item = T> {
     amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
         let spec = part::spec_of(spec.limits.get(name)?, *quota);
-        Some(map(Limit { name, spec: &spec, counter }))
+        Some(map(Limit { name, spec: &spec, counter, reserved: 0 }))
     })
 }
 

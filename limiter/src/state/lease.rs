@@ -41,6 +41,8 @@ pub struct LeaseRecord {
     pub(crate) progress: Option<Box<Progress>>,
     /// `None` unless the lease has to do with lanes or a pool.
     pub(crate) share: Option<Box<Share>>,
+    /// True if it was granted from a block.
+    pub(crate) is_fast: bool,
 }
 
 /// The lane and the pool of a lease.

@@ -62,6 +62,9 @@ impl Loader {
         let indexes = Indexes::of(&mut records, seed)?;
         let mut state = State { records, indexes, specs, defects: 0 };
         state.link_lanes()?;
+        for id in state.records.blocks.keys().copied().collect::<Vec<_>>() {
+            state.list_block(id);
+        }
         state.reschedule_all();
         Ok(state)
     }

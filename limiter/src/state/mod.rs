@@ -2,6 +2,7 @@
 //!
 //! Decisions are made in `lease/` and `commands/`.
 
+pub(crate) mod block;
 pub(crate) mod calendar;
 pub(crate) mod catalog;
 pub(crate) mod changes;
@@ -208,7 +209,7 @@ impl State {
     }
 
     /// Appends about `max` records as they were at the cut, each at most once, with `None` for
-    /// removed ones. A removal may name a record that the slot never held, but never such a lease.
+    /// removed ones. A removal may name a record that the slot never held.
     /// Returns false when the checkpoint is complete.
     pub fn drain(&mut self, max: usize, out: &mut Vec<(RecordKey, Option<Record>)>) -> bool {
         self.records.drain(max, out)

@@ -15,6 +15,7 @@ use crate::model::name::RequestId;
 use crate::model::outcome::{Reply, ResourceView};
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::block::Block;
 use crate::state::calendar::Calendars;
 use crate::state::changes::{ChangeTracker, Extent, Next, NotCut, Period, Tracked};
 use crate::state::claim::{Catalog, Claim};
@@ -129,6 +130,8 @@ kinds! {
     TemplateChange(number: u64) holds TemplateChange on template_changes;
     /// The current calendar periods. Absent until a fixed window is defined.
     Calendars holds Calendars on calendars;
+    /// A block of fast grants, by the lease number of its first permit.
+    Block(seq: u64) holds Block on blocks;
 }
 
 /// The tracker of all records.
@@ -148,6 +151,7 @@ pub(crate) struct Records {
     pub lanes: Paged<Lane>,
     pub template_changes: BTreeMap<u64, Tracked<TemplateChange>>,
     pub calendars: Option<Tracked<Calendars>>,
+    pub blocks: BTreeMap<u64, Tracked<Block>>,
     pub changes: RecordChanges,
     /// The counters at recent cuts, by the period that each began. A slot has no later record.
     cuts: VecDeque<(Period, Meta)>,
@@ -178,6 +182,7 @@ impl Records {
             lanes: Paged::default(),
             template_changes: BTreeMap::new(),
             calendars: None,
+            blocks: BTreeMap::new(),
             changes,
             cuts: VecDeque::new(),
         }
@@ -234,7 +239,7 @@ impl Records {
     /// Returns true if a record is known to have been created after the cut that began a period.
     fn is_made_since(&self, period: Period, key: RecordKey) -> bool {
         self.cuts.iter().find(|(begun, _)| *begun == period).is_some_and(|(_, then)| match key {
-            RecordKey::Lease(seq) => seq > then.leases_made,
+            RecordKey::Lease(seq) | RecordKey::Block(seq) => seq > then.leases_made,
             RecordKey::RememberedRequest(id) => id > then.requests_remembered,
             RecordKey::Resource(id) => id > then.resources_made,
             RecordKey::Lane(id) => id > then.lanes_made,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::collections::live::LiveLeases;
+use crate::collections::live::{Leases, LiveLeases};
 use crate::limit::{Counter, Fit, Limit};
 use crate::model::feedback::PauseView;
 use crate::model::level::Level;
@@ -116,16 +116,24 @@ impl ResourceRecord {
         }
     }
 
-    /// The limits, in name order.
+    /// The limits with what the blocks among `live` reserve.
+    pub(crate) fn limits_with<'a>(
+        &'a self,
+        live: &'a Leases,
+    ) -> impl Iterator<Item = Limit<'a>> + Clone {
+        self.limits().map(|limit| Limit { reserved: live.reserved(limit.spec), ..limit })
+    }
+
+    /// The limits, in name order, as if no block reserved anything.
     pub(crate) fn limits(&self) -> impl Iterator<Item = Limit<'_>> + Clone {
         let limits = self.spec.limits.iter().zip(&self.counters);
-        limits.map(|((name, spec), counter)| Limit { name, spec, counter })
+        limits.map(|((name, spec), counter)| Limit { name, spec, counter, reserved: 0 })
     }
 
     /// The limits with mutable counters.
     pub(crate) fn limits_mut(&mut self) -> impl Iterator<Item = Limit<'_, &mut Counter>> {
         let limits = self.spec.limits.iter().zip(&mut self.counters);
-        limits.map(|((name, spec), counter)| Limit { name, spec, counter })
+        limits.map(|((name, spec), counter)| Limit { name, spec, counter, reserved: 0 })
     }
 
     /// The end of the last pause, which may be in the past.
@@ -174,11 +182,6 @@ impl ResourceRecord {
         let capacity = limit.spec.max_cost();
         Some(Refusal::LoadExceedsCapacity { limit: limit.name.clone(), cost, capacity })
     }
-
-    pub(crate) fn fits(&self, load: &Load, now: LogTime, level: Level) -> bool {
-        self.paused_until() <= now
-            && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
-    }
 }
 
 /// A resource in memory: its record and its derived state.
@@ -191,6 +194,29 @@ pub(crate) struct Resource {
 }
 
 impl Resource {
+    /// The limits, in name order.
+    pub fn limits(&self) -> impl Iterator<Item = Limit<'_>> + Clone {
+        self.record.limits_with(&self.live)
+    }
+
+    pub fn fits(&self, load: &Load, now: LogTime, level: Level) -> bool {
+        self.paused_until() <= now
+            && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
+    }
+
+    /// The time at which a deferred lease can be recharged. It holds its slots already, and does
+    /// not wait at all if the limits have become too small for it.
+    pub fn recharge_at(&self, load: &Load, level: Level) -> Option<LogTime> {
+        if self.impossible(load).is_some() {
+            return Some(LogTime(0));
+        }
+        let rates = self.limits().filter(|limit| limit.spec.rule.is_rate());
+        rates
+            .map(|limit| limit.fit(limit.needed(load, level)))
+            .fold(self.pause_fit(), Ord::max)
+            .time()
+    }
+
     /// Returns true if the resource needs settling.
     pub fn is_due(&self, now: LogTime) -> bool {
         self.is_left_over() || self.due.is_some_and(|due| due <= now)

@@ -15,7 +15,18 @@ impl State {
             return Some(LogTime(0));
         }
         let eviction = self.indexes.idle.first().map(|(interval, _)| eviction_time(interval));
-        self.indexes.due.first().map(|(at, _)| *at).into_iter().chain(eviction).min()
+        self.indexes
+            .due
+            .first()
+            .map(|(at, _)| *at)
+            .into_iter()
+            .chain(eviction)
+            .chain(self.next_block_timer())
+            .min()
+    }
+
+    fn next_block_timer(&self) -> Option<LogTime> {
+        self.indexes.block_timers.first().map(|(at, _)| *at)
     }
 
     /// Returns true while a template change or a reset has resources left to visit.
@@ -42,7 +53,9 @@ impl State {
             *nth == caps::DUE_LOOKED_AT_MAX
                 || self.records.resources.get(*id).is_some_and(Resource::has_waiting)
         });
-        Some(urgent.map_or(latest, |(_, (at, _))| *at))
+        // A waiter may depend on the end of a block.
+        let tick = urgent.map_or(latest, |(_, (at, _))| *at);
+        Some(self.next_block_timer().map_or(tick, |timer| timer.min(tick)))
     }
 
     /// The log time at which the oldest retained record can be evicted. That needs a dedicated

@@ -58,7 +58,7 @@ impl State {
     /// The time at which a load fits one limit beside the unused reserves of the other lanes.
     pub(crate) fn limit_fit(
         &self,
-        (id, resource): (u64, &ResourceRecord),
+        (id, resource): (u64, &Resource),
         limit: &Limit<'_>,
         request: Request<'_>,
         from: LogTime,
@@ -76,7 +76,7 @@ impl State {
     /// The time at which a request fits when it is its turn. Ceilings are not considered.
     pub(crate) fn shared_fit(
         &self,
-        (id, resource): (u64, &ResourceRecord),
+        (id, resource): (u64, &Resource),
         request: Request<'_>,
         from: LogTime,
     ) -> Fit {
@@ -88,7 +88,7 @@ impl State {
     /// The time at which a request fits out of turn, on its lane's reserve.
     pub(crate) fn reserved_fit(
         &self,
-        resource: &ResourceRecord,
+        resource: &Resource,
         lane: &Lane,
         request: Request<'_>,
         from: LogTime,

@@ -280,6 +280,7 @@ impl State {
             priority: lease.priority,
             metadata: lease.metadata.clone(),
             lane: lease.named_lane().cloned(),
+            is_fast: lease.is_fast,
             any_of: lease.pool().map_or_else(Vec::new, |_| {
                 let names =
                     lease.places().into_iter().filter_map(|id| self.records.resources.name(id));

@@ -182,7 +182,8 @@ impl State {
             held: u64::try_from(live.held.len()).unwrap_or(u64::MAX),
             skipped: live.queue.skipped() as u64,
             paused: record.paused(at),
-            limits: record.limits().map(|limit| limit.view(at)).collect(),
+            blocks: live.blocks.as_ref().map_or(0, |blocks| blocks.blocks),
+            limits: record.limits_with(live).map(|limit| limit.view(at)).collect(),
         })
     }
 

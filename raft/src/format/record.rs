@@ -18,6 +18,7 @@ pub(crate) fn stored_key(key: RecordKey) -> (u8, u64) {
         RecordKey::Lane(id) => (keys::KIND_LANE, id),
         RecordKey::TemplateChange(id) => (keys::KIND_TEMPLATE_CHANGE, id),
         RecordKey::Calendars => (keys::KIND_CALENDARS, 0),
+        RecordKey::Block(id) => (keys::KIND_BLOCK, id),
     }
 }
 
@@ -35,6 +36,7 @@ pub(crate) fn encode(record: &Record) -> Result<Vec<u8>, CodecError> {
         Record::Lane(lane) => codec::encode(schema::LANE, lane),
         Record::TemplateChange(change) => codec::encode(schema::TEMPLATE_CHANGE, change),
         Record::Calendars(calendars) => codec::encode(schema::CALENDARS, calendars),
+        Record::Block(block) => codec::encode(schema::BLOCK, block),
     }
 }
 
@@ -65,6 +67,8 @@ fn decode(kind: u8, id: u64, value: &[u8]) -> Result<(RecordKey, Record), SlotEr
             .map(|change| (RecordKey::TemplateChange(id), Record::TemplateChange(change))),
         keys::KIND_CALENDARS => codec::decode(schema::CALENDARS, value)
             .map(|calendars| (RecordKey::Calendars, Record::Calendars(calendars))),
+        keys::KIND_BLOCK => codec::decode(schema::BLOCK, value)
+            .map(|block| (RecordKey::Block(id), Record::Block(block))),
         _ => return Err(SlotError::Sink(format!("record {kind}/{id} is of an unknown kind"))),
     };
 

@@ -363,12 +363,28 @@ impl Group {
         if self.applied_index().is_some_and(|applied| applied >= index) {
             return Ok(());
         }
-        let wait = self.inner.raft.wait(Some(caps::FORWARD_TIMEOUT));
+        let applied = self.wait_until(|_, applied| applied >= Some(index));
         // Boxed to keep the callers' futures small.
-        Box::pin(wait.applied_index_at_least(Some(index), "read"))
+        Box::pin(tokio::time::timeout(caps::FORWARD_TIMEOUT, applied))
             .await
-            .map(drop)
             .map_err(|_too_late| SubmitError::NoQuorum)
+    }
+
+    /// Waits until this node's state and its last applied index satisfy `is_done`, which is called
+    /// after every entry and must be quick. The caller must set a timeout.
+    pub async fn wait_until(&self, is_done: impl Fn(&State, Option<u64>) -> bool) {
+        let replica = &self.inner.replica;
+        let check = || {
+            let machine = replica.machine.read();
+            is_done(&machine.state, machine.applied.map(|id| id.index))
+        };
+        loop {
+            let advanced = replica.advanced.notified();
+            if check() {
+                return;
+            }
+            advanced.await;
+        }
     }
 
     pub(crate) fn roles(&self) -> watch::Receiver<Role> {

@@ -267,6 +267,12 @@ impl Running {
         if room == DiskPressure::Enough {
             return;
         }
+        // Settles and closes pass like releases, but no block is opened.
+        for submitted in &mut self.waiting {
+            if let Command::SyncBlocks(sync) = &mut submitted.command {
+                sync.opens.clear();
+            }
+        }
         let replica = Arc::clone(&self.proposer.replica);
         self.reject_if(SubmitError::StorageFull, |command| {
             room < required_space(command)
@@ -344,6 +350,8 @@ fn required_space(command: &Command) -> DiskPressure {
         | Command::ChangeKey(_)
         | Command::RaiseLevel(_) => DiskPressure::Low,
         Command::Release(_)
+        | Command::SyncBlocks(_)
+        | Command::Adopt(_)
         | Command::Detach(_)
         | Command::Cancel(_)
         | Command::Unclaim(_)

@@ -74,6 +74,8 @@ pub(crate) struct Replica {
     pub due: Due,
     /// Notified when a calendar is added or reset.
     pub new_calendar: tokio::sync::Notify,
+    /// Notified after every change of `machine.applied`.
+    pub advanced: tokio::sync::Notify,
     pub attachments: Attachments,
     pub journal: Journal,
     pub checkpoints: CheckpointTrigger,
@@ -117,6 +119,7 @@ impl Replica {
             leader_contact: LeaderContact::default(),
             due,
             new_calendar: tokio::sync::Notify::new(),
+            advanced: tokio::sync::Notify::new(),
             attachments: Attachments::default(),
             journal,
             checkpoints,
@@ -150,6 +153,7 @@ impl Replica {
             let what = JournalEntry::Events(applied.events);
             self.journal.record(id.index, made, id.node == self.node, what);
         }
+        self.advanced.notify_waiters();
 
         applied.outcomes
     }
@@ -175,6 +179,7 @@ impl Replica {
             let what = JournalEntry::NewLeader { leader: id.node, term: id.term };
             self.journal.record(id.index, Instant::now(), id.node == self.node, what);
         }
+        self.advanced.notify_waiters();
     }
 
     /// Replaces the state with a snapshot's, and returns the old state.
@@ -188,6 +193,7 @@ impl Replica {
         self.journal.restart(applied);
         self.due.set(due);
         self.attachments.wake_all();
+        self.advanced.notify_waiters();
         before
     }
 

@@ -54,6 +54,7 @@ pub fn put(resource: &str, quota: u64) -> Command {
         time_zone: None,
     };
     let spec = ResourceSpec {
+        grants: Default::default(),
         feedback: ratequeue_limiter::FeedbackSpec::default(),
         limits: BTreeMap::from([(LimitName::new("slots").unwrap(), limit)]),
         queue: QueueSpec::default(),

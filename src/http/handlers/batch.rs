@@ -204,7 +204,9 @@ fn batch_response<T, B: Serialize>(
 
 fn leader<T>(service: &Service, result: &Result<Routed<T>, Failure>) -> Option<String> {
     match result {
-        Ok(Routed::Local(decided)) => service.leader_url(Some(&decided.group)),
+        Ok(Routed::Local(decided)) => {
+            service.leader_url(Some(decided.contact.as_ref().unwrap_or(&decided.group)))
+        }
         Ok(Routed::Relayed(reply)) => relayed::leader(reply),
         Err(failure) => response::leader(service, failure.status(), failure.group.as_ref()),
     }

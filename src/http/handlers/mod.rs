@@ -26,12 +26,12 @@ fn respond<T>(routed: Routed<T>, render: impl FnOnce(T, &str) -> Response) -> Re
 /// Like [`respond`], and passes the group itself.
 fn respond_in<T>(routed: Routed<T>, render: impl FnOnce(T, &Group) -> Response) -> Response {
     match routed {
-        Routed::Local(Decided { value, group, index }) => {
+        Routed::Local(Decided { value, group, index, contact }) => {
             let mut response = render(value, &group);
             if let Some(index) = index {
                 log_index(response.headers_mut(), index);
             }
-            response.extensions_mut().insert(DecidedBy(group));
+            response.extensions_mut().insert(DecidedBy(contact.unwrap_or(group)));
             response
         }
         Routed::Relayed(reply) => relayed::response(reply),

@@ -115,6 +115,7 @@ fn public_kind(kind: &EventKind) -> Option<EventType> {
         | EventKind::Debited { .. }
         | EventKind::Observed { .. }
         | EventKind::Deferred { .. }
+        | EventKind::Block(_)
         | EventKind::Withdrawn { .. }
         | EventKind::Recharged { .. } => return None,
     })

@@ -295,6 +295,7 @@ impl Stats {
             | EventKind::Observed { .. }
             | EventKind::Deferred { .. }
             | EventKind::Recharged { .. }
+            | EventKind::Block(_)
             | EventKind::Withdrawn { .. }
             | EventKind::Paused(_) => {}
             EventKind::LimitsChanged { .. } | EventKind::Resumed | EventKind::Deleted => return,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::model::event::Corrections;
-use crate::model::level::{LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
@@ -17,8 +17,13 @@ struct Extended {
     resource: u64,
     progress: Option<Box<Progress>>,
     share: Option<Box<Share>>,
+    is_fast: bool,
 }
-stored!(Extended: [] resource [] { 1: progress since LEVEL_FEEDBACK, 2: share since LEVEL_SHARING });
+stored!(Extended: [] resource [] {
+    1: progress since LEVEL_FEEDBACK,
+    2: share since LEVEL_SHARING,
+    3: is_fast since LEVEL_FAST,
+});
 
 /// The serialized form.
 #[derive(Serialize)]
@@ -58,6 +63,7 @@ impl Serialize for LeaseRecord {
                 resource: self.resource,
                 progress: self.progress.clone(),
                 share: self.share.clone(),
+                is_fast: self.is_fast,
             },
             resource_name: &self.resource_name,
             request: &self.request,
@@ -144,6 +150,7 @@ impl From<StoredLease> for LeaseRecord {
             resource: stored.extended.resource,
             progress: stored.extended.progress,
             share: stored.extended.share,
+            is_fast: stored.extended.is_fast,
             resource_name: stored.resource_name,
             request: stored.request,
             body: stored.body,

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::limit::{Counter, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::LaneSpec;
-use crate::model::level::{LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::name::{LaneKey, LimitName, ResourceName};
-use crate::model::spec::{LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
+use crate::model::spec::{Grants, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::stored::stored;
 use crate::state::pause::PauseState;
 use crate::state::resource::{ResourceRecord, Sharing};
@@ -22,12 +22,14 @@ struct Extended {
     pause: Option<Box<PauseState>>,
     lanes: BTreeMap<LaneKey, LaneSpec>,
     sharing: Option<Box<Sharing>>,
+    grants: Grants,
 }
 stored!(Extended: [] version [] {
     1: feedback since LEVEL_FEEDBACK,
     2: pause since LEVEL_FEEDBACK,
     3: lanes since LEVEL_SHARING,
     4: sharing since LEVEL_SHARING,
+    5: grants since LEVEL_FAST,
 });
 
 /// The serialized form.
@@ -49,7 +51,7 @@ struct LimitForms<'a>(&'a ResourceRecord);
 
 impl Serialize for LimitForms<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.limits().map(|Limit { name, spec, counter }| {
+        serializer.collect_seq(self.0.limits().map(|Limit { name, spec, counter, .. }| {
             (name, counter.id, counter.epoch, spec, &counter.usage)
         }))
     }
@@ -65,6 +67,7 @@ impl Serialize for ResourceRecord {
                 pause: self.pause.clone(),
                 lanes: self.spec.lanes.clone(),
                 sharing: self.sharing.clone(),
+                grants: self.spec.grants,
             },
             effective_index: self.effective_index,
             limits: LimitForms(self),
@@ -106,7 +109,7 @@ impl TryFrom<StoredResource> for ResourceRecord {
             .map(|(name, id, epoch, spec, usage)| ((name, spec), Counter { id, epoch, usage }))
             .unzip();
 
-        let Extended { version, feedback, pause, lanes, sharing } = stored.extended;
+        let Extended { version, feedback, pause, lanes, sharing, grants } = stored.extended;
         Ok(Self {
             name: stored.name,
             version,
@@ -119,6 +122,7 @@ impl TryFrom<StoredResource> for ResourceRecord {
                 lease: stored.lease,
                 feedback,
                 lanes,
+                grants,
             }),
             counters: counters.into(),
             limits_made: stored.limits_made,

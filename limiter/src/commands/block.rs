@@ -1,0 +1,336 @@
+//! The commands and timers of blocks. `model/block.rs` introduces the terms.
+
+use crate::caps;
+use crate::collections::hash::hash_of;
+use crate::lease::access::Legacy;
+use crate::model::api_key::KeyId;
+use crate::model::block::{
+    Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, Units,
+    units_of,
+};
+use crate::model::command::NO_CALL;
+use crate::model::event::EventKind;
+use crate::model::lease_id::LeaseId;
+use crate::model::load::Load;
+use crate::model::name::{LimitName, RequestId};
+use crate::model::numbers::{Metadata, Priority};
+use crate::model::outcome::{Outcome, Refusal, Reply};
+use crate::model::spec::{Cost, Grants};
+use crate::model::time::LogTime;
+use crate::state::block::Block;
+use crate::state::lease::{Client, DEFAULT_LANE, LeaseRecord, LeaseStage};
+use crate::state::records::RecordKey;
+use crate::state::resource::Resource;
+use crate::state::violation::InvariantViolation;
+use crate::state::{Entry, State};
+
+impl State {
+    pub(crate) fn sync_blocks(&mut self, entry: &mut Entry, sync: SyncBlocks) -> Outcome {
+        let mut settles = sync.settles.into_iter().peekable();
+        while let Some(first) = settles.next() {
+            let Some((id, block, _)) = self.block_of(first.lease.seq) else { continue };
+            let numbers = id..id + block.permits;
+            let more =
+                std::iter::from_fn(|| settles.next_if(|next| numbers.contains(&next.lease.seq)));
+            self.with_block(entry, id, |state, entry| {
+                let mut all = std::iter::once(first).chain(more);
+                all.try_for_each(|settle| state.settle_permit(entry, id, settle))
+            })?;
+        }
+        for CloseBlock { block, granted } in sync.closes {
+            if self.records.blocks.get(&block).is_some_and(|found| found.settled == granted) {
+                self.end_block(entry, block)?;
+            }
+        }
+        for open in sync.opens {
+            self.open_block(entry, sync.holder, open)?;
+        }
+        Ok(Reply::Noted)
+    }
+
+    /// The number of further leases and permits that the group has space for.
+    pub(crate) fn lease_space(&self) -> u64 {
+        (caps::LEASES_LIVE_MAX.saturating_sub(self.leases_live()) as u64)
+            .saturating_sub(self.indexes.permits)
+    }
+
+    /// Changes a block together with its resource, which may have been deleted. Nothing is granted
+    /// until the reservations have been summed again.
+    fn with_block(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        change: impl FnOnce(&mut Self, &mut Entry) -> Result<(), InvariantViolation>,
+    ) -> Result<(), Refusal> {
+        let resource = self.block(id)?.resource;
+        self.with_resource(entry, resource, Legacy::Settles, |state, entry| {
+            state.unlist_block(id);
+            let result = change(state, entry);
+            state.list_block(id);
+            Ok(result?)
+        })
+    }
+
+    fn block(&self, id: u64) -> Result<&Block, InvariantViolation> {
+        let block = self.records.blocks.get(&id).map(|block| &**block);
+        block.ok_or_else(|| InvariantViolation::new("a block is missing"))
+    }
+
+    fn edit_block(&mut self, id: u64) -> Result<&mut Block, InvariantViolation> {
+        let block = self.records.blocks.get_mut(&id);
+        let block = block.ok_or_else(|| InvariantViolation::new("a block is missing"))?;
+        Ok(self.records.changes.edit(RecordKey::Block(id), block))
+    }
+
+    /// Charges a permit now, without asking whether it fits: its units were reserved until now.
+    fn settle_permit(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        settle: Settle,
+    ) -> Result<(), InvariantViolation> {
+        let Settle { lease, mut acquire, ttl_ms, call } = settle;
+        let block = self.block(id)?;
+        let (nth, resource) = (lease.seq - id, block.resource);
+        if nth != block.settled {
+            return Ok(());
+        }
+        acquire.lane.take_if(|lane| lane.is_default());
+        let (body, is_alive) = (hash_of(&acquire), self.is_alive(resource));
+        let load = if is_alive { self.load_for(resource, &acquire)? } else { acquire.load };
+
+        let block = self.edit_block(id)?;
+        block.settled += 1;
+        block
+            .units
+            .iter_mut()
+            .for_each(|(cost, left)| *left = left.saturating_sub(load.cost(cost)));
+        let was_adopted = block.adopted.remove(&nth);
+        if !is_alive {
+            return Ok(());
+        }
+        if was_adopted {
+            self.charge_rates(entry.now, resource, |cost| load.cost(cost))?;
+            let event = EventKind::Block(BlockEvent::SettledLate { lease, load });
+            entry.emit(self.records.resource(resource)?, event);
+            return Ok(());
+        }
+
+        let (request, path) = if self.find_request(&acquire.request).is_none() {
+            (acquire.request, GrantPath::Fast)
+        } else {
+            let owner = acquire.request.as_str().split_once(':').map(|(owner, _)| owner);
+            let owner = owner.and_then(|owner| owner.parse::<KeyId>().ok());
+            (RequestId::unkeyed(owner, lease.seq), GrantPath::FastDuplicate)
+        };
+        let mut record = LeaseRecord {
+            body,
+            load,
+            priority: acquire.priority.get(),
+            ttl_ms,
+            metadata: acquire.metadata,
+            client: Client::of_call(call),
+            ..permit_record(self.block(id)?, lease, request, entry.now)
+        };
+        // A permit cannot be refused any more, so it does without a lane that is one too many.
+        if let Some(lane) =
+            acquire.lane.filter(|lane| self.open_lane(entry.now, resource, lane).is_ok())
+        {
+            record.edit_share(|share| share.lane = Some(lane));
+        }
+        self.hold_permit(entry, id, (lease.seq, record), path)
+    }
+
+    fn hold_permit(
+        &mut self,
+        entry: &mut Entry,
+        id: u64,
+        (seq, record): (u64, LeaseRecord),
+        path: GrantPath,
+    ) -> Result<(), InvariantViolation> {
+        let (block, resource) = (self.block(id)?, record.resource);
+        let token = (block.first_token + (seq - id), block.log_index);
+        if record.named_lane().is_none()
+            && self.open_lane(entry.now, resource, &DEFAULT_LANE).is_err()
+        {
+            return Err(InvariantViolation::new("the default lane cannot be opened"));
+        }
+        self.insert_lease(seq, record);
+        self.charge_lane(entry.now, resource, seq)?;
+        self.hold(entry, seq, token, path)
+    }
+
+    /// Charges every rate limit without a cap. Returns the nonzero units.
+    fn charge_rates(
+        &mut self,
+        now: LogTime,
+        id: u64,
+        units: impl Fn(&Cost) -> u64,
+    ) -> Result<Vec<(LimitName, u64)>, InvariantViolation> {
+        let mut charged = Vec::new();
+        let limits = self.records.edit_resource(id)?.limits_mut();
+        for mut limit in limits.filter(|limit| limit.spec.rule.is_rate()) {
+            let amount = limit.charge(units(&limit.spec.cost), now).amount;
+            limit.list(amount, &mut charged);
+        }
+        Ok(charged)
+    }
+
+    pub(crate) fn adopt(&mut self, entry: &mut Entry, Adopt { lease, owner }: Adopt) -> Outcome {
+        let block = self.block_of(lease.seq).filter(|_| self.is_unsettled(lease, owner));
+        let Some((id, _, nth)) = block else { return Ok(Reply::Noted) };
+        self.with_block(entry, id, |state, entry| {
+            let block = state.edit_block(id)?;
+            block.adopted.insert(nth);
+            let mut record =
+                permit_record(block, lease, RequestId::unkeyed(owner, lease.seq), entry.now);
+            // The client has presented the id, so its grant is not late.
+            record.progress.get_or_insert_default().recharges = caps::RECHARGES_MAX;
+            state.hold_permit(entry, id, (lease.seq, record), GrantPath::Adopted)
+        })?;
+        Ok(Reply::Noted)
+    }
+
+    fn open_block(
+        &mut self,
+        entry: &mut Entry,
+        holder: HolderId,
+        open: OpenBlock,
+    ) -> Result<(), Refusal> {
+        let Some(id) = self.resolve(entry, &open.resource)? else { return Ok(()) };
+        self.with_resource(entry, id, Legacy::Settles, |state, entry| {
+            let resource = state.records.resource(id)?;
+            let own: Vec<_> = state
+                .blocks_named(&resource.name)
+                .filter(|(_, block)| block.holder == holder)
+                .collect();
+            let may_open = resource.spec.grants == Grants::Fast
+                && resource.pattern().is_none()
+                && !resource.has_waiting()
+                && resource.paused_until() <= entry.now
+                && own.len() < caps::BLOCKS_PER_HOLDER_MAX
+                && own.iter().all(|(_, block)| block.salt != open.salt)
+                && state.records.blocks.len() < caps::BLOCKS_MAX;
+            let permits_max = caps::BLOCK_PERMITS_MAX.min(state.lease_space());
+            let Some(units) =
+                trim(resource, &open.units, permits_max, entry.now).filter(|_| may_open)
+            else {
+                return Ok(());
+            };
+
+            let meta = &state.records.meta;
+            let (first, permits) = (meta.leases_made + 1, units_of(&units, &Cost::One));
+            let opened = BlockEvent::Opened { block: first, units: units.clone() };
+            let block = Block {
+                first_token: meta.fencing_token + 1,
+                permits,
+                ttl_ms: open.ttl_ms.min(caps::BLOCK_TTL_MS_MAX),
+                resource: id,
+                name: resource.name.clone(),
+                version: (resource.version, resource.effective_index),
+                holder,
+                sent_us: open.sent_us,
+                salt: open.salt,
+                stamp: entry.now,
+                log_index: entry.index,
+                units,
+                settled: 0,
+                adopted: [].into(),
+                is_written_off: false,
+            };
+            entry.emit(resource, EventKind::Block(opened));
+            let meta = state.records.changes.edit(RecordKey::Meta, &mut state.records.meta);
+            meta.leases_made += permits;
+            meta.fencing_token += permits;
+            let block = state.records.changes.create(RecordKey::Block(first), block);
+            state.records.blocks.insert(first, block);
+            state.list_block(first);
+            Ok(())
+        })
+    }
+
+    /// Removes a block. The queue gets what it still reserved.
+    fn end_block(&mut self, entry: &mut Entry, id: u64) -> Result<(), Refusal> {
+        let resource = self.block(id)?.resource;
+        self.with_block(entry, id, |state, entry| {
+            let block = state.records.blocks.remove(&id);
+            block.map(|block| state.records.changes.remove(RecordKey::Block(id), block));
+            if state.is_alive(resource) {
+                let ended = EventKind::Block(BlockEvent::Ended { block: id });
+                entry.emit(state.records.resource(resource)?, ended);
+            }
+            Ok(())
+        })
+    }
+
+    /// Charges what a silent holder may have granted. Its slots stay reserved for the block's TTL.
+    fn write_off(&mut self, entry: &mut Entry, id: u64) -> Result<(), Refusal> {
+        self.with_block(entry, id, |state, entry| {
+            let block = state.edit_block(id)?;
+            block.is_written_off = true;
+            let (resource, units) = (block.resource, std::mem::take(&mut block.units));
+            if state.is_alive(resource) {
+                let debited =
+                    state.charge_rates(entry.now, resource, |cost| units_of(&units, cost))?;
+                let event = EventKind::Block(BlockEvent::WrittenOff { block: id, debited });
+                entry.emit(state.records.resource(resource)?, event);
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes off and removes the blocks whose time has come. Returns the remaining budget.
+    pub(crate) fn run_block_timers(&mut self, entry: &mut Entry, budget: usize) -> usize {
+        // Settling a resource draws on the entry's budget, which is this one meanwhile.
+        let kept = std::mem::replace(&mut entry.work_left, budget);
+        while let Some((at, id)) = self.indexes.block_timers.first().copied() {
+            if at > entry.now || entry.work_left == 0 {
+                break;
+            }
+            entry.work_left -= 1;
+            let is_written_off = self.block(id).is_ok_and(|block| block.is_written_off);
+            let result =
+                if is_written_off { self.end_block(entry, id) } else { self.write_off(entry, id) };
+            entry.defects += u64::from(result.is_err());
+            entry.work_left = self.settle_touched(entry, entry.work_left);
+        }
+        std::mem::replace(&mut entry.work_left, kept)
+    }
+}
+
+/// Trims the amounts of a new block, so that all blocks together reserve at most half of what is
+/// free. Returns `None` if that leaves nothing of one.
+fn trim(resource: &Resource, wanted: &Units, permits_max: u64, now: LogTime) -> Option<Units> {
+    let mut units = vec![(Cost::One, units_of(wanted, &Cost::One).min(permits_max))];
+    for limit in resource.limits() {
+        let cost = &limit.spec.cost;
+        let free = limit.spec.rule.capacity().saturating_sub(limit.used(now));
+        let most = (free / 2).saturating_sub(limit.reserved);
+        match units.iter_mut().find(|(other, _)| other == cost) {
+            Some((_, amount)) => *amount = most.min(*amount),
+            None => units.push((cost.clone(), units_of(wanted, cost).min(most))),
+        }
+    }
+    units.iter().all(|(_, amount)| *amount > 0).then_some(units)
+}
+
+/// The record of a permit whose request is unknown, before it is held.
+fn permit_record(block: &Block, lease: LeaseId, request: RequestId, now: LogTime) -> LeaseRecord {
+    LeaseRecord {
+        tag: lease.tag,
+        resource: block.resource,
+        resource_name: block.name.clone(),
+        request,
+        body: 0,
+        load: Load::Scalar(0),
+        priority: Priority::DEFAULT.get(),
+        ttl_ms: block.ttl_ms,
+        metadata: Metadata::default(),
+        arrived: now,
+        stage: LeaseStage::Waiting { until: now, alive_until: now },
+        client: Client::of_call(NO_CALL),
+        progress: None,
+        share: None,
+        is_fast: true,
+    }
+}

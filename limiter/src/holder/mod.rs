@@ -1,0 +1,334 @@
+//! One node's side of fast grants for one resource: it grants permits, and reports them.
+//!
+//! A [`Holder`] learns of blocks only from its node's replica of the state, and keeps every report
+//! until the replica shows it. It is as pure as the state: the caller supplies the time and the
+//! randomness, and sends the commands.
+
+mod demand;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use crate::caps;
+use crate::holder::demand::Demand;
+use crate::model::api_key::KeyId;
+use crate::model::block::{CloseBlock, HolderId, OpenBlock, Settle, SyncBlocks, Units, permit_id};
+use crate::model::command::Acquire;
+use crate::model::load::Load;
+use crate::model::name::{RequestId, ResourceName};
+use crate::model::numbers::TtlMs;
+use crate::model::outcome::{Grant, LeaseView, Phase};
+use crate::model::spec::{Grants, ResourceSpec};
+use crate::model::time::LogTime;
+use crate::state::State;
+use crate::state::block::Block;
+use crate::state::estimate::delivery_margin_ms;
+
+/// The approximate bytes of a settle without its strings, and of a dimension of its load.
+const SETTLE_BYTES: usize = 256;
+const DIMENSION_BYTES: usize = 48;
+/// The approximate bytes of the largest open.
+const OPEN_BYTES: usize = 1_100;
+
+/// An acquire that a holder may grant.
+#[derive(Debug, Clone, Copy)]
+pub struct FastRequest<'a> {
+    /// The request.
+    pub acquire: &'a Acquire,
+    /// The client's API key.
+    pub owner: Option<KeyId>,
+    /// The call number of the request.
+    pub call: u64,
+    /// True if the client sent an idempotency key, and so may repeat the request.
+    pub is_keyed: bool,
+}
+
+/// The reason why a request takes the committed path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Miss {
+    /// The holder has no valid block with a permit left.
+    NoBlock,
+    /// The resource has a queue, is paused, or has changed.
+    Recalled,
+    /// A cost or the TTL exceeds what the block has left.
+    TooLarge,
+    /// No block can serve such a request: a retry, a pool, or a load that is invalid or has a 0.
+    Ineligible,
+    /// The request repeats one whose permit is not settled. It must wait for that first.
+    Unsettled,
+}
+
+/// A [`SyncBlocks`] command that several holders fill, within its bounds.
+#[derive(Debug)]
+pub struct Report {
+    /// The command.
+    pub sync: SyncBlocks,
+    bytes: usize,
+}
+
+impl Report {
+    /// Starts an empty report.
+    #[must_use]
+    pub fn new(holder: HolderId) -> Self {
+        Self { sync: SyncBlocks::new(holder), bytes: 0 }
+    }
+
+    /// Takes the space for one more item, if there is any.
+    fn take_space(&mut self, bytes: usize) -> bool {
+        let fits =
+            self.sync.items() < caps::SYNC_ITEMS_MAX && self.bytes + bytes <= caps::SYNC_BYTES_MAX;
+        self.bytes += if fits { bytes } else { 0 };
+        fits
+    }
+}
+
+/// A block of this holder.
+#[derive(Debug)]
+struct Held {
+    id: u64,
+    /// The amounts that it began with.
+    units: Units,
+    /// The amounts that have not been handed out.
+    left: Units,
+    granted: u64,
+    /// The granted permits that the replica does not show as settled, and whether each has a key.
+    unsettled: VecDeque<(Settle, bool)>,
+    /// Once true, the block never grants again.
+    is_stopped: bool,
+}
+
+/// The blocks, unsettled permits and recent demand of one resource in one process.
+#[derive(Debug)]
+pub struct Holder {
+    id: HolderId,
+    resource: ResourceName,
+    /// Oldest first. Only the last can be granting.
+    blocks: Vec<Held>,
+    /// The idempotency keys of the unsettled permits.
+    keys: BTreeSet<RequestId>,
+    demand: Demand,
+    /// No block is requested before this time, unless the last request was granted.
+    ask_from_us: u64,
+}
+
+fn is_valid(block: &Block, now_us: u64) -> bool {
+    now_us < block.sent_us.saturating_add(caps::BLOCK_VALID_US - caps::BLOCK_MARGIN_US)
+}
+
+impl Holder {
+    /// Creates a holder without blocks. A process must use one `id`, and no other process that one.
+    #[must_use]
+    pub fn new(id: HolderId, resource: ResourceName) -> Self {
+        let (blocks, keys, demand) = Default::default();
+        Self { id, resource, blocks, keys, demand, ask_from_us: 0 }
+    }
+
+    /// Grants a permit. `now_us` must be read while the caller has exclusive access, from a clock
+    /// that counts every pause of the machine. `log_now` only dates the view.
+    ///
+    /// # Errors
+    /// [`Miss`] if the request must take the committed path.
+    pub fn grant(
+        &mut self,
+        state: &State,
+        request: FastRequest<'_>,
+        (now_us, log_now): (u64, LogTime),
+    ) -> Result<LeaseView, Miss> {
+        let FastRequest { acquire, owner, call, is_keyed } = request;
+        if is_keyed && self.keys.contains(&acquire.request) {
+            return Err(Miss::Unsettled);
+        }
+        let (_, resource) = state.find_current(&self.resource).ok_or(Miss::Ineligible)?;
+        let spec = &*resource.spec;
+        let load = acquire.load.aliased(|name| spec.counts(name));
+        let ttl_ms = acquire.ttl_ms.map_or(spec.lease.default_ttl_ms, TtlMs::get);
+        let ttl_ms = ttl_ms.min(spec.lease.max_ttl_ms);
+        let is_eligible = acquire.alternatives.is_empty()
+            && acquire.validate().is_ok()
+            && resource.impossible(&load).is_none()
+            && load.total() > 0
+            && load.dimensions().all(|(_, units)| units > 0)
+            && ttl_ms <= caps::BLOCK_TTL_MS_MAX
+            && !(is_keyed && state.find_request(&acquire.request).is_some());
+        if !is_eligible {
+            return Err(Miss::Ineligible);
+        }
+        self.demand.record(now_us, spec, &load, ttl_ms);
+
+        let held = self.blocks.last_mut().filter(|held| !held.is_stopped);
+        let block = held.as_ref().and_then(|held| state.records.blocks.get(&held.id));
+        let (Some(held), Some(block)) = (held, block) else {
+            return Err(if state.may_open(&self.resource) {
+                Miss::NoBlock
+            } else {
+                Miss::Recalled
+            });
+        };
+        if !is_valid(block, now_us) || held.granted == block.permits {
+            return Err(Miss::NoBlock);
+        }
+        if state.is_recalled(block) {
+            return Err(Miss::Recalled);
+        }
+        if ttl_ms > block.ttl_ms || held.left.iter().any(|(cost, left)| load.cost(cost) > *left) {
+            return Err(Miss::TooLarge);
+        }
+
+        held.left.iter_mut().for_each(|(cost, left)| *left -= load.cost(cost));
+        let (lease, token) = (
+            permit_id(block.salt, held.id + held.granted, owner),
+            block.first_token + held.granted,
+        );
+        held.granted += 1;
+        held.unsettled
+            .push_back((Settle { lease, acquire: acquire.clone(), ttl_ms, call }, is_keyed));
+        self.keys.extend(is_keyed.then(|| acquire.request.clone()));
+        Ok(LeaseView {
+            id: lease,
+            resource: acquire.resource.clone(),
+            phase: Phase::Held(grant_view(spec, &load, (token, block.log_index), ttl_ms, log_now)),
+            load,
+            priority: acquire.priority.get(),
+            metadata: acquire.metadata.clone(),
+            lane: acquire.lane.clone(),
+            any_of: Vec::new(),
+            is_fast: true,
+        })
+    }
+
+    /// Returns true if a permit with this idempotency key is not known to be settled.
+    #[must_use]
+    pub fn is_unsettled(&self, request: &RequestId) -> bool {
+        self.keys.contains(request)
+    }
+
+    /// Follows the replica, and adds what it lacks to a report. With a `salt`, which must be random
+    /// and unique, it may ask for a block; without one it stops all its blocks. The replica must
+    /// have applied the previous report, or that must have failed.
+    pub fn report(&mut self, state: &State, now_us: u64, salt: Option<u128>, report: &mut Report) {
+        self.follow(state, now_us, salt.is_none());
+        let mut open = 0;
+        for held in &self.blocks {
+            let mut settles = held.unsettled.iter().map(|(settle, _)| settle);
+            let is_complete = settles.all(|settle| {
+                let fits = report.take_space(bytes_of(settle));
+                report.sync.settles.extend(fits.then(|| settle.clone()));
+                fits
+            });
+            if held.is_stopped && is_complete && report.take_space(SETTLE_BYTES) {
+                report.sync.closes.push(CloseBlock { block: held.id, granted: held.granted });
+            } else {
+                open += 1;
+            }
+        }
+
+        if let Some(salt) = salt
+            && open < caps::BLOCKS_PER_HOLDER_MAX
+            && self.needs_block(state, now_us)
+            && report.take_space(OPEN_BYTES)
+        {
+            let (resource, (units, ttl_ms)) = (self.resource.clone(), self.demand.wanted(now_us));
+            report.sync.opens.push(OpenBlock { resource, sent_us: now_us, salt, units, ttl_ms });
+            self.ask_from_us = now_us.saturating_add(caps::BLOCK_RETRY_US);
+        }
+    }
+
+    /// Takes up new blocks, drops what is settled or closed, and stops the blocks that are done.
+    fn follow(&mut self, state: &State, now_us: u64, stops: bool) {
+        let newest = self.blocks.last().map_or(0, |held| held.id);
+        for (id, block) in state.blocks_named(&self.resource) {
+            if block.holder == self.id && id > newest {
+                self.blocks.iter_mut().for_each(|older| older.is_stopped = true);
+                let (units, left, unsettled) =
+                    (block.units.clone(), block.units.clone(), VecDeque::new());
+                // Only a holder that was dropped and made again finds permits settled.
+                let (granted, is_stopped) = (block.settled, block.settled > 0);
+                self.blocks.push(Held { id, units, left, granted, unsettled, is_stopped });
+                self.ask_from_us = 0;
+            }
+        }
+
+        self.blocks.retain_mut(|held| {
+            let block = state.records.blocks.get(&held.id);
+            let next = block.map_or(u64::MAX, |block| held.id + block.settled);
+            while held.unsettled.front().is_some_and(|(settle, _)| settle.lease.seq < next) {
+                if let Some((settle, true)) = held.unsettled.pop_front() {
+                    self.keys.remove(&settle.acquire.request);
+                }
+            }
+            let Some(block) = block else { return false };
+            let is_used_up = held.left.iter().any(|(_, left)| *left == 0);
+            held.is_stopped |=
+                stops || is_used_up || !is_valid(block, now_us) || state.is_recalled(block);
+            true
+        });
+    }
+
+    fn needs_block(&self, state: &State, now_us: u64) -> bool {
+        let is_fresh = |held: &Held| {
+            let mut amounts = held.units.iter().zip(&held.left);
+            let is_young = |block: &Block| now_us < block.sent_us + caps::BLOCK_VALID_US / 2;
+            !held.is_stopped
+                && amounts.all(|((_, units), (_, left))| *left > units / 2)
+                && state.records.blocks.get(&held.id).is_some_and(|block| is_young(block))
+        };
+        self.demand.is_recent(now_us)
+            && self.ask_from_us <= now_us
+            && !self.blocks.last().is_some_and(is_fresh)
+            && state.may_open(&self.resource)
+    }
+
+    /// Returns true while the holder has a block, of which the state needs to hear.
+    #[must_use]
+    pub fn has_blocks(&self) -> bool {
+        !self.blocks.is_empty()
+    }
+
+    /// Returns true if the holder has no block and wants none, so that it can be dropped.
+    #[must_use]
+    pub fn is_finished(&self, now_us: u64) -> bool {
+        self.blocks.is_empty() && !self.demand.is_recent(now_us)
+    }
+}
+
+impl State {
+    /// Returns true if a request for a block of the resource has a chance.
+    fn may_open(&self, name: &ResourceName) -> bool {
+        self.find_current(name).is_some_and(|(id, record)| {
+            let live = self.live(id);
+            record.spec.grants == Grants::Fast
+                && live.queue.kept() == 0
+                && live.deferred.is_empty()
+                && record.paused_until() <= self.now()
+                && record
+                    .limits()
+                    .all(|limit| limit.spec.rule.capacity() >= caps::BLOCK_CAPACITY_MIN)
+        })
+    }
+}
+
+fn bytes_of(settle: &Settle) -> usize {
+    let Acquire { request, resource, load, metadata, .. } = &settle.acquire;
+    let text = request.as_str().len() + resource.as_str().len() + metadata.bytes();
+    SETTLE_BYTES + text + DIMENSION_BYTES * load.dimensions().count()
+}
+
+fn grant_view(
+    spec: &ResourceSpec,
+    load: &Load,
+    (fencing_token, log_index): (u64, u64),
+    ttl_ms: u64,
+    now: LogTime,
+) -> Grant {
+    let charged = spec.limits.iter().map(|(name, limit)| (name.clone(), load.cost(&limit.cost)));
+    Grant {
+        fencing_token,
+        charged: charged.filter(|(_, cost)| *cost > 0).collect(),
+        deadline: now.after_ms(ttl_ms),
+        expires_in_ms: ttl_ms,
+        waited_ms: 0,
+        log_index,
+        granted_ago_ms: 0,
+        late_after_ms: delivery_margin_ms(spec, load),
+        has_age: true,
+    }
+}

@@ -1,0 +1,87 @@
+//! Reports the holders' permits to the log, and closes and requests their blocks.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ratequeue_limiter::{Command, Report, SyncBlocks};
+use ratequeue_raft::SubmitError;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{Holders, now_us};
+
+/// The shortest time between two reports.
+const INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// The longest time between two checks for blocks that have aged.
+const INTERVAL_MAX: Duration = Duration::from_millis(100);
+
+impl Holders {
+    /// Sends one report at a time. Runs forever.
+    pub async fn sync(&self) {
+        for round in 0_usize.. {
+            let (started, applied) = (Instant::now(), self.group.applied_index());
+            let report = self.report(round);
+            self.followed.notify_waiters();
+            if report.items() == 0 {
+                self.wait_for_news(applied).await;
+            } else if let Err(error) = self.submit(report).await {
+                // The holders keep their permits until the replica shows them, so the next report
+                // repeats this one.
+                tracing::debug!(group = self.group.name(), %error, "failed to report on blocks");
+                sleep(INTERVAL_MAX).await;
+            }
+            if started.elapsed() < INTERVAL_MIN {
+                sleep_until(started + INTERVAL_MIN).await;
+            }
+        }
+    }
+
+    fn report(&self, round: usize) -> SyncBlocks {
+        let mut slots: Vec<_> = self.slots.read().values().map(Arc::clone).collect();
+        // A report is bounded, so the holders take turns to go first.
+        let first = round.checked_rem(slots.len()).unwrap_or_default();
+        slots.rotate_left(first);
+
+        let is_closing = self.is_closing.load(Ordering::Relaxed);
+        let may_open = !is_closing && self.is_member();
+        let mut report = Report::new(self.id);
+        for slot in slots {
+            let salt = may_open.then(rand::random);
+            self.group.read(|state| slot.holder.lock().report(state, now_us(), salt, &mut report));
+        }
+
+        self.slots.write().retain(|_, slot| {
+            let holder = slot.holder.lock();
+            // The block that this report requests could not be closed without its holder.
+            let is_done = is_closing && !holder.has_blocks();
+            !(is_done || (holder.is_finished(now_us()) && report.sync.opens.is_empty()))
+        });
+        report.sync
+    }
+
+    /// Returns false once this node has learned of its removal, possibly before that is committed.
+    fn is_member(&self) -> bool {
+        self.group.address_of(self.id.node).is_some()
+    }
+
+    async fn submit(&self, report: SyncBlocks) -> Result<(), SubmitError> {
+        let applied = self.group.submit(Command::SyncBlocks(report)).await?;
+        self.group.wait_applied(applied.index).await
+    }
+
+    /// Waits for a request, or for an entry after `applied`, which may recall a block.
+    async fn wait_for_news(&self, applied: Option<u64>) {
+        if self.slots.read().is_empty() {
+            return self.requested.notified().await;
+        }
+        let next_entry = self.group.wait_until(|_, index| index > applied);
+        let news = async {
+            tokio::select! {
+                () = self.requested.notified() => {}
+                () = next_entry => {}
+            }
+        };
+        // Running out of time is news too.
+        let _ = timeout(INTERVAL_MAX, news).await;
+    }
+}

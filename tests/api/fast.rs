@@ -1,0 +1,158 @@
+//! Fast grants on one node.
+
+use std::cell::Cell;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+
+const HOUR_MS: u64 = 3_600_000;
+const ACQUIRE: &str = "/v1/resources/r/acquire";
+
+async fn fast_node(limits: Value) -> NodeInside {
+    let node = NodeInside::start().await;
+    let created = node.client.create_fast("r", json!({"limits": limits})).await;
+    assert_eq!(created.str("grants"), "fast");
+    node
+}
+
+async fn key_for_r(admin: &Client) -> Client {
+    let body = json!({"name": "worker", "scopes": [{"action": "acquire", "resources": ["r"]}]});
+    admin.with_key(admin.post("/v1/keys", body).await.is(201).str("key"))
+}
+
+#[tokio::test]
+async fn a_fast_grant_can_be_read_extended_and_released_at_once() {
+    let node = fast_node(concurrency(1_000)).await;
+    let client = &node.client;
+    let body = json!({"metadata": {"job": "7"}});
+
+    let lease = client.granted_fast("r", body.clone()).await;
+    let read = client.lease(&lease.id()).await;
+    assert_eq!(read.is(200).body["metadata"], body["metadata"]);
+    assert_eq!(read.body["fast"], true);
+    assert_eq!(read.u64("fencing_token"), lease.u64("fencing_token"));
+
+    let id = client.granted_fast("r", body.clone()).await.id();
+    assert!(
+        client.extend(&id, json!({"ttl_ms": 5_000})).await.is(200).u64("expires_in_ms") <= 5_000
+    );
+
+    let id = client.granted_fast("r", body).await.id();
+    assert_eq!(client.release(&id).await.is(200).str("state"), "released");
+}
+
+#[tokio::test]
+async fn exactly_the_quota_is_granted() {
+    let node = fast_node(rate(300, HOUR_MS)).await;
+    let client = &node.client;
+    let worker = async |_| {
+        let mut leases = Vec::new();
+        loop {
+            // A waiter recalls the blocks, and so gets the units that they reserve.
+            let response = client.acquire("r", json!({"wait_ms": 1_500})).await;
+            if response.status != 200 {
+                response.is(429);
+                return leases;
+            }
+            leases.push(response.body);
+        }
+    };
+    let leases = join_all((0..4).map(worker)).await.concat();
+    assert_eq!(leases.len(), 300);
+    assert!(leases.iter().any(|lease| lease["fast"] == true));
+}
+
+#[tokio::test]
+async fn a_retry_gets_the_lease_of_its_fast_grant() {
+    let node = fast_node(concurrency(1_000)).await;
+    let (client, attempts) = (&node.client, Cell::new(0));
+    eventually("a grant is fast", || async {
+        let key = format!("job-{}", attempts.replace(attempts.get() + 1));
+        let first = client.keyed(ACQUIRE, &key, json!({})).await;
+        assert_eq!(client.keyed(ACQUIRE, &key, json!({})).await.is(200).id(), first.is(200).id());
+        (first.body["fast"] == true).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_batch_mixes_fast_and_committed_items() {
+    let node = fast_node(concurrency(1_000)).await;
+    let client = &node.client;
+    client.create("plain", concurrency(1_000)).await;
+    let body = json!({"items": [{"resource": "r"}, {"resource": "plain"}]});
+    eventually("a grant is fast", || async {
+        let batch = client.post("/v1/acquire:batch", body.clone()).await;
+        let leases = batch.is(200).body["items"].as_array().unwrap();
+        assert_eq!(leases[1].get("fast"), None);
+        let items: Vec<_> = leases.iter().map(|lease| json!({"id": lease["id"]})).collect();
+        let released = client.post("/v1/release:batch", json!({"items": items})).await;
+        for item in released.is(200).body["items"].as_array().unwrap() {
+            assert_eq!(item["state"], "released", "{item}");
+        }
+        (leases[0]["fast"] == true).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_change_binds_from_its_response() {
+    let node = fast_node(concurrency(1_000)).await;
+    let client = &node.client;
+
+    client.granted_fast("r", json!({})).await;
+    client.post("/v1/resources/r/pause", json!({})).await.is(200);
+    client.acquire("r", json!({})).await.is(429);
+    client.post("/v1/resources/r/resume", json!({})).await.is(200);
+
+    client.granted_fast("r", json!({})).await;
+    let patched = client.patch("/v1/resources/r", json!({"grants": null})).await;
+    assert_eq!(patched.is(200).str("grants"), "committed");
+    assert_eq!(client.granted("r", json!({})).await.body.get("fast"), None);
+
+    client.patch("/v1/resources/r", json!({"grants": "fast"})).await.is(200);
+    client.granted_fast("r", json!({})).await;
+    client.delete("/v1/resources/r").await.is(204);
+    client.acquire("r", json!({})).await.is(404);
+}
+
+#[tokio::test]
+async fn the_instances_of_a_fast_template_are_fast() {
+    let node = fast_node(concurrency(100)).await;
+    let client = &node.client;
+    let template = json!({"match": "user:*", "limits": concurrency(100), "grants": "fast"});
+    client.put("/v1/templates/users", template).await.is(201);
+    let lease = client.granted_fast("user:7", json!({})).await;
+    client.release(&lease.id()).await.is(200);
+}
+
+#[tokio::test]
+async fn only_its_api_key_can_release_a_fast_grant() {
+    let node = NodeInside::with_keys().await;
+    node.client.create_fast("r", json!({"limits": concurrency(1_000)})).await;
+    let (owner, other) = (key_for_r(&node.client).await, key_for_r(&node.client).await);
+    let id = owner.granted_fast("r", json!({})).await.id();
+    other.release(&id).await.problem(404, "lease-not-found");
+    owner.release(&id).await.is(200);
+    let id = owner.granted_fast("r", json!({})).await.id();
+    owner.release(&id).await.is(200);
+}
+
+#[tokio::test]
+async fn settings_that_blocks_cannot_reserve_are_rejected() {
+    let node = fast_node(rate(1_000, HOUR_MS)).await;
+    let client = &node.client;
+    for change in [
+        json!({"limits": {"busy": {"kind": "concurrency", "quota": 100, "cost": "load"}}}),
+        json!({"lanes": {"a": {"max": {"tpm": 10}}}}),
+        json!({"lanes": {"a": {"reserve": {"tpm": 10}}}}),
+    ] {
+        let response = client.patch("/v1/resources/r", change).await;
+        response.problem(422, "invalid-resource").says(&["grants"]);
+    }
+    let response = client.patch("/v1/resources/r", json!({"grants": "quick"})).await;
+    response.is(400).says(&["grants", "committed", "fast"]);
+    assert_eq!(client.get("/v1/resources/r").await.is(200).u64("version"), 1);
+}

@@ -1,0 +1,92 @@
+//! Fast grants when their holder stops, dies or is far from the leader.
+
+use serde_json::json;
+
+use crate::cluster::{Cluster, GLOBAL};
+use crate::harness::{concurrency, eventually};
+use crate::regions::{EU, US, near};
+use crate::turn::Turn;
+
+/// Starts three nodes with the fast resource `r`, and returns the leader and a follower.
+async fn fast_cluster() -> (Cluster, u64, u64) {
+    let cluster = Cluster::formed(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    cluster.at(leader).create_fast("r", json!({"limits": concurrency(1_000)})).await;
+    (cluster, leader, follower)
+}
+
+#[tokio::test]
+async fn a_lease_outlives_a_holder_that_could_not_settle_it() {
+    let _turn = Turn::alone();
+    let (mut cluster, _, holder) = fast_cluster().await;
+    let others: Vec<u64> = (1..=3).filter(|id| *id != holder).collect();
+    cluster.at(holder).granted_fast("r", json!({})).await;
+
+    // The holder needs no quorum while its block is valid.
+    for id in &others {
+        cluster.node_mut(*id).kill().await;
+    }
+    let lease = cluster.at(holder).acquire("r", json!({"metadata": {"lost": "yes"}})).await;
+    assert_eq!(lease.is(200).body["fast"], true);
+    cluster.node_mut(holder).kill().await;
+    for id in &others {
+        cluster.node_mut(*id).start().await;
+    }
+
+    let client = cluster.at(cluster.leader().await);
+    let adopted = client.lease(&lease.id()).await;
+    assert_eq!((adopted.is(200).str("state"), &adopted.body["metadata"]), ("held", &json!({})));
+    assert_eq!(adopted.u64("fencing_token"), lease.u64("fencing_token"));
+    client.release(&lease.id()).await.is(200);
+}
+
+#[tokio::test]
+async fn a_change_is_answered_only_when_a_stalled_holder_cannot_grant() {
+    let _turn = Turn::alone();
+    let (cluster, leader, holder) = fast_cluster().await;
+    cluster.at(holder).granted_fast("r", json!({})).await;
+    cluster.node(holder).suspend();
+    cluster.at(leader).post("/v1/resources/r/pause", json!({})).await.is(200);
+
+    // The holder resumes alone, so that it cannot learn of the pause.
+    let others = (1..=3).filter(|id| *id != holder);
+    others.for_each(|id| cluster.node(id).suspend());
+    cluster.node(holder).signal(rustix::process::Signal::CONT);
+    let response = cluster.at(holder).post("/v1/resources/r/acquire", json!({})).await;
+    assert!(!response.is_success(), "{}", response.body);
+}
+
+#[tokio::test]
+async fn a_holder_that_shuts_down_gives_its_blocks_back() {
+    let _turn = Turn::shared();
+    let (mut cluster, leader, holder) = fast_cluster().await;
+    let lease = cluster.at(holder).granted_fast("r", json!({})).await;
+    cluster.node_mut(holder).stop().await;
+
+    // Without the close, the block would keep some of the slots for over a minute.
+    let client = cluster.at(leader);
+    client.patch("/v1/resources/r", json!({"grants": "committed", "limits": concurrency(2)})).await;
+    assert_eq!(client.leases("r", "held").await[0]["id"], lease.body["id"]);
+    client.granted("r", json!({})).await;
+}
+
+#[tokio::test]
+async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
+    let _turn = Turn::shared();
+    let cluster = near(&[(EU, 2), (US, 2)]).await;
+    let body = json!({"placement": "global", "limits": concurrency(1_000)});
+    cluster.at(1).create_fast("r", body).await;
+
+    for region in [EU, US] {
+        eventually("responses name the region's leader", || async {
+            let leader = cluster.at(cluster.leader_of(region).await).url();
+            let client = cluster.at(cluster.ids_in(region)[0]);
+            let lease = client.granted_fast("r", json!({})).await;
+            assert!(lease.id().starts_with(GLOBAL));
+            let released = client.release(&lease.id()).await;
+            let named = [&lease, released.is(200)].map(|it| it.header("ratequeue-leader"));
+            (named == [Some(leader.as_str()); 2]).then_some(())
+        })
+        .await;
+    }
+}
