@@ -199,7 +199,11 @@ fix: ## Format the code and regenerate the OpenAPI document and the command and 
 golden: ## Rewrite the expected output of the golden scripts
 	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test golden
 
-bench: release-build ## Measure speed and memory beside etcd and a null server (about six minutes)
+bench: release-build ## Compare with Redis and a null server, and check the targets (about five minutes)
+	scripts/setup.sh bench
+	scripts/bench/compare.py --binary target/release/ratequeue
+
+bench-etcd: release-build ## Compare with etcd, and measure failover and idle cost (about six minutes)
 	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2
 
 bench-full: ## Measure the release binary, Redis too, and write docs/performance.md (over half an hour)

@@ -38,6 +38,17 @@ async fn every_kind_of_call_is_measured_and_leaves_nothing_behind() {
 }
 
 #[tokio::test]
+async fn sends_distinct_keys_to_an_existing_resource() {
+    let node = Node::start().await;
+    ended(&against(&node.client, &["resource", "create", "a/b", "--concurrency", "1"]).await, 0);
+    // A repeated key would return the first lease instead of exhausting the limit.
+    let args = [&SHORT[..], &["--resource", "a/b", "--idempotency-keys"]].concat();
+    said(&against(&node.client, &args).await, 1, &["status 429"]);
+    let listed = ended(&against(&node.client, &["resource", "list"]).await, 0);
+    assert!(listed.contains("a/b"), "{listed}");
+}
+
+#[tokio::test]
 async fn a_server_that_costs_nothing_is_the_yardstick() {
     let mut null = program().args(["bench", "null"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(null.stdout.take().unwrap()).lines();

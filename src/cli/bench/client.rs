@@ -1,9 +1,10 @@
 //! A benchmark client that sends one request at a time on its own connection.
 
-use std::io;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use ratequeue_api::batch::Batch;
+use ratequeue_api::path::segment;
 use ratequeue_api::{AcquireRequest, Load, ReleaseRequest};
 use ratequeue_tls::Connector;
 use serde::Deserialize;
@@ -20,6 +21,9 @@ const BATCH_ITEMS: usize = 64;
 const WAIT_MS: u64 = 30_000;
 /// Request timeout: the wait plus a margin.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
+/// The start of the header whose digits are replaced for each request.
+const KEY_NAME: &str = "idempotency-key: ";
+const KEY_DIGITS: usize = 32;
 
 /// The server under test.
 #[derive(Debug, Clone)]
@@ -30,6 +34,8 @@ pub struct Target {
     pub resource: String,
     /// The `authorization` header line, or nothing without a key.
     pub authorization: String,
+    /// Send a new `Idempotency-Key` with each acquire.
+    pub sends_keys: bool,
     /// `None` for plain text.
     pub tls: Option<Connector>,
 }
@@ -55,6 +61,8 @@ pub struct RateQueue {
     connection: http::Connection,
     target: Target,
     acquire: Vec<u8>,
+    /// The offset of the idempotency key in `acquire`.
+    key_at: Option<usize>,
     call: Call,
     /// The lease currently held.
     held: Option<String>,
@@ -79,7 +87,10 @@ impl BenchClient {
         let stream = TcpStream::connect(&target.address).await?;
         stream.set_nodelay(true)?;
         match call {
-            Call::Redis => return Ok(Self::Redis(redis::Connection::new(stream).await?)),
+            Call::Redis | Call::RedisWait => {
+                let connection = redis::Connection::new(stream, call == Call::RedisWait).await?;
+                return Ok(Self::Redis(connection));
+            }
             Call::Etcd => return Ok(Self::Etcd(etcd::Connection::new(stream).await?)),
             Call::Acquire | Call::Release | Call::Batch | Call::Wait | Call::Null => {}
         }
@@ -95,12 +106,19 @@ impl BenchClient {
                 hold_ms: WAIT_MS,
                 ..AcquireRequest::default()
             };
-            (format!("/v1/resources/{}/acquire", target.resource), json_line(&body))
+            (format!("/v1/resources/{}/acquire", segment(&target.resource)), json_line(&body))
         };
-        let acquire = http::request(&path, &target.address, &target.authorization, &body);
+        let mut headers = target.authorization.clone();
+        if target.sends_keys {
+            headers += &format!("{KEY_NAME}{}\r\n", "0".repeat(KEY_DIGITS));
+        }
+        let acquire = http::request(&path, &target.address, &headers, &body);
+        let key_at = acquire.windows(KEY_NAME.len()).position(|name| name == KEY_NAME.as_bytes());
+        let key_at = key_at.map(|at| at + KEY_NAME.len());
         let connection = http::Connection::new(target.secure(stream).await?);
         let target = target.clone();
-        Ok(Self::RateQueue(Box::new(RateQueue { connection, target, acquire, call, held: None })))
+        let client = RateQueue { connection, target, acquire, key_at, call, held: None };
+        Ok(Self::RateQueue(Box::new(client)))
     }
 
     /// Sends the measured request.
@@ -128,6 +146,9 @@ impl BenchClient {
 
 impl RateQueue {
     async fn acquire(&mut self) -> io::Result<()> {
+        if let Some(mut key) = self.key_at.and_then(|at| self.acquire.get_mut(at..)) {
+            write!(key, "{:0KEY_DIGITS$x}", rand::random::<u128>())?;
+        }
         let body = success_body(self.connection.call(&self.acquire).await?)?;
         match self.call {
             Call::Release | Call::Wait => {
@@ -140,7 +161,7 @@ impl RateQueue {
                     return Err(io::Error::other("an acquire in the batch was rejected"));
                 }
             }
-            Call::Acquire | Call::Null | Call::Redis | Call::Etcd => {}
+            Call::Acquire | Call::Null | Call::Redis | Call::RedisWait | Call::Etcd => {}
         }
         Ok(())
     }

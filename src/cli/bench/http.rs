@@ -20,10 +20,10 @@ pub struct Connection {
     response: Vec<u8>,
 }
 
-/// Encodes a request.
-pub fn request(path: &str, host: &str, authorization: &str, body: &str) -> Vec<u8> {
+/// Encodes a request. `headers` consists of complete lines.
+pub fn request(path: &str, host: &str, headers: &str, body: &str) -> Vec<u8> {
     format!(
-        "POST {path} HTTP/1.1\r\nhost: {host}\r\n{authorization}content-type: application/json\r\n\
+        "POST {path} HTTP/1.1\r\nhost: {host}\r\n{headers}content-type: application/json\r\n\
          content-length: {}\r\n\r\n{body}",
         body.len()
     )

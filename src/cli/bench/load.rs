@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use hdrhistogram::Histogram;
 use ratequeue_api::resource::{Kind, Limit, Resource};
+use ratequeue_limiter::ResourceName;
 use ratequeue_tls::Connector;
 use serde::Serialize;
 use tokio::sync::{Mutex, mpsc};
@@ -53,6 +54,12 @@ pub struct LoadArgs {
     /// Warm-up time
     #[arg(long, default_value = "1s", value_parser = duration::parse, value_name = "TIME")]
     warm_up: Duration,
+    /// Acquire from this existing resource [default: a temporary one whose limit is never reached]
+    #[arg(long, value_parser = |name: &str| ResourceName::new(name), value_name = "NAME")]
+    resource: Option<ResourceName>,
+    /// Send a new Idempotency-Key with each acquire
+    #[arg(long)]
+    idempotency_keys: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -70,6 +77,8 @@ struct Report {
     seconds: f64,
     calls: u64,
     calls_per_s: f64,
+    /// The number of requests that took less than a millisecond.
+    calls_under_1_ms: u64,
     latency_us: Latency,
 }
 
@@ -102,7 +111,8 @@ impl LoadArgs {
     pub async fn run(self) -> Result<Exit, Failed> {
         let target = self.target()?;
         let mut signals = Signals::install()?;
-        if self.call.is_ours() {
+        let is_temporary = self.call.is_ours() && self.resource.is_none();
+        if is_temporary {
             let client = self.server.client()?;
             client.put_resource(&target.resource, &self.resource()).await.map_err(failed)?;
         }
@@ -110,7 +120,7 @@ impl LoadArgs {
             measured = self.measure(&target) => Some(measured),
             _ = signals.next() => None,
         };
-        let deleted = if self.call.is_ours() {
+        let deleted = if is_temporary {
             self.server.client()?.delete_resource(&target.resource).await
         } else {
             Ok(())
@@ -138,13 +148,15 @@ impl LoadArgs {
         }
         let address = rest.split('/').next().unwrap_or_default().to_owned();
         // Use a unique name, in case other benchmarks run against the same cluster.
-        let resource = format!("ratequeue-bench-{:08x}", rand::random::<u32>());
-        Ok(Target { address, resource, authorization: self.server.access.authorization(), tls })
+        let temporary = || format!("ratequeue-bench-{:08x}", rand::random::<u32>());
+        let resource = self.resource.as_ref().map_or_else(temporary, ToString::to_string);
+        let authorization = self.server.access.authorization();
+        Ok(Target { address, resource, authorization, sends_keys: self.idempotency_keys, tls })
     }
 
     fn connector(&self) -> Result<Connector, Failed> {
         let usage = |text: &str| Failed::new(Exit::Usage, text);
-        if matches!(self.call, Call::Redis | Call::Etcd) {
+        if matches!(self.call, Call::Redis | Call::RedisWait | Call::Etcd) {
             return Err(usage("bench does not support TLS for Redis or etcd"));
         }
         let ca = self.server.access.ca.as_deref();
@@ -211,6 +223,7 @@ impl LoadArgs {
             seconds,
             calls,
             calls_per_s,
+            calls_under_1_ms: latencies.count_between(0, 999),
             latency_us: Latency {
                 p50: at(0.5),
                 p90: at(0.9),

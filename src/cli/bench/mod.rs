@@ -46,6 +46,8 @@ pub enum Call {
     Null,
     /// A rate limit script in Redis
     Redis,
+    /// The same script, followed by WAIT for one replica
+    RedisWait,
     /// A small put in etcd
     Etcd,
 }
@@ -61,7 +63,7 @@ impl Call {
     fn is_ours(self) -> bool {
         match self {
             Self::Acquire | Self::Release | Self::Batch | Self::Wait => true,
-            Self::Null | Self::Redis | Self::Etcd => false,
+            Self::Null | Self::Redis | Self::RedisWait | Self::Etcd => false,
         }
     }
 }

@@ -15,6 +15,7 @@ pub struct Connection {
     stream: TcpStream,
     request: Vec<u8>,
     response: Vec<u8>,
+    waits: bool,
 }
 
 /// Encodes a command in RESP.
@@ -27,19 +28,26 @@ fn command(words: &[&str]) -> Vec<u8> {
 }
 
 impl Connection {
-    pub async fn new(stream: TcpStream) -> io::Result<Self> {
+    /// Loads the script. If `waits`, each request also waits for one replica.
+    pub async fn new(stream: TcpStream, waits: bool) -> io::Result<Self> {
         let request = command(&["SCRIPT", "LOAD", SCRIPT]);
-        let mut connection = Self { stream, request, response: Vec::new() };
+        let mut connection = Self { stream, request, response: Vec::new(), waits };
         let loaded = connection.ask(2).await?;
         let script = loaded.lines().nth(1).unwrap_or_default();
         connection.request =
             command(&["EVALSHA", script, "1", "ratequeue-bench", LIMIT[0], LIMIT[1]]);
+        if waits {
+            // Pipelined, so that waiting costs no second round trip.
+            connection.request.extend(command(&["WAIT", "1", "0"]));
+        }
         Ok(connection)
     }
 
     /// Runs the script, and returns true if the request is allowed.
     pub async fn call(&mut self) -> io::Result<bool> {
-        Ok(self.ask(1).await? == ":1\r\n")
+        let waits = self.waits;
+        let mut lines = self.ask(1 + usize::from(waits)).await?.lines();
+        Ok(lines.next() == Some(":1") && (!waits || lines.next().is_some_and(|acks| acks != ":0")))
     }
 
     /// Sends the request, and returns a response of `lines` lines.

@@ -1,0 +1,233 @@
+#!/usr/bin/env python3
+"""Compares RateQueue with Redis and a null server on this machine, and checks the performance targets.
+
+The systems take turns, in new processes for each round. A figure is the median of its rounds, and
+a ratio is the median of the ratios within each round. A missed target is reported, and does not
+change the exit code. The regions need root, and are skipped without it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import shutil
+import signal
+import statistics
+import sys
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import global_grants
+import idle_memory
+import peers
+import servers
+import systems
+
+WARM_UP_S = 0.5
+BATCH_ITEMS = 64
+PARTS = ("speed", "regions", "memory")
+
+
+@dataclass(frozen=True)
+class Row:
+    """One kind of request to one system."""
+
+    name: str
+    call: str = "acquire"
+    has_key: bool = False
+
+    @property
+    def decisions(self) -> int:
+        return BATCH_ITEMS if self.call == "batch" else 1
+
+
+@dataclass(frozen=True)
+class Column:
+    """The conditions of a measurement."""
+
+    connections: int
+    has_slow_fsync: bool = False
+
+
+@dataclass(frozen=True)
+class Sample:
+    """One measurement. The rate and the servers' CPU time are per decision."""
+
+    p50_ms: float
+    p99_ms: float
+    per_s: float
+    cpu_us: float
+
+
+@dataclass(frozen=True)
+class Target:
+    name: str
+    goal: str
+    measured: str
+    is_met: bool
+
+
+NULL = Row("Null handler", "null")
+REDIS = Row("Redis, one node", "redis")
+REDIS_THREE = Row("Redis, three nodes, `WAIT 1`", "redis-wait")
+COMMITTED = (Row("Committed"), Row("Committed, with a key", has_key=True))
+BATCHES = (Row("Batches of 64", "batch"), Row("Batches of 64, with a key", "batch", has_key=True))
+FAST = (Row("Fast"), Row("Fast, with a key", has_key=True))
+ONE, SLOW, MANY = Column(1), Column(1, has_slow_fsync=True), Column(64)
+
+Start = Callable[[], contextlib.AbstractContextManager[systems.Server]]
+
+
+class Samples:
+    """The samples of all rounds."""
+
+    def __init__(self) -> None:
+        self.rounds: dict[tuple[Row, Column], list[Sample]] = defaultdict(list)
+
+    def median(self, row: Row, column: Column, figure: str) -> float:
+        return float(statistics.median(getattr(sample, figure) for sample in self.rounds[row, column]))
+
+    def ratio(self, figure: str, own: tuple[Row, Column], other: tuple[Row, Column]) -> float:
+        pairs = zip(self.rounds[own], self.rounds[other], strict=True)
+        return float(statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs))
+
+
+def sample(binary: Path, server: systems.Server, row: Row, column: Column, seconds: float) -> Sample:
+    flags = ["--url", server.url, "--call", row.call, "--resource", "bench", "--connections", column.connections]
+    flags += ["--time", f"{seconds * 1000:.0f}ms", "--warm-up", f"{WARM_UP_S * 1000:.0f}ms"]
+    before = server.cpu_s()
+    report = servers.load(binary, *flags, *(["--idempotency-keys"] if row.has_key else []))
+    cpu_s = server.cpu_s() - before
+    latency, per_s = report["latency_us"], report["calls_per_s"] * row.decisions
+    return Sample(latency["p50"] / 1000, latency["p99"] / 1000, per_s, 1e6 * cpu_s / (per_s * (seconds + WARM_UP_S)))
+
+
+def measure_speed(binary: Path, rounds: int, seconds: float, fast_rows: tuple[Row, ...]) -> Samples:
+    committed, fast = (partial(systems.ratequeue, binary, grants) for grants in ("committed", "fast"))
+    plan: list[tuple[Row, Start]] = [
+        (NULL, partial(systems.null, binary)),
+        (REDIS, partial(systems.redis, 0)),
+        (REDIS_THREE, partial(systems.redis, 2)),
+        *((row, committed) for row in COMMITTED),
+        *((row, fast) for row in fast_rows),
+        *((row, committed) for row in BATCHES),
+    ]
+    samples = Samples()
+    for number in range(rounds):
+        print(f"round {number + 1} of {rounds}", file=sys.stderr)
+        for row, start in plan:
+            with start() as server:
+                for column in (ONE, MANY):
+                    samples.rounds[row, column].append(sample(binary, server, row, column, seconds))
+            with systems.slower_fsync(), start() as server:
+                samples.rounds[row, SLOW].append(sample(binary, server, row, SLOW, seconds / 2))
+    return samples
+
+
+def print_table(header: list[str], rows: list[list[str]]) -> None:
+    for cells in (header, ["---"] * len(header), *rows):
+        print(f"| {' | '.join(cells)} |")
+    print(flush=True)
+
+
+def print_speed(samples: Samples) -> None:
+    def cells(row: Row) -> list[str]:
+        median = partial(samples.median, row)
+        rates = [each.per_s for each in samples.rounds[row, MANY]]
+        return [
+            row.name,
+            f"{median(ONE, 'p50_ms'):.3f} / {median(ONE, 'p99_ms'):.2f}",
+            f"{median(SLOW, 'p50_ms'):.3f}",
+            f"{median(MANY, 'per_s'):,.0f} ({min(rates):,.0f} to {max(rates):,.0f})",
+            f"{samples.ratio('per_s', (row, MANY), (NULL, MANY)):.2f}",
+            f"{median(MANY, 'cpu_us'):.1f}",
+        ]
+
+    header = ["System", "1 connection: p50 / p99, ms", "With slower fsync: p50, ms"]
+    header += ["64 connections: decisions/s", "Of null", "Server CPU, us"]
+    print_table(header, [cells(row) for row, column in list(samples.rounds) if column == ONE])
+
+
+def speed_targets(samples: Samples, fast_rows: tuple[Row, ...]) -> Iterator[Target]:
+    def rate(row: Row, other: Row, least: float) -> Target:
+        ratio = samples.ratio("per_s", (row, MANY), (other, MANY))
+        return Target(f"{row.name}: rate relative to {other.name}", f">= {least}", f"{ratio:.2f}", ratio >= least)
+
+    def median(what: str, own: tuple[Row, Column], other: tuple[Row, Column], most: float) -> Target:
+        ratio = samples.ratio("p50_ms", own, other)
+        return Target(f"{own[0].name}: {what}", f"<= {most}", f"{ratio:.2f}", ratio <= most)
+
+    for row in COMMITTED:
+        yield rate(row, NULL, 0.3)
+        yield rate(row, REDIS_THREE, 1)
+        yield median(f"p50 relative to {REDIS_THREE.name}", (row, ONE), (REDIS_THREE, ONE), 1)
+    for row in BATCHES:
+        yield rate(row, NULL, 3)
+    for row in fast_rows:
+        yield rate(row, NULL, 0.5)
+        yield rate(row, REDIS, 1)
+        yield median(f"p50 relative to {NULL.name}", (row, ONE), (NULL, ONE), 2)
+        # "Unchanged", with a margin for the noise between two runs.
+        yield median("p50 with the slower fsync, relative to without", (row, SLOW), (row, ONE), 1.2)
+
+
+def region_targets(regions: list[global_grants.Region]) -> Iterator[Target]:
+    for region in regions:
+        share = region.percent_under_1_ms
+        measured = f"{share:.1f} % (p50 {region.p50_ms:.2f} ms, p99 {region.p99_ms:.2f} ms)"
+        yield Target(f"Fast and global: grants under 1 ms in {region.name}", ">= 95 %", measured, share >= 95)
+
+
+def memory_targets(idle: float, restarted: float) -> Iterator[Target]:
+    for when, size in (("", idle), (", after a restart", restarted)):
+        yield Target(f"Bytes per idle resource{when}", "<= 600", f"{size:.0f}", size <= 600)
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", type=Path, required=True, help="a dynamically linked release build")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=1.5, help="duration of one measurement")
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
+    args = parser.parse_args()
+    if args.rounds < 1 or not 0.1 <= args.seconds <= 600:
+        parser.error("--rounds must be at least 1, and --seconds between 0.1 and 600")
+    if not os.access(args.binary, os.X_OK):
+        parser.error(f"{args.binary} is not executable: run `cargo build --release`")
+    for program in ("redis-server", "cc"):
+        if "speed" in args.only and not shutil.which(program):
+            parser.error(f"{program} is not installed: run `scripts/setup.sh bench`")
+    return args
+
+
+def main() -> None:
+    args = arguments()
+    binary = args.binary.resolve()
+    # Unwind, so that the servers are stopped.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+
+    fast_rows = FAST if systems.has_fast_grants(binary) else ()
+    targets = [] if fast_rows else [Target("Fast grants", "supported", "not in this binary", False)]
+    with contextlib.ExitStack() as stack:
+        node = stack.enter_context(idle_memory.idle_node(binary)) if "memory" in args.only else None
+        if "speed" in args.only:
+            samples = measure_speed(binary, args.rounds, args.seconds, fast_rows)
+            print(f"fdatasync: p50 {statistics.median(peers.sync_us()):.0f} us\n")
+            print_speed(samples)
+            targets += speed_targets(samples, fast_rows)
+        if "regions" in args.only and os.geteuid() != 0:
+            print("skipping the regions: network namespaces need root", file=sys.stderr)
+        elif "regions" in args.only and fast_rows:
+            targets += region_targets(global_grants.measure(binary))
+        if node:
+            targets += memory_targets(*node.measure())
+    rows = [[each.name, each.goal, each.measured, "met" if each.is_met else "MISSED"] for each in targets]
+    print_table(["Target", "Goal", "Measured", "Result"], rows)
+
+
+if __name__ == "__main__":
+    main()

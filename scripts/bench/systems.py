@@ -1,0 +1,113 @@
+"""Starts the servers that compare.py measures, each in new processes on loopback."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from unittest import mock
+
+import peers
+import servers
+
+READY_S = 60
+
+
+@dataclass(frozen=True)
+class Server:
+    """A running system."""
+
+    url: str
+    pids: list[int]
+
+    def cpu_s(self) -> float:
+        return float(sum(map(servers.cpu_s, self.pids)))
+
+
+def put_resource(url: str, name: str, body: dict[str, object]) -> None:
+    """Creates a resource, and retries while the cluster has no leader or is below the feature level."""
+    headers = {"Content-Type": "application/json"}
+    request = urllib.request.Request(f"{url}/v1/resources/{name}", json.dumps(body).encode(), headers, method="PUT")
+    deadline = time.monotonic() + READY_S
+    while True:
+        try:
+            urllib.request.urlopen(request, timeout=READY_S).close()
+            return
+        except urllib.error.HTTPError as error:
+            if error.code not in (409, 503) or time.monotonic() > deadline:
+                sys.exit(f"cannot create the resource {name}: {error.read().decode()}")
+        time.sleep(0.2)
+
+
+def has_fast_grants(binary: Path) -> bool:
+    """Returns true if the binary's API has the `grants` field."""
+    with servers.cluster(binary, 1) as cluster:
+        url = f"http://{cluster.places[0]}/openapi.json"
+        with urllib.request.urlopen(url, timeout=READY_S) as response:
+            schemas = json.load(response)["components"]["schemas"]
+    return '"grants":' in json.dumps(schemas)
+
+
+@contextlib.contextmanager
+def slower_fsync() -> Iterator[None]:
+    """Adds 1 ms to every fsync of the processes that are started within."""
+    with servers.scratch() as directory:
+        library = directory / "slow_fsync.so"
+        source = Path(__file__).with_name("slow_fsync.c")
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
+        with mock.patch.dict(os.environ, LD_PRELOAD=str(library)):
+            yield
+
+
+@contextlib.contextmanager
+def null(binary: Path) -> Iterator[Server]:
+    with peers.null(binary) as server:
+        yield Server(str(server.leader()[1]), server.pids)
+
+
+@contextlib.contextmanager
+def ratequeue(binary: Path, grants: str) -> Iterator[Server]:
+    """Runs three nodes with the resource `bench`, whose limit is never reached. Yields the leader."""
+    with servers.cluster(binary) as cluster:
+        body: dict[str, object] = {"limits": {"slots": {"kind": "concurrency", "quota": 1_000_000_000}}}
+        if grants != "committed":
+            body["grants"] = grants
+        put_resource(f"http://{cluster.places[0]}", "bench", body)
+        yield Server(str(cluster.leader()[1]), [cluster.pid])
+
+
+@contextlib.contextmanager
+def redis(replicas: int) -> Iterator[Server]:
+    """Runs a primary and its replicas, all of which sync every write."""
+    flags = ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
+    with contextlib.ExitStack() as stack:
+        primary = stack.enter_context(peers.redis(*flags))
+        url = str(primary.leader()[1])
+        port = url.rpartition(":")[2]
+        others = [stack.enter_context(peers.redis(*flags, "--replicaof", "127.0.0.1", port)) for _ in range(replicas)]
+        for replica in others:
+            _wait_for_replica(int(str(replica.leader()[1]).rpartition(":")[2]))
+        yield Server(url, [pid for server in (primary, *others) for pid in server.pids])
+
+
+def _wait_for_replica(port: int) -> None:
+    """Waits until a replica follows its primary and has started its own log."""
+    ready = (b"master_link_status:up", b"aof_enabled:1", b"aof_rewrite_in_progress:0", b"aof_rewrite_scheduled:0")
+    deadline = time.monotonic() + READY_S
+    while time.monotonic() < deadline:
+        with socket.create_connection(("127.0.0.1", port), timeout=READY_S) as connection:
+            connection.sendall(b"INFO\r\nQUIT\r\n")
+            info = connection.makefile("rb").read()
+        if all(line in info for line in ready):
+            return
+        time.sleep(0.1)
+    sys.exit(f"the Redis replica at port {port} did not synchronize within {READY_S} s")
