@@ -194,3 +194,20 @@ pub const START_TIMEOUT: Duration = Duration::from_millis(500);
 pub const CALENDAR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest error that the estimated end of a calendar period may have, in milliseconds.
 pub const PERIOD_END_ERROR_MS: u64 = 2_000;
+
+/// The longest time that a commit index waits for an append to carry it.
+pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(5);
+
+/// After this many appends in close succession, the leader expects another.
+pub const STEADY_APPENDS: u32 = 8;
+
+/// A follower counts as having clients for this long after it forwards a request. Two keepalive
+/// intervals, so that it includes every follower with a waiting request.
+pub const FORWARDER_TIME: Duration = KEEPALIVE_INTERVAL.saturating_mul(2);
+
+/// Appends wait while this much is not yet synced. It is below the log's own limit, at which an
+/// append would block the thread.
+pub const UNSYNCED_BYTES_MAX: u32 = 16 * 1024 * 1024;
+
+/// Applying yields to other tasks after this much work, between two entries.
+pub const APPLY_TURN: Duration = Duration::from_millis(1);

@@ -29,8 +29,6 @@ pub use crate::node::descriptors::{Descriptors, TooFewFiles};
 pub use crate::node::{Ended, NodeOptions, Origin, ShutdownError, StartError, WebOptions};
 pub use crate::telemetry::stats::{Pinned, TooManyPinned};
 
-/// Consensus gets one thread per core, but at least two, so that a slow entry delays no heartbeat.
-const CONSENSUS_THREADS_MIN: usize = 2;
 /// Two groups and their links cannot use more threads than this.
 const CONSENSUS_THREADS_MAX: usize = 8;
 
@@ -47,8 +45,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// # Errors
 /// If the threads cannot be started.
 pub fn consensus_runtime() -> std::io::Result<Runtime> {
-    let cores = std::thread::available_parallelism().map_or(CONSENSUS_THREADS_MIN, NonZero::get);
-    let threads = cores.clamp(CONSENSUS_THREADS_MIN, CONSENSUS_THREADS_MAX);
+    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+    // Idle workers wake each other at every step of a commit, which takes a core from requests.
+    let threads = (cores / 2).clamp(1, CONSENSUS_THREADS_MAX);
     tokio::runtime::Builder::new_multi_thread()
         .thread_name("consensus")
         .worker_threads(threads)

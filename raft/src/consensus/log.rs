@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use futures::Stream;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use ratequeue_storage::{LogStore, ReadLimit, Vote};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::caps;
 use crate::consensus::reversion::OwnEntries;
@@ -28,6 +28,8 @@ pub(crate) struct Log {
     measures: Arc<Measures>,
     own: OwnEntries,
     newest_leader: NewestLeader,
+    /// One permit for each byte that may be appended before a sync completes.
+    unsynced: Arc<Semaphore>,
 }
 
 impl Log {
@@ -38,21 +40,30 @@ impl Log {
         own: OwnEntries,
     ) -> Self {
         let stored = store.state().vote.map(|vote| to_raft_vote(vote).leader_id);
-        Self { store, clock, measures, own, newest_leader: NewestLeader::new(stored) }
+        let unsynced = Arc::new(Semaphore::new(caps::UNSYNCED_BYTES_MAX as usize));
+        Self { store, clock, measures, own, newest_leader: NewestLeader::new(stored), unsynced }
     }
 
     pub fn newest_leader(&self) -> NewestLeader {
         self.newest_leader.clone()
     }
 
-    fn read(
+    /// Reads entries. Those on disk are read on another thread, so that they delay no heartbeat.
+    async fn read(
         &self,
-        range: impl RangeBounds<u64>,
+        range: Range<u64>,
         limit: Option<ReadLimit>,
     ) -> io::Result<Vec<RaftEntry>> {
-        let entries = match limit {
-            Some(limit) => self.store.read_bounded(range, limit)?,
-            None => self.store.read(range)?,
+        let is_in_memory = self.store.is_in_memory(range.start);
+        let read = move |store: &LogStore| match limit {
+            Some(limit) => store.read_bounded(range, limit),
+            None => store.read(range),
+        };
+        let entries = if is_in_memory {
+            read(&self.store)?
+        } else {
+            let store = self.store.clone();
+            tokio::task::spawn_blocking(move || read(&store)).await??
         };
         entries.into_iter().map(to_raft).collect()
     }
@@ -66,7 +77,8 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         range: RB,
     ) -> Result<Vec<RaftEntry>, io::Error> {
-        self.read(range, None)
+        let (start, end) = indexes(&range);
+        self.read(start..end, None).await
     }
 
     async fn limited_get_log_entries(
@@ -74,7 +86,7 @@ impl RaftLogReader<Types> for Log {
         start: u64,
         end: u64,
     ) -> Result<Vec<RaftEntry>, io::Error> {
-        self.read(start..end, Some(READ_LIMIT))
+        self.read(start..end, Some(READ_LIMIT)).await
     }
 
     /// Reads in bounded steps, so that a long catch-up is not held in memory.
@@ -91,7 +103,7 @@ impl RaftLogReader<Types> for Log {
             let log = log.clone();
             async move {
                 if step.len() == 0 && at < end {
-                    match log.read(at..end, Some(READ_LIMIT)) {
+                    match log.read(at..end, Some(READ_LIMIT)).await {
                         Ok(entries) => step = entries.into_iter(),
                         Err(error) => return Some((Err(error), (end, step))),
                     }
@@ -163,10 +175,15 @@ impl RaftLogStorage<Types> for Log {
             stored.push(to_stored(&entry)?);
         }
 
+        let bytes: usize = stored.iter().map(|entry| entry.payload.len()).sum();
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(caps::UNSYNCED_BYTES_MAX);
+        let permit = Arc::clone(&self.unsynced).acquire_many_owned(bytes).await;
+
         // The callback runs on the log's flush thread, so it must be quick. It also receives
         // rejections.
         let (measures, since) = (Arc::clone(&self.measures), Instant::now());
         let on_durable = move |result: io::Result<()>| {
+            drop(permit);
             if result.is_ok() {
                 measures.durable.record_time(since, Instant::now());
             }

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::caps;
+use crate::consensus::commit_notice::{Forwarders, HeldNotice};
 use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::reversion::Acknowledged;
 use crate::consensus::snapshot::{self, SnapshotData};
@@ -38,6 +39,7 @@ pub(crate) struct Network {
     pub timeout: Duration,
     /// Delays this node's vote requests after a restart.
     pub holdoff: VoteHoldoff,
+    pub forwarders: Arc<Forwarders>,
 }
 
 /// A client for one other member.
@@ -49,6 +51,7 @@ pub(crate) struct Peer {
     /// Sends each request separately on the control lane, so that heartbeats bypass entries.
     heartbeats: bool,
     acknowledged: Acknowledged,
+    forwarders: Arc<Forwarders>,
 }
 
 impl Network {
@@ -61,6 +64,7 @@ impl Network {
             holdoff: self.holdoff,
             heartbeats,
             acknowledged: Acknowledged::default(),
+            forwarders: Arc::clone(&self.forwarders),
         }
     }
 }
@@ -190,6 +194,9 @@ impl RaftNetworkV2<Types> for Peer {
                 appends: input.fuse(),
                 frames: Some(frames),
                 ready: None,
+                held: HeldNotice::new(Instant::now()),
+                follower: self.target.node,
+                forwarders: Arc::clone(&self.forwarders),
                 responses: Some(responses),
                 owed: 0,
                 moved: Instant::now(),
@@ -262,6 +269,9 @@ struct Exchange<S> {
     /// `None` once all requests are sent.
     frames: Option<mpsc::Sender<Bytes>>,
     ready: Option<Bytes>,
+    held: HeldNotice<Append>,
+    follower: NodeId,
+    forwarders: Arc<Forwarders>,
     /// `None` after the last response.
     responses: Option<Responses>,
     owed: u64,
@@ -271,15 +281,23 @@ struct Exchange<S> {
 
 enum Step {
     Answer(Option<Result<Bytes, TransportError>>),
+    /// The next append from openraft, or the end of its stream.
+    Offered(Option<Append>),
+    /// An append to send now, or the end of the stream.
     Append(Option<Append>),
-    Sent,
+    /// A frame was sent, or a notice was held back.
+    Continue,
     Stuck,
 }
 
 impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
     async fn next(mut self) -> Option<(AppendItem, Self)> {
         loop {
-            let answer = match self.step().await? {
+            let mut step = self.step().await?;
+            if let Step::Offered(append) = step {
+                step = self.pace(append);
+            }
+            let answer = match step {
                 Step::Answer(None) => return None,
                 Step::Answer(Some(Ok(frame))) => {
                     self.owed = self.owed.saturating_sub(1);
@@ -303,7 +321,7 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                     self.frames = None;
                     continue;
                 }
-                Step::Sent => continue,
+                Step::Offered(_) | Step::Continue => continue,
                 Step::Stuck => Err(broken("the append stream timed out")),
             };
 
@@ -321,6 +339,8 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
         let responses = self.responses.as_mut()?;
         let frames = self.frames.as_ref();
         let has_frame = self.ready.is_some();
+
+        let deadline = self.held.deadline();
 
         let room = async {
             match frames {
@@ -340,14 +360,30 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                             self.moved = Instant::now();
                         }
                         self.owed = self.owed.saturating_add(1);
-                        Some(Step::Sent)
+                        Some(Step::Continue)
                     }
                     // The transport is closed. Its responses carry the reason.
                     _ => Some(Step::Append(None)),
                 }
             }
-            append = self.appends.next(), if self.frames.is_some() && !has_frame => Some(Step::Append(append)),
+            append = self.appends.next(), if frames.is_some() && !has_frame => Some(Step::Offered(append)),
+            () = tokio::time::sleep_until(deadline.unwrap_or(self.moved)), if deadline.is_some() => {
+                Some(Step::Append(self.held.take()))
+            }
             () = tokio::time::sleep_until(self.moved + self.timeout), if self.owed > 0 => Some(Step::Stuck),
         }
+    }
+
+    /// Holds back an append that only carries the commit index, if another is likely to follow.
+    fn pace(&mut self, append: Option<Append>) -> Step {
+        let Some(append) = append else { return Step::Append(self.held.take()) };
+        let now = Instant::now();
+        if !append.entries.is_empty() {
+            self.held.record_entries(now);
+            return Step::Append(Some(append));
+        }
+        let is_awaited = self.forwarders.contains(self.follower, now);
+        let due = self.held.hold(append, is_awaited, now);
+        due.map_or(Step::Continue, |append| Step::Append(Some(append)))
     }
 }

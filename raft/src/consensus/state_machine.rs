@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -10,6 +11,7 @@ use ratequeue_limiter::Command;
 use ratequeue_storage::{Header, LogId, LogStore};
 use tokio::sync::{oneshot, watch};
 
+use crate::caps;
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::slots::Slots;
 use crate::consensus::snapshot::SnapshotData;
@@ -34,6 +36,8 @@ pub(crate) struct Applier {
     health: watch::Sender<Health>,
     /// The commit index that is known to be on disk.
     synced_commit: Option<LogId>,
+    /// The time spent applying since the last yield.
+    busy: Duration,
 }
 
 impl Applier {
@@ -44,7 +48,7 @@ impl Applier {
         health: watch::Sender<Health>,
     ) -> Self {
         let synced_commit = log.state().committed;
-        Self { replica, slots, log, health, synced_commit }
+        Self { replica, slots, log, health, synced_commit, busy: Duration::ZERO }
     }
 
     /// Rejects an entry that raises the feature level above what this node supports.
@@ -131,9 +135,16 @@ impl RaftStateMachine<Types> for Applier {
     {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
+            let since = Instant::now();
             let outcomes = self.apply_one(&entry.log_id, entry.payload).await?;
             if let Some(responder) = responder {
                 responder.send(outcomes);
+            }
+            // Heartbeats may share this thread, and a backlog of entries can take seconds.
+            self.busy += since.elapsed();
+            if self.busy >= caps::APPLY_TURN {
+                self.busy = Duration::ZERO;
+                tokio::task::yield_now().await;
             }
         }
         Ok(())

@@ -112,6 +112,7 @@ async fn consensus(
         transport: Arc::clone(&options.transport),
         timeout: options.timing.election_max * caps::APPEND_TIMEOUT_ELECTIONS,
         holdoff,
+        forwarders: Arc::clone(&replica.forwarders),
     };
 
     let raft = Raft::new(options.node, config, network, log_adapter, applier).await;

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::{LEVEL_FIRST, LeaseId, LogTime, Outcome, State};
 use ratequeue_storage::LogId;
 
+use crate::consensus::commit_notice::Forwarders;
 use crate::format::batch::EntryBatch;
 use crate::format::types::StoredMembership;
 use crate::node::NodeId;
@@ -71,6 +72,7 @@ pub(crate) struct Replica {
     pub clock: Arc<LogClock>,
     pub roles: RoleWatch,
     pub leader_contact: LeaderContact,
+    pub forwarders: Arc<Forwarders>,
     pub due: Due,
     /// Notified when a calendar is added or reset.
     pub new_calendar: tokio::sync::Notify,
@@ -117,6 +119,7 @@ impl Replica {
             clock,
             roles: RoleWatch::default(),
             leader_contact: LeaderContact::default(),
+            forwarders: Arc::default(),
             due,
             new_calendar: tokio::sync::Notify::new(),
             advanced: tokio::sync::Notify::new(),

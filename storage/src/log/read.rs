@@ -32,6 +32,12 @@ impl LogStore {
         self.read_bounded(range, ReadLimit::NONE)
     }
 
+    /// Returns true if the entries from `index` on are in memory, so that reading them needs no I/O.
+    pub fn is_in_memory(&self, index: u64) -> bool {
+        let recent = self.inner.recent.lock();
+        index >= recent.tail.first_index().unwrap_or_else(|| recent.state.next_index())
+    }
+
     /// Returns the first entries in `range`, up to `limit`.
     ///
     /// # Errors
