@@ -200,7 +200,7 @@ pub async fn guard(service: &Service, request: Request, next: Next) -> Response 
 
 /// Checks a request and stores its [`Caller`] in the extensions. The permit must be held until
 /// the response is ready.
-async fn authorize(
+pub async fn authorize(
     service: &Service,
     needs: Needs,
     parts: &mut Parts,

@@ -1,5 +1,6 @@
 //! Extractors that validate the names, keys, bodies and queries of a request.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -79,6 +80,18 @@ pub fn unquote(key: &str) -> &str {
     inner.filter(|inner| !inner.is_empty() && !inner.contains(['"', '\\'])).unwrap_or(key)
 }
 
+/// The decoded path parameter of a request that did not go through the router.
+#[derive(Debug, Clone)]
+pub struct PathParam(pub String);
+
+/// Returns the only parameter of the path, or `None` if it is not valid UTF-8.
+async fn path_param(parts: &mut Parts) -> Option<Cow<'_, str>> {
+    if parts.extensions.get::<PathParam>().is_some() {
+        return parts.extensions.get().map(|PathParam(text)| text.into());
+    }
+    Path::<String>::from_request_parts(parts, &()).await.ok().map(|Path(text)| text.into())
+}
+
 /// The resource name in the path.
 #[derive(Debug)]
 pub struct ResourcePath(pub ResourceName);
@@ -86,10 +99,10 @@ pub struct ResourcePath(pub ResourceName);
 impl<S: Send + Sync> FromRequestParts<S> for ResourcePath {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
-        let Path(text) = Path::<String>::from_request_parts(parts, state)
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
+        let text = path_param(parts)
             .await
-            .map_err(|_| Failure::bad_request("The name in the path is not valid UTF-8."))?;
+            .ok_or_else(|| Failure::bad_request("The name in the path is not valid UTF-8."))?;
         ResourceName::new(&text).map(Self).map_err(|bad| Failure::bad_request(format!("{bad}.")))
     }
 }
@@ -116,9 +129,8 @@ impl LeasePath {
 impl<S: Send + Sync> FromRequestParts<S> for LeasePath {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
-        let text = Path::<String>::from_request_parts(parts, state).await;
-        text.map_or_else(|_| Err(Failure::lease_not_found()), |Path(text)| Self::of(&text))
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
+        Self::of(&path_param(parts).await.ok_or_else(Failure::lease_not_found)?)
     }
 }
 

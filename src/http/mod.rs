@@ -2,13 +2,15 @@
 //! decide nothing.
 //!
 //! A request passes through `conn` (connections), `auth` (authentication and authorization) and one
-//! of the `handlers`. Errors become responses in `problem`.
+//! of the `handlers`. Errors become responses in `problem`. Acquires and releases skip the router
+//! (`direct`).
 
 mod audit;
 mod auth;
 mod body;
 pub mod conn;
 mod convert;
+mod direct;
 mod extract;
 #[cfg(fuzzing)]
 pub mod fuzz;
@@ -55,10 +57,9 @@ pub fn router(service: Service) -> Router {
     router.with_state(service)
 }
 
-/// Assigns the request id, runs the guard and the handler, renders failures as problems, and adds
-/// the headers that name this node and the leader.
+/// Assigns the request id, and runs the guard and the handler.
 async fn annotate(State(service): State<Service>, mut request: Request, next: Next) -> Response {
-    let (request_id, mut response) = match RequestKey::of(request.headers()) {
+    let (request_id, response) = match RequestKey::of(request.headers()) {
         Ok(key) => {
             let request_id = key.0.as_str().to_owned();
             request.extensions_mut().insert(key);
@@ -70,6 +71,11 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
         // An invalid idempotency key cannot serve as the request id.
         Err(failure) => (RequestKey::random_text(), failure.into_response()),
     };
+    finish(&service, response, &request_id)
+}
+
+/// Renders a failure as a problem, and adds the headers that name this node and the leader.
+fn finish(service: &Service, mut response: Response, request_id: &str) -> Response {
     problem::render(&mut response, request_id);
 
     if response.headers().contains_key(names::SERVED_BY) {
@@ -81,12 +87,12 @@ async fn annotate(State(service): State<Service>, mut request: Request, next: Ne
         leader
     } else {
         let decided_by = response.extensions().get::<DecidedBy>().map(|decided| &decided.0);
-        response::leader(&service, response.status().as_u16(), decided_by)
+        response::leader(service, response.status().as_u16(), decided_by)
     };
 
     let headers = response.headers_mut();
     headers.insert(HeaderName::from_static(names::SERVED_BY), HeaderValue::from(service.node_id()));
-    if let Some(leader) = leader.and_then(|url| HeaderValue::from_str(&url).ok()) {
+    if let Some(leader) = leader.and_then(|url| HeaderValue::try_from(url).ok()) {
         headers.insert(HeaderName::from_static(names::LEADER), leader);
     }
     response
@@ -99,7 +105,7 @@ fn refusal(node: NodeId, headers: &HeaderMap, failure: Failure) -> Response {
         Err(bad) => (RequestKey::random_text(), bad),
     };
     let mut response = failure.into_response();
-    problem::render(&mut response, request_id);
+    problem::render(&mut response, &request_id);
     response
         .headers_mut()
         .insert(HeaderName::from_static(names::SERVED_BY), HeaderValue::from(node));

@@ -516,10 +516,10 @@ impl IntoResponse for Failure {
 }
 
 /// Writes the body of an error response, now that the request id is known.
-pub fn render(response: &mut Response, request_id: String) {
+pub fn render(response: &mut Response, request_id: &str) {
     let Some(failure) = response.extensions_mut().remove::<Failure>() else { return };
     let index = failure.index;
-    let problem = failure.into_problem(request_id);
+    let problem = failure.into_problem(request_id.to_owned());
 
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));

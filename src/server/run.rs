@@ -133,7 +133,7 @@ impl Listening {
         } else {
             None
         };
-        server.open(router);
+        server.open(service, router);
         Ok(Running { node, server, serving, working, first_key, _relay: relay })
     }
 }

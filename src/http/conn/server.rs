@@ -8,10 +8,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use axum::Router;
+use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
-use hyper::service::Service;
+use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use ratequeue_api::ErrorCode;
 use ratequeue_raft::NodeId;
@@ -22,8 +23,10 @@ use super::base_path::BasePath;
 use super::idle::Connection;
 use super::limits::ConnectionLimiter;
 use super::tls::{PresentedCertificate, tls_required};
+use crate::http::direct::Direct;
 use crate::http::problem::Failure;
 use crate::node::descriptors::Descriptors;
+use crate::service::Service;
 
 /// The routes that are served during start-up and beyond the connection limit.
 pub const HEALTH: [&str; 3] = ["/healthz", "/startupz", "/readyz"];
@@ -32,7 +35,7 @@ pub const HEALTH: [&str; 3] = ["/healthz", "/startupz", "/readyz"];
 #[derive(Debug)]
 pub struct Server {
     pub node: NodeId,
-    router: OnceLock<TowerToHyperService<Router>>,
+    routes: OnceLock<(Service, TowerToHyperService<Router>)>,
     pub(super) closing: watch::Sender<bool>,
     pub limiter: ConnectionLimiter,
     pub(super) tls: Option<PortTls>,
@@ -51,15 +54,15 @@ impl Server {
             node,
             tls,
             base_path,
-            router: OnceLock::new(),
+            routes: OnceLock::new(),
             closing: watch::Sender::new(false),
             limiter: ConnectionLimiter::new(descriptors),
         }
     }
 
     /// Starts serving all routes.
-    pub fn open(&self, router: Router) {
-        let _ = self.router.set(TowerToHyperService::new(router));
+    pub fn open(&self, service: Service, router: Router) {
+        let _ = self.routes.set((service, TowerToHyperService::new(router)));
     }
 
     /// Routes a request, or rejects it if the node is starting or the connection is surplus.
@@ -72,14 +75,18 @@ impl Server {
             return redirect;
         }
         let is_health = HEALTH.contains(&request.uri().path());
-        let failure = match self.router.get() {
-            Some(router) if is_health || !is_surplus => match router.call(request).await {
-                Ok(mut response) => {
-                    self.base_path.prefix_location(&mut response);
-                    return response;
-                }
-                Err(never) => match never {},
-            },
+        let failure = match self.routes.get() {
+            Some((service, router)) if is_health || !is_surplus => {
+                let mut response = if let Some(direct) = Direct::of(service, &request) {
+                    // Boxed, so that an idle connection does not hold the handler's memory.
+                    Box::pin(direct.respond(service, request.map(Body::new))).await
+                } else {
+                    let Ok(response) = router.call(request).await;
+                    response
+                };
+                self.base_path.prefix_location(&mut response);
+                return response;
+            }
             None if request.uri().path() == "/healthz" => {
                 return crate::http::ALIVE.into_response();
             }
