@@ -43,6 +43,7 @@ async fn put_creates_then_replaces_and_shows_the_resource() {
     expected["queue"]["claim_ms"] = json!(5000);
     expected["name"] = json!("r");
     expected["version"] = json!(1);
+    expected["grants"] = json!("committed");
     expected["feedback"] = json!({"max_pause_ms": 60_000, "headroom_percent": 0});
     expected["effective_index"] = json!(created.log_index());
     assert_eq!(created.body, expected);
