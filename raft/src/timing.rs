@@ -42,6 +42,18 @@ impl Timing {
         Self { round_trip, heartbeat, election_min, election_max }
     }
 
+    /// Returns how long a majority's acknowledgement lets the leader serve reads. That majority
+    /// cannot have elected another leader, even if its nodes use the shortest timeouts.
+    pub(crate) fn read_lease(&self) -> Duration {
+        self.election_max.min(Self::default().election_max).mul_f32(0.9)
+    }
+
+    /// Returns by how much an acknowledgement may be misdated. The other half of the read lease's
+    /// margin covers clock drift.
+    pub(crate) fn ack_error_max(&self) -> Duration {
+        self.election_max.saturating_sub(self.read_lease()) / 2
+    }
+
     /// Returns how many entries may be in flight. Each takes a round trip, so distant members need
     /// more to keep commands from queueing.
     pub(crate) fn entries_in_flight(&self) -> usize {

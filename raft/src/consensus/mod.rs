@@ -7,6 +7,7 @@ pub(crate) mod fetch;
 pub(crate) mod holdoff;
 pub(crate) mod log;
 pub(crate) mod network;
+mod pending;
 pub(crate) mod receive;
 pub(crate) mod reversion;
 pub(crate) mod snapshot;

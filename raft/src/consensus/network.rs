@@ -21,9 +21,10 @@ use tokio::time::Instant;
 use crate::caps;
 use crate::consensus::commit_notice::{Forwarders, HeldNotice};
 use crate::consensus::holdoff::VoteHoldoff;
+use crate::consensus::pending::PendingAppends;
 use crate::consensus::reversion::Acknowledged;
 use crate::consensus::snapshot::{self, SnapshotData};
-use crate::format::types::{RaftVote, Snapshot, Types, without_later_commit};
+use crate::format::types::{RaftLogId, RaftVote, Snapshot, Types, without_later_commit};
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
 use crate::transport::{self, Lane, Responses, Target, Transport, TransportError};
@@ -37,6 +38,8 @@ pub(crate) struct Network {
     pub transport: Arc<dyn Transport>,
     /// An append stream without progress for this long is abandoned.
     pub timeout: Duration,
+    /// An acknowledgement that openraft would misdate by more than this is skipped.
+    pub ack_error_max: Duration,
     /// Delays this node's vote requests after a restart.
     pub holdoff: VoteHoldoff,
     pub forwarders: Arc<Forwarders>,
@@ -47,6 +50,7 @@ pub(crate) struct Peer {
     target: Target,
     transport: Arc<dyn Transport>,
     timeout: Duration,
+    ack_error_max: Duration,
     holdoff: VoteHoldoff,
     /// Sends each request separately on the control lane, so that heartbeats bypass entries.
     heartbeats: bool,
@@ -61,6 +65,7 @@ impl Network {
             target,
             transport: Arc::clone(&self.transport),
             timeout: self.timeout,
+            ack_error_max: self.ack_error_max,
             holdoff: self.holdoff,
             heartbeats,
             acknowledged: Acknowledged::default(),
@@ -87,6 +92,10 @@ fn rpc_error(error: TransportError) -> RPCError<Types> {
         TransportError::Broken(why) => broken(why),
         TransportError::Overloaded => broken("the peer's send queue is full"),
     }
+}
+
+fn last_log_id(append: &Append) -> Option<RaftLogId> {
+    append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id)
 }
 
 fn broken(why: impl ToString) -> RPCError<Types> {
@@ -198,6 +207,7 @@ impl RaftNetworkV2<Types> for Peer {
                 follower: self.target.node,
                 forwarders: Arc::clone(&self.forwarders),
                 responses: Some(responses),
+                pending: PendingAppends::new(self.ack_error_max),
                 owed: 0,
                 moved: Instant::now(),
                 timeout: self.timeout,
@@ -274,6 +284,7 @@ struct Exchange<S> {
     forwarders: Arc<Forwarders>,
     /// `None` after the last response.
     responses: Option<Responses>,
+    pending: PendingAppends,
     owed: u64,
     moved: Instant,
     timeout: Duration,
@@ -301,7 +312,12 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                 Step::Answer(None) => return None,
                 Step::Answer(Some(Ok(frame))) => {
                     self.owed = self.owed.saturating_sub(1);
+                    let is_misdated = self.pending.pop_is_misdated();
                     match Response::decode(frame) {
+                        Ok(Response::Append(Ok(_))) if is_misdated => {
+                            self.moved = Instant::now();
+                            continue;
+                        }
                         Ok(Response::Append(result)) => Ok(result),
                         Ok(other) => Err(unexpected(&other)),
                         Err(error) => Err(broken(error)),
@@ -309,6 +325,7 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
                 }
                 Step::Answer(Some(Err(error))) => Err(rpc_error(error)),
                 Step::Append(Some(append)) => {
+                    self.pending.record_sent(last_log_id(&append), Instant::now());
                     match Request::Append(without_later_commit(append)).encode() {
                         Ok(frame) => {
                             self.ready = Some(frame);
@@ -378,6 +395,7 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
     fn pace(&mut self, append: Option<Append>) -> Step {
         let Some(append) = append else { return Step::Append(self.held.take()) };
         let now = Instant::now();
+        self.pending.record_created(last_log_id(&append), now);
         if !append.entries.is_empty() {
             self.held.record_entries(now);
             return Step::Append(Some(append));

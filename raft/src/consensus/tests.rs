@@ -1,25 +1,32 @@
-//! Tests of one follower against requests that arrive late.
+//! Tests of one node against messages that arrive late.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use ratequeue_limiter::LEVEL_MAX;
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use ratequeue_limiter::{Command, LEVEL_MAX};
 use ratequeue_storage::{StateOptions, StateStore};
 use tempfile::TempDir;
 
 use crate::format::types::{LeaderId, RaftEntry, RaftLogId, RaftMembership, RaftVote};
 use crate::format::wire::{Request, Response};
-use crate::{Address, CheckpointPolicy, Group, GroupOptions, Lane, NoTransport, Timing};
+use crate::transport::{Responses, Target, Transport, TransportError};
+use crate::{
+    Address, CheckpointPolicy, Group, GroupOptions, Lane, NoTransport, NodeId, SubmitError, Timing,
+};
 
 const FIRST: LeaderId = LeaderId { term: 1, node_id: 4 };
 
-/// Returns node 1 of five, following [`FIRST`] with entries 0 and 1. Its leases outlast the test.
-async fn follower() -> (TempDir, Group) {
+/// Opens node 1 with an empty log.
+async fn open(timing: Timing, transport: Arc<dyn Transport>, may_lead: bool) -> (TempDir, Group) {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = StateStore::open(dir.path().join("state"), StateOptions::default()).unwrap();
     let options = GroupOptions {
@@ -27,16 +34,22 @@ async fn follower() -> (TempDir, Group) {
         node: 1,
         log_dir: dir.path().join("log"),
         store,
-        timing: Timing::for_round_trip(Duration::from_secs(60)),
+        timing,
         level_max: LEVEL_MAX,
         level_ceiling: tokio::sync::watch::channel(Some(LEVEL_MAX)).1,
         checkpoint: CheckpointPolicy::default(),
-        transport: Arc::new(NoTransport),
+        transport,
         others: Vec::new(),
-        may_lead: false,
+        may_lead,
         is_store_replaceable: false,
     };
-    let group = Group::open(options).await.unwrap();
+    (dir, Group::open(options).await.unwrap())
+}
+
+/// Returns node 1 of five, following [`FIRST`] with entries 0 and 1. Its leases outlast the test.
+async fn follower() -> (TempDir, Group) {
+    let timing = Timing::for_round_trip(Duration::from_secs(60));
+    let (dir, group) = open(timing, Arc::new(NoTransport), false).await;
 
     let nodes: BTreeMap<_, _> = (1..=5).map(|id| (id, Address::default())).collect();
     let members = RaftMembership::new(vec![(1..=5).collect()], nodes).unwrap();
@@ -107,4 +120,90 @@ async fn a_commit_index_of_a_later_term_commits_nothing() {
     let own = Some(RaftLogId::new(FIRST, 1));
     send(&group, &heartbeat(FIRST, own)).await;
     assert_eq!(committed().await, own);
+}
+
+/// Followers that accept everything. Once failing, each receives one more entry, acknowledges it
+/// late, and receives nothing else.
+#[derive(Debug, Default)]
+struct FailingFollowers(Arc<AtomicBool>);
+
+fn accept(request: Request) -> Bytes {
+    let response = match request {
+        Request::Vote(vote) | Request::PreVote(vote) => {
+            Response::Vote(VoteResponse::new(vote.vote, None, true))
+        }
+        Request::Append(append) => Response::Append(Ok(append
+            .entries
+            .last()
+            .map(|last| last.log_id)
+            .or(append.prev_log_id))),
+        Request::TransferLeader(_) | Request::Page(_) => Response::Refused("unexpected".to_owned()),
+    };
+    response.encode()
+}
+
+impl Transport for FailingFollowers {
+    fn feature_level(&self, _: NodeId) -> Option<u32> {
+        Some(LEVEL_MAX)
+    }
+
+    fn call(
+        &self,
+        _: &Target,
+        _: Lane,
+        frame: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        if self.0.load(Ordering::SeqCst) {
+            return Box::pin(std::future::pending());
+        }
+        Box::pin(std::future::ready(Ok(accept(Request::decode(frame).unwrap()))))
+    }
+
+    fn stream(
+        &self,
+        to: &Target,
+        _: Lane,
+        frames: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'static, Result<Responses, TransportError>> {
+        // Node 2 commits the entry after 200 ms, and node 3 responds after the commit notice.
+        let delay = Duration::from_millis(100 + 50 * to.node);
+        let (is_failing, mut is_partitioned) = (Arc::clone(&self.0), false);
+        let responses = frames.then(move |frame| {
+            let (request, is_lost) = (Request::decode(frame).unwrap(), is_partitioned);
+            let has_entries =
+                matches!(&request, Request::Append(append) if !append.entries.is_empty());
+            let is_late = has_entries && is_failing.load(Ordering::SeqCst);
+            is_partitioned |= is_late;
+            async move {
+                if is_lost {
+                    std::future::pending::<()>().await;
+                } else if is_late {
+                    tokio::time::sleep(delay).await;
+                }
+                Ok(accept(request))
+            }
+        });
+        Box::pin(std::future::ready(Ok(responses.boxed())))
+    }
+}
+
+#[tokio::test]
+async fn a_commit_notice_that_no_follower_received_does_not_extend_the_read_lease() {
+    let is_failing = Arc::new(AtomicBool::new(false));
+    let followers = Arc::new(FailingFollowers(Arc::clone(&is_failing)));
+    let (_dir, group) = open(Timing::default(), followers, true).await;
+    group.form((1..=3).map(|node| (node, Address::default())).collect()).await.unwrap();
+    let leads = async {
+        while group.submit_local(Command::Tick).await.is_err() || group.level() < LEVEL_MAX {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), leads).await.unwrap();
+
+    is_failing.store(true, Ordering::SeqCst);
+    // The outcome depends on the machine's load. The followers received the entry at least 200 ms
+    // before it is known, so their promise of 300 ms has ended 100 ms later.
+    let _ = group.submit_local(Command::Tick).await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(matches!(group.read_barrier_local().await, Err(SubmitError::NoQuorum)));
 }

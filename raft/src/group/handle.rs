@@ -131,15 +131,11 @@ impl Group {
     pub async fn read_barrier_local(&self) -> Result<(), SubmitError> {
         self.wait_for_initial_level().await?;
 
-        // A majority that responded this recently cannot have elected another leader, even if its
-        // nodes use the shortest timeouts. The 10 % margin covers clock drift.
-        let age = self.inner.timing.election_max.min(Timing::default().election_max).mul_f32(0.9);
-
         if self.is_leader() && self.leaderless_for() > self.inner.timing.election_max {
             return Err(SubmitError::NoQuorum);
         }
 
-        let option = LinearizerOption::new(Some(age), true)
+        let option = LinearizerOption::new(Some(self.inner.timing.read_lease()), true)
             .with_wait_timeout(self.inner.timing.election_max);
         // Boxed to keep the callers' futures small.
         match Box::pin(self.inner.raft.ensure_linearizable(option)).await {

@@ -111,6 +111,7 @@ async fn consensus(
         group: group.clone(),
         transport: Arc::clone(&options.transport),
         timeout: options.timing.election_max * caps::APPEND_TIMEOUT_ELECTIONS,
+        ack_error_max: options.timing.ack_error_max(),
         holdoff,
         forwarders: Arc::clone(&replica.forwarders),
     };
