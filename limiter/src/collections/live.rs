@@ -38,6 +38,11 @@ pub(crate) struct Reservations {
 }
 
 impl Leases {
+    /// Returns true if any lease is queued or deferred.
+    pub fn has_waiting(&self) -> bool {
+        self.queue.kept() > 0 || !self.deferred.is_empty()
+    }
+
     /// The units of a limit that blocks reserve.
     pub fn reserved(&self, limit: &LimitSpec) -> u64 {
         match &self.blocks {

@@ -91,23 +91,24 @@ impl State {
     ) -> Result<(), InvariantViolation> {
         let Settle { lease, mut acquire, ttl_ms, call } = settle;
         let block = self.block(id)?;
-        let (nth, resource) = (lease.seq - id, block.resource);
-        if nth != block.settled {
+        let resource = block.resource;
+        if lease.seq != id + block.settled {
             return Ok(());
         }
         acquire.lane.take_if(|lane| lane.is_default());
         let (body, is_alive) = (hash_of(&acquire), self.is_alive(resource));
-        let load = if is_alive { self.load_for(resource, &acquire)? } else { acquire.load };
 
         let block = self.edit_block(id)?;
-        block.settled += 1;
-        block
-            .units
-            .iter_mut()
-            .for_each(|(cost, left)| *left = left.saturating_sub(load.cost(cost)));
-        let was_adopted = block.adopted.remove(&nth);
+        // The holder spelled the dimensions by the limits of the block, which may have changed.
+        let load = acquire.load.aliased(|name| block.counts(name));
+        let was_adopted = block.settle_next(&load);
         if !is_alive {
             return Ok(());
+        }
+        let current = self.records.resource(resource)?;
+        let load = load.aliased(|name| current.spec.counts(name));
+        if current.spec.ignores(&load) {
+            entry.emit(current, EventKind::UsageWarning);
         }
         if was_adopted {
             self.charge_rates(entry.now, resource, |cost| load.cost(cost))?;
@@ -204,7 +205,9 @@ impl State {
                 .blocks_named(&resource.name)
                 .filter(|(_, block)| block.holder == holder)
                 .collect();
-            let may_open = resource.spec.grants == Grants::Fast
+            // Two specs of one entry can have the same version, as when an override is reverted.
+            let may_open = resource.effective_index != entry.index
+                && resource.spec.grants == Grants::Fast
                 && resource.pattern().is_none()
                 && !resource.has_waiting()
                 && resource.paused_until() <= entry.now
@@ -267,8 +270,9 @@ impl State {
     fn write_off(&mut self, entry: &mut Entry, id: u64) -> Result<(), Refusal> {
         self.with_block(entry, id, |state, entry| {
             let block = state.edit_block(id)?;
+            let (resource, units) = (block.resource, block.units.clone());
             block.is_written_off = true;
-            let (resource, units) = (block.resource, std::mem::take(&mut block.units));
+            block.units.iter_mut().for_each(|(_, left)| *left = 0);
             if state.is_alive(resource) {
                 let debited =
                     state.charge_rates(entry.now, resource, |cost| units_of(&units, cost))?;

@@ -17,7 +17,7 @@ use crate::model::load::Load;
 use crate::model::name::{RequestId, ResourceName};
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{Grant, LeaseView, Phase};
-use crate::model::spec::{Grants, ResourceSpec};
+use crate::model::spec::{Grants, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::block::Block;
@@ -51,7 +51,8 @@ pub enum Miss {
     Recalled,
     /// A cost or the TTL exceeds what the block has left.
     TooLarge,
-    /// No block can serve such a request: a retry, a pool, or a load that is invalid or has a 0.
+    /// No block can serve such a request: a retry, a pool, a load that is invalid or has a 0, or a
+    /// resource that is not fast or has too little capacity.
     Ineligible,
     /// The request repeats one whose permit is not settled. It must wait for that first.
     Unsettled,
@@ -108,6 +109,10 @@ pub struct Holder {
     demand: Demand,
     /// No block is requested before this time, unless the last request was granted.
     ask_from_us: u64,
+    /// The time of the first request for a block. An earlier holder may have used older blocks.
+    first_asked_us: u64,
+    /// The newest block that was ever taken up. None is taken up twice, even if a replica lags.
+    newest: u64,
 }
 
 fn is_valid(block: &Block, now_us: u64) -> bool {
@@ -119,7 +124,16 @@ impl Holder {
     #[must_use]
     pub fn new(id: HolderId, resource: ResourceName) -> Self {
         let (blocks, keys, demand) = Default::default();
-        Self { id, resource, blocks, keys, demand, ask_from_us: 0 }
+        Self {
+            id,
+            resource,
+            blocks,
+            keys,
+            demand,
+            ask_from_us: 0,
+            first_asked_us: u64::MAX,
+            newest: 0,
+        }
     }
 
     /// Grants a permit. `now_us` must be read while the caller has exclusive access, from a clock
@@ -157,11 +171,7 @@ impl Holder {
         let held = self.blocks.last_mut().filter(|held| !held.is_stopped);
         let block = held.as_ref().and_then(|held| state.records.blocks.get(&held.id));
         let (Some(held), Some(block)) = (held, block) else {
-            return Err(if state.may_open(&self.resource) {
-                Miss::NoBlock
-            } else {
-                Miss::Recalled
-            });
+            return Err(state.may_open(&self.resource).err().unwrap_or(Miss::NoBlock));
         };
         if !is_valid(block, now_us) || held.granted == block.permits {
             return Err(Miss::NoBlock);
@@ -189,7 +199,7 @@ impl Holder {
             load,
             priority: acquire.priority.get(),
             metadata: acquire.metadata.clone(),
-            lane: acquire.lane.clone(),
+            lane: acquire.lane.clone().filter(|lane| !lane.is_default()),
             any_of: Vec::new(),
             is_fast: true,
         })
@@ -229,21 +239,26 @@ impl Holder {
             let (resource, (units, ttl_ms)) = (self.resource.clone(), self.demand.wanted(now_us));
             report.sync.opens.push(OpenBlock { resource, sent_us: now_us, salt, units, ttl_ms });
             self.ask_from_us = now_us.saturating_add(caps::BLOCK_RETRY_US);
+            self.first_asked_us = self.first_asked_us.min(now_us);
         }
     }
 
     /// Takes up new blocks, drops what is settled or closed, and stops the blocks that are done.
     fn follow(&mut self, state: &State, now_us: u64, stops: bool) {
-        let newest = self.blocks.last().map_or(0, |held| held.id);
         for (id, block) in state.blocks_named(&self.resource) {
-            if block.holder == self.id && id > newest {
+            if block.holder == self.id && block.sent_us >= self.first_asked_us && id > self.newest {
                 self.blocks.iter_mut().for_each(|older| older.is_stopped = true);
                 let (units, left, unsettled) =
                     (block.units.clone(), block.units.clone(), VecDeque::new());
-                // Only a holder that was dropped and made again finds permits settled.
-                let (granted, is_stopped) = (block.settled, block.settled > 0);
-                self.blocks.push(Held { id, units, left, granted, unsettled, is_stopped });
-                self.ask_from_us = 0;
+                self.blocks.push(Held {
+                    id,
+                    units,
+                    left,
+                    granted: 0,
+                    unsettled,
+                    is_stopped: false,
+                });
+                (self.newest, self.ask_from_us) = (id, 0);
             }
         }
 
@@ -274,7 +289,7 @@ impl Holder {
         self.demand.is_recent(now_us)
             && self.ask_from_us <= now_us
             && !self.blocks.last().is_some_and(is_fresh)
-            && state.may_open(&self.resource)
+            && state.may_open(&self.resource).is_ok()
     }
 
     /// Returns true while the holder has a block, of which the state needs to hear.
@@ -291,24 +306,22 @@ impl Holder {
 }
 
 impl State {
-    /// Returns true if a request for a block of the resource has a chance.
-    fn may_open(&self, name: &ResourceName) -> bool {
-        self.find_current(name).is_some_and(|(id, record)| {
-            let live = self.live(id);
-            record.spec.grants == Grants::Fast
-                && live.queue.kept() == 0
-                && live.deferred.is_empty()
-                && record.paused_until() <= self.now()
-                && record
-                    .limits()
-                    .all(|limit| limit.spec.rule.capacity() >= caps::BLOCK_CAPACITY_MIN)
-        })
+    /// Checks that a request for a block of the resource has a chance.
+    fn may_open(&self, name: &ResourceName) -> Result<(), Miss> {
+        let (id, record) = self.find_current(name).ok_or(Miss::Ineligible)?;
+        let is_small = |limit: &LimitSpec| limit.rule.capacity() < caps::BLOCK_CAPACITY_MIN;
+        if record.spec.grants != Grants::Fast || record.spec.limits.values().any(is_small) {
+            return Err(Miss::Ineligible);
+        }
+        let is_recalled = self.live(id).has_waiting() || self.now() < record.paused_until();
+        if is_recalled { Err(Miss::Recalled) } else { Ok(()) }
     }
 }
 
 fn bytes_of(settle: &Settle) -> usize {
-    let Acquire { request, resource, load, metadata, .. } = &settle.acquire;
-    let text = request.as_str().len() + resource.as_str().len() + metadata.bytes();
+    let Acquire { request, resource, load, metadata, lane, .. } = &settle.acquire;
+    let lane = lane.as_ref().map_or(0, |lane| lane.as_str().len());
+    let text = request.as_str().len() + resource.as_str().len() + lane + metadata.bytes();
     SETTLE_BYTES + text + DIMENSION_BYTES * load.dimensions().count()
 }
 

@@ -74,7 +74,11 @@ impl Limit<'_> {
     pub fn fit_reserved(&self, needed: u64, cost: u64) -> Fit {
         if let (Usage::Bucket(bucket), true) = (&self.counter.usage, needed > 0) {
             let rates = BucketRates { burst: self.spec.max_cost(), ..bucket_rates(self.spec.rule) };
-            return Fit::At(bucket.fits_at(rates, needed.max(cost)));
+            let needed = needed.max(cost).saturating_add(self.reserved);
+            if self.reserved > 0 && needed > rates.burst {
+                return Fit::OnRelease;
+            }
+            return Fit::At(bucket.fits_at(rates, needed));
         }
         self.fit(needed)
     }

@@ -12,6 +12,7 @@ use crate::collections::live::Reservations;
 use crate::model::api_key::KeyId;
 use crate::model::block::{HolderId, Units, permit_id};
 use crate::model::lease_id::LeaseId;
+use crate::model::load::Load;
 use crate::model::name::ResourceName;
 use crate::model::spec::Grants;
 use crate::model::time::LogTime;
@@ -55,6 +56,21 @@ impl Block {
         if self.is_written_off { write_off.after_ms(self.ttl_ms) } else { write_off }
     }
 
+    /// Returns true if a limit counted this dimension when the block was opened.
+    pub(crate) fn counts(&self, dimension: &str) -> bool {
+        let mut counted = self.units.iter().filter_map(|(cost, _)| cost.dimension());
+        counted.any(|name| name.as_str() == dimension)
+    }
+
+    /// Counts the next permit as settled with this load. Returns true if it had been adopted.
+    pub(crate) fn settle_next(&mut self, load: &Load) -> bool {
+        for (cost, left) in &mut self.units {
+            *left = left.saturating_sub(load.cost(cost));
+        }
+        self.settled += 1;
+        self.adopted.remove(&(self.settled - 1))
+    }
+
     /// The permits that are not leases yet.
     pub(crate) fn slots(&self) -> u64 {
         self.permits.saturating_sub(self.settled + self.adopted.len() as u64)
@@ -80,9 +96,7 @@ impl State {
     /// Returns true if the holder of a block should stop: its resource has a queue, is paused, is
     /// deleted or has another version.
     pub(crate) fn is_recalled(&self, block: &Block) -> bool {
-        let live = self.live(block.resource);
-        live.queue.kept() > 0
-            || !live.deferred.is_empty()
+        self.live(block.resource).has_waiting()
             || self.current(block.resource).is_none_or(|record| {
                 (record.version, record.effective_index) != block.version
                     || self.now() < record.paused_until()

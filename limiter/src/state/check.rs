@@ -8,7 +8,7 @@ use crate::model::outcome::LeaseState;
 use crate::model::spec::{Cost, Rule};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lease::{Client, LeaseStage, Presence};
+use crate::state::lease::{Client, LeaseRecord, LeaseStage, Presence};
 use crate::state::resource::Resource;
 
 /// An invariant that does not hold.
@@ -78,8 +78,8 @@ impl State {
         Ok(())
     }
 
-    /// Concurrency limits count the cost of the held leases. They exceed the quota only after a
-    /// change of the limits, and then grant nothing that has a cost.
+    /// Concurrency limits count the cost of the held leases. With the reserved slots, they exceed
+    /// the quota only after a change of the limits, and then grant nothing that has a cost.
     fn check_concurrency(&self, resource: &Resource) -> Result<(), Broken> {
         // A deleted resource drops its held leases without updating its counters.
         for limit in resource.limits().filter(|_| !resource.deleted) {
@@ -95,10 +95,15 @@ impl State {
                 format!("{}/{}: counts {used}, held {cost}", resource.name, limit.name)
             })?;
 
-            let mut granted_since = held.filter(|lease| {
+            let is_since = |lease: &LeaseRecord| {
                 matches!(&lease.stage, LeaseStage::Held(holding)
-                    if holding.log_index > resource.effective_index && !lease.is_fast)
-            });
+                    if holding.log_index > resource.effective_index)
+            };
+            // A permit reserves one slot. A limit with another cost is newer than its block.
+            let known = held.clone().filter(|lease| !lease.is_fast || limit.spec.cost == Cost::One);
+            let cost: u128 = known.map(|lease| u128::from(limit.cost(&lease.load))).sum();
+            let cost = cost + u128::from(limit.reserved);
+            let mut granted_since = held.filter(|lease| is_since(lease));
             ensure(
                 cost <= u128::from(quota)
                     || granted_since.all(|lease| limit.cost(&lease.load) == 0),

@@ -204,19 +204,6 @@ impl Resource {
             && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
     }
 
-    /// The time at which a deferred lease can be recharged. It holds its slots already, and does
-    /// not wait at all if the limits have become too small for it.
-    pub fn recharge_at(&self, load: &Load, level: Level) -> Option<LogTime> {
-        if self.impossible(load).is_some() {
-            return Some(LogTime(0));
-        }
-        let rates = self.limits().filter(|limit| limit.spec.rule.is_rate());
-        rates
-            .map(|limit| limit.fit(limit.needed(load, level)))
-            .fold(self.pause_fit(), Ord::max)
-            .time()
-    }
-
     /// Returns true if the resource needs settling.
     pub fn is_due(&self, now: LogTime) -> bool {
         self.is_left_over() || self.due.is_some_and(|due| due <= now)
@@ -224,7 +211,7 @@ impl Resource {
 
     /// Returns true if any lease is queued or deferred.
     pub fn has_waiting(&self) -> bool {
-        self.live.queue.kept() > 0 || !self.live.deferred.is_empty()
+        self.live.has_waiting()
     }
 
     /// Appends a waiting lease to the queue.
