@@ -101,8 +101,8 @@ impl State {
         let body = hash_of(&patch);
         self.once(entry, patch.request, body, |state, entry| {
             let found = state.resolve(entry, &patch.resource)?;
-            if let Some(template) = state.template_of(&patch.resource)
-                && !state.has_own_spec(&patch.resource)
+            if !state.has_own_spec(&patch.resource)
+                && let Some(template) = state.template_of(&patch.resource)
             {
                 return Err(Refusal::IsInstance { template: template.name });
             }

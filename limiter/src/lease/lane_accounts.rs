@@ -3,7 +3,7 @@
 
 use crate::collections::queue::LaneQueue;
 use crate::limit::{Charge, Counter, Limit};
-use crate::model::spec::ResourceSpec;
+use crate::model::spec::{ResourceSpec, Rule};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lane::{LaneClock, LaneRecord, map_parts_mut, virtual_cost};
@@ -32,13 +32,37 @@ struct EditLane<'a> {
 }
 
 impl EditLane<'_> {
-    /// Brings the lane's virtual time up to the resource's, unless it has a waiter of the lease's
-    /// priority: idleness earns no credit.
+    /// Raises the lane's virtual time to its floor at the lease's priority, if it has one.
     fn activate(&mut self) {
         let priority = self.lease.priority;
-        if self.queue.before(priority, u64::MAX).count == 0 {
-            self.record.times.raise(priority, self.clock.times.get(priority));
+        if let Some(floor) = self.clock.floor(self.queue, priority) {
+            self.record.times.raise(priority, floor);
         }
+    }
+
+    /// Charges the lease to the lane's ceilings and reserves whose rule `applies`, and returns the
+    /// charges of each kind. `is_reserved` is true for a grant from the reserve.
+    fn charge_parts(
+        &mut self,
+        now: LogTime,
+        is_reserved: bool,
+        applies: fn(Rule) -> bool,
+    ) -> (Box<[Charge]>, Box<[Charge]>) {
+        let (spec, load) = (self.spec, &self.lease.load);
+        let charge = |amounts, counters, caps_buckets: bool| -> Box<[Charge]> {
+            let charges = map_parts_mut(spec, amounts, counters, |mut limit| {
+                let mut cost = limit.cost(load);
+                if caps_buckets && limit.is_bucket() {
+                    cost = cost.min(limit.spec.rule.capacity().saturating_sub(limit.used(now)));
+                }
+                applies(limit.spec.rule).then(|| limit.charge(cost, now))
+            });
+            charges.flatten().collect()
+        };
+        let settings = spec.lane(&self.record.name);
+        let ceilings = charge(&settings.max, &mut self.record.ceilings, false);
+        // What a lane takes beyond the bucket of its reserve is no debt of that bucket.
+        (ceilings, charge(&settings.reserve, &mut self.record.reserves, !is_reserved))
     }
 
     /// Runs `change` on each ceiling and reserve, with the lease's charges of that kind.
@@ -124,30 +148,15 @@ impl State {
         let is_reserved = self.reserved_fit(resource, lane, request, now).is_by(now);
         let (turn, is_next) = Self::turn_of(resource, lane, request);
 
-        let EditLane { lease, record, queue, held, spec, .. } =
-            self.edit_lane(id, seq).ok_or_else(missing)?;
-        queue.remove(lease.priority, seq);
-        *held += 1;
-        let settings = spec.lane(&record.name);
-        let ceilings: Box<_> =
-            map_parts_mut(spec, &settings.max, &mut record.ceilings, |mut limit| {
-                limit.charge(limit.cost(&lease.load), now)
-            })
-            .collect();
-        let reserves: Box<_> =
-            map_parts_mut(spec, &settings.reserve, &mut record.reserves, |mut limit| {
-                let cost = limit.cost(&lease.load);
-                // What a lane takes beyond the bucket of its reserve is no debt of that bucket.
-                let free = limit.spec.rule.capacity().saturating_sub(limit.used(now));
-                let is_capped = limit.is_bucket() && !is_reserved;
-                limit.charge(if is_capped { cost.min(free) } else { cost }, now)
-            })
-            .collect();
+        let mut lane = self.edit_lane(id, seq).ok_or_else(missing)?;
+        lane.queue.remove(lane.lease.priority, seq);
+        *lane.held += 1;
+        let (ceilings, reserves) = lane.charge_parts(now, is_reserved, |_| true);
 
         // A fast grant takes virtual time even if it overtook a waiter.
-        let is_out_of_turn = !is_next && !lease.is_fast;
+        let is_out_of_turn = !is_next && !lane.lease.is_fast;
         if !is_out_of_turn {
-            record.times.set(turn.priority, turn.finish);
+            lane.record.times.set(turn.priority, turn.finish);
         }
         if is_next && let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
             // A refund, a cancellation or a new weight can put a turn behind the resource's time.
@@ -170,21 +179,8 @@ impl State {
         id: u64,
         seq: u64,
     ) -> Result<(), InvariantViolation> {
-        let Some(EditLane { lease, record, spec, .. }) = self.edit_lane(id, seq) else {
-            return Ok(());
-        };
-        let settings = spec.lane(&record.name);
-        let charge = |amounts, counters, is_reserve: bool| -> Box<[Charge]> {
-            let charges = map_parts_mut(spec, amounts, counters, |mut limit| {
-                let free = limit.spec.rule.capacity().saturating_sub(limit.used(now));
-                let most = if is_reserve && limit.is_bucket() { free } else { u64::MAX };
-                let cost = limit.cost(&lease.load).min(most);
-                limit.spec.rule.is_rate().then(|| limit.charge(cost, now))
-            });
-            charges.flatten().collect()
-        };
-        let ceilings = charge(&settings.max, &mut record.ceilings, false);
-        let reserves = charge(&settings.reserve, &mut record.reserves, true);
+        let Some(mut lane) = self.edit_lane(id, seq) else { return Ok(()) };
+        let (ceilings, reserves) = lane.charge_parts(now, false, |rule| rule.is_rate());
 
         let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
         let lease = changes.edit(RecordKey::Lease(seq), lease);

@@ -16,7 +16,7 @@ impl State {
         touched.extend((touched.back() != Some(&id)).then_some(id));
     }
 
-    /// Rejects a waiter of one resource. A pool's lease goes on waiting in its other queues.
+    /// Rejects a waiter of one resource. A pool's lease keeps waiting in its other queues.
     pub(crate) fn reject(
         &mut self,
         entry: &mut Entry,

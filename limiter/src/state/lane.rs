@@ -72,6 +72,14 @@ pub(crate) struct LaneClock {
     pub epoch: u32,
 }
 
+impl LaneClock {
+    /// The lowest virtual time of a lane without a waiter of this priority: idleness earns no
+    /// credit. `None` if the lane has such a waiter.
+    pub fn floor(&self, queue: &LaneQueue, priority: u8) -> Option<u128> {
+        (queue.before(priority, u64::MAX).count == 0).then(|| self.times.get(priority))
+    }
+}
+
 /// A lane that has leases, counted usage or a debt of virtual time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaneRecord {
@@ -170,9 +178,8 @@ impl Lane {
         self.held == 0 && self.queue.kept() == 0
     }
 
-    /// The lane's virtual time. Without a waiter of that priority it is not behind the resource's.
+    /// The virtual time at which the lane's next turn starts.
     pub fn start(&self, clock: &LaneClock, priority: u8) -> u128 {
-        let is_active = self.queue.before(priority, u64::MAX).count > 0;
-        self.times.get(priority).max(if is_active { 0 } else { clock.times.get(priority) })
+        self.times.get(priority).max(clock.floor(&self.queue, priority).unwrap_or(0))
     }
 }
