@@ -1,0 +1,202 @@
+//! Cases that neither a script nor a random run reaches.
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::{
+    Acquire, Adopt, Command, Condition, Cost, FastRequest, Grants, Holder, HolderId, KeyId, Kind,
+    LEVEL_MAX, LaneName, LeaseId, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Miss,
+    Priority, PutResource, QueueSpec, Report, RequestId, ResourceName, ResourceSpec, State,
+    SyncBlocks, WaitMs, caps, next_epoch,
+};
+
+const ID: HolderId = HolderId { node: 1, process: 1 };
+const OWNER: KeyId = KeyId(0xabc);
+
+/// A fast resource with many slots, and a holder that has a block of the largest size.
+struct Case {
+    state: State,
+    holder: Holder,
+    index: u64,
+}
+
+fn name() -> ResourceName {
+    ResourceName::new("api").unwrap()
+}
+
+fn acquire(key: impl std::fmt::Display) -> Acquire {
+    Acquire {
+        request: RequestId::new(&format!("{OWNER}:{key}")).unwrap(),
+        resource: name(),
+        load: Load::Scalar(1),
+        priority: Priority::DEFAULT,
+        wait_ms: WaitMs::NONE,
+        ttl_ms: None,
+        metadata: Metadata::default(),
+        lane: None,
+        alternatives: Vec::new(),
+    }
+}
+
+fn copy(state: &State) -> State {
+    let stored = state.to_records().map(|record| postcard::to_stdvec(&record).unwrap());
+    State::from_records(stored.map(|bytes| postcard::from_bytes(&bytes).unwrap())).unwrap()
+}
+
+impl Case {
+    fn new() -> Self {
+        let slots = LimitDraft {
+            kind: Some(Kind::Concurrency),
+            quota: Some(1 << 40),
+            ..Default::default()
+        };
+        let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), slots)]);
+        let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
+        let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, name()));
+        let mut case = Self { state, holder, index: 0 };
+        case.apply(Command::PutResource(PutResource {
+            request: RequestId::new("put").unwrap(),
+            resource: name(),
+            spec: spec.with_grants(Grants::Fast).unwrap(),
+            condition: Condition::Any,
+            pattern: None,
+        }));
+
+        assert_eq!(case.grant(&acquire("first")), Err(Miss::NoBlock));
+        let mut sync = case.report(Some(1));
+        sync.opens[0].units = vec![(Cost::One, caps::BLOCK_PERMITS_MAX)];
+        case.apply(Command::SyncBlocks(sync));
+        assert_eq!(case.report(Some(2)).items(), 0);
+        case
+    }
+
+    fn apply(&mut self, command: Command) {
+        self.apply_at(self.state.now(), command);
+    }
+
+    fn apply_at(&mut self, at: LogTime, command: Command) {
+        self.index += 1;
+        self.state.apply(self.index, at, vec![command]).outcomes.remove(0).unwrap();
+    }
+
+    fn grant(&mut self, acquire: &Acquire) -> Result<LeaseId, Miss> {
+        let request = FastRequest { acquire, owner: Some(OWNER), call: 1, is_keyed: true };
+        self.holder.grant(&self.state, request, (0, LogTime(0))).map(|view| view.id)
+    }
+
+    fn report(&mut self, salt: Option<u128>) -> SyncBlocks {
+        let mut report = Report::new(ID);
+        self.holder.report(&self.state, 0, salt, &mut report);
+        report.sync
+    }
+
+    fn blocks(&self) -> u64 {
+        self.state.usage(&name(), self.state.now()).unwrap().blocks
+    }
+}
+
+#[test]
+fn reports_keep_their_bounds_and_the_close_comes_last() {
+    let long = |prefix: usize, len: usize| format!("{prefix:a<len$}");
+    let dimension = |nth| (LimitName::new(&format!("d{}", long(nth, 31))).unwrap(), 1 << 48);
+    let large = Acquire {
+        load: Load::Map((0..16).map(dimension).collect::<BTreeMap<_, _>>().into()),
+        metadata: Metadata::new((0..8).map(|nth| (long(nth, 32), long(nth, 90))).collect())
+            .unwrap(),
+        lane: LaneName::new(&long(1, caps::LANE_NAME_LEN_MAX)).ok(),
+        ..acquire("large")
+    };
+    for template in [acquire("small"), large] {
+        let mut case = Case::new();
+        for nth in 0..caps::BLOCK_PERMITS_MAX {
+            case.grant(&Acquire { request: acquire(nth).request, ..template.clone() }).unwrap();
+        }
+        assert_eq!(case.grant(&acquire("more")), Err(Miss::NoBlock));
+
+        for _ in 0..caps::BLOCK_PERMITS_MAX / 100 {
+            let sync = case.report(None);
+            assert!(postcard::to_stdvec(&sync).unwrap().len() <= caps::SYNC_BYTES_MAX);
+            let settled = (case.state.leases_live() + sync.settles.len()) as u64;
+            assert!(sync.closes.is_empty() || settled == caps::BLOCK_PERMITS_MAX);
+            case.apply(Command::SyncBlocks(sync));
+        }
+        assert_eq!((case.state.leases_live() as u64, case.blocks()), (caps::BLOCK_PERMITS_MAX, 0));
+        assert!(!case.holder.is_finished(caps::BLOCK_DEMAND_US - 1));
+        assert!(case.holder.is_finished(caps::BLOCK_DEMAND_US));
+    }
+}
+
+#[test]
+fn a_holder_takes_up_a_block_only_once() {
+    let mut case = Case::new();
+    let earlier = copy(&case.state);
+    case.grant(&acquire("a")).unwrap();
+    let close = case.report(None);
+    case.apply(Command::SyncBlocks(close));
+    case.report(None);
+    assert!(!case.holder.has_blocks());
+
+    case.state = earlier;
+    case.report(Some(3));
+    assert_eq!(case.grant(&acquire("b")), Err(Miss::NoBlock));
+}
+
+#[test]
+fn a_lease_without_its_key_keeps_its_owner() {
+    let mut case = Case::new();
+    let (duplicate, adopted) =
+        (case.grant(&acquire("a")).unwrap(), case.grant(&acquire("b")).unwrap());
+    case.apply(Command::Acquire(acquire("a")));
+    case.apply(Command::Adopt(Adopt { lease: adopted, owner: Some(OWNER) }));
+    let sync = case.report(None);
+    case.apply(Command::SyncBlocks(sync));
+
+    let state = copy(&case.state);
+    for lease in [duplicate, adopted] {
+        let request = state.request(lease).unwrap().as_str();
+        assert!(request.starts_with(&format!("{OWNER}:")), "{request}");
+        assert!(RequestId::new(request).is_err(), "a client can send {request}");
+    }
+}
+
+#[test]
+fn a_restored_group_ends_its_blocks_by_their_timers() {
+    let mut case = Case::new();
+    let backup = copy(&case.state);
+    let (kept, lost) = (case.grant(&acquire("a")).unwrap(), case.grant(&acquire("b")).unwrap());
+    case.state = backup;
+    let first = next_epoch(case.state.highest_number());
+    case.state.begin_epoch(first);
+
+    case.apply(Command::Adopt(Adopt { lease: kept, owner: Some(OWNER) }));
+    case.apply(Command::Acquire(acquire("c")));
+    let held = case.state.held(&name(), None, 9, LogTime(0)).unwrap();
+    assert_eq!(held.iter().map(|view| view.id.seq).collect::<Vec<_>>(), [kept.seq, first + 1]);
+    while let Some(due) = case.state.next_due() {
+        case.apply_at(due, Command::Tick);
+        case.state.check().unwrap();
+    }
+    assert_eq!((case.blocks(), case.state.now()), (0, LogTime(67_000_000)));
+    assert!(!case.state.is_unsettled(lost, Some(OWNER)) && case.state.is_of_earlier_epoch(lost));
+}
+
+#[test]
+fn block_timers_are_spread_over_entries() {
+    let (mut case, blocks) = (Case::new(), 3 * caps::WORK_PER_ENTRY_MAX as u64 / 4);
+    let mut asker = Holder::new(ID, name());
+    let request = FastRequest { acquire: &acquire("a"), owner: None, call: 1, is_keyed: false };
+    asker.grant(&case.state, request, (0, LogTime(0))).unwrap_err();
+    let mut report = Report::new(ID);
+    asker.report(&case.state, 0, Some(9), &mut report);
+    for process in 2..=blocks {
+        let holder = HolderId { process, ..ID };
+        case.apply(Command::SyncBlocks(SyncBlocks { holder, ..report.sync.clone() }));
+    }
+    assert_eq!(case.blocks(), blocks);
+
+    // Each block has two timers, and due work gets half of an entry's budget.
+    for _ in 0..3 {
+        assert!(case.state.next_due().is_some());
+        case.apply_at(LogTime(100_000_000), Command::Tick);
+    }
+    assert_eq!((case.blocks(), case.state.next_due()), (0, None));
+}

@@ -1,0 +1,166 @@
+//! Changes of the resource. Each binds from its response, which waits for the holders.
+
+use std::ops::RangeInclusive;
+
+use rand::rngs::StdRng;
+use ratequeue_limiter::{
+    Command, Condition, DeleteResource, Grants, NamePattern, Pause, PutResource, Reply,
+    ResourceName, Resume,
+};
+
+use crate::setup::{MS, SECOND, pick};
+use crate::world::{Action, World};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// Creates the resource or changes its quotas.
+    Put,
+    /// Turns fast grants off until the next put.
+    Commit,
+    Pause,
+    Resume,
+    Delete,
+}
+
+impl Change {
+    pub fn random(rng: &mut StdRng) -> Self {
+        pick(rng, &[Self::Put, Self::Put, Self::Put, Self::Commit, Self::Pause, Self::Delete])
+    }
+}
+
+/// One state of the resource.
+#[derive(Debug, Clone, Copy)]
+pub struct Version {
+    index: u64,
+    /// The true time of its commit.
+    pub at: u64,
+    /// The scale of its quotas; 0 after a delete.
+    pub percent: u64,
+    /// The number of deletes up to this version. Usage does not outlast one.
+    pub deletes: usize,
+}
+
+/// A response that is being held.
+#[derive(Debug)]
+struct Held {
+    name: ResourceName,
+    index: u64,
+    /// The newest version at that entry.
+    version: usize,
+    is_pause: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Changes {
+    pub versions: Vec<Version>,
+    held: Vec<Held>,
+    /// The newest version that a response has confirmed.
+    confirmed: usize,
+    /// True from the response to a pause until the resume.
+    pub is_paused: bool,
+}
+
+impl Changes {
+    pub fn in_effect(&self) -> RangeInclusive<usize> {
+        self.confirmed..=self.versions.len() - 1
+    }
+
+    /// The version that a grant or a block of this entry was decided by.
+    pub fn version_at(&self, index: u64) -> usize {
+        self.versions.iter().rposition(|version| version.index < index).unwrap()
+    }
+
+    pub fn is_deleted_since(&self, version: usize) -> bool {
+        self.versions[version].deletes < self.versions.last().unwrap().deletes
+    }
+}
+
+impl World {
+    /// Commits a change, in one entry after some other commands.
+    pub fn change(&mut self, change: Change, mut commands: Vec<Command>) {
+        let (request, Version { percent: before, mut deletes, .. }) =
+            (self.request(), self.newest());
+        let is_pausing = matches!(change, Change::Pause | Change::Resume);
+        let resource = if is_pausing { &self.setup.resource } else { &self.setup.changed }.clone();
+        let (name, condition) = (resource.clone(), Condition::Any);
+        let mut percent = pick(&mut self.rng, &[50, 50, 100, 100, 150]);
+        commands.push(match change {
+            Change::Put | Change::Commit => {
+                let grants = if change == Change::Put { Grants::Fast } else { Grants::Committed };
+                let pattern = resource.is_template().then(|| NamePattern::new("a*").unwrap());
+                let spec = self.setup.spec(percent, grants);
+                Command::PutResource(PutResource { request, resource, spec, condition, pattern })
+            }
+            Change::Pause => {
+                Command::Pause(Pause { request, resource, for_ms: None, reason: None })
+            }
+            Change::Resume => Command::Resume(Resume { request, resource }),
+            Change::Delete => {
+                (percent, deletes) = (0, deletes + 1);
+                Command::DeleteResource(DeleteResource {
+                    request,
+                    resource,
+                    condition,
+                    force: true,
+                })
+            }
+        });
+        if matches!(change, Change::Resume | Change::Delete) {
+            self.changes.is_paused = false;
+            self.changes.held.retain(|held| !held.is_pause);
+        }
+
+        let (index, granted) = (self.log.len() as u64 + 1, self.grants.len());
+        let is_new = match self.commit(commands).pop().unwrap() {
+            Ok(Reply::Put { resource, .. }) => resource.effective_index == index,
+            Ok(reply) => reply == Reply::Deleted,
+            Err(refusal) => return assert_eq!(before, 0, "{refusal:?}"),
+        };
+        if is_new {
+            self.changes.versions.push(Version { index, at: self.now, percent, deletes });
+        }
+        // The queue may have been granted before or after the change.
+        let version = self.changes.versions.len() - 1;
+        for grant in &mut self.grants[granted..] {
+            grant.versions = *grant.versions.start()..=version;
+        }
+        if self.leader.awaits_holders(&name, index, self.log_time()) {
+            self.note("held response");
+        }
+        self.changes.held.push(Held { name, index, version, is_pause: change == Change::Pause });
+        self.undo_later(change);
+    }
+
+    fn newest(&self) -> Version {
+        let none = Version { index: 0, at: 0, percent: 0, deletes: 0 };
+        self.changes.versions.last().copied().unwrap_or(none)
+    }
+
+    fn undo_later(&mut self, change: Change) {
+        let later = self.now + pick(&mut self.rng, &[100 * MS, 2_500 * MS, 3 * SECOND]);
+        match change {
+            Change::Put => self.begin_period(),
+            Change::Resume => {}
+            Change::Pause => self.at(later, Action::Change(Change::Resume)),
+            Change::Commit => self.at(later, Action::Change(Change::Put)),
+            Change::Delete => {
+                self.note("delete");
+                self.at(later, Action::Change(Change::Put));
+            }
+        }
+    }
+
+    /// Sends the responses that need not be held any longer.
+    pub fn release_responses(&mut self) {
+        let (now, Changes { held, confirmed, is_paused, .. }) =
+            (self.log_time(), &mut self.changes);
+        held.retain(|held| {
+            let is_held = self.leader.awaits_holders(&held.name, held.index, now);
+            if !is_held {
+                (*confirmed, *is_paused) =
+                    (held.version.max(*confirmed), *is_paused || held.is_pause);
+            }
+            is_held
+        });
+    }
+}

@@ -1,0 +1,203 @@
+//! Acquires, releases and extends, and the guarantees that a single client can observe.
+
+use rand::RngExt;
+use ratequeue_limiter::{
+    Acquire, Adopt, Command, Extend, FastRequest, KeyId, LeaseId, LeaseView, Load, Metadata, Miss,
+    Phase, Priority, Refusal, Release, Reply, TtlMs, WaitMs, caps,
+};
+
+use crate::nodes::Shot;
+use crate::setup::{LOAD_MAX, MS, SECOND, pick};
+use crate::world::{Action, World};
+
+/// The TTL of a rare request that outlasts most blocks.
+pub const LONG_TTL_MS: u64 = 12_000;
+const OWNERS: [Option<KeyId>; 3] = [None, Some(KeyId(1)), Some(KeyId(2))];
+
+/// A grant as its client saw it, in true time.
+#[derive(Debug, Clone)]
+pub struct Grant {
+    pub lease: LeaseId,
+    owner: Option<KeyId>,
+    pub token: u64,
+    pub at: u64,
+    /// The time until which the client uses its slot.
+    pub until: u64,
+    /// The load, or the usage if the client reported less.
+    pub load: u64,
+    pub period: i64,
+    /// The version that granted it.
+    pub version: usize,
+    /// The versions that could be in effect: from the last that had a response to the newest.
+    pub versions: std::ops::RangeInclusive<usize>,
+}
+
+impl World {
+    fn acquire(&mut self, load: u64, ttl_ms: u64, wait_ms: u64) -> Acquire {
+        Acquire {
+            request: self.request(),
+            resource: self.setup.resource.clone(),
+            load: Load::Scalar(load),
+            priority: Priority::DEFAULT,
+            wait_ms: WaitMs::new(wait_ms).unwrap(),
+            ttl_ms: Some(TtlMs::new(ttl_ms).unwrap()),
+            metadata: Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
+        }
+    }
+
+    /// An ordinary call: to a holder, and after a miss to the leader.
+    pub fn call(&mut self) {
+        let nth = self.rng.random_range(0..self.nodes.len());
+        let load = self.rng.random_range(1..=LOAD_MAX);
+        let wait_ms = if self.rng.random_ratio(1, 10) { 500 } else { 0 };
+        let acquire = self.acquire(load, self.setup.ttl_ms, wait_ms);
+        let has_leader =
+            !self.nodes[nth].is_partitioned(self.now) && self.now >= self.leaderless_until;
+        if self.ask_holder(nth, &acquire).is_err() && has_leader {
+            self.commit(vec![Command::Acquire(acquire)]);
+        }
+    }
+
+    /// Takes all that a holder grants.
+    pub fn burst(&mut self, nth: usize, shot: Shot) {
+        let ttl_ms = self.setup.ttl_ms;
+        let long = self.rng.random_ratio(1, 4).then_some((1, LONG_TTL_MS));
+        for (load, ttl_ms) in long.into_iter().chain([(LOAD_MAX, ttl_ms), (1, ttl_ms)]) {
+            for _ in 0..=caps::BLOCK_PERMITS_MAX {
+                let acquire = self.acquire(load, ttl_ms, 0);
+                if self.ask_holder(nth, &acquire).is_err() {
+                    break;
+                }
+                if shot == Shot::LastMicrosecond {
+                    self.note("grant in a block's last microsecond");
+                }
+            }
+        }
+    }
+
+    fn ask_holder(&mut self, nth: usize, acquire: &Acquire) -> Result<(), Miss> {
+        let (owner, repeats) = (pick(&mut self.rng, &OWNERS), self.rng.random_ratio(1, 8));
+        let request = FastRequest { acquire, owner, call: 1, is_keyed: true };
+        let node = &mut self.nodes[nth];
+        node.catch_up(&self.log, self.now);
+        let now = (node.clock(self.now), node.replica.now());
+        let view = node.holder.grant(&node.replica, request, now)?;
+        let is_partitioned = node.is_partitioned(self.now);
+        if repeats {
+            assert_eq!(node.holder.grant(&node.replica, request, now), Err(Miss::Unsettled));
+            self.note("repeated key");
+        }
+        if is_partitioned {
+            self.note("grant without the leader");
+        }
+        if let Some(since) = self.waiters.values().min() {
+            let waited_us = self.now - since;
+            assert!(waited_us <= caps::BLOCK_VALID_US, "overtakes a waiter after {waited_us} us");
+            self.note("grant that overtakes a waiter");
+        }
+        self.receive(&view, owner);
+        Ok(())
+    }
+
+    /// Takes all that the leader grants.
+    pub fn saturate(&mut self) {
+        let ttl_ms = self.setup.ttl_ms.min(1_500);
+        for load in [64, 8, 1] {
+            loop {
+                let batch =
+                    (0..8).map(|_| Command::Acquire(self.acquire(load, ttl_ms, 0))).collect();
+                if self.commit(batch).iter().any(Result::is_err) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Queues a request that needs about all of a limit, and so waits for several seconds.
+    pub fn wait(&mut self) {
+        self.saturate();
+        let most = self.setup.limits.iter().map(|limit| limit.quota(50)).min().unwrap();
+        let acquire = self.acquire(most, 300, 4_000);
+        self.commit(vec![Command::Acquire(acquire)]);
+    }
+
+    /// Hands a grant to its client, which may use the lease again later.
+    pub fn receive(&mut self, view: &LeaseView, owner: Option<KeyId>) {
+        let Phase::Held(held) = &view.phase else { panic!("{view:?} is not held") };
+        self.note(if view.is_fast { "fast grant" } else { "committed grant" });
+        self.release_responses();
+        assert!(!self.changes.is_paused, "{view:?} is granted after the response to a pause");
+        let version = self.changes.version_at(held.log_index);
+        let versions = self.changes.in_effect();
+        assert!(version >= *versions.start(), "{view:?} is granted after the response to a change");
+        if version < *versions.end() {
+            self.note("grant during a held response");
+        }
+
+        let (at, ttl_us) = (self.now, held.expires_in_ms * MS);
+        self.grants.push(Grant {
+            lease: view.id,
+            owner,
+            token: held.fencing_token,
+            at,
+            until: at + ttl_us,
+            load: view.load.total(),
+            period: self.period,
+            version,
+            versions,
+        });
+        let during_us = self.rng.random_range(0..ttl_us);
+        let times = [None, None, Some(0), Some(during_us), Some(ttl_us - 1)];
+        if let Some(after_us) = pick(&mut self.rng, &times).filter(|_| view.is_fast || at % 2 == 0)
+        {
+            self.at(at + after_us, Action::Use(self.grants.len() - 1));
+        }
+    }
+
+    /// Releases, extends or reads a lease, which must be held for as long as it was promised.
+    pub fn use_lease(&mut self, nth: usize) {
+        let Grant { lease, owner, until, load, version, .. } = self.grants[nth];
+        if self.now >= until || self.changes.is_deleted_since(version) {
+            return;
+        }
+        if self.leader.lease(lease, self.log_time()).is_none() {
+            self.adopt(lease, owner);
+        }
+        let view = self.leader.lease(lease, self.log_time());
+        let Some(Phase::Held(held)) = view.as_ref().map(|view| &view.phase) else {
+            panic!("{:?} is {view:?} at {}", self.grants[nth], self.now);
+        };
+        assert!(self.true_time(held.deadline) >= until, "{view:?} ends before {until}");
+
+        match self.rng.random_range(0..4) {
+            0 => {}
+            1 => {
+                let extend = Extend::new(lease, Some(TtlMs::new(1_000).unwrap()));
+                self.commit(vec![Command::Extend(extend)]).remove(0).unwrap();
+                self.grants[nth].until = self.now + SECOND;
+            }
+            _ => {
+                let used = pick(&mut self.rng, &[None, None, Some(load / 2), Some(load + 1)]);
+                (self.grants[nth].until, self.grants[nth].load) =
+                    (self.now, load.min(used.unwrap_or(load)));
+                let release = Release::new(lease, used.map(Load::Scalar));
+                let outcome = self.commit(vec![Command::Release(release)]).remove(0);
+                assert!(matches!(outcome, Ok(Reply::Released(_))), "{outcome:?}");
+            }
+        }
+    }
+
+    /// Adopts a permit twice, after other clients have failed to.
+    fn adopt(&mut self, lease: LeaseId, owner: Option<KeyId>) {
+        assert!(self.leader.is_unsettled(lease, owner), "{lease:?} is lost at {}", self.now);
+        let forged = LeaseId { tag: lease.tag ^ 1, ..lease };
+        let others = [Adopt { lease, owner: Some(KeyId(9)) }, Adopt { lease: forged, owner }];
+        let releases = [lease, forged].map(|lease| Command::Release(Release::new(lease, None)));
+        let outcomes =
+            self.commit(others.map(Command::Adopt).into_iter().chain(releases).collect());
+        assert_eq!(outcomes[2..], [Err(Refusal::LeaseNotFound), Err(Refusal::LeaseNotFound)]);
+        self.commit(vec![Command::Adopt(Adopt { lease, owner }); 2]);
+    }
+}

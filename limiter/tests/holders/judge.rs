@@ -1,0 +1,95 @@
+//! The bounds that all grants together must keep, in true time and without any code of the core.
+
+use std::collections::BTreeSet;
+
+use ratequeue_limiter::caps;
+
+use crate::changes::Version;
+use crate::clients::{Grant, LONG_TTL_MS};
+use crate::setup::{Limit, MS, Rule, SECOND};
+use crate::world::World;
+
+/// No lease is used for longer than this.
+const USE_US_MAX: u64 = LONG_TTL_MS * MS + SECOND;
+
+impl World {
+    pub fn judge(&mut self) {
+        check_numbers(&self.grants);
+        let (versions, mut full) = (&self.changes.versions, 0);
+        for deletes in 0..=versions.last().unwrap().deletes {
+            let is_own = |grant: &&Grant| versions[grant.version].deletes == deletes;
+            let grants: Vec<_> = self.grants.iter().filter(is_own).collect();
+            for limit in &self.setup.limits {
+                full += check_limit(limit, &grants, versions, deletes);
+            }
+        }
+        (0..full).for_each(|_| self.note("grant that fills a limit"));
+    }
+}
+
+/// Lease numbers and tokens are unique, and a token is above all that are over 2 s older.
+fn check_numbers(grants: &[Grant]) {
+    let (mut numbers, mut tokens) = (BTreeSet::new(), BTreeSet::new());
+    let (mut older, mut floor) = (grants.iter().peekable(), 0);
+    for grant in grants {
+        assert!(numbers.insert(grant.lease.seq) && tokens.insert(grant.token), "{grant:?} repeats");
+        while let Some(old) = older.next_if(|old| old.at + caps::BLOCK_VALID_US < grant.at) {
+            floor = floor.max(old.token);
+        }
+        assert!(grant.token > floor, "{grant:?} is not above the token {floor}");
+    }
+}
+
+/// Checks each grant against the highest quota that could be in effect. Returns the number of
+/// grants that reached it.
+fn check_limit(limit: &Limit, grants: &[&Grant], versions: &[Version], deletes: usize) -> u64 {
+    let is_own = |version: &&Version| version.deletes == deletes && version.percent > 0;
+    let mut changes = versions.iter().filter(is_own).peekable();
+    let (mut bucket, mut full) = (Bucket::default(), 0);
+    for (nth, grant) in grants.iter().enumerate() {
+        let percent = versions[grant.versions.clone()].iter().filter(is_own).map(|of| of.percent);
+        let quota = limit.quota(percent.max().unwrap());
+        let cost = |grant: &&Grant| limit.cost(grant.load);
+        let recent = |span_us: u64| {
+            grants[..=nth].iter().rev().take_while(move |other| other.at + span_us > grant.at)
+        };
+        let used = match limit.rule {
+            Rule::Window(window_us) => recent(window_us).map(cost).sum(),
+            Rule::Calendar => {
+                let all = grants[..=nth].iter().rev();
+                all.take_while(|other| other.period == grant.period).map(cost).sum()
+            }
+            Rule::Concurrency => {
+                recent(USE_US_MAX).filter(|other| other.until > grant.at).count() as u64
+            }
+            Rule::Bucket(window_us) => {
+                while let Some(change) = changes.next_if(|change| change.at <= grant.at) {
+                    bucket.drain(change.at);
+                    bucket.quota = limit.quota(change.percent);
+                    // A change forgives what is owed beyond one quota.
+                    bucket.level = bucket.level.min(2 * bucket.quota * window_us);
+                }
+                bucket.drain(grant.at);
+                bucket.level += cost(grant) * window_us;
+                bucket.level.div_ceil(window_us)
+            }
+        };
+        assert!(used <= quota, "{used} of {quota} are used under {limit:?} with {grant:?}");
+        full += u64::from(used == quota);
+    }
+    full
+}
+
+/// A leaky bucket whose level is scaled by its window.
+#[derive(Default)]
+struct Bucket {
+    level: u64,
+    quota: u64,
+    at: u64,
+}
+
+impl Bucket {
+    fn drain(&mut self, now: u64) {
+        (self.level, self.at) = (self.level.saturating_sub((now - self.at) * self.quota), now);
+    }
+}

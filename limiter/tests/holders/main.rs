@@ -1,0 +1,85 @@
+//! Real holders on replicas of the state, under random faults, judged by true time.
+//!
+//! Reports are delayed, repeated and lost. Nodes are partitioned and restarted, their clocks drift
+//! by up to 500 ppm, and log time stops while there is no leader. Random faults rarely meet the
+//! edge of a block, so the test also aims: it partitions a holder that has just received a block,
+//! changes, pauses or saturates the resource, and calls the holder in the block's last microseconds
+//! and after them.
+//!
+//! `RATEQUEUE_HOLDERS_RUNS` (150) and `RATEQUEUE_HOLDERS_SEED` (1) change the run.
+//!
+//! ```text
+//!   setup.rs    the limits and the traffic of a seed
+//!   world.rs    true time, the log and the schedule
+//!   nodes.rs    replicas, holders and their faults
+//!   clients.rs  acquires, releases and extends
+//!   changes.rs  changes of the resource, and their held responses
+//!   judge.rs    the bounds that all grants together must keep
+//!   cases.rs    single cases that no random run reaches
+//! ```
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    missing_docs
+)]
+#![allow(clippy::wildcard_enum_match_arm)]
+#![allow(clippy::disallowed_methods, reason = "a test may read its own settings")]
+
+mod cases;
+mod changes;
+mod clients;
+mod judge;
+mod nodes;
+mod setup;
+mod world;
+
+use std::collections::BTreeMap;
+
+use world::World;
+
+/// The situations that a default run must have met, each at least once in 20 seeds.
+const SITUATIONS: [&str; 14] = [
+    "fast grant",
+    "committed grant",
+    "grant in a block's last microsecond",
+    "grant without the leader",
+    "grant during a held response",
+    "grant that overtakes a waiter",
+    "grant that fills a limit",
+    "held response",
+    "repeated key",
+    "adoption",
+    "settle after an adoption",
+    "write-off",
+    "restart",
+    "delete",
+];
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
+#[test]
+fn holders_keep_the_limits_in_true_time() {
+    let first = setting("RATEQUEUE_HOLDERS_SEED", 1);
+    let runs = setting("RATEQUEUE_HOLDERS_RUNS", 150);
+    let mut total: BTreeMap<&str, u64> = BTreeMap::new();
+    for seed in first..first + runs {
+        let Ok(tally) = std::panic::catch_unwind(|| World::new(seed).run()) else {
+            panic!(
+                "again: RATEQUEUE_HOLDERS_SEED={seed} RATEQUEUE_HOLDERS_RUNS=1 \
+                 cargo test -p ratequeue-limiter --test holders"
+            );
+        };
+        tally.into_iter().for_each(|(situation, n)| *total.entry(situation).or_default() += n);
+    }
+
+    println!("{total:?}");
+    for situation in SITUATIONS.iter().filter(|_| runs >= 150) {
+        let seen = total.get(situation).copied().unwrap_or(0);
+        assert!(seen * 20 >= runs, "only {seen} times in {runs} runs: {situation}");
+    }
+}

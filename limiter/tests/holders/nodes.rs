@@ -1,0 +1,211 @@
+//! Replicas, holders and their faults.
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+use ratequeue_limiter::{
+    Command, Holder, HolderId, LEVEL_MAX, LogTime, Report, State, SyncBlocks, caps,
+};
+
+use crate::changes::Change;
+use crate::setup::{MS, SECOND, Setup, pick};
+use crate::world::{Action, Entry, World};
+
+const MILLION: u64 = 1_000_000;
+/// A report without a response is sent again after this time.
+const RETRY_US: u64 = 300 * MS;
+
+/// The time of a burst of calls, relative to the block that was aimed at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shot {
+    LastMicrosecond,
+    Other,
+}
+
+/// A report that has no response yet.
+struct Flight {
+    number: u64,
+    sync: SyncBlocks,
+    retry_at: u64,
+    /// The entry that applied it, once the node has heard of it.
+    index: Option<usize>,
+}
+
+pub struct Node {
+    pub replica: State,
+    applied: usize,
+    /// The time that an entry takes to reach the replica.
+    delay_us: u64,
+    /// The last partition from the leader.
+    partitioned: std::ops::Range<u64>,
+    /// The reading of its clock at true time 0, and its microseconds in a true second.
+    clock: (u64, u64),
+    id: HolderId,
+    pub holder: Holder,
+    flight: Option<Flight>,
+    /// True if it is to be partitioned as soon as it has a new block.
+    pub is_aimed_at: bool,
+}
+
+impl Node {
+    pub fn new(nth: usize, setup: &Setup, rng: &mut StdRng) -> Self {
+        let id = HolderId { node: nth as u64, process: 0 };
+        Self {
+            replica: State::at_level(LEVEL_MAX),
+            applied: 0,
+            delay_us: pick(rng, &[0, 300, 10 * MS, 150 * MS]),
+            partitioned: 0..0,
+            clock: (1_000 * SECOND, MILLION + pick(rng, &[0, 0, 0, 500, 1_000]) - 500),
+            id,
+            holder: Holder::new(id, setup.resource.clone()),
+            flight: None,
+            is_aimed_at: false,
+        }
+    }
+
+    pub fn clock(&self, now: u64) -> u64 {
+        self.clock.0 + now * self.clock.1 / MILLION
+    }
+
+    /// The last true time at which the clock shows less than `reading`.
+    fn last_before(&self, reading: u64) -> u64 {
+        (reading.saturating_sub(self.clock.0) * MILLION).div_ceil(self.clock.1).saturating_sub(1)
+    }
+
+    pub fn is_partitioned(&self, now: u64) -> bool {
+        self.partitioned.contains(&now)
+    }
+
+    pub fn partition(&mut self, now: u64, length_us: u64) {
+        let start = if self.is_partitioned(now) { self.partitioned.start } else { now };
+        self.partitioned = start..self.partitioned.end.max(now + length_us);
+    }
+
+    /// Applies the entries that have reached the node.
+    pub fn catch_up(&mut self, log: &[Entry], now: u64) {
+        while let Some(entry) = log.get(self.applied) {
+            if self.is_partitioned(now) || entry.at + self.delay_us > now {
+                break;
+            }
+            self.applied += 1;
+            self.replica.apply(self.applied as u64, entry.stamp, entry.commands.clone());
+        }
+    }
+}
+
+impl World {
+    /// Builds the next report of a node once it has applied the last, or sends that one again.
+    pub fn report(&mut self, nth: usize) {
+        let (node, now) = (&mut self.nodes[nth], self.now);
+        node.catch_up(&self.log, now);
+        let mut opened = None;
+        match &node.flight {
+            None => {}
+            Some(Flight { index: Some(index), sync, .. }) if *index <= node.applied => {
+                opened = sync.opens.first().map(|open| (open.sent_us, self.log[index - 1].stamp));
+            }
+            Some(flight) if flight.index.is_some() || now < flight.retry_at => return,
+            // A node that gives up leaves copies that later reports overtake.
+            Some(_) if self.rng.random_ratio(1, 3) => {}
+            Some(_) => return self.send(nth),
+        }
+
+        let mut report = Report::new(node.id);
+        let salt = Some(self.rng.random()).filter(|_| !self.rng.random_ratio(1, 300));
+        let reading = node.clock(now);
+        node.holder.report(&node.replica, reading, salt, &mut report);
+        let is_hit = node.is_aimed_at && node.holder.has_blocks();
+        if let Some((sent_us, stamp)) = opened.filter(|_| is_hit) {
+            self.aim(nth, sent_us, stamp);
+        }
+        let (number, sync) = (self.serial(), report.sync);
+        let flight =
+            (sync.items() > 0).then_some(Flight { number, sync, retry_at: 0, index: None });
+        self.nodes[nth].flight = flight;
+        self.send(nth);
+    }
+
+    /// Sends the node's report, if it has one. The network may lose, delay or repeat it.
+    fn send(&mut self, nth: usize) {
+        let is_partitioned = self.nodes[nth].is_partitioned(self.now);
+        let Some(flight) = &mut self.nodes[nth].flight else { return };
+        flight.retry_at = self.now + RETRY_US;
+        let (number, sync) = (flight.number, flight.sync.clone());
+        let copies = match self.rng.random_range(0..30) {
+            _ if is_partitioned => 0,
+            0 => 0,
+            1 | 2 => 2,
+            _ => 1,
+        };
+        for copy in 0..copies {
+            let is_late = copy > 0 || self.rng.random_ratio(1, 30);
+            let late = [100 * MS, SECOND, 2_500 * MS, 8 * SECOND];
+            let delay_us = pick(&mut self.rng, if is_late { &late } else { &[0, 0, 200, 20 * MS] });
+            self.at(self.now + delay_us, Action::Arrive(nth, number, sync.clone()));
+        }
+    }
+
+    pub fn arrive(&mut self, nth: usize, number: u64, sync: SyncBlocks) {
+        let index = self.log.len() + 1;
+        if !sync.opens.is_empty() && self.rng.random_ratio(1, 100) {
+            let change = Change::random(&mut self.rng);
+            self.change(change, vec![Command::SyncBlocks(sync)]);
+        } else {
+            self.commit(vec![Command::SyncBlocks(sync)]).remove(0).unwrap();
+        }
+        let is_heard = !self.rng.random_ratio(1, 30);
+        let flight = self.nodes[nth].flight.as_mut();
+        if let Some(flight) = flight.filter(|flight| flight.number == number && is_heard) {
+            flight.index.get_or_insert(index);
+        }
+    }
+
+    /// Partitions a node that has just taken up a block, and schedules calls around the block's end
+    /// while the resource is changed or saturated elsewhere.
+    fn aim(&mut self, nth: usize, sent_us: u64, stamp: LogTime) {
+        let (now, expired) = (self.now, self.true_time(stamp.after_us(caps::BLOCK_VALID_US)));
+        let length_us = pick(&mut self.rng, &[2_500 * MS, 8 * SECOND, 20 * SECOND]);
+        let node = &mut self.nodes[nth];
+        node.is_aimed_at = false;
+        node.partition(now, length_us);
+        let last = node.last_before(sent_us + caps::BLOCK_VALID_US - caps::BLOCK_MARGIN_US);
+        // Without the last microsecond, the block has permits left for the later calls.
+        if self.rng.random_ratio(2, 3) {
+            self.at(last, Action::Burst(nth, Shot::LastMicrosecond));
+        }
+        for late_us in [0, 100 * MS, caps::BLOCK_GRACE_US + 500 * MS] {
+            self.at(expired + late_us, Action::Burst(nth, Shot::Other));
+        }
+
+        let soon = now + self.rng.random_range(0..SECOND);
+        match self.rng.random_range(0..8) {
+            0..3 => {
+                let change = Change::random(&mut self.rng);
+                self.at(soon, Action::Change(change));
+            }
+            3 => self.at(now, Action::Wait),
+            kind => {
+                let written_off = expired + caps::BLOCK_GRACE_US;
+                let removed = written_off + self.setup.ttl_ms * MS;
+                for at in [soon, last.saturating_sub(1), expired, written_off, removed] {
+                    self.at(at, Action::Saturate);
+                }
+                if kind == 4 {
+                    self.at(soon, Action::Burst(nth, Shot::Other));
+                    self.at(soon + MS, Action::Restart(nth));
+                }
+            }
+        }
+    }
+
+    /// Replaces the holder, and sometimes reboots the machine, which resets its clock.
+    pub fn restart(&mut self, nth: usize) {
+        self.note("restart");
+        let node = &mut self.nodes[nth];
+        if self.rng.random_ratio(2, 3) {
+            node.id.process += 1;
+            node.clock.0 -= pick(&mut self.rng, &[0, 10 * SECOND]);
+            node.replica = State::from_records(node.replica.to_records()).unwrap();
+        }
+        (node.holder, node.flight) = (Holder::new(node.id, self.setup.resource.clone()), None);
+    }
+}

@@ -1,0 +1,261 @@
+//! True time, the log and the schedule of everything that happens.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use ratequeue_limiter::{
+    BeginPeriod, BlockEvent, Command, EventKind, GrantPath, LEVEL_MAX, LeaseId, LogTime, Outcome,
+    RequestId, State, SyncBlocks,
+};
+
+use crate::changes::{Change, Changes};
+use crate::clients::Grant;
+use crate::nodes::{Node, Shot};
+use crate::setup::{MS, PERIOD_US, SECOND, Setup, pick};
+
+const NODES: usize = 3;
+/// Clients and faults stop at this time.
+const END_US: u64 = 40 * SECOND;
+
+#[derive(Debug)]
+pub enum Action {
+    /// A client calls a random node.
+    Call,
+    /// Clients call a node until its holder misses.
+    Burst(usize, Shot),
+    /// Committed acquires take all that fits.
+    Saturate,
+    /// A large acquire joins the queue.
+    Wait,
+    /// The client of a grant releases or extends it.
+    Use(usize),
+    /// A node follows its replica and reports.
+    Report(usize),
+    /// A report reaches the leader.
+    Arrive(usize, u64, SyncBlocks),
+    Change(Change),
+    Restart(usize),
+    Fault,
+    BeginPeriod,
+}
+
+pub struct Entry {
+    /// The true time of its commit.
+    pub at: u64,
+    pub stamp: LogTime,
+    pub commands: Vec<Command>,
+}
+
+pub struct World {
+    pub rng: StdRng,
+    pub setup: Setup,
+    /// True time, in microseconds.
+    pub now: u64,
+    schedule: BTreeMap<(u64, u64), Action>,
+    serial: u64,
+    pub leader: State,
+    pub log: Vec<Entry>,
+    /// The end of the last time without a leader, and the sum of all such times.
+    pub leaderless_until: u64,
+    lag_us: u64,
+    pub nodes: Vec<Node>,
+    pub changes: Changes,
+    pub grants: Vec<Grant>,
+    /// The waiting leases, with the time of their arrival.
+    pub waiters: BTreeMap<LeaseId, u64>,
+    /// The number of the calendar period.
+    pub period: i64,
+    tally: BTreeMap<&'static str, u64>,
+}
+
+impl World {
+    pub fn new(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let setup = Setup::random(&mut rng);
+        let nodes = (0..NODES).map(|nth| Node::new(nth, &setup, &mut rng)).collect();
+        Self {
+            rng,
+            setup,
+            now: 0,
+            schedule: BTreeMap::new(),
+            serial: 0,
+            leader: State::at_level(LEVEL_MAX),
+            log: Vec::new(),
+            leaderless_until: 0,
+            lag_us: 0,
+            nodes,
+            changes: Changes::default(),
+            grants: Vec::new(),
+            waiters: BTreeMap::new(),
+            period: 0,
+            tally: BTreeMap::new(),
+        }
+    }
+
+    /// Runs the seed, and panics if a guarantee is broken. Returns the situations that it met.
+    pub fn run(mut self) -> BTreeMap<&'static str, u64> {
+        self.change(Change::Put, Vec::new());
+        let reports = (0..NODES).map(Action::Report);
+        for action in [Action::BeginPeriod, Action::Call, Action::Fault].into_iter().chain(reports)
+        {
+            self.at(0, action);
+        }
+        while let Some(((at, _), _)) = self.schedule.first_key_value() {
+            let tick = self.leader.next_due().map(|due| self.true_time(due));
+            if let Some(tick) = tick.filter(|tick| tick < at) {
+                self.now = self.now.max(tick);
+                self.commit(Vec::new());
+            } else if let Some(((at, _), action)) = self.schedule.pop_first() {
+                self.now = self.now.max(at);
+                self.act(action);
+            }
+        }
+        self.come_to_rest();
+        self.judge();
+        self.tally
+    }
+
+    fn act(&mut self, action: Action) {
+        match action {
+            Action::Call => {
+                self.call();
+                let gap_us = self.rng.random_range(0..2 * self.setup.gap_us);
+                self.repeat(gap_us, Action::Call);
+            }
+            Action::Burst(node, shot) => self.burst(node, shot),
+            Action::Report(node) => {
+                self.report(node);
+                let gap_us = self.rng.random_range(5 * MS..60 * MS);
+                self.repeat(gap_us, Action::Report(node));
+            }
+            Action::Restart(node) => self.restart(node),
+            _ if self.now < self.leaderless_until => self.at(self.leaderless_until, action),
+            Action::Saturate => self.saturate(),
+            Action::Wait => self.wait(),
+            Action::Use(grant) => self.use_lease(grant),
+            Action::Arrive(node, number, sync) => self.arrive(node, number, sync),
+            Action::Change(change) => self.change(change, Vec::new()),
+            Action::Fault => {
+                self.fault();
+                let gap_us = self.rng.random_range(SECOND..7 * SECOND);
+                self.repeat(gap_us, Action::Fault);
+            }
+            Action::BeginPeriod => {
+                self.period += 1;
+                self.begin_period();
+                self.repeat(PERIOD_US, Action::BeginPeriod);
+            }
+        }
+    }
+
+    fn fault(&mut self) {
+        let node = self.rng.random_range(0..NODES);
+        let length_us = pick(&mut self.rng, &[200 * MS, 2 * SECOND, 4 * SECOND]);
+        match self.rng.random_range(0..12) {
+            0 => self.nodes[node].partition(self.now, length_us),
+            1 => self.restart(node),
+            2 => {
+                (self.leaderless_until, self.lag_us) =
+                    (self.now + length_us, self.lag_us + length_us)
+            }
+            3 => self.saturate(),
+            4 => {
+                let change = Change::random(&mut self.rng);
+                self.change(change, Vec::new());
+            }
+            _ => self.nodes[node].is_aimed_at = true,
+        }
+    }
+
+    pub fn begin_period(&mut self) {
+        let (number, remaining_ms) = (self.period, PERIOD_US / MS);
+        let calendars = self.leader.periods().keys().cloned();
+        let begin = |calendar| Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms });
+        let commands = calendars.map(begin).collect();
+        self.commit(commands);
+    }
+
+    pub fn at(&mut self, at: u64, action: Action) {
+        let serial = self.serial();
+        self.schedule.insert((at, serial), action);
+    }
+
+    fn repeat(&mut self, gap_us: u64, action: Action) {
+        if self.now < END_US {
+            self.at(self.now + gap_us, action);
+        }
+    }
+
+    pub fn serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    pub fn request(&mut self) -> RequestId {
+        RequestId::new(&self.serial().to_string()).unwrap()
+    }
+
+    pub fn note(&mut self, situation: &'static str) {
+        *self.tally.entry(situation).or_default() += 1;
+    }
+
+    /// The leader's clock. It runs like true time, and stops while there is no leader.
+    pub fn log_time(&self) -> LogTime {
+        LogTime(self.now.max(self.leaderless_until) - self.lag_us)
+    }
+
+    /// The first true time at which a leader's clock has reached a log time.
+    pub fn true_time(&self, at: LogTime) -> u64 {
+        (at.0 + self.lag_us).max(self.leaderless_until)
+    }
+
+    /// Commits an entry, and follows its events.
+    pub fn commit(&mut self, commands: Vec<Command>) -> Vec<Outcome> {
+        assert!(self.now >= self.leaderless_until, "there is no leader");
+        let stamp = self.log_time();
+        self.log.push(Entry { at: self.now, stamp, commands: commands.clone() });
+        let applied = self.leader.apply(self.log.len() as u64, stamp, commands);
+        assert!(self.leader.next_due().is_none_or(|due| due > stamp), "endless ticks");
+        if self.log.len().is_multiple_of(256) {
+            self.leader.check().unwrap();
+        }
+
+        for event in applied.events {
+            match event.kind {
+                EventKind::Queued { lease, .. } => _ = self.waiters.insert(lease, self.now),
+                EventKind::Ended { lease, .. } => _ = self.waiters.remove(&lease),
+                EventKind::Granted { lease, path: GrantPath::Committed, .. } => {
+                    self.waiters.remove(&lease);
+                    self.receive(&self.leader.lease(lease, stamp).unwrap(), None);
+                }
+                EventKind::Granted { path: GrantPath::Adopted, .. } => self.note("adoption"),
+                EventKind::Block(BlockEvent::WrittenOff { .. }) => self.note("write-off"),
+                EventKind::Block(BlockEvent::SettledLate { .. }) => {
+                    self.note("settle after an adoption");
+                }
+                _ => {}
+            }
+        }
+        applied.outcomes
+    }
+
+    /// Without clients, the ticks end with no block or lease left, and all replicas agree.
+    fn come_to_rest(&mut self) {
+        self.now = self.now.max(self.leaderless_until);
+        for _ in 0..10_000 {
+            let usage = self.leader.usage(&self.setup.resource, self.log_time());
+            if self.leader.leases_live() == 0 && usage.is_none_or(|usage| usage.blocks == 0) {
+                break;
+            }
+            self.now = self.true_time(self.leader.next_due().expect("a timer is missing"));
+            self.commit(Vec::new());
+        }
+        self.leader.check().unwrap();
+        assert_eq!((self.leader.leases_live(), self.leader.defects()), (0, 0));
+        for node in &mut self.nodes {
+            node.catch_up(&self.log, u64::MAX);
+            assert_eq!(node.replica.digest(), self.leader.digest());
+        }
+    }
+}
