@@ -7,6 +7,7 @@ use ratequeue_limiter::{
 use crate::naive::{Answer, Happens, LeaseStage};
 use crate::run::{Run, ensure};
 use crate::steps::NAMES;
+use crate::steps::translate::permit_id;
 
 impl Run {
     /// The same lease of both, also when it is new.
@@ -15,7 +16,8 @@ impl Run {
             ensure(!self.ids.contains(&id), || format!("{id} was given out twice"))?;
             self.ids.push(id);
         }
-        ensure(self.ids.get(lease) == Some(&id), || {
+        let is_numbered = self.model.leases[lease].number == id.seq;
+        ensure(self.ids.get(lease) == Some(&id) && is_numbered, || {
             format!("lease {lease} is {:?}, not {id}", self.ids.get(lease))
         })
     }
@@ -54,6 +56,13 @@ impl Run {
                 *version == resource.version
             }
             (Answer::Deleted, Ok(Reply::Deleted)) | (Answer::Noted, Ok(Reply::Noted)) => true,
+            (Answer::Permits(leases), Ok(Reply::Noted)) => {
+                for lease in leases {
+                    let permit = &self.model.leases[*lease];
+                    self.same_lease(*lease, permit_id(permit.salt, permit.number))?;
+                }
+                true
+            }
             (Answer::OneOf(answers), Err(refusal)) => answers.contains(&refused(refusal)?),
             (answer, Err(refusal)) => *answer == refused(refusal)?,
             _ => false,

@@ -8,7 +8,7 @@ use crate::naive::{Answer, Happens, LeaseStage};
 pub type Tally = BTreeMap<&'static str, u64>;
 
 /// What a long run must have seen, each at least once in a thousand sequences.
-pub const KINDS: [&str; 60] = [
+pub const KINDS: [&str; 70] = [
     "waiting",
     "held",
     "limit exceeded",
@@ -69,6 +69,16 @@ pub const KINDS: [&str; 60] = [
     "granted by an alternative",
     "rejected in one place",
     "is withdrawn",
+    "block opened",
+    "block closed",
+    "block written off",
+    "block removed",
+    "settled",
+    "settle ignored",
+    "settled after a delete",
+    "settled after its adoption",
+    "duplicate key",
+    "adopted",
 ];
 
 pub fn kind_of(answer: &Answer) -> &'static str {
@@ -101,7 +111,7 @@ pub fn kind_of(answer: &Answer) -> &'static str {
         Answer::Deleted => "deleted",
         Answer::WrongVersion(_) => "wrong version",
         Answer::Invalid => "invalid",
-        Answer::Noted => "noted",
+        Answer::Noted | Answer::Permits(_) => "noted",
         Answer::LaneFull(_) => "lane full",
         Answer::IsInstance => "is instance",
         Answer::TemplateInUse => "template in use",

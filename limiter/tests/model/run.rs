@@ -111,10 +111,14 @@ impl Run {
     fn entry(&mut self, stamp: LogTime, step: &Step) -> Result<(), String> {
         let now = self.state.now();
         self.index += 1;
-        self.model.targets = self.targets();
+        (self.model.targets, self.model.block_targets) =
+            (self.targets(), self.model.blocks.clone());
         let lease_of = |request| self.model.targets.get(&request).map(|lease| self.ids[*lease]);
-        let commands: Vec<_> =
-            step.commands.iter().map(|command| translate::command(command, lease_of)).collect();
+        let block_of = |name: &str, nth| {
+            self.model.block_target(name, nth).map(|block| (block.first, block.settled, block.salt))
+        };
+        let translate = |command| translate::command(command, lease_of, block_of);
+        let commands: Vec<_> = step.commands.iter().map(translate).collect();
 
         let is_readable = commands.iter().all(|command| command.level() <= self.model.level);
         ensure(is_readable, || "a command needs a higher level".to_owned())?;
@@ -183,7 +187,13 @@ impl Run {
                 .collect::<Vec<_>>()
         };
         let is_shared = |resource: &Resource| resource.lanes.is_on || resource.template.is_some();
+        // So are the blocks of a deleted resource.
+        let blocks = |state: &State| {
+            let blocks = state.to_records().filter(|(key, _)| matches!(key, RecordKey::Block(_)));
+            blocks.collect::<Vec<_>>()
+        };
         let acts = !applied.events.is_empty()
+            || blocks(&alone) != blocks(&self.state)
             || (self.model.resources.iter().any(is_shared)
                 && records(&alone) != records(&self.state));
         ensure(acts, || format!("nothing happens at the due time {due}"))

@@ -1,6 +1,6 @@
 //! What must hold of the state after every step, and what it shows.
 
-use ratequeue_limiter::{Applied, LeaseId, LogTime, Phase};
+use ratequeue_limiter::{Applied, Cost, LeaseId, LogTime, Phase};
 
 use crate::compare::life;
 use crate::history::KnownLease;
@@ -26,8 +26,9 @@ impl Run {
         self.history.record(self.state.now(), &applied.events, known)
     }
 
-    /// Held cost is within the quota, or on its way down after the limit was lowered.
+    /// Held and reserved cost is within the quota, or on its way down after the limit was lowered.
     pub fn check_concurrency(&mut self, step: &Step) -> Result<(), String> {
+        let settles = step.commands.iter().any(|command| matches!(command, Command::Sync(_)));
         for id in 0..self.model.resources.len() {
             let changed = step.commands.iter().any(|command| {
                 matches!(command, Command::Put { resource, .. } | Command::Patch { resource, .. }
@@ -45,11 +46,14 @@ impl Run {
                     .get_key_value(limit.name.as_str())
                     .ok_or("no limit")?;
                 let excess = self.excess.entry((id, key)).or_insert(0);
-                let most = limit.quota.max(if changed { u64::MAX } else { *excess });
-                ensure(limit.used <= most, || {
-                    format!("{} holds {} of {}", limit.name, limit.used, limit.quota)
+                // A permit reserves one slot, whatever it costs under a later limit.
+                let may_grow = changed || (settles && limit.cost != Cost::One);
+                let most = limit.quota.max(if may_grow { u64::MAX } else { *excess });
+                let taken = limit.used + limit.reserved;
+                ensure(taken <= most, || {
+                    format!("{} holds {taken} of {}", limit.name, limit.quota)
                 })?;
-                *excess = limit.used;
+                *excess = taken;
             }
         }
 
@@ -67,6 +71,7 @@ impl Run {
             }
             let is_fresh = resource.template.is_some()
                 && !self.model.has_leases(id)
+                && self.model.blocks_of(id).next().is_none()
                 && !resource.lanes.is_on
                 && resource.pause.until() <= now
                 && resource.limits.values().all(|limit| limit.used(0, now) == 0);
@@ -100,6 +105,7 @@ impl Run {
             let name = |id: usize| self.model.resources[id].name;
             let any_of = lease.pool.iter().flat_map(|_| lease.places()).map(name);
             let is_placed = view.resource.as_str() == name(lease.resource)
+                && view.is_fast == lease.permit.is_some()
                 && view.any_of.iter().map(|name| name.as_str()).eq(any_of)
                 && view.lane.as_ref().map_or("default", |lane| lane.as_str()) == lease.acquire.lane;
             ensure(is_placed, || format!("{view:?} is not in the place of {lease:?}"))?;
@@ -154,7 +160,11 @@ impl Run {
             ensure(limit.used == used, || {
                 format!("{} uses {}, should be {used}", limit.name, limit.used)
             })?;
+            let reserved = self.model.reserved(id, limit.name.as_str());
+            ensure(limit.reserved == reserved, || format!("{limit:?} should reserve {reserved}"))?;
         }
+        let blocks = self.model.blocks_of(id).count() as u64;
+        ensure(usage.blocks == blocks, || format!("{name} should have {blocks} blocks"))?;
 
         let until = resource.pause.until();
         let left = (until != u64::MAX).then(|| until.saturating_sub(now.0).div_ceil(1000));

@@ -1,8 +1,8 @@
 //! What must hold on the recorded history of any run, whoever says what should have happened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_limiter::{Event, EventKind, LeaseId, LeaseState, LogTime, ResourceName};
+use ratequeue_limiter::{Event, EventKind, GrantPath, LeaseId, LeaseState, LogTime, ResourceName};
 
 /// What is known of a lease without asking the core.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ struct Seen {
 #[derive(Debug, Default)]
 pub struct History {
     now: LogTime,
-    token: u64,
+    tokens: BTreeSet<u64>,
     leases: BTreeMap<LeaseId, Seen>,
 }
 
@@ -51,12 +51,13 @@ impl History {
         for event in events {
             match event.kind {
                 EventKind::Queued { lease, .. } => self.queued(event, lease, known(lease))?,
-                EventKind::Granted { lease, fencing_token, .. } => {
-                    ensure(fencing_token > self.token, || {
-                        format!("token {fencing_token} after {}", self.token)
+                EventKind::Granted { lease, fencing_token, path, .. } => {
+                    let highest = self.tokens.last().copied().unwrap_or(0);
+                    let is_in_order = fencing_token > highest || path.is_fast();
+                    ensure(self.tokens.insert(fencing_token) && is_in_order, || {
+                        format!("token {fencing_token} after {highest}")
                     })?;
-                    self.token = fencing_token;
-                    self.granted(event, lease, &known)?;
+                    self.granted(event, lease, path, &known)?;
                 }
                 EventKind::Ended { lease, state, .. } => self.ended(lease, state, known(lease))?,
                 EventKind::Withdrawn { lease } => self.withdrawn(event, lease)?,
@@ -116,12 +117,13 @@ impl History {
         ensure(before > 1 && places.len() == before - 1, || format!("{lease} waits in {places:?}"))
     }
 
-    /// No earlier lease of the lane with the same or a higher priority may still wait, and a pool's
-    /// lease has left its other queues.
+    /// No earlier lease of the lane with the same or a higher priority may still wait, unless the
+    /// grant is fast, and a pool's lease has left its other queues.
     fn granted(
         &mut self,
         event: &Event,
         lease: LeaseId,
+        path: GrantPath,
         of: &impl Fn(LeaseId) -> KnownLease,
     ) -> Result<(), String> {
         let known = of(lease);
@@ -139,7 +141,9 @@ impl History {
             let counts = |other: KnownLease| other.lane == known.lane && !other.may_be_overtaken;
             seen.state == LeaseState::Waiting && before && counts(of(**other))
         });
-        ensure(overtaken.is_none(), || format!("{lease} overtook {overtaken:?}"))?;
+        ensure(overtaken.is_none() || path.is_fast(), || {
+            format!("{lease} overtook {overtaken:?}")
+        })?;
         self.begin(event, lease, known, LeaseState::Held);
         Ok(())
     }

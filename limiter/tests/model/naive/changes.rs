@@ -44,7 +44,10 @@ impl Model {
                     return wrong;
                 }
                 let mut spec = self.resources[id].spec.clone();
-                if !patched(&mut spec, limit, change) || !spec.has_valid_lanes() {
+                if !patched(&mut spec, limit, change)
+                    || !spec.has_valid_lanes()
+                    || !spec.has_valid_grants()
+                {
                     return Answer::Invalid;
                 }
                 self.replace_spec(id, spec);
@@ -95,6 +98,7 @@ impl Model {
                 is_evicted: false,
                 rank: 0,
                 is_changed: false,
+                changed_in: 0,
             });
             self.resources.len() - 1
         });
@@ -116,6 +120,7 @@ impl Model {
             Some(template) => {
                 self.seen.push("reverted");
                 self.follow(id, template);
+                self.resources[id].changed_in = self.entries;
             }
             None => self.resources[id].deleted = true,
         }
@@ -129,6 +134,7 @@ impl Model {
     fn replace_spec(&mut self, id: usize, spec: Spec) {
         self.respec(id, spec);
         self.resources[id].version += 1;
+        self.resources[id].changed_in = self.entries;
         self.settle(id);
         self.publish(id);
         self.forget_calendars();
@@ -153,6 +159,8 @@ impl Model {
 
     /// Carries the usage over to a new spec. The caller settles the resource.
     pub(super) fn respec(&mut self, id: usize, spec: Spec) {
+        let blocks = self.blocks.iter_mut().filter(|block| block.resource == id);
+        blocks.for_each(|block| block.is_overdrawn = true);
         let resource = &mut self.resources[id];
         resource.limits.retain(|name, _| spec.limits.contains_key(name));
         for (name, limit) in &spec.limits {
@@ -186,6 +194,11 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
         return true;
     }
 
+    if let Change::Fast(is_fast) = change {
+        spec.is_fast = *is_fast;
+        return true;
+    }
+
     if let Change::Lane(key, change) = change {
         let set = |amounts: &mut BTreeMap<_, _>, units: Option<u64>| match units {
             Some(units) => _ = amounts.insert(name, units),
@@ -204,7 +217,7 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     let known = spec.limits.get_mut(name);
     match (known, change) {
         (_, Change::Remove) => _ = spec.limits.remove(name),
-        (_, Change::ClaimMs(_) | Change::Lane(..)) => unreachable!("done above"),
+        (_, Change::ClaimMs(_) | Change::Lane(..) | Change::Fast(_)) => unreachable!("done above"),
         (None, Change::Add(limit)) => _ = spec.limits.insert(name, limit.clone()),
         (None, _) => return false,
         (Some(known), Change::Add(limit)) => {

@@ -139,6 +139,9 @@ impl Model {
         if !self.resources[id].lanes.is_on {
             return;
         }
+        if self.leases[lease].permit.is_some() {
+            return self.charge_lane_for_permit(id, lease, &acquire);
+        }
         let turn = self.turn(id, lease, &acquire, !was_queued);
         let is_next = self.is_next(id, turn, acquire.lane);
         let is_earlier = |other: &usize| {
@@ -155,6 +158,20 @@ impl Model {
         if is_next {
             let Lanes { clock, by_name, .. } = &mut self.resources[id].lanes;
             by_name.entry(acquire.lane).or_default().times.insert(turn.0, turn.1);
+            raise(clock, turn.0, turn.1);
+        }
+    }
+
+    /// A permit takes virtual time whoever waits. It is older than all waiters, so it wins a tie.
+    fn charge_lane_for_permit(&mut self, id: usize, lease: usize, acquire: &Acquire) {
+        let is_peer = |other: &usize| self.leases[*other].acquire.priority == acquire.priority;
+        let is_new = !self.lane_queue(id, acquire.lane).iter().any(is_peer);
+        let turn = self.turn(id, 0, acquire, is_new);
+        let is_next = self.ready(id).iter().all(|other| turn <= *other);
+        self.charge_parts(lease);
+        let Lanes { clock, by_name, .. } = &mut self.resources[id].lanes;
+        by_name.entry(acquire.lane).or_default().times.insert(turn.0, turn.1);
+        if is_next {
             raise(clock, turn.0, turn.1);
         }
     }

@@ -76,10 +76,33 @@ impl Model {
         places: &[usize],
         is_granted: bool,
     ) -> usize {
+        self.numbers += 1;
+        let lease = self.admit(acquire, call, places, self.numbers);
+        if is_granted {
+            self.grant(lease, false);
+            return lease;
+        }
+        self.leases[lease].pool = (!acquire.alternatives.is_empty()).then(|| places[1..].to_vec());
+        for id in places {
+            self.activate_lane(*id, lease);
+            self.events.push((*id, lease, Happens::Queued));
+        }
+        lease
+    }
+
+    /// Creates a lease that has yet to be granted or queued.
+    pub(super) fn admit(
+        &mut self,
+        acquire: &Acquire,
+        call: u64,
+        places: &[usize],
+        number: u64,
+    ) -> usize {
         let (lease, spec) = (self.leases.len(), &self.resources[places[0]].spec);
         let max_wait_ms = places.iter().map(|id| self.resources[*id].spec.max_wait_ms).max();
         self.leases.push(Lease {
             acquire: acquire.clone(),
+            number,
             resource: places[0],
             life: LeaseStage::Waiting,
             until: self.now + acquire.wait_ms.min(max_wait_ms.unwrap()) * 1000,
@@ -96,19 +119,13 @@ impl Model {
             ended_at: 0,
             forgotten: false,
             progress: Progress::default(),
-            pool: (!is_granted && !acquire.alternatives.is_empty()).then(|| places[1..].to_vec()),
+            pool: None,
             lane_charges: Vec::new(),
             is_out_of_turn: false,
+            permit: None,
+            salt: 0,
+            is_unkeyed: false,
         });
-
-        if is_granted {
-            self.grant(lease, false);
-            return lease;
-        }
-        for id in places {
-            self.activate_lane(*id, lease);
-            self.events.push((*id, lease, Happens::Queued));
-        }
         lease
     }
 

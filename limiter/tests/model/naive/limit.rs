@@ -45,7 +45,11 @@ pub struct Charged {
 }
 
 pub fn cost(limit: &Limit, load: &Load) -> u64 {
-    match (limit.cost, load) {
+    cost_of(limit.cost, load)
+}
+
+pub fn cost_of(cost: Cost, load: &Load) -> u64 {
+    match (cost, load) {
         (Cost::One, _) => 1,
         (Cost::Load, Load::Scalar(n)) => *n,
         (Cost::Load, Load::Map { a, b }) => a + b,
@@ -189,7 +193,7 @@ impl Tracked {
         }
     }
 
-    /// Charges a reserve, which its lane may exceed.
+    /// Charges units that may exceed the bound: those of a reserve or of a block.
     pub fn count(&mut self, lease: usize, units: u64, now: u64) -> Charged {
         self.history.push((now, Happened::Charge { lease: Some(lease), units }));
         Charged { uid: self.uid, era: self.era, units, owner: lease }

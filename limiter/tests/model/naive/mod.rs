@@ -4,6 +4,7 @@
 //! It says what each command must come to and what must happen to every lease. It has no bound on
 //! its work; the steps are few enough that the core's bounds are not reached.
 
+mod blocks;
 mod calendars;
 mod changes;
 mod lanes;
@@ -17,9 +18,10 @@ mod turns;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::steps::{Acquire, Command, Cost, Limit, Load, Report, Spec};
+use crate::steps::{Acquire, Command, Cost, Kind, Limit, Load, Report, Spec};
+use blocks::{Block, Permit};
 use lanes::Lanes;
-use limit::{Charged, Tracked, cost, max_cost};
+use limit::{Charged, Tracked, capacity, cost, max_cost};
 use reports::{Pause, Progress};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +87,8 @@ pub enum Answer {
     NoMember(String),
     /// The refusals of a pool's resources. Estimates decide which one is reported.
     OneOf(Vec<Answer>),
+    /// The leases that permits have become.
+    Permits(Vec<usize>),
 }
 
 /// What happens to a lease.
@@ -101,6 +105,8 @@ pub enum Happens {
 #[derive(Debug, Clone)]
 pub struct Lease {
     pub acquire: Acquire,
+    /// Its number, which is out of order for a permit.
+    pub number: u64,
     pub resource: usize,
     pub life: LeaseStage,
     pub until: u64,
@@ -123,6 +129,11 @@ pub struct Lease {
     pub pool: Option<Vec<usize>>,
     lane_charges: Vec<Charged>,
     is_out_of_turn: bool,
+    /// `Some` if it was granted from a block, which has the salt.
+    pub permit: Option<Permit>,
+    pub salt: u128,
+    /// True if a retry of its request does not find it.
+    is_unkeyed: bool,
 }
 
 #[derive(Debug)]
@@ -143,6 +154,8 @@ pub struct Resource {
     rank: u64,
     /// True until the waiters have been checked against a new spec.
     is_changed: bool,
+    /// The entry from which its spec is in effect.
+    changed_in: u64,
 }
 
 #[derive(Debug)]
@@ -173,6 +186,12 @@ pub struct Model {
     periods: BTreeMap<(u64, &'static str), (i64, u64)>,
     /// The resources that have yet to be settled because a pool's lease changed them.
     touched: VecDeque<usize>,
+    entries: u64,
+    /// The lease numbers that were issued or reserved.
+    numbers: u64,
+    pub blocks: Vec<Block>,
+    /// The blocks as they were when the entry began.
+    pub block_targets: Vec<Block>,
 }
 
 impl Model {
@@ -189,7 +208,9 @@ impl Model {
             }
         }
         self.now = self.now.max(stamp);
+        self.entries += 1;
         self.events.clear();
+        self.run_block_timers();
         self.settle_all();
     }
 
@@ -233,7 +254,8 @@ impl Model {
 
     /// The lease that a request stands for now.
     pub fn of_request(&self, request: u64) -> Option<usize> {
-        self.leases.iter().position(|lease| lease.acquire.request == request && !lease.forgotten)
+        let is_known = |lease: &Lease| !lease.forgotten && !lease.is_unkeyed;
+        self.leases.iter().position(|lease| lease.acquire.request == request && is_known(lease))
     }
 
     /// Who waits for a turn, in order.
@@ -264,10 +286,16 @@ impl Model {
     /// The limits that do not allow a load now.
     fn blocking(&self, id: usize, load: &Load) -> Vec<String> {
         let limits = self.resources[id].limits.iter();
-        let blocking = limits.filter(|(name, limit)| {
-            !limit.fits(self.needed(&limit.spec, load), self.held_cost(id, name), self.now)
-        });
+        let blocking =
+            limits.filter(|(name, limit)| !self.fits(id, name, self.needed(&limit.spec, load)));
         blocking.map(|(name, _)| (*name).to_owned()).collect()
+    }
+
+    /// Returns true if a limit has the needed units free, besides those that blocks reserve.
+    fn fits(&self, id: usize, name: &str, needed: u64) -> bool {
+        let (limit, reserved) = (&self.resources[id].limits[name], self.reserved(id, name));
+        let is_possible = reserved == 0 || needed + reserved <= capacity(&limit.spec);
+        is_possible && limit.fits(needed + reserved, self.held_cost(id, name), self.now)
     }
 
     /// What must be free: of a load of 0 one unit, which is not charged.
@@ -304,7 +332,7 @@ impl Model {
         let granted = &mut self.leases[lease];
         granted.life = LeaseStage::Held;
         let resource = granted.resource;
-        if self.level > 3 {
+        if self.level > 3 && granted.permit.is_none() {
             granted.ttl_ms = granted.ttl_ms.min(self.resources[resource].spec.max_ttl_ms);
         }
         granted.deadline = self.now + granted.ttl_ms * 1000;
@@ -314,7 +342,14 @@ impl Model {
             granted.claim_until = Some(self.now + self.resources[resource].spec.claim_ms * 1000);
         }
         for (name, limit) in &mut self.resources[resource].limits {
-            let charge = limit.charge(lease, cost(&limit.spec, &granted.acquire.load), self.now);
+            let units = cost(&limit.spec, &granted.acquire.load);
+            let charge = match granted.permit {
+                None | Some(Permit::Reserved) => limit.charge(lease, units, self.now),
+                Some(Permit::Adopted) if limit.spec.kind != Kind::Concurrency => {
+                    limit.count(lease, 0, self.now)
+                }
+                Some(_) => limit.count(lease, units, self.now),
+            };
             granted.charges.insert(name, charge);
         }
         self.events.push((resource, lease, Happens::Granted));
@@ -359,6 +394,11 @@ impl Model {
                 self.begin_period((*period_ms, *zone), *number);
                 Answer::Noted
             }
+            Command::Sync(sync) => self.sync(sync),
+            Command::Adopt { request, resource, block, skip, is_forged } => {
+                let target = self.block_target(resource, *block).filter(|_| !is_forged).cloned();
+                self.adopt(*request, target.as_ref(), *skip)
+            }
             Command::Cancel { requests } => self.cancel(requests),
             Command::Keepalive { requests } => {
                 for request in requests {
@@ -378,12 +418,16 @@ impl Model {
     fn cancel(&mut self, requests: &[u64]) -> Answer {
         let order = |id: usize| {
             let lease = &self.leases[id];
-            ((lease.life == LeaseStage::Waiting).then_some(lease.acquire.priority), id)
+            (
+                (lease.life == LeaseStage::Waiting).then_some(lease.acquire.priority),
+                lease.number,
+                id,
+            )
         };
         let leases = requests.iter().filter_map(|request| self.target(*request));
         let mut leases: Vec<_> = leases.map(order).collect();
         leases.sort_unstable();
-        for (waited, id) in leases.into_iter().rev() {
+        for (waited, _, id) in leases.into_iter().rev() {
             let lease = &self.leases[id];
             let resource = lease.resource;
             let undelivered = lease.progress.deferral.is_some() && lease.call != 0;

@@ -208,9 +208,11 @@ impl Model {
     }
 
     pub(super) fn first_deferred(&self, resource: usize) -> Option<usize> {
-        self.leases
-            .iter()
-            .position(|lease| lease.resource == resource && lease.progress.deferral.is_some())
+        let deferred =
+            self.leases.iter().enumerate().filter(|(_, lease)| {
+                lease.resource == resource && lease.progress.deferral.is_some()
+            });
+        deferred.min_by_key(|(_, lease)| lease.number).map(|(id, _)| id)
     }
 
     /// Recharges deferred leases, oldest first; returns false if one has to wait.

@@ -128,7 +128,7 @@ impl Model {
         let mut needed = self.needed(&limit.spec, &acquire.load);
         let reserves = self.reserves_beside(id, acquire.lane, name);
         if reserves.is_empty() {
-            return limit.fits(needed, held, self.now);
+            return self.fits(id, name, needed);
         }
 
         let (mut taken, scale) = limit.exact(held, self.now);
@@ -141,6 +141,7 @@ impl Model {
         if limit.spec.overdraft {
             needed = needed.min(open.max(1));
         }
+        needed += self.reserved(id, name);
         taken + u128::from(needed) * scale <= u128::from(capacity(&limit.spec)) * scale
     }
 
@@ -159,7 +160,8 @@ impl Model {
             let needed = self.needed(&limit.spec, &acquire.load);
             // The overdraft of another lane does not delay a reserve.
             let (used, scale) = limit.exact(self.held_cost(id, name), self.now);
-            used + u128::from(needed) * scale <= u128::from(max_cost(&limit.spec)) * scale
+            let taken = u128::from(needed + self.reserved(id, name));
+            used + taken * scale <= u128::from(max_cost(&limit.spec)) * scale
                 && needed <= max_cost(&reserve.spec)
                 && reserve.fits(needed, *held, self.now)
         };
@@ -197,6 +199,7 @@ impl Model {
             }
             let units = cost(&tracked.spec, &lease.acquire.load);
             lease.lane_charges.push(match part {
+                Part::Ceiling if lease.permit.is_some() => tracked.count(id, units, now),
                 Part::Ceiling => tracked.charge(id, units, now),
                 // The bucket of a reserve pays only for as much as it holds.
                 Part::Reserve if tracked.spec.kind == Kind::Bucket && !is_reserved => {

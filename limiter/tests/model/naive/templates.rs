@@ -33,6 +33,7 @@ impl Model {
         if found.is_some() {
             self.seen.push("used after its eviction");
             self.resources[id].version = self.resources[template].version;
+            self.resources[id].changed_in = self.resources[template].changed_in;
         } else {
             self.follow(id, template);
             self.resources[id].is_changed = false;
@@ -44,6 +45,7 @@ impl Model {
     pub(super) fn follow(&mut self, id: usize, template: usize) {
         self.respec(id, self.resources[template].spec.clone());
         self.resources[id].version = self.resources[template].version;
+        self.resources[id].changed_in = self.resources[template].changed_in;
         self.resources[id].template = Some(template);
     }
 

@@ -28,7 +28,7 @@ impl Model {
             })
             .collect();
 
-        due.sort_by_key(|lease| (timer(&self.leases[*lease]), *lease));
+        due.sort_by_key(|lease| (timer(&self.leases[*lease]), self.leases[*lease].number));
         for lease in due {
             match self.leases[lease].life {
                 LeaseStage::Held

@@ -19,7 +19,7 @@ pub(super) struct Dice {
     pub rng: StdRng,
     pub features: Features,
     requests: u64,
-    acquires: Vec<Acquire>,
+    pub acquires: Vec<Acquire>,
     /// Large and slow rates only, so that there is much to give back.
     roomy: bool,
     level: u32,
@@ -91,7 +91,7 @@ impl Dice {
     }
 
     /// The request of a lease, mostly a recent one; sometimes any request, or none that was made.
-    fn known(&mut self) -> u64 {
+    pub fn known(&mut self) -> u64 {
         if self.acquires.is_empty() || self.one_in(20) {
             return self.rng.random_range(0..=self.requests);
         }
@@ -119,6 +119,9 @@ impl Dice {
         }
         let resource = if self.one_in(4) { RESOURCES[1] } else { RESOURCES[0] };
         let resource = self.instance_or(resource);
+        if let Some(command) = self.block_command(resource) {
+            return command;
+        }
         let kinds = match self.level {
             1 => 200,
             2 | 3 => 232,
@@ -222,7 +225,7 @@ impl Dice {
         if self.level == 1 { 0 } else { self.pick(&[1, 1, 1, 2, 2, 0]) }
     }
 
-    fn load(&mut self, most: u64) -> Load {
+    pub fn load(&mut self, most: u64) -> Load {
         if self.one_in(4) {
             Load::Map {
                 a: self.rng.random_range(0..=most / 2),
@@ -313,8 +316,10 @@ impl Dice {
             max_pause_ms: if self.level > 3 { self.pick(&[0, 500, 3_000]) } else { 60_000 },
             headroom_percent: if self.level > 3 { self.pick(&[0, 25, 50]) } else { 0 },
             lanes: BTreeMap::new(),
+            is_fast: false,
         };
         let spec = self.with_lanes(spec);
+        let spec = self.with_grants(spec);
 
         let spec =
             if self.one_in(4) { self.puts.get(resource).cloned().unwrap_or(spec) } else { spec };

@@ -5,6 +5,7 @@
 //! r7", "go to the next due time"), so that a failing list of steps can be shortened and still
 //! means something.
 
+mod blocks;
 mod dice;
 mod sharing;
 pub mod translate;
@@ -42,6 +43,8 @@ pub enum Cost {
     DimensionA,
 }
 
+pub const COSTS: [Cost; 3] = [Cost::One, Cost::Load, Cost::DimensionA];
+
 /// Which corrections a release makes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrueUp {
@@ -75,6 +78,7 @@ pub struct Spec {
     pub max_pause_ms: u64,
     pub headroom_percent: u64,
     pub lanes: BTreeMap<&'static str, Lane>,
+    pub is_fast: bool,
 }
 
 /// The settings of a lane.
@@ -95,6 +99,14 @@ impl Spec {
     pub fn lane(&self, name: &str) -> &Lane {
         static UNCONFIGURED: Lane = Lane::UNCONFIGURED;
         self.lanes.get(name).or(self.lanes.get("*")).unwrap_or(&UNCONFIGURED)
+    }
+
+    pub fn has_valid_grants(&self) -> bool {
+        let is_weighted =
+            |limit: &Limit| limit.kind == Kind::Concurrency && limit.cost != Cost::One;
+        let has_share = |lane: &Lane| !lane.max.is_empty() || !lane.reserve.is_empty();
+        !self.is_fast
+            || !(self.limits.values().any(is_weighted) || self.lanes.values().any(has_share))
     }
 
     pub fn has_valid_lanes(&self) -> bool {
@@ -134,6 +146,7 @@ pub enum Change {
     /// Of the resource.
     ClaimMs(Option<u64>),
     Lane(&'static str, LaneChange),
+    Fast(bool),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -177,6 +190,30 @@ pub struct Acquire {
     pub ttl_ms: Option<u64>,
     pub lane: &'static str,
     pub alternatives: Vec<&'static str>,
+}
+
+/// A holder's report on one resource.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sync {
+    pub resource: &'static str,
+    /// Selects one of the resource's blocks, counted from the newest.
+    pub block: usize,
+    /// The distance of the first settle from the block's next permit.
+    pub skip: i64,
+    /// Requests with their call numbers.
+    pub settles: Vec<(Acquire, u64)>,
+    /// The permits that the close counts beyond those that were settled before the entry.
+    pub close: Option<u64>,
+    pub open: Option<Open>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Open {
+    pub holder: u64,
+    pub salt: u128,
+    /// In the order of [`COSTS`].
+    pub units: [u64; 3],
+    pub ttl_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -240,6 +277,15 @@ pub enum Command {
         period_ms: u64,
         zone: &'static str,
         number: i64,
+    },
+    Sync(Sync),
+    /// Selects a permit like [`Sync`]. A forged one has another owner than its tag.
+    Adopt {
+        request: u64,
+        resource: &'static str,
+        block: usize,
+        skip: i64,
+        is_forged: bool,
     },
     Tick,
 }

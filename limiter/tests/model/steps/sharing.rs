@@ -2,7 +2,7 @@
 //! no random number, which keeps the steps of the earlier levels as they were.
 
 use rand::RngExt;
-use ratequeue_limiter::LEVEL_SHARING;
+use ratequeue_limiter::{LEVEL_FAST, LEVEL_SHARING};
 
 use super::dice::{Dice, LIMITS};
 use super::{
@@ -19,14 +19,16 @@ pub struct Features {
     pub templates: bool,
     pub calendars: bool,
     pub pools: bool,
+    pub fast: bool,
 }
 
 impl Features {
-    /// Every combination occurs, and a third of the seeds have none.
+    /// Every combination occurs, and a third of the seeds have none of the first four.
     pub fn of(level: u32, seed: u64) -> Self {
         let bits = seed / 14 % 23;
         let has = |bit: u64| level >= LEVEL_SHARING && bits < 16 && bits & bit != 0;
-        Self { lanes: has(1), templates: has(2), calendars: has(4), pools: has(8) }
+        let fast = level >= LEVEL_FAST && seed % 11 < 4;
+        Self { lanes: has(1), templates: has(2), calendars: has(4), pools: has(8), fast }
     }
 }
 

@@ -1,16 +1,22 @@
 //! Steps in the words of the core.
 
 use std::collections::BTreeMap;
+use std::hash::Hasher;
 
 use ratequeue_limiter as core;
 use ratequeue_limiter::{
     Algorithm, LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Patch, QueueSpec,
 };
 
+use siphasher::sip::SipHasher13;
+
 use super::{
-    Acquire, Change, Command, Condition, Cost, Kind, Lane, LaneChange, Limit, Load, Report, Spec,
-    TEMPLATES, TrueUp, Used,
+    Acquire, COSTS, Change, Command, Condition, Cost, Kind, Lane, LaneChange, Limit, Load, Report,
+    Spec, Sync, TEMPLATES, TrueUp, Used,
 };
+
+/// The first number of a block, its settled permits and its salt.
+pub type BlockTarget = (u64, u64, u128);
 
 /// An id that no lease has.
 const NOBODY: LeaseId = LeaseId { seq: 1 << 40, tag: 7 };
@@ -148,9 +154,43 @@ fn spec(spec: &Spec) -> core::ResourceSpec {
         max_pause_ms: spec.max_pause_ms,
         headroom_percent: spec.headroom_percent,
     };
-    let lanes = spec.lanes.iter().map(lane).collect();
+    let (lanes, way) = (spec.lanes.iter().map(lane).collect(), grants(spec.is_fast));
     let spec = core::ResourceSpec::new(limits, queue, lease).unwrap();
-    spec.with_feedback(feedback).unwrap().with_lanes(lanes).unwrap()
+    let spec = spec.with_feedback(feedback).unwrap().with_lanes(lanes).unwrap();
+    spec.with_grants(way).unwrap()
+}
+
+fn grants(is_fast: bool) -> core::Grants {
+    if is_fast { core::Grants::Fast } else { core::Grants::Committed }
+}
+
+/// The id of a permit for a client without an API key.
+pub fn permit_id(salt: u128, seq: u64) -> LeaseId {
+    let mut hasher = SipHasher13::new_with_key(&salt.to_le_bytes());
+    hasher.write(&seq.to_le_bytes());
+    LeaseId { seq, tag: u32::try_from(hasher.finish() >> 32).unwrap() }
+}
+
+fn sync(sync: &Sync, target: Option<BlockTarget>) -> core::SyncBlocks {
+    let node = sync.open.as_ref().map_or(0, |open| open.holder);
+    let mut report = core::SyncBlocks::new(core::HolderId { node, process: 1 });
+    if let Some((block, settled, salt)) = target {
+        let numbers = (block + settled).saturating_add_signed(sync.skip)..;
+        report.settles.extend(numbers.zip(&sync.settles).map(|(seq, (asked, call))| {
+            let (lease, ttl_ms) = (permit_id(salt, seq), asked.ttl_ms.unwrap());
+            core::Settle { lease, acquire: acquire(asked), ttl_ms, call: *call }
+        }));
+        let close = |more| core::CloseBlock { block, granted: settled + more };
+        report.closes.extend(sync.close.map(close));
+    }
+    report.opens.extend(sync.open.iter().map(|open| core::OpenBlock {
+        resource: resource_name(sync.resource),
+        sent_us: 0,
+        salt: open.salt,
+        units: COSTS.map(cost).into_iter().zip(open.units).collect(),
+        ttl_ms: open.ttl_ms,
+    }));
+    report
 }
 
 fn set<T>(value: Option<T>) -> Patch<T> {
@@ -160,7 +200,7 @@ fn set<T>(value: Option<T>) -> Patch<T> {
 fn change(change: &Change) -> Option<LimitPatch> {
     let mut patch = LimitPatch::default();
     match change {
-        Change::Remove | Change::ClaimMs(_) | Change::Lane(..) => return None,
+        Change::Remove | Change::ClaimMs(_) | Change::Lane(..) | Change::Fast(_) => return None,
         Change::Quota(quota) => patch.quota = Patch::Set(*quota),
         Change::Window(window_ms) => patch.window_ms = Patch::Set(*window_ms),
         Change::Burst(burst) => patch.burst = set(*burst),
@@ -190,6 +230,8 @@ fn patch(limit: &str, next: &Change) -> core::ResourcePatch {
     if let Change::ClaimMs(claim_ms) = next {
         patch.queue =
             Patch::Set(core::QueuePatch { claim_ms: set(*claim_ms), ..Default::default() });
+    } else if let Change::Fast(is_fast) = next {
+        patch.grants = Patch::Set(grants(*is_fast));
     } else if let Change::Lane(key, change) = next {
         let key = core::LaneKey::new(key).unwrap();
         patch.lanes = Patch::Set([(key, lane_patch(limit, *change))].into());
@@ -212,9 +254,13 @@ fn condition(condition: Condition) -> core::Condition {
     }
 }
 
-/// A command of the core; `lease_of` knows the leases of requests.
+/// A command of the core; `lease_of` knows the leases of requests, and `block_of` the blocks.
 #[expect(clippy::too_many_lines, reason = "one arm for each command")]
-pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> core::Command {
+pub fn command(
+    command: &Command,
+    lease_of: impl Fn(u64) -> Option<LeaseId>,
+    block_of: impl Fn(&str, usize) -> Option<BlockTarget>,
+) -> core::Command {
     let lease_of = |request: u64| lease_of(request).unwrap_or(NOBODY);
     match command {
         Command::Put { request: id, resource, spec: next, condition: when } => {
@@ -286,6 +332,15 @@ pub fn command(command: &Command, lease_of: impl Fn(u64) -> Option<LeaseId>) -> 
         Command::BeginPeriod { period_ms, zone, number } => {
             let (calendar, number) = (calendar(*period_ms, zone), *number);
             core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms: 20_000 })
+        }
+        Command::Sync(asked) => {
+            core::Command::SyncBlocks(sync(asked, block_of(asked.resource, asked.block)))
+        }
+        Command::Adopt { resource, block, skip, is_forged, .. } => {
+            let lease = block_of(resource, *block).map_or(NOBODY, |(first, settled, salt)| {
+                permit_id(salt, (first + settled).saturating_add_signed(*skip))
+            });
+            core::Command::Adopt(core::Adopt { lease, owner: is_forged.then_some(core::KeyId(1)) })
         }
         Command::Tick => core::Command::Tick,
     }

@@ -1,0 +1,243 @@
+//! Fast grants: blocks, their permits and their timers.
+
+use std::collections::BTreeSet;
+
+use super::limit::{capacity, cost_of};
+use super::{Answer, Model};
+use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
+
+/// The validity of a block and the grace period after it.
+const WRITE_OFF_US: u64 = 7_000_000;
+
+#[derive(Debug, Clone)]
+pub struct Block {
+    pub resource: usize,
+    /// The number of its first permit.
+    pub first: u64,
+    pub settled: u64,
+    pub salt: u128,
+    holder: u64,
+    permits: u64,
+    ttl_ms: u64,
+    /// By cost, in the order of [`COSTS`].
+    units: [u64; 3],
+    adopted: BTreeSet<u64>,
+    due: u64,
+    is_written_off: bool,
+    /// True once a permit may exceed the limits, because they have changed or it was not reserved.
+    pub(super) is_overdrawn: bool,
+}
+
+/// The way in which a permit's lease is charged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Permit {
+    /// Within its reservation, so the bounds of the limits hold.
+    Reserved,
+    Overdrawn,
+    Adopted,
+}
+
+impl Model {
+    pub fn blocks_of(&self, id: usize) -> impl Iterator<Item = &Block> {
+        self.blocks.iter().filter(move |block| block.resource == id)
+    }
+
+    /// The units of a limit that blocks reserve.
+    pub fn reserved(&self, id: usize, limit: &str) -> u64 {
+        let spec = &self.resources[id].limits[limit].spec;
+        let of = |block: &Block| match spec.kind {
+            Kind::Concurrency => block.permits - block.settled - block.adopted.len() as u64,
+            _ => block.units[spec.cost as usize],
+        };
+        self.blocks_of(id).map(of).sum()
+    }
+
+    /// The block that a step means: one of those that a name had when the entry began.
+    pub fn block_target(&self, name: &str, nth: usize) -> Option<&Block> {
+        let is_named = |block: &&Block| self.resources[block.resource].name == name;
+        let blocks: Vec<_> = self.block_targets.iter().rev().filter(is_named).collect();
+        blocks.get(nth % blocks.len().max(1)).copied()
+    }
+
+    fn block_with(&self, number: u64) -> Option<usize> {
+        let has = |block: &Block| (block.first..block.first + block.permits).contains(&number);
+        self.blocks.iter().position(has)
+    }
+
+    pub(super) fn sync(&mut self, sync: &Sync) -> Answer {
+        let mut made = Vec::new();
+        if let Some(target) = self.block_target(sync.resource, sync.block).cloned() {
+            let next = (target.first + target.settled).saturating_add_signed(sync.skip);
+            for (number, (acquire, call)) in (next..).zip(&sync.settles) {
+                let Some(block) = self.block_with(number) else { continue };
+                made.extend(self.settle_permit(block, (number, target.salt), acquire, *call));
+                let is_last = number + 1 == next + sync.settles.len() as u64;
+                if is_last || self.block_with(number + 1) != Some(block) {
+                    self.turns(self.blocks[block].resource);
+                }
+            }
+            let granted = sync.close.map(|more| target.settled + more);
+            let is_closed =
+                |block: &Block| (block.first, Some(block.settled)) == (target.first, granted);
+            if let Some(block) = self.blocks.iter().position(is_closed) {
+                self.seen.push("block closed");
+                self.blocks.remove(block);
+                self.turns(target.resource);
+            }
+        }
+        sync.open.iter().for_each(|open| self.open(sync.resource, open));
+        Answer::Permits(made)
+    }
+
+    /// Returns the lease that the permit has become, if any.
+    fn settle_permit(
+        &mut self,
+        block: usize,
+        (number, salt): (u64, u128),
+        acquire: &Acquire,
+        call: u64,
+    ) -> Option<usize> {
+        let block = &mut self.blocks[block];
+        if number != block.first + block.settled {
+            self.seen.push("settle ignored");
+            return None;
+        }
+        let (id, costs) = (block.resource, COSTS.map(|cost| cost_of(cost, &acquire.load)));
+        block.settled += 1;
+        for (left, cost) in block.units.iter_mut().zip(costs) {
+            block.is_overdrawn |= cost > *left;
+            *left = left.saturating_sub(cost);
+        }
+        let permit = if block.is_overdrawn { Permit::Overdrawn } else { Permit::Reserved };
+        let was_adopted = block.adopted.remove(&number);
+        if self.resources[id].deleted {
+            self.seen.push("settled after a delete");
+            return None;
+        }
+        if was_adopted {
+            self.seen.push("settled after its adoption");
+            self.charge_rates(id, costs);
+            return None;
+        }
+
+        let is_taken = self.of_request(acquire.request).is_some()
+            || self.memos.iter().any(|memo| memo.request == acquire.request);
+        self.seen.push(if is_taken { "duplicate key" } else { "settled" });
+        let lease = self.hold_permit(id, (number, salt), acquire, call, permit);
+        self.leases[lease].is_unkeyed = is_taken;
+        Some(lease)
+    }
+
+    fn hold_permit(
+        &mut self,
+        id: usize,
+        (number, salt): (u64, u128),
+        acquire: &Acquire,
+        call: u64,
+        permit: Permit,
+    ) -> usize {
+        self.open_lane(id, acquire.lane);
+        let lease = self.admit(acquire, call, &[id], number);
+        (self.leases[lease].permit, self.leases[lease].salt) = (Some(permit), salt);
+        self.leases[lease].ttl_ms = acquire.ttl_ms.unwrap();
+        self.grant(lease, false);
+        lease
+    }
+
+    fn charge_rates(&mut self, id: usize, units: [u64; 3]) {
+        let limits = self.resources[id].limits.values_mut();
+        for limit in limits.filter(|limit| limit.spec.kind != Kind::Concurrency) {
+            limit.count(usize::MAX, units[limit.spec.cost as usize], self.now);
+        }
+    }
+
+    /// Adopts a permit. Later steps name its lease by `request`.
+    pub(super) fn adopt(&mut self, request: u64, target: Option<&Block>, skip: i64) -> Answer {
+        let none = Answer::Permits(Vec::new());
+        let Some(target) = target else { return none };
+        let number = (target.first + target.settled).saturating_add_signed(skip);
+        let Some(block) = self.block_with(number) else { return none };
+        let block = &mut self.blocks[block];
+        let (id, ttl_ms) = (block.resource, Some(block.ttl_ms));
+        let is_unsettled = block.salt == target.salt && number >= block.first + block.settled;
+        if !is_unsettled || self.resources[id].deleted || !block.adopted.insert(number) {
+            return none;
+        }
+
+        let (resource, load, alternatives) = (self.resources[id].name, Load::Scalar(0), Vec::new());
+        let (priority, wait_ms, lane) = (5, 0, "default");
+        let acquire =
+            Acquire { request, resource, load, priority, wait_ms, ttl_ms, lane, alternatives };
+        let lease = self.hold_permit(id, (number, target.salt), &acquire, 0, Permit::Adopted);
+        (self.leases[lease].is_unkeyed, self.leases[lease].progress.is_delivered) = (true, true);
+        self.seen.push("adopted");
+        self.turns(id);
+        Answer::Permits(vec![lease])
+    }
+
+    fn open(&mut self, name: &str, open: &Open) {
+        let Some(id) = self.find(name).filter(|id| !self.resources[*id].is_evicted) else { return };
+        let resource = &self.resources[id];
+        let is_own = |block: &&Block| {
+            self.resources[block.resource].name == name && block.holder == open.holder
+        };
+        let own: Vec<_> = self.blocks.iter().filter(is_own).map(|block| block.salt).collect();
+        let is_waited_for =
+            !self.places(id, |_| true).is_empty() || self.first_deferred(id).is_some();
+        let is_changing = resource.changed_in == self.entries;
+        if !resource.spec.is_fast || is_changing || is_waited_for || self.is_paused(id) {
+            return;
+        }
+
+        let (mut units, mut costs) = (open.units, vec![Cost::One]);
+        for (name, limit) in &resource.limits {
+            let used = limit.used(self.held_cost(id, name), self.now);
+            let half = capacity(&limit.spec).saturating_sub(used) / 2;
+            let amount = &mut units[limit.spec.cost as usize];
+            *amount = half.saturating_sub(self.reserved(id, name)).min(*amount);
+            costs.push(limit.spec.cost);
+        }
+        let is_empty = costs.iter().any(|cost| units[*cost as usize] == 0);
+        if is_empty || own.len() == 2 || own.contains(&open.salt) {
+            return;
+        }
+        self.blocks.push(Block {
+            resource: id,
+            first: self.numbers + 1,
+            settled: 0,
+            salt: open.salt,
+            holder: open.holder,
+            permits: units[0],
+            ttl_ms: open.ttl_ms,
+            units: COSTS.map(|cost| if costs.contains(&cost) { units[cost as usize] } else { 0 }),
+            adopted: BTreeSet::new(),
+            due: self.now + WRITE_OFF_US,
+            is_written_off: false,
+            is_overdrawn: false,
+        });
+        self.numbers += units[0];
+        self.seen.push("block opened");
+    }
+
+    /// Writes off and removes the blocks whose time has come, earliest first.
+    pub(super) fn run_block_timers(&mut self) {
+        loop {
+            let due = (0..self.blocks.len()).filter(|nth| self.blocks[*nth].due <= self.now);
+            let Some(nth) = due.min_by_key(|nth| self.blocks[*nth].due) else { return };
+            let id = self.blocks[nth].resource;
+            self.settle(id);
+            let block = &mut self.blocks[nth];
+            if std::mem::replace(&mut block.is_written_off, true) {
+                self.seen.push("block removed");
+                self.blocks.remove(nth);
+            } else {
+                self.seen.push("block written off");
+                block.due += block.ttl_ms * 1000;
+                let units = std::mem::take(&mut block.units);
+                self.charge_rates(id, units);
+            }
+            self.settle(id);
+            self.settle_touched();
+        }
+    }
+}

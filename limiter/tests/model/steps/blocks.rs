@@ -1,0 +1,81 @@
+//! The random steps for fast grants. They include reports that no holder would send.
+
+use rand::RngExt;
+
+use super::dice::Dice;
+use super::{Acquire, Change, Command, Condition, Cost, Kind, Open, Spec, Sync};
+
+impl Dice {
+    /// Often, a command for fast grants, if the sequence uses them.
+    pub fn block_command(&mut self, resource: &'static str) -> Option<Command> {
+        if !self.features.fast || !self.one_in(3) {
+            return None;
+        }
+        let block = self.rng.random_range(0..3);
+        Some(match self.rng.random_range(0..24) {
+            0 => {
+                let (request, change) = (self.request(), Change::Fast(self.one_in(2)));
+                Command::Patch { request, resource, limit: "l1", change, condition: Condition::Any }
+            }
+            1..5 => {
+                let (skip, is_forged) = (self.pick(&[-1, 0, 0, 0, 1, 2]), self.one_in(6));
+                let request = self.granted_acquire(resource).request;
+                Command::Adopt { request, resource, block, skip, is_forged }
+            }
+            _ => {
+                let count = self.pick(&[0, 0, 1, 1, 2, 3]);
+                Command::Sync(Sync {
+                    resource,
+                    block,
+                    skip: self.pick(&[0, 0, 0, 0, 0, -1, 1]),
+                    settles: (0..count).map(|_| (self.granted_acquire(resource), 1)).collect(),
+                    close: self.one_in(4).then(|| self.pick(&[count, count, count, 0, 1])),
+                    open: self.one_in(2).then(|| self.open()),
+                })
+            }
+        })
+    }
+
+    /// The request of a permit. Some repeat an earlier key.
+    fn granted_acquire(&mut self, resource: &'static str) -> Acquire {
+        let acquire = Acquire {
+            request: if self.one_in(8) { self.known() } else { self.request() },
+            resource,
+            load: self.load(3),
+            priority: self.pick(&[5, 5, 5, 4, 6]),
+            wait_ms: 0,
+            ttl_ms: Some(self.rng.random_range(1..20_000)),
+            lane: self.lane(),
+            alternatives: Vec::new(),
+        };
+        self.acquires.push(acquire.clone());
+        acquire
+    }
+
+    fn open(&mut self) -> Open {
+        Open {
+            holder: self.rng.random_range(1..3),
+            salt: self.rng.random_range(0..8),
+            units: [4, 9, 5].map(|most| self.rng.random_range(0..=most).max(self.pick(&[0, 2, 2]))),
+            ttl_ms: self.pick(&[1, 300, 5_000, 40_000]),
+        }
+    }
+
+    /// Makes most resources of such a sequence fast, and gives them capacity for some blocks.
+    pub fn with_grants(&mut self, mut spec: Spec) -> Spec {
+        if !self.features.fast || self.one_in(5) {
+            return spec;
+        }
+        let factor = self.pick(&[1, 2, 3]);
+        for limit in spec.limits.values_mut() {
+            (limit.quota, limit.burst) = (limit.quota * factor, limit.burst.map(|n| n * factor));
+            if limit.kind == Kind::Concurrency {
+                limit.cost = Cost::One;
+            }
+        }
+        for lane in spec.lanes.values_mut() {
+            (lane.max, lane.reserve) = Default::default();
+        }
+        Spec { is_fast: true, ..spec }
+    }
+}
