@@ -19,18 +19,21 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use goldenscript::ArgumentConsumer;
+use language::fast::{self, Holders, Reporting};
 use language::{Result, print};
 use ratequeue_limiter::{
-    Acquire, Applied, Call, Cancel, Command, Detach, Extend, Keepalive, LEVEL_MAX, LaneUsage,
-    LeaseId, LogTime, Outcome, Reattach, Recharge, Release, Reply, RequestId, ResourceName,
-    ResourceView,
+    Acquire, Adopt, Applied, Call, Cancel, Command, Detach, Extend, Keepalive, LEVEL_MAX,
+    LaneUsage, LeaseId, LogTime, Outcome, Reattach, Recharge, Release, Reply, RequestId,
+    ResourceName, ResourceView, SyncBlocks,
 };
 use twins::Twins;
 
 /// Outcomes of one entry that are listed; more are counted.
 const OUTCOMES_LISTED_MAX: usize = 12;
+/// Reports that `sync` applies before it fails.
+const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 240;
+const SCRIPTS: usize = 274;
 
 struct Script {
     twins: Twins,
@@ -41,6 +44,9 @@ struct Script {
     /// The commands of an entry that is being put together.
     batch: Option<Vec<(String, Command)>>,
     serial: u64,
+    holders: Holders,
+    /// The reports that holders have built, by label.
+    reports: BTreeMap<String, SyncBlocks>,
 }
 
 impl Script {
@@ -52,6 +58,8 @@ impl Script {
             keys: BTreeMap::new(),
             batch: None,
             serial: 0,
+            holders: Holders::default(),
+            reports: BTreeMap::new(),
         }
     }
 
@@ -138,6 +146,13 @@ impl Script {
             "period" => {
                 ("period".to_owned(), Command::BeginPeriod(language::sharing::begin_period(args)?))
             }
+            "open" => (name.to_owned(), Command::SyncBlocks(self.holders.open(self.stamp, args)?)),
+            "close" => (name.to_owned(), Command::SyncBlocks(fast::close(args)?)),
+            "deliver" => {
+                let label = &args.next_pos().ok_or("which report?")?.value;
+                let sync = self.reports.get(label).ok_or("no such report")?.clone();
+                (format!("deliver {label}"), Command::SyncBlocks(sync))
+            }
             "api_key" => {
                 let (subject, change) = language::api_key::change(args, self.serial)?;
                 (subject, Command::ChangeKey(change))
@@ -191,6 +206,11 @@ impl Script {
                     }),
                 )
             }
+            "adopt" => {
+                let (key, mut lease) = self.next_lease(args)?;
+                lease.tag ^= u32::from(args.lookup_parse("forged")?.unwrap_or(false));
+                (format!("adopt {key}"), Command::Adopt(Adopt { lease, owner: fast::owner(args)? }))
+            }
             "recharge" => {
                 let (key, lease) = self.next_lease(args)?;
                 (format!("recharge {key}"), Command::Recharge(Recharge { lease }))
@@ -219,6 +239,47 @@ impl Script {
             entry.push((first.request.to_string(), Command::Acquire(Acquire::clone(&first))));
         }
         self.apply(entry)
+    }
+
+    /// Asks a holder for a permit. A second lease of a key is labelled with a prime.
+    fn fast(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
+        self.serial += 1;
+        let replica = (&self.twins.state, self.stamp);
+        Ok(match self.holders.grant(replica, args, self.serial)? {
+            (key, Ok(view)) => {
+                self.labels.name(view.id, &key);
+                let label = self.labels.of(view.id);
+                self.keys.insert(label.to_owned(), view.id);
+                format!("{label}: {}; {}", print::lease(&view), print::said(&view))
+            }
+            (key, Err(miss)) => format!("{key}: missed, {miss:?}"),
+        })
+    }
+
+    /// Applies the reports of a holder until it has none.
+    fn sync(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
+        let (asked, mut lines) = (Reporting::parse(args)?, Vec::new());
+        for _ in 0..REPORTS_MAX {
+            let sync = self.holders.report((&self.twins.state, self.stamp), &asked);
+            if sync.items() == 0 {
+                return Ok(if lines.is_empty() {
+                    "no report".to_owned()
+                } else {
+                    lines.join("\n")
+                });
+            }
+            lines.push(self.apply(vec![(fast::summary(&sync), Command::SyncBlocks(sync))])?);
+        }
+        Err(format!("endless reports:\n{}", lines.join("\n")).into())
+    }
+
+    /// Builds the next report of a holder, for `deliver`.
+    fn build_report(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
+        let sync = self.holders.report((&self.twins.state, self.stamp), &Reporting::parse(args)?);
+        let label = args.next_pos().ok_or("which label?")?.value.clone();
+        let line = format!("{label}: {}", fast::summary(&sync));
+        self.reports.insert(label, sync);
+        Ok(line)
     }
 
     /// Words that only look.
@@ -291,6 +352,11 @@ impl Script {
                 let key = &args.next_pos().ok_or("which lease?")?.value;
                 let view = state.lease(*self.keys.get(key).ok_or("no such lease")?, self.stamp);
                 format!("{key}: {}", print::age(&view.ok_or("the lease is gone")?))
+            }
+            "awaits" => {
+                let (name, index) = (resource()?, language::number_next(args)?);
+                let is_held = state.awaits_holders(&name, index, self.stamp);
+                format!("@{index}: {}", if is_held { "held" } else { "answered" })
             }
             "due" => state
                 .next_due()
@@ -383,6 +449,10 @@ impl goldenscript::Runner for Script {
                 String::new()
             }
             "crowd" => self.crowd(&mut args)?,
+            "fast" => self.fast(&mut args)?,
+            "sync" => self.sync(&mut args)?,
+            "report" => self.build_report(&mut args)?,
+            "restart" => self.holders.restart(&mut args).map(|()| String::new())?,
             "reload" => {
                 self.twins.reload()?;
                 String::new()

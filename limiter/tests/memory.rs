@@ -12,9 +12,10 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, ClaimName, Command, Condition, Extent, Kind, LEVEL_MAX, LeaseSpec,
-    LimitDraft, LimitName, Load, LogTime, Metadata, NamePattern, Placement, Priority, PutResource,
-    QueueSpec, RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
+    Acquire, Algorithm, ClaimName, CloseBlock, Command, Condition, Cost, Extent, Grants, HolderId,
+    Kind, LEVEL_MAX, LeaseId, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata,
+    NamePattern, OpenBlock, Placement, Priority, PutResource, QueueSpec, RequestId, ResourceName,
+    ResourceSpec, Settle, State, SyncBlocks, WaitMs, caps,
 };
 
 /// How many of each thing are made.
@@ -177,4 +178,47 @@ fn a_lease_takes_little_in_any_stage() {
         let given_back = bytes_each(&mut state, LogTime(60_000_000), |_| Command::Tick);
         assert_takes("one that has ended", live + given_back, 350);
     }
+}
+
+/// The worst case for the table of leases: one permit of each block is used, so each lease has a
+/// page to itself.
+#[test]
+fn unused_permits_take_one_page_until_their_neighbor_is_evicted() {
+    let Command::PutResource(mut put) = put("api", slots(1 << 20)) else { panic!("not a put") };
+    put.spec = put.spec.with_grants(Grants::Fast).unwrap();
+    let mut state = State::at_level(LEVEL_MAX);
+    state.apply(0, LogTime(0), vec![Command::PutResource(put)]);
+
+    let sync = |nth: u64| {
+        let Command::Acquire(acquire) = acquire("api", nth) else { panic!("not an acquire") };
+        let mut sync = SyncBlocks::new(HolderId { node: 1, process: 1 });
+        sync.opens.extend((nth + 1 < MADE).then(|| OpenBlock {
+            resource: acquire.resource.clone(),
+            sent_us: 0,
+            salt: nth.into(),
+            units: vec![(Cost::One, caps::BLOCK_PERMITS_MAX)],
+            ttl_ms: 1_000,
+        }));
+        if let Some(block) = nth.checked_sub(1).map(|last| last * caps::BLOCK_PERMITS_MAX + 1) {
+            let lease = LeaseId { seq: block, tag: 0 };
+            sync.settles.push(Settle { lease, acquire, ttl_ms: 1_000, call: 1 });
+            sync.closes.push(CloseBlock { block, granted: 1 });
+        }
+        Command::SyncBlocks(sync)
+    };
+    let mut bytes = bytes_each(&mut state, LogTime(0), sync);
+    assert_eq!(state.leases_live() as u64, MADE - 1);
+    assert_takes("a lease among unused permits", bytes, 1_030);
+
+    for minutes in 1..=2 {
+        bytes += bytes_each(&mut state, LogTime(0).after_ms(minutes * 61_000), |_| Command::Tick);
+    }
+    let freed = allocation_counter::measure(|| {
+        for _ in 0..2 {
+            state.freeze(Extent::Full).unwrap();
+            state.abandon();
+        }
+    });
+    bytes += freed.bytes_current / i64::try_from(MADE).unwrap();
+    assert_takes("one that was evicted", bytes, 50);
 }

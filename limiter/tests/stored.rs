@@ -13,10 +13,11 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, BeginPeriod, Calendar, CalendarPeriod, ClaimName, Command, Condition,
-    DeleteResource, Extend, Feedback, Kind, LEVEL_SHARING, LaneKey, LaneName, LanePatch, LaneSpec,
-    LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata, NamePattern,
-    Patch, PatchResource, Placement, Priority, PutResource, QueueSpec, RecordKey, Release, Reply,
+    Acquire, Adopt, Algorithm, BeginPeriod, Calendar, CalendarPeriod, ClaimName, Command,
+    Condition, Cost, DeleteResource, Extend, FastRequest, Feedback, Grants, Holder, HolderId,
+    KeyId, Kind, LEVEL_FAST, LEVEL_SHARING, LaneKey, LaneName, LanePatch, LaneSpec, LeaseId,
+    LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata, NamePattern, Patch,
+    PatchResource, Placement, Priority, PutResource, QueueSpec, RecordKey, Release, Reply, Report,
     RequestId, ResourceName, ResourcePatch, ResourceSpec, State, TtlMs, WaitMs, WorkOutcome,
     ZoneName,
 };
@@ -308,4 +309,68 @@ fn the_commands_and_records_of_sharing_keep_their_bytes() {
     let change = state.to_records().find(|(key, _)| matches!(key, RecordKey::TemplateChange(_)));
     lines += &format!("TemplateChange: {}\n", hex(&change.unwrap()));
     assert_eq!(lines, SHARING, "\nthe format changed:\n{lines}");
+}
+
+/// The commands, permits and records of fast grants, a line each.
+const FAST: &str = include_str!("stored/fast.hex");
+
+/// A put of a fast resource, and a patch that repeats its setting.
+fn fast_changes() -> [Command; 2] {
+    let Command::PutResource(mut put) = put("api") else { unreachable!() };
+    let mut limits = limits();
+    limits.values_mut().for_each(|limit| limit.quota = Some(1_000));
+    let input = LimitName::new("input").unwrap();
+    limits.last_entry().unwrap().get_mut().cost = Some(Cost::Dimension(input));
+    let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
+    put.spec = spec.with_grants(Grants::Fast).unwrap();
+    let patch = PatchResource {
+        request: request("patch"),
+        resource: put.resource.clone(),
+        patch: ResourcePatch { grants: Patch::Set(Grants::Fast), ..ResourcePatch::default() },
+        condition: Condition::Any,
+    };
+    [Command::PutResource(put), Command::PatchResource(patch)]
+}
+
+#[test]
+fn the_commands_and_records_of_fast_grants_keep_their_bytes() {
+    let (mut state, mut lines, mut index) = (State::at_level(LEVEL_FAST), String::new(), 0);
+    let mut apply = |state: &mut State, command: Command| {
+        index += 1;
+        assert_eq!(command.level(), LEVEL_FAST, "{command:?}");
+        lines += &format!("command {index}: {}\n", hex(&command));
+        state.apply(index, LogTime(index * 1_000), vec![command]).outcomes.remove(0).unwrap();
+    };
+    fast_changes().into_iter().for_each(|change| apply(&mut state, change));
+
+    let (id, owner) = (HolderId { node: 2, process: 77 }, Some(KeyId(0xabc)));
+    let mut holder = Holder::new(id, ResourceName::new("api").unwrap());
+    let grant = |holder: &mut Holder, state: &State, key: &str| {
+        let load = Load::Map(BTreeMap::from([(LimitName::new("input").unwrap(), 7)]).into());
+        let Command::Acquire(acquire) = acquire(key, load) else { unreachable!() };
+        let request = FastRequest { acquire: &acquire, owner, call: 9, is_keyed: true };
+        holder.grant(state, request, (500, state.now()))
+    };
+    let report = |holder: &mut Holder, state: &State, salt| {
+        let mut report = Report::new(id);
+        holder.report(state, 500, salt, &mut report);
+        Command::SyncBlocks(report.sync)
+    };
+    let salt = Some(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+    grant(&mut holder, &state, "a").unwrap_err();
+    let open = report(&mut holder, &state, salt);
+    apply(&mut state, open);
+    report(&mut holder, &state, salt);
+
+    let settled = grant(&mut holder, &state, "b").unwrap();
+    let settle = report(&mut holder, &state, salt);
+    apply(&mut state, settle);
+    let adopted = grant(&mut holder, &state, "c").unwrap();
+    apply(&mut state, Command::Adopt(Adopt { lease: adopted.id, owner }));
+    lines += &format!("close: {}\n", hex(&report(&mut holder, &state, None)));
+    lines += &format!("permit: {}\n", hex(&settled));
+    for (key, record) in state.to_records() {
+        lines += &format!("{key:?}: {}\n", hex(&(key, &record)));
+    }
+    assert_eq!(lines, FAST, "\nthe format changed:\n{lines}");
 }

@@ -19,13 +19,14 @@
 //! period PERIOD NUMBER left=T [zone=ZONE]: the leader reports the period of a calendar
 //! ```
 //! `SETTINGS` is `weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. A calendar window is
-//! `fixed/10/period.day/zone.CET`.
+//! `fixed/10/period.day/zone.CET`. `fast.rs` has the words for fast grants.
 //!
 //! `RULE` is `window/10/60s`, `bucket/10/60s`, `concurrency/2` or `rate/10/60s`, and then fields:
 //! `/burst.5`, `/cost.input`, `/true_up.none`, `/overdraft.true`. `CHANGE` is fields: `quota.20/burst.null`. A lease
 //! is named by the key of its request.
 
 pub mod api_key;
+pub mod fast;
 pub mod print;
 pub mod sharing;
 
@@ -236,14 +237,15 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
     queue.max_waiting =
         take(args, "max_waiting").map(number).transpose()?.unwrap_or(queue.max_waiting);
     let pattern = sharing::pattern(args)?;
-    let (mut limits, mut lanes) = (BTreeMap::new(), ResourcePatch::default());
+    let (mut limits, mut rest) = (BTreeMap::new(), ResourcePatch::default());
+    rest.grants = take(args, "grants").map_or(Ok(Patch::Keep), |text| set(text, fast::grants))?;
     for arg in args.rest_key() {
-        if !sharing::add_lane(arg, &mut lanes)? {
+        if !sharing::add_lane(arg, &mut rest)? {
             limits.insert(limit_name(arg)?, limit_draft(&arg.value)?);
         }
     }
 
-    let spec = ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?.patched(&lanes)?;
+    let spec = ResourceSpec::new(limits, queue, lease)?.with_feedback(feedback)?.patched(&rest)?;
     Ok(PutResource { request, resource, spec, condition, pattern })
 }
 
@@ -316,6 +318,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
             "max_ttl" => lease.max_ttl_ms = set(value, time_ms)?,
             "max_pause" => feedback.max_pause_ms = set(value, time_ms)?,
             "headroom" => feedback.headroom_percent = set(value, number)?,
+            "grants" => patch.grants = set(value, fast::grants)?,
             "feedback" => patch.feedback = Patch::Reset,
             "queue" => patch.queue = Patch::Reset,
             "lease" => patch.lease = Patch::Reset,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use ratequeue_limiter::{
-    Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, LaneAmounts, LeaseId, LeaseView,
-    LimitName, Load, Outcome, PauseView, Phase, Placement, Refusal, Reply, ResourceUsage,
-    ResourceView, Rule, TrueUp, caps,
+    BlockEvent, Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, GrantPath, Grants,
+    LaneAmounts, LeaseId, LeaseView, LimitName, Load, Outcome, PauseView, Phase, Placement,
+    Refusal, Reply, ResourceUsage, ResourceView, Rule, TrueUp, Units, caps,
 };
 
 /// More events than this are counted rather than listed.
@@ -44,6 +44,19 @@ fn corrected(refunded: &[(LimitName, u64)], debited: &[(LimitName, u64)]) -> Str
 fn amounts(amounts: &[(LimitName, u64)]) -> String {
     let amounts: Vec<_> = amounts.iter().map(|(name, n)| format!("{name}={n}")).collect();
     if amounts.is_empty() { "nothing".to_owned() } else { amounts.join(" ") }
+}
+
+fn cost(cost: &Cost) -> &str {
+    match cost {
+        Cost::One => "one",
+        Cost::Load => "load",
+        Cost::Dimension(name) => name.as_str(),
+    }
+}
+
+pub fn units(units: &Units) -> String {
+    let units: Vec<_> = units.iter().map(|(of, n)| format!("{}={n}", cost(of))).collect();
+    units.join(" ")
 }
 
 fn blocked(blocked: &Blocked) -> String {
@@ -125,13 +138,14 @@ pub fn lease(view: &LeaseView) -> String {
             time(place.waits_until.0)
         ),
         Phase::Held(grant) => format!(
-            "held, token {}, charged {}, waited {}, until {} (in {}), granted @{}",
+            "held, token {}, charged {}, waited {}, until {} (in {}), granted @{}{}",
             grant.fencing_token,
             amounts(&grant.charged),
             ms(grant.waited_ms),
             time(grant.deadline.0),
             ms(grant.expires_in_ms),
-            grant.log_index
+            grant.log_index,
+            if view.is_fast { ", fast" } else { "" }
         ),
         Phase::Ended(end) => {
             let token = end.fencing_token.map_or(String::new(), |token| format!(", token {token}"));
@@ -227,11 +241,7 @@ pub fn resource(view: &ResourceView) -> String {
             ),
             Rule::Concurrency { quota } => format!("concurrency {quota}"),
         };
-        let cost = match &spec.cost {
-            Cost::One => "one",
-            Cost::Load => "load",
-            Cost::Dimension(name) => name.as_str(),
-        };
+        let cost = cost(&spec.cost);
         let true_up = match spec.true_up {
             TrueUp::Both => "",
             TrueUp::DebitOnly => ", true_up debit_only",
@@ -249,6 +259,7 @@ pub fn resource(view: &ResourceView) -> String {
         let max_waiting = prefixed(", max_waiting ", lane.max_waiting);
         lines.push(format!("  lane {key}: weight {}{max}{reserve}{max_waiting}", lane.weight));
     }
+    lines[0] += if view.spec.grants == Grants::Fast { ", fast" } else { "" };
     lines[0] += &prefixed(", instance of ", view.template.as_ref());
     lines[0] += &prefixed(", match ", view.pattern.as_ref());
     let FeedbackSpec { max_pause_ms, headroom_percent } = view.spec.feedback;
@@ -263,6 +274,9 @@ pub fn resource(view: &ResourceView) -> String {
 /// How a resource stands.
 pub fn usage(usage: &ResourceUsage) -> String {
     let mut line = format!("held {}{}", usage.held, paused(usage.paused.as_ref()));
+    if usage.blocks > 0 {
+        line += &format!(", blocks {}", usage.blocks);
+    }
     if usage.skipped > 0 {
         line += &format!(", skipped {}", usage.skipped);
     }
@@ -277,7 +291,10 @@ pub fn usage(usage: &ResourceUsage) -> String {
 
     for limit in &usage.limits {
         line += &format!("; {} {}/{}", limit.name, limit.used, limit.capacity);
-        if limit.used + limit.remaining != limit.capacity {
+        if limit.reserved > 0 {
+            line += &format!(" and {} reserved", limit.reserved);
+        }
+        if limit.used + limit.reserved + limit.remaining != limit.capacity {
             line += &format!(" (remaining {})", limit.remaining);
         }
         line += &limit.next_in_ms.map_or(String::new(), |next| format!(" next in {}", ms(next)));
@@ -337,10 +354,16 @@ impl Labels {
             EventKind::Queued { lease, load, .. } => {
                 format!("{name}: {} queued, load {load}", self.of(*lease))
             }
-            EventKind::Granted { lease, load, fencing_token, waited_us, .. } => {
+            EventKind::Granted { lease, load, fencing_token, waited_us, path, .. } => {
                 let waited = time(*waited_us);
+                let path = match path {
+                    GrantPath::Committed => "",
+                    GrantPath::Fast => ", fast",
+                    GrantPath::FastDuplicate => ", fast with a duplicate key",
+                    GrantPath::Adopted => ", adopted",
+                };
                 format!(
-                    "{name}: {} granted, load {load}, token {fencing_token}, waited {waited}",
+                    "{name}: {} granted, load {load}, token {fencing_token}, waited {waited}{path}",
                     self.of(*lease)
                 )
             }
@@ -374,6 +397,22 @@ impl Labels {
             EventKind::UsageWarning => format!("{name}: usage warning"),
             EventKind::Withdrawn { lease } => format!("{name}: {} withdrawn", self.of(*lease)),
             EventKind::Resumed => format!("{name}: resumed"),
+            EventKind::Block(event) => format!("{name}: {}", self.block_event(event)),
+        }
+    }
+
+    fn block_event(&self, event: &BlockEvent) -> String {
+        match event {
+            BlockEvent::Opened { block, units: reserved } => {
+                format!("block {block} opened, {}", units(reserved))
+            }
+            BlockEvent::SettledLate { lease, load } => {
+                format!("{} settled late, load {}", self.of(*lease), load.total())
+            }
+            BlockEvent::WrittenOff { block, debited } => {
+                format!("block {block} written off, debited {}", amounts(debited))
+            }
+            BlockEvent::Ended { block } => format!("block {block} ended"),
         }
     }
 
@@ -406,6 +445,7 @@ impl Labels {
                 EventKind::UsageWarning => "usage warning",
                 EventKind::Resumed => "resumed",
                 EventKind::Withdrawn { .. } => "withdrawn",
+                EventKind::Block(_) => "block changed",
             };
             let name = event.pattern.as_ref().map_or(event.resource.as_str(), |all| all.as_str());
             *counts.entry(format!("{name}: {kind}")).or_default() += 1;

@@ -1,0 +1,147 @@
+//! The words for fast grants. Real holders read the script's state, and their clock is log time.
+//!
+//! ```text
+//! put and patch: [grants=fast|committed]
+//! fast NAME [owner=N] [call=N] [as acquire]: asks the holder for a permit
+//! sync NAME [units=UNITS] [stop=true]: applies the holder's reports until it has none
+//! report NAME LABEL [units=UNITS] [stop=true]: only builds one      deliver LABEL: applies it
+//! restart NAME [same_process=true]: replaces the holder
+//!     fast, sync, report and restart: [node=N]
+//! open NAME UNITS [ttl=T] [node=N] [salt=N]: for a holder that never reports
+//! close BLOCK GRANTED      adopt KEY [owner=N] [forged=true]
+//! awaits NAME INDEX: shows if the response to a change in that entry is held
+//! ```
+//! `UNITS` is `one.10/load.100/input.5`. In a report it replaces the amounts that the holder wants.
+
+use std::collections::BTreeMap;
+
+use goldenscript::ArgumentConsumer;
+use ratequeue_limiter::{
+    CloseBlock, FastRequest, Grants, Holder, HolderId, KeyId, LeaseView, LogTime, Miss, OpenBlock,
+    Report, ResourceName, State, SyncBlocks, Units,
+};
+
+use super::{Result, acquire, cost, number, number_next, print, resource, take, time_ms};
+
+/// The holders of a script, by node and resource.
+#[derive(Default)]
+pub struct Holders {
+    holders: BTreeMap<(u64, ResourceName), (HolderId, Holder)>,
+    salts: u128,
+}
+
+pub fn grants(text: &str) -> Result<Grants> {
+    match text {
+        "fast" => Ok(Grants::Fast),
+        "committed" => Ok(Grants::Committed),
+        _ => Err(format!("no way to grant: {text}").into()),
+    }
+}
+
+pub fn owner(args: &mut ArgumentConsumer<'_>) -> Result<Option<KeyId>> {
+    Ok(args.lookup_parse("owner")?.map(KeyId))
+}
+
+fn node(args: &mut ArgumentConsumer<'_>) -> Result<u64> {
+    Ok(args.lookup_parse("node")?.unwrap_or(1))
+}
+
+fn units(text: &str) -> Result<Units> {
+    let amount = |part: &str| {
+        let (name, amount) = part.split_once('.').ok_or_else(|| format!("no units: {text}"))?;
+        Ok((cost(name)?, number(amount)?))
+    };
+    text.split('/').map(amount).collect()
+}
+
+pub fn close(args: &mut ArgumentConsumer<'_>) -> Result<SyncBlocks> {
+    let closes = vec![CloseBlock { block: number_next(args)?, granted: number_next(args)? }];
+    Ok(SyncBlocks { closes, ..SyncBlocks::new(HolderId { node: 0, process: 0 }) })
+}
+
+/// The items of a report.
+pub fn summary(sync: &SyncBlocks) -> String {
+    let settles = sync.settles.iter().map(|settle| format!("settle {}", settle.acquire.request));
+    let closes = sync.closes.iter().map(|close| format!("close {}", close.block));
+    let opens = sync.opens.iter().map(|open| format!("open {}", print::units(&open.units)));
+    let items: Vec<_> = settles.chain(closes).chain(opens).collect();
+    if items.is_empty() { "nothing".to_owned() } else { items.join(", ") }
+}
+
+/// The arguments of `sync` and `report`.
+pub struct Reporting {
+    node: u64,
+    resource: ResourceName,
+    units: Option<Units>,
+    stops: bool,
+}
+
+impl Reporting {
+    pub fn parse(args: &mut ArgumentConsumer<'_>) -> Result<Self> {
+        Ok(Self {
+            node: node(args)?,
+            resource: resource(args)?,
+            units: take(args, "units").map(units).transpose()?,
+            stops: args.lookup_parse("stop")?.unwrap_or(false),
+        })
+    }
+}
+
+impl Holders {
+    fn holder(&mut self, node: u64, resource: &ResourceName) -> &mut (HolderId, Holder) {
+        let id = HolderId { node, process: 1 };
+        let holder = self.holders.entry((node, resource.clone()));
+        holder.or_insert_with(|| (id, Holder::new(id, resource.clone())))
+    }
+
+    fn salt(&mut self) -> u128 {
+        self.salts += 1;
+        self.salts << 64
+    }
+
+    /// Asks a holder for a permit. Returns the key of the request, and the result.
+    pub fn grant(
+        &mut self,
+        (state, now): (&State, LogTime),
+        args: &mut ArgumentConsumer<'_>,
+        serial: u64,
+    ) -> Result<(String, std::result::Result<LeaseView, Miss>)> {
+        let (node, owner) = (node(args)?, owner(args)?);
+        let call = args.lookup_parse("call")?.unwrap_or(1);
+        let acquire = acquire(args, serial)?;
+        let request = FastRequest { acquire: &acquire, owner, call, is_keyed: true };
+        let result = self.holder(node, &acquire.resource).1.grant(state, request, (now.0, now));
+        Ok((acquire.request.to_string(), result))
+    }
+
+    pub fn report(&mut self, (state, now): (&State, LogTime), asked: &Reporting) -> SyncBlocks {
+        let salt = Some(self.salt()).filter(|_| !asked.stops);
+        let (id, holder) = self.holder(asked.node, &asked.resource);
+        let mut report = Report::new(*id);
+        holder.report(state, now.0, salt, &mut report);
+        if let (Some(open), Some(units)) = (report.sync.opens.first_mut(), &asked.units) {
+            open.units.clone_from(units);
+        }
+        report.sync
+    }
+
+    pub fn restart(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<()> {
+        let (node, resource) = (node(args)?, resource(args)?);
+        let (id, holder) = self.holder(node, &resource);
+        id.process += u64::from(!args.lookup_parse("same_process")?.unwrap_or(false));
+        *holder = Holder::new(*id, resource);
+        Ok(())
+    }
+
+    pub fn open(&mut self, now: LogTime, args: &mut ArgumentConsumer<'_>) -> Result<SyncBlocks> {
+        let open = OpenBlock {
+            resource: resource(args)?,
+            sent_us: now.0,
+            salt: args.lookup_parse("salt")?.unwrap_or(self.salt()),
+            units: units(&args.next_pos().ok_or("how much?")?.value)?,
+            ttl_ms: time_ms(take(args, "ttl").unwrap_or("10s"))?,
+        };
+        let holder = HolderId { node: node(args)?, process: 0 };
+        Ok(SyncBlocks { opens: vec![open], ..SyncBlocks::new(holder) })
+    }
+}
