@@ -158,7 +158,12 @@ impl State {
         }
         self.insert_lease(seq, record);
         self.charge_lane(entry.now, resource, seq)?;
-        self.hold(entry, seq, token, path)
+        self.hold(entry, seq, token, path)?;
+        // The next permit of the report competes with the turns that this one has moved.
+        if self.live(resource).has_waiting() {
+            self.refresh_lanes(entry.now, resource, 0)?;
+        }
+        Ok(())
     }
 
     /// Charges every rate limit without a cap. Returns the nonzero units.
