@@ -90,5 +90,6 @@ pub use state::load::Loader;
 pub use state::records::{Meta, Record, RecordKey, RememberedRequest};
 pub use state::resource::ResourceRecord;
 pub use state::template::TemplateChange;
+pub use state::view_blocks::BlockView;
 pub use state::violation::Inconsistent;
 pub use state::{Cut, State};

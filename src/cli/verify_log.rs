@@ -1,5 +1,6 @@
 //! The `log dump` and `verify-log` commands, which read the log of a stopped node.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
@@ -8,11 +9,13 @@ use ratequeue_raft::Replay;
 use ratequeue_storage::{DataDir, GroupName, StateOptions, StateStore, keys};
 use serde::Serialize;
 
-use super::output::{json, print, table};
+use super::output::{cell, json, print, table};
 use super::resource_name;
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
-use crate::verify_log::{Breach, Decision, DecisionKind, Report, Verifier};
+use crate::verify_log::{
+    BlockDecision, Breach, Decision, DecisionKind, Report, Verifier, cost_name, path_name,
+};
 
 /// The log to read.
 #[derive(Debug, Args)]
@@ -36,8 +39,8 @@ pub enum Log {
 
 /// Print every decision in a stopped node's log
 ///
-/// Prints one line for each grant, queued request, lease end, rejection, pause and change of limits
-/// since the newest checkpoint.
+/// Prints one line for each grant, queued request, lease end, rejection, pause, change of limits
+/// and step of a block since the newest checkpoint.
 #[derive(Debug, Args)]
 pub struct Dump {
     #[command(flatten)]
@@ -50,8 +53,8 @@ pub struct Dump {
 /// Verify that a stopped node's log never exceeds a limit
 ///
 /// Replays the log from the newest checkpoint. MOST is the peak usage: held at once, admitted in
-/// one window, or admitted beyond a token bucket's refill. BOUND is the highest limit that was in
-/// force. Exits with code 1 if a limit was exceeded.
+/// one window, or admitted beyond a token bucket's refill, plus what blocks reserved. BOUND is the
+/// highest limit that was in force. Exits with code 1 if a limit was exceeded.
 #[derive(Debug, Args)]
 pub struct VerifyLog {
     #[command(flatten)]
@@ -120,9 +123,10 @@ impl Source {
         let mut limits = verifier.reports();
         limits.retain(|report| is_wanted(&report.resource));
         let (all, first) = verifier.breaches();
-        let of_limits = limits.iter().map(|report| report.breaches).sum();
-        let breaches = if self.resource.is_some() { of_limits } else { all };
         let first_breaches = first.iter().filter(|breach| is_wanted(&breach.resource));
+        let of_limits: u64 = limits.iter().map(|report| report.breaches).sum();
+        let of_others = first_breaches.clone().filter(|breach| breach.limit.is_none()).count();
+        let breaches = if self.resource.is_some() { of_limits + of_others as u64 } else { all };
         Ok(Verdict {
             group: group.to_owned(),
             first_index,
@@ -208,6 +212,9 @@ fn describe(decision: &Decision) -> String {
     // Writing to a string cannot fail.
     let _ = match &decision.kind {
         DecisionKind::Queued { lease, .. } => write!(line, "queued {lease}"),
+        DecisionKind::Granted { lease, fencing_token, path, .. } if path.is_fast() => {
+            write!(line, "granted {lease}, token {fencing_token}, {}", path_name(*path))
+        }
         DecisionKind::Granted { lease, fencing_token, waited_us, .. } => {
             let waited = waited_us / 1_000;
             write!(line, "granted {lease}, token {fencing_token}, after {waited} ms")
@@ -231,9 +238,26 @@ fn describe(decision: &Decision) -> String {
         DecisionKind::Paused { remaining_ms: None, cause } => write!(line, "paused ({cause})"),
         DecisionKind::UsageWarning => write!(line, "usage warning"),
         DecisionKind::Resumed => write!(line, "resumed"),
-        DecisionKind::Block => write!(line, "block"),
+        DecisionKind::Block(step) => write!(line, "{}", describe_block(step)),
     };
     line
+}
+
+fn describe_block(step: &BlockDecision) -> String {
+    match step {
+        BlockDecision::BlockOpened { block, units, node, .. } => {
+            let units: BTreeMap<_, _> =
+                units.iter().map(|(cost, n)| (cost_name(cost), n)).collect();
+            format!("block {block} opened by node {}: {units:?}", cell(*node))
+        }
+        BlockDecision::SettledLate { lease, load, .. } => {
+            format!("settled {lease} late, load {}", load.total())
+        }
+        BlockDecision::BlockWrittenOff { block, units } => {
+            format!("block {block} written off: {units:?}")
+        }
+        BlockDecision::BlockEnded { block } => format!("block {block} ended"),
+    }
 }
 
 const TITLES: [&str; 8] =

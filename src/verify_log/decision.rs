@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Event, EventKind, LeaseId, LimitName, Load, NamePattern, ResourceName, State,
+    BlockEvent, Cost, Event, EventKind, GrantPath, LeaseId, LimitName, Load, NamePattern,
+    ResourceName, State, Units,
 };
 use ratequeue_raft::Replayed;
 use serde::{Serialize, Serializer};
@@ -57,12 +58,15 @@ pub enum DecisionKind {
         /// The idempotency key of the acquire.
         request: Option<String>,
         /// The load; unknown if the resource was deleted in the same entry.
-        #[serde(serialize_with = "load_as_in_api")]
+        #[serde(serialize_with = "optional_load")]
         load: Option<Load>,
         /// Its fencing token.
         fencing_token: u64,
         /// Time in the queue, in microseconds.
         waited_us: u64,
+        /// For a permit of a block: `fast`, `fast_duplicate` or `adopted`.
+        #[serde(skip_serializing_if = "is_committed", serialize_with = "path_as_text")]
+        path: GrantPath,
     },
     /// A lease ended.
     Ended {
@@ -133,6 +137,53 @@ pub enum DecisionKind {
         /// The lease id as the API shows it.
         lease: String,
     },
+    /// A block of fast grants changed.
+    #[serde(untagged)]
+    Block(BlockDecision),
+}
+
+/// A step in the life of a block, which the lease number of its first permit identifies.
+#[derive(Debug, Clone, Serialize)]
+#[serde(tag = "decision", rename_all = "snake_case")]
+pub enum BlockDecision {
+    /// A node reserved capacity. The optional fields are unknown if the resource was deleted in the
+    /// same entry.
+    BlockOpened {
+        /// The block.
+        block: u64,
+        /// The amounts by cost. That of `one` is the number of permits.
+        #[serde(serialize_with = "units_by_cost")]
+        units: Units,
+        /// The node that holds it.
+        node: Option<u64>,
+        /// The fencing token of its first permit.
+        first_token: Option<u64>,
+        /// The longest TTL of a permit.
+        ttl_ms: Option<u64>,
+    },
+    /// An adopted permit was settled, and charged under every rate limit.
+    SettledLate {
+        /// The lease.
+        #[serde(skip)]
+        id: LeaseId,
+        /// The lease id as the API shows it.
+        lease: String,
+        /// The load.
+        #[serde(serialize_with = "load_as_in_api")]
+        load: Load,
+    },
+    /// The block was not closed in time, so the rest of it was charged.
+    BlockWrittenOff {
+        /// The block.
+        block: u64,
+        /// The debits by limit.
+        units: BTreeMap<String, u64>,
+    },
+    /// The block was closed or has run out.
+    BlockEnded {
+        /// The block.
+        block: u64,
+    },
 }
 
 /// A refund or a debit on behalf of a lease.
@@ -168,9 +219,6 @@ impl DecisionKind {
     fn of(group: &str, event: &Event, state: &State) -> Self {
         let shown = |id: LeaseId| format!("{group}.{id}");
         let request = |id: LeaseId| state.request(id).map(|key| key.as_str().to_owned());
-        let amounts = |amounts: &[(LimitName, u64)]| {
-            amounts.iter().map(|(limit, amount)| (limit.to_string(), *amount)).collect()
-        };
         let correction = |id: &LeaseId, units: &[(LimitName, u64)]| Correction {
             id: *id,
             lease: shown(*id),
@@ -181,13 +229,14 @@ impl DecisionKind {
             EventKind::Queued { lease, .. } => {
                 Self::Queued { id: *lease, lease: shown(*lease), request: request(*lease) }
             }
-            EventKind::Granted { lease, fencing_token, waited_us, .. } => Self::Granted {
+            EventKind::Granted { lease, fencing_token, waited_us, path, .. } => Self::Granted {
                 id: *lease,
                 lease: shown(*lease),
                 request: request(*lease),
                 load: state.lease(*lease, state.now()).map(|view| view.load),
                 fencing_token: *fencing_token,
                 waited_us: *waited_us,
+                path: *path,
             },
             EventKind::Ended { lease, state: end, corrections, .. } => {
                 let corrections = corrections.as_deref();
@@ -219,20 +268,93 @@ impl DecisionKind {
             EventKind::Resumed => Self::Resumed,
             EventKind::Block(_) => Self::Block,
             EventKind::Withdrawn { lease } => Self::Withdrawn { lease: shown(*lease) },
+            EventKind::Block(step) => {
+                Self::Block(BlockDecision::of(group, &event.resource, step, state))
+            }
         }
     }
+}
+
+impl BlockDecision {
+    fn of(group: &str, resource: &ResourceName, step: &BlockEvent, state: &State) -> Self {
+        match step {
+            BlockEvent::Opened { block, units } => {
+                let blocks = state.blocks_of(resource);
+                let view = blocks.iter().find(|view| view.id == *block);
+                Self::BlockOpened {
+                    block: *block,
+                    units: units.clone(),
+                    node: view.map(|view| view.node),
+                    first_token: view.map(|view| view.first_token),
+                    ttl_ms: view.map(|view| view.ttl_ms),
+                }
+            }
+            BlockEvent::SettledLate { lease, load } => Self::SettledLate {
+                id: *lease,
+                lease: format!("{group}.{lease}"),
+                load: load.clone(),
+            },
+            BlockEvent::WrittenOff { block, debited } => {
+                Self::BlockWrittenOff { block: *block, units: amounts(debited) }
+            }
+            BlockEvent::Ended { block } => Self::BlockEnded { block: *block },
+        }
+    }
+}
+
+fn amounts(amounts: &[(LimitName, u64)]) -> BTreeMap<String, u64> {
+    amounts.iter().map(|(limit, amount)| (limit.to_string(), *amount)).collect()
+}
+
+/// The name of a cost in the API.
+#[must_use]
+pub fn cost_name(cost: &Cost) -> &str {
+    match cost {
+        Cost::One => "one",
+        Cost::Load => "load",
+        Cost::Dimension(name) => name.as_str(),
+    }
+}
+
+/// The name of a grant's path in a dump.
+#[must_use]
+pub fn path_name(path: GrantPath) -> &'static str {
+    match path {
+        GrantPath::Committed => "committed",
+        GrantPath::Fast => "fast",
+        GrantPath::FastDuplicate => "fast_duplicate",
+        GrantPath::Adopted => "adopted",
+    }
+}
+
+fn is_committed(path: &GrantPath) -> bool {
+    !path.is_fast()
+}
+
+fn path_as_text<S: Serializer>(path: &GrantPath, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(path_name(*path))
+}
+
+fn units_by_cost<S: Serializer>(units: &Units, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(units.iter().map(|(cost, amount)| (cost_name(cost), amount)))
 }
 
 fn text<S: Serializer>(value: &impl ToString, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&value.to_string())
 }
 
-/// A number, or an object with a number for each dimension, as in the API.
-fn load_as_in_api<S: Serializer>(load: &Option<Load>, serializer: S) -> Result<S::Ok, S::Error> {
+fn optional_load<S: Serializer>(load: &Option<Load>, serializer: S) -> Result<S::Ok, S::Error> {
     match load {
         None => serializer.serialize_none(),
-        Some(Load::Scalar(units)) => serializer.serialize_u64(*units),
-        Some(Load::Map(map)) => {
+        Some(load) => load_as_in_api(load, serializer),
+    }
+}
+
+/// A number, or an object with a number for each dimension, as in the API.
+fn load_as_in_api<S: Serializer>(load: &Load, serializer: S) -> Result<S::Ok, S::Error> {
+    match load {
+        Load::Scalar(units) => serializer.serialize_u64(*units),
+        Load::Map(map) => {
             serializer.collect_map(map.iter().map(|(name, units)| (name.as_str(), units)))
         }
     }

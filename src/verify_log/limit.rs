@@ -8,8 +8,9 @@
 //! ```
 //!
 //! The excess is the worst case over all intervals that end now. A refund must not exceed it,
-//! because what has drained has already made space for others. Only grants are checked against the
-//! bound: debts and lowered quotas may exceed it.
+//! because what has drained has already made space for others. Only committed grants and new blocks
+//! are checked against the bound, together with all reservations: debts and lowered quotas may
+//! exceed it.
 
 use std::collections::VecDeque;
 
@@ -38,6 +39,8 @@ pub struct Count {
     /// The largest grant. It exceeds the capacity for a bucket with overdraft.
     max_cost: u64,
     used: Used,
+    /// The units that blocks reserve.
+    reserved: u64,
     /// True if refunds can be checked: the limit has no overdraft, was counted from its creation,
     /// and never changed.
     is_exact: bool,
@@ -68,7 +71,7 @@ impl Count {
     pub fn new(limit: &LimitSpec) -> Self {
         let (rule, max_cost) = (limit.rule, limit.max_cost());
         let most = Peak { bound: max_cost, ..Peak::default() };
-        Self { rule, max_cost, used: Used::of(rule), is_exact: !limit.overdraft, most }
+        Self { rule, max_cost, used: Used::of(rule), reserved: 0, is_exact: !limit.overdraft, most }
     }
 
     /// The name of the rule in the API.
@@ -137,7 +140,12 @@ impl Count {
         }
     }
 
-    /// Charges a grant.
+    /// Sets the units that blocks reserve.
+    pub fn reserve(&mut self, units: u64) {
+        self.reserved = units;
+    }
+
+    /// Charges a committed grant.
     pub fn charge(
         &mut self,
         lease: LeaseId,
@@ -148,16 +156,34 @@ impl Count {
     ) -> Check {
         self.add(Some(lease), units, at);
         // An overdraft needs a full bucket, so that nothing but the grant itself is in use.
-        let (used, bound) = (self.used_units(), self.rule.capacity().max(units.min(self.max_cost)));
-        if used > self.most.units {
-            (self.most.units, self.most.index) = (used, index);
-        }
+        let bound = self.rule.capacity().max(units.min(self.max_cost));
+        let used = self.measure(index);
         // A free grant cannot cause a breach.
         if units == 0 || !is_checked || used <= bound {
             return Check::Ok;
         }
         self.most.breaches += 1;
         Check::Breach(format!("{used} of {bound} units after the grant of {units}"))
+    }
+
+    /// Checks a new block of `units`, which [`Count::reserve`] has counted already.
+    pub fn check_open(&mut self, units: u64, index: u64, at: LogTime, is_checked: bool) -> Check {
+        self.pass(at);
+        let (used, bound) = (self.measure(index), self.rule.capacity());
+        if !is_checked || (units > 0 && used <= bound) {
+            return Check::Ok;
+        }
+        self.most.breaches += 1;
+        Check::Breach(format!("{used} of {bound} units after a block reserved {units}"))
+    }
+
+    /// Returns the units in use or reserved, and records a new peak.
+    fn measure(&mut self, index: u64) -> u64 {
+        let used = self.used_units().saturating_add(self.reserved);
+        if used > self.most.units {
+            (self.most.units, self.most.index) = (used, index);
+        }
+        used
     }
 
     /// Frees the concurrency of a lease.
@@ -207,7 +233,8 @@ impl Count {
         self.add(None, units, at);
     }
 
-    fn add(&mut self, lease: Option<LeaseId>, units: u64, at: LogTime) {
+    /// Adds usage without checking the bound. That of a lease can be refunded.
+    pub fn add(&mut self, lease: Option<LeaseId>, units: u64, at: LogTime) {
         self.pass(at);
         let window = u128::from(window_us(self.rule));
         match &mut self.used {

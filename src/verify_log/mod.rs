@@ -2,10 +2,12 @@
 //!
 //! The decisions come from [`ratequeue_raft::Replay`], and are recounted by code that is
 //! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
-//! counted. Leases that were held at that checkpoint are. An instance is recounted from the last
+//! counted. The leases and blocks of that checkpoint are. An instance is recounted from the last
 //! change of its template on. The ceilings and reserves of lanes are not recounted.
 
+mod blocks;
 mod decision;
+mod fast;
 mod limit;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,7 +21,8 @@ use ratequeue_limiter::{
 use ratequeue_raft::Replayed;
 use serde::Serialize;
 
-pub use decision::{Decision, DecisionKind};
+use blocks::Blocks;
+pub use decision::{BlockDecision, Decision, DecisionKind, cost_name, path_name};
 use limit::{Check, Count};
 
 /// Maximum breaches that are listed. Further ones are only counted.
@@ -38,6 +41,8 @@ pub struct Verifier {
     fencing_token: u64,
     /// The state's last calendar generation before the present entry.
     generation: u64,
+    /// The blocks that end in the present entry.
+    ended_blocks: Vec<u64>,
 }
 
 /// The recount of one resource.
@@ -46,6 +51,7 @@ struct Ledger {
     spec: Arc<ResourceSpec>,
     limits: BTreeMap<String, Count>,
     held: HashMap<LeaseId, Held>,
+    blocks: Blocks,
     grants: u64,
     held_most: u64,
     /// No grant is allowed before this time.
@@ -74,12 +80,13 @@ pub struct Report {
     /// The most leases held at once.
     pub held_most: u64,
     /// The peak usage: units held at once, admitted in one window, or admitted beyond the refill.
+    /// It includes what blocks reserved.
     pub most: u64,
     /// The highest bound that was in force.
     pub bound: u64,
     /// The entry that reached `most`.
     pub at_index: u64,
-    /// The number of grants and refunds that violated the bound in force.
+    /// The number of grants, blocks and refunds that violated the bound in force.
     pub breaches: u64,
 }
 
@@ -90,7 +97,7 @@ pub struct Breach {
     pub index: u64,
     /// The resource.
     pub resource: String,
-    /// The limit; `None` for a breach of the fencing token order or of a pause.
+    /// The limit; `None` for a breach of the fencing token order, of a pause or of a block.
     pub limit: Option<String>,
     /// A description.
     pub detail: String,
@@ -118,6 +125,8 @@ impl Verifier {
                     ledger.pause(pause.remaining_ms, state.now());
                 }
                 ledger.load_held(state, &view.name);
+                ledger.blocks = Blocks::resume(state.blocks_of(&view.name));
+                ledger.recount_reserved();
                 verifier.resources.insert(view.name, ledger);
             }
         }
@@ -127,9 +136,12 @@ impl Verifier {
     pub fn observe(&mut self, replayed: &Replayed, state: &State) -> Vec<Decision> {
         let decisions = Decision::all(&self.group, replayed, state);
         let mut changes: HashMap<&ResourceName, u32> = HashMap::new();
+        self.ended_blocks.clear();
         for decision in &decisions {
             if let DecisionKind::LimitsChanged { .. } = decision.kind {
                 *changes.entry(&decision.resource).or_default() += 1;
+            } else if let DecisionKind::Block(BlockDecision::BlockEnded { block }) = decision.kind {
+                self.ended_blocks.push(block);
             }
         }
 
@@ -169,6 +181,7 @@ impl Verifier {
             let held = ledger.held.keys().copied();
             let gone: Vec<_> = held.filter(|id| state.lease(*id, state.now()).is_none()).collect();
             gone.iter().for_each(|id| drop(ledger.held.remove(id)));
+            ledger.drop_stale_blocks(name, state, &self.ended_blocks);
             ledger.change(view.spec, LogTime(decision.time_us), false, true);
             ledger.template_index = index.filter(|_| is_known);
             if view.paused.is_none() {
@@ -198,6 +211,7 @@ impl Verifier {
                 if let Some(view) = state.resource(name) {
                     let ledger = self.resources.entry(name.clone());
                     let ledger = ledger.or_insert_with(|| Ledger::new(view.spec.clone()));
+                    ledger.drop_stale_blocks(name, state, &self.ended_blocks);
                     ledger.change(
                         view.spec,
                         at,
@@ -207,13 +221,13 @@ impl Verifier {
                 }
             }
             DecisionKind::Deleted => self.forget(name),
+            DecisionKind::Block(step) => self.take_block(decision, step, is_checked),
+            DecisionKind::Granted { id, fencing_token, load, path, .. } if path.is_fast() => {
+                let Some(load) = load else { return };
+                self.take_permit(decision, (*id, *fencing_token, *path), load, is_checked);
+            }
             DecisionKind::Granted { id, fencing_token, load, .. } => {
-                let before = self.fencing_token;
-                if *fencing_token <= before {
-                    let detail = format!("the fencing token {fencing_token} follows {before}");
-                    self.breach(decision, None, detail);
-                }
-                self.fencing_token = before.max(*fencing_token);
+                self.take_tokens(decision, *fencing_token, 1);
                 self.check_not_paused(decision);
                 let Some(load) = load else { return };
                 let broken = self
@@ -255,6 +269,15 @@ impl Verifier {
             | DecisionKind::Withdrawn { .. }
             | DecisionKind::Reported { .. } => {}
         }
+    }
+
+    /// Checks that `count` fencing tokens from `first` on are above all earlier ones.
+    fn take_tokens(&mut self, decision: &Decision, first: u64, count: u64) {
+        let before = self.fencing_token;
+        if first <= before {
+            self.breach(decision, None, format!("the fencing token {first} follows {before}"));
+        }
+        self.fencing_token = before.max(first.saturating_add(count.saturating_sub(1)));
     }
 
     fn pause(&mut self, name: &ResourceName, remaining_ms: Option<u64>, at: LogTime) {
@@ -318,6 +341,7 @@ impl Ledger {
             limits: limits.collect(),
             spec,
             held: HashMap::new(),
+            blocks: Blocks::default(),
             grants: 0,
             held_most: 0,
             paused_until: LogTime(0),
@@ -371,6 +395,7 @@ impl Ledger {
         }
         self.spec = spec;
         self.recount_held();
+        self.recount_reserved();
     }
 
     fn grant(
@@ -381,7 +406,6 @@ impl Ledger {
         at: LogTime,
         is_checked: bool,
     ) -> Vec<(String, String)> {
-        self.grants += 1;
         let mut broken = Vec::new();
         for (name, limit) in &self.spec.limits {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
@@ -390,9 +414,14 @@ impl Ledger {
                 broken.push((name.to_string(), detail));
             }
         }
-        self.held.insert(id, Held { load, granted: at });
-        self.held_most = self.held_most.max(self.held.len() as u64);
+        self.add_held(id, Held { load, granted: at });
         broken
+    }
+
+    fn add_held(&mut self, id: LeaseId, held: Held) {
+        self.grants += 1;
+        self.held.insert(id, held);
+        self.held_most = self.held_most.max(self.held.len() as u64);
     }
 
     fn end(

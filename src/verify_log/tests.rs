@@ -4,13 +4,16 @@
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use ratequeue_limiter::{
-    Acquire, Command, Condition, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec,
-    LEVEL_KEYS, LEVEL_MAX, LeaseSpec, LimitName, LimitSpec, Metadata, Pause, Priority, PutResource,
-    QueueSpec, Recharge, Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs, WorkOutcome,
+    Acquire, Command, Condition, Cost, Event, EventKind, Extend, Feedback, FeedbackSpec, GrantPath,
+    Grants, LEVEL_KEYS, LEVEL_MAX, LeaseSpec, LimitName, LimitSpec, Metadata, Pause, Priority,
+    PutResource, QueueSpec, Recharge, Release, Reply, RequestId, Rule, TrueUp, TtlMs, WaitMs,
+    WorkOutcome,
 };
 use ratequeue_storage::LogId;
 
 use super::*;
+
+mod fast;
 
 const QUOTA: u64 = 20;
 
@@ -54,6 +57,7 @@ impl Group {
             lease: LeaseSpec { default_ttl_ms: 100 + self.requests, max_ttl_ms: 3_000 },
             feedback: FeedbackSpec { max_pause_ms: 100, headroom_percent: 10 },
             lanes: Default::default(),
+            grants: Grants::Committed,
         };
         let request = self.request();
         let resource = api();
@@ -243,7 +247,7 @@ fn a_grant_too_many_is_a_breach_of_every_limit_that_it_exceeds() {
         priority: 5,
         fencing_token: 9,
         waited_us: 0,
-        path: ratequeue_limiter::GrantPath::Committed,
+        path: GrantPath::Committed,
     });
     let (breaches, first) = group.audit.breaches();
     assert_eq!(breaches, 3, "{first:?}");
@@ -260,14 +264,14 @@ fn a_grant_during_a_pause_is_a_breach() {
     let pause = Pause { request: group.request(), resource: api(), for_ms: None, reason: None };
     let acquire = group.acquire(1);
     group.apply(0, vec![Command::Pause(pause), acquire]);
-    let (lease, load, priority) = (group.leases[0], 1, 5);
+    let (lease, load, priority, path) = (group.leases[0], 1, 5, GrantPath::Committed);
     group.granted(EventKind::Granted {
         lease,
         load,
         priority,
         fencing_token: 1,
         waited_us: 0,
-        path: ratequeue_limiter::GrantPath::Committed,
+        path,
     });
     assert_eq!(group.audit.breaches().1[0].detail, "granted during a pause");
 }
@@ -287,14 +291,14 @@ fn a_fencing_token_that_does_not_grow_is_a_breach() {
     let acquire = group.acquire(1);
     group.apply(0, vec![acquire]);
     let lease = group.leases[0];
-    let (load, priority) = (1, 5);
+    let (load, priority, path) = (1, 5, GrantPath::Committed);
     group.granted(EventKind::Granted {
         lease,
         load,
         priority,
         fencing_token: 1,
         waited_us: 0,
-        path: ratequeue_limiter::GrantPath::Committed,
+        path,
     });
     let (_, first) = group.audit.breaches();
     assert_eq!(first[0].detail, "the fencing token 1 follows 1");

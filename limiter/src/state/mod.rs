@@ -31,6 +31,7 @@ pub(crate) mod table;
 pub(crate) mod template;
 pub(crate) mod turn;
 pub(crate) mod view;
+pub(crate) mod view_blocks;
 pub(crate) mod view_resources;
 pub(crate) mod violation;
 

@@ -1,0 +1,293 @@
+//! The audit of fast grants against real holders, and against forged events.
+
+use ratequeue_limiter::{
+    Adopt, BlockEvent, DeleteResource, FastRequest, Holder, HolderId, NamePattern, OpenBlock,
+    Report as SyncReport, Settle, SyncBlocks,
+};
+use serde_json::{Value, json};
+
+use super::*;
+
+const CAPACITY: u64 = 100;
+const HOUR_MS: u64 = 3_600_000;
+const NODE: HolderId = HolderId { node: 7, process: 1 };
+const SALT: u128 = 987_654_321_987_654_321;
+
+impl Group {
+    fn fast(window_ms: u64) -> Self {
+        let mut group = Self::new();
+        let put = group.put_fast(CAPACITY, window_ms);
+        group.apply(0, vec![Command::PutResource(put)]);
+        group
+    }
+
+    fn put_fast(&mut self, quota: u64, window_ms: u64) -> PutResource {
+        let Command::PutResource(mut put) = self.put(rules(quota, window_ms)) else { panic!() };
+        put.spec.grants = Grants::Fast;
+        put.spec.limits.get_mut(&LimitName::new("slots").unwrap()).unwrap().cost = Cost::One;
+        put
+    }
+
+    fn request_for(&mut self, load: u64) -> Acquire {
+        let Command::Acquire(acquire) = self.acquire(load) else { panic!() };
+        acquire
+    }
+
+    /// Opens a block of 10 permits and a load of 40, and returns its id.
+    fn open(&mut self) -> (u64, Vec<Decision>) {
+        let units = vec![(Cost::One, 10), (Cost::Load, 40)];
+        let open = OpenBlock { resource: api(), sent_us: 0, salt: SALT, units, ttl_ms: 1_000 };
+        let sync = SyncBlocks { opens: vec![open], ..SyncBlocks::new(NODE) };
+        let decisions = self.apply(0, vec![Command::SyncBlocks(sync)]);
+        (self.state.blocks_of(&api()).last().unwrap().id, decisions)
+    }
+
+    /// Settles a permit, which the state charges whether or not its block has the units.
+    fn settle(&mut self, seq: u64, load: u64) -> Vec<Decision> {
+        let (lease, acquire) = (LeaseId { seq, tag: 0 }, self.request_for(load));
+        let settle = Settle { lease, acquire, ttl_ms: 1_000, call: 0 };
+        let sync = SyncBlocks { settles: vec![settle], ..SyncBlocks::new(NODE) };
+        self.apply(0, vec![Command::SyncBlocks(sync)])
+    }
+
+    fn forge_grant(&mut self, lease: LeaseId, fencing_token: u64, path: GrantPath) {
+        let (load, priority, waited_us) = (1, 5, 0);
+        self.granted(EventKind::Granted { lease, load, priority, fencing_token, waited_us, path });
+    }
+
+    /// Queues a load that does not fit, and forges its grant.
+    fn forge_committed(&mut self, load: u64) {
+        let acquire = self.acquire(load);
+        let decisions = self.apply(0, vec![acquire]);
+        assert!(matches!(decisions[0].kind, DecisionKind::Queued { .. }), "{decisions:?}");
+        self.forge_grant(*self.leases.last().unwrap(), 1_000, GrantPath::Committed);
+    }
+
+    fn details(&self) -> Vec<&str> {
+        self.audit.breaches().1.iter().map(|breach| breach.detail.as_str()).collect()
+    }
+}
+
+/// A holder that is sometimes partitioned for longer than its blocks last.
+struct Node {
+    id: HolderId,
+    holder: Holder,
+    silent_until: u64,
+}
+
+impl Node {
+    fn new(node: u64) -> Self {
+        let id = HolderId { node, process: 1 };
+        Self { id, holder: Holder::new(id, api()), silent_until: 0 }
+    }
+
+    fn act(&mut self, group: &mut Group, random: &mut StdRng, commands: &mut Vec<Command>) {
+        for _ in 0..random.random_range(0..3) {
+            let acquire = group.request_for(random.random_range(1..5));
+            let request = FastRequest { acquire: &acquire, owner: None, call: 0, is_keyed: true };
+            let now = (group.now, group.state.now());
+            let Ok(view) = self.holder.grant(&group.state, request, now) else { continue };
+            group.leases.push(view.id);
+            match random.random_range(0..10) {
+                0 => commands.push(Command::Adopt(Adopt { lease: view.id, owner: None })),
+                1 => commands.push(Command::Acquire(acquire)),
+                _ => {}
+            }
+        }
+        if random.random_range(0..100) == 0 {
+            self.silent_until = group.now + random.random_range(0..9_000_000);
+        }
+        if self.silent_until <= group.now {
+            let mut report = SyncReport::new(self.id);
+            self.holder.report(&group.state, group.now, Some(random.random()), &mut report);
+            commands.push(Command::SyncBlocks(report.sync));
+        }
+    }
+}
+
+fn random_history(seed: u64) -> Vec<Decision> {
+    let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::fast(1_000));
+    let (mut nodes, mut decisions) = ([Node::new(1), Node::new(2)], Vec::new());
+    for step in 0..300 {
+        let mut commands = Vec::new();
+        nodes.iter_mut().for_each(|node| node.act(&mut group, &mut random, &mut commands));
+        let lease = group.leases.pop().filter(|_| random.random_bool(0.8));
+        let command = match (random.random_range(0..40), lease) {
+            (0, _) => Command::PutResource(group.put_fast(random.random_range(40..200), 1_000)),
+            (1..4, _) => group.acquire(random.random_range(1..40)),
+            (4..6, Some(lease)) => report(&mut random, lease),
+            (_, Some(lease)) => {
+                Command::Release(Release::new(lease, Some(Load::Scalar(random.random_range(0..6)))))
+            }
+            (_, None) => Command::Tick,
+        };
+        commands.insert(random.random_range(0..=commands.len()), command);
+        decisions.extend(group.apply(random.random_range(0..200_000), commands));
+
+        // Starts again as from a checkpoint.
+        if step == 150 && seed.is_multiple_of(2) {
+            assert_eq!(group.details(), [""; 0], "seed {seed}");
+            group.audit = Verifier::new("eu", &group.state);
+        }
+    }
+    assert_eq!(group.details(), [""; 0], "seed {seed}");
+    decisions
+}
+
+#[test]
+fn real_holders_keep_every_bound() {
+    let decisions = (0..30).flat_map(random_history);
+    let dump: String = decisions.map(|one| serde_json::to_string(&one).unwrap()).collect();
+    let kinds = ["block_opened", "block_written_off", "block_ended", "settled_late", "queued"];
+    for kind in kinds.into_iter().chain(["fast", "fast_duplicate", "adopted"]) {
+        assert!(dump.matches(&format!("\"{kind}\"")).count() >= 10, "too few of {kind}");
+    }
+}
+
+#[test]
+fn a_dump_describes_a_block_without_its_salt() {
+    let mut group = Group::fast(HOUR_MS);
+    let (block, mut decisions) = group.open();
+    decisions.extend(group.settle(block, 15));
+    decisions.extend(group.apply(7_000_000, vec![Command::Tick]));
+    decisions.extend(group.apply(1_000_000, vec![Command::Tick]));
+    assert!(!serde_json::to_string(&decisions).unwrap().contains(&SALT.to_string()));
+
+    let kinds: Vec<Value> = decisions.iter().map(|decision| json!(decision.kind)).collect();
+    let opened = json!({"decision": "block_opened", "block": block, "node": 7, "first_token": 1,
+        "ttl_ms": 1_000, "units": {"one": 10, "load": 40}});
+    let written_off = json!({"decision": "block_written_off", "block": block,
+        "units": {"bucket": 25, "window": 25}});
+    assert_eq!(kinds[0], opened);
+    assert_eq!([&kinds[1]["decision"], &kinds[1]["path"]], ["granted", "fast"]);
+    assert!(kinds.contains(&written_off), "{kinds:?}");
+    assert_eq!(kinds.last(), Some(&json!({"decision": "block_ended", "block": block})));
+    assert_eq!((group.report("window").most, group.report("window").grants), (40, 1));
+}
+
+#[test]
+fn a_committed_grant_of_reserved_or_charged_units_is_a_breach() {
+    let steps: [fn(&mut Group, u64); 4] = [
+        |_, _| {},
+        |group, _| group.audit = Verifier::new("eu", &group.state),
+        |group, block| drop(group.settle(block, 40)),
+        |group, _| drop(group.apply(7_000_000, vec![Command::Tick])),
+    ];
+    for step in steps {
+        let mut group = Group::fast(HOUR_MS);
+        let (block, _) = group.open();
+        step(&mut group, block);
+        group.forge_committed(61);
+        assert_eq!(group.details(), ["101 of 100 units after the grant of 61"; 2]);
+    }
+}
+
+#[test]
+fn a_block_that_does_not_fit_or_omits_a_cost_is_a_breach() {
+    for (units, breaches) in [
+        (vec![(Cost::One, 90), (Cost::Load, 60)], [0, 0, 0]),
+        (vec![(Cost::One, 91), (Cost::Load, 60)], [1, 0, 0]),
+        (vec![(Cost::One, 90), (Cost::Load, 61)], [0, 1, 1]),
+        (vec![(Cost::One, 1)], [0, 1, 1]),
+    ] {
+        let mut group = Group::fast(HOUR_MS);
+        let (block, _) = group.open();
+        group.settle(block, 5);
+        group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+        assert_eq!(["slots", "window", "bucket"].map(|name| group.report(name).breaches), breaches);
+    }
+}
+
+#[test]
+fn a_write_off_frees_no_slots() {
+    let mut group = Group::fast(HOUR_MS);
+    group.open();
+    group.apply(7_000_000, vec![Command::Tick]);
+    let units = vec![(Cost::One, 91), (Cost::Load, 1)];
+    group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+    assert_eq!(group.details(), ["101 of 100 units after a block reserved 91"]);
+}
+
+#[test]
+fn settles_beyond_their_block_are_a_breach_even_after_a_write_off() {
+    for wait_us in [0, 7_000_000] {
+        let mut group = Group::fast(HOUR_MS);
+        let (block, _) = group.open();
+        group.settle(block, 30);
+        group.apply(wait_us, vec![Command::Tick]);
+        group.settle(block + 1, 10);
+        assert_eq!(group.details(), [""; 0]);
+        group.settle(block + 2, 1);
+        assert_eq!(group.details(), ["permit 3 costs 1 of load; its block has 0 left"]);
+    }
+}
+
+#[test]
+fn a_permit_that_is_forged_or_repeated_is_a_breach() {
+    let mut group = Group::fast(HOUR_MS);
+    let (block, _) = group.open();
+    group.settle(block, 1);
+    let acquire = group.acquire(1);
+    group.apply(0, vec![acquire]);
+    let (permit, committed) = (LeaseId { seq: block, tag: 0 }, group.leases[0]);
+
+    group.forge_grant(permit, 1, GrantPath::Fast);
+    group.forge_grant(permit, 1, GrantPath::Adopted);
+    group.forge_grant(committed, 11, GrantPath::Fast);
+    let lease = LeaseId { seq: block + 1, tag: 0 };
+    group.granted(EventKind::Block(BlockEvent::SettledLate { lease, load: Load::Scalar(1) }));
+    let expected = [
+        "permit 1 was settled twice or out of order",
+        "permit 1 became a lease twice",
+        "permit 11 belongs to no block",
+        "permit 2 was settled without a lease",
+    ];
+    assert_eq!(group.details(), expected);
+}
+
+#[test]
+fn a_committed_grant_with_a_token_of_a_block_is_a_breach() {
+    let mut group = Group::fast(HOUR_MS);
+    let acquire = group.acquire(1);
+    group.apply(0, vec![acquire]);
+    group.open();
+    group.forge_grant(group.leases[0], 11, GrantPath::Committed);
+    assert_eq!(group.details(), ["the fencing token 11 follows 11"]);
+}
+
+#[test]
+fn a_pause_forbids_an_open_but_no_settle() {
+    let mut group = Group::fast(HOUR_MS);
+    let (block, _) = group.open();
+    let pause = Pause { request: group.request(), resource: api(), for_ms: None, reason: None };
+    group.apply(0, vec![Command::Pause(pause)]);
+    assert_eq!(group.settle(block, 1).len(), 1);
+    let units = vec![(Cost::One, 1), (Cost::Load, 1)];
+    group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+    assert_eq!(group.details(), ["granted during a pause"]);
+}
+
+#[test]
+fn the_blocks_of_a_deleted_instance_do_not_count_for_its_successor() {
+    let mut group = Group::new();
+    let template = ResourceName::new("all").unwrap().of_template();
+    let mut deleted = api();
+    for is_last in [false, true] {
+        let (request, resource, condition) = (group.request(), deleted, Condition::Any);
+        let delete = DeleteResource { request, resource, condition, force: is_last };
+        let put = PutResource {
+            resource: template.clone(),
+            pattern: Some(NamePattern::new("a*").unwrap()),
+            ..group.put_fast(CAPACITY, HOUR_MS)
+        };
+        group.apply(0, vec![Command::DeleteResource(delete), Command::PutResource(put)]);
+        let acquire = group.acquire(if is_last { CAPACITY } else { 1 });
+        group.apply(0, vec![acquire]);
+        if !is_last {
+            group.apply(1_000_000, vec![Command::Tick]);
+            group.open();
+        }
+        deleted = template.clone();
+    }
+    assert_eq!((group.details(), group.report("window").most), (vec![], CAPACITY));
+}
