@@ -23,8 +23,24 @@ fn default_hold_ms() -> u64 {
 }
 
 /// Declares a request body that ends with the fields of every acquire. `serde(flatten)` cannot
-/// share them, because it does not work with `deny_unknown_fields`.
+/// share them, because it does not work with `deny_unknown_fields`. `+ hold_ms` adds the field of
+/// a request that can be a long poll.
 macro_rules! with_acquire_fields {
+    ($(#[$meta:meta])* $name:ident { $($fields:tt)* } + hold_ms) => {
+        with_acquire_fields! {
+            $(#[$meta])* $name {
+                $($fields)*
+                /// Maximum time that this request stays open while the lease waits, in milliseconds.
+                /// Defaults to 20000.
+                #[serde(
+                    default = "default_hold_ms",
+                    deserialize_with = "bounded::<_, 0, HOLD_MS_MAX>"
+                )]
+                #[schema(minimum = 0, maximum = 30000)]
+                pub hold_ms: u64,
+            }
+        }
+    };
     ($(#[$meta:meta])* $name:ident { $($fields:tt)* }) => {
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
         $(#[$meta])*
@@ -75,13 +91,7 @@ macro_rules! with_acquire_fields {
 with_acquire_fields! {
     /// Requests a lease. An empty body requests a load of 1 without waiting.
     #[schema(as = AcquireRequest)]
-    AcquireOptions {
-        /// Maximum time that this request stays open while the lease waits, in milliseconds.
-        /// Defaults to 20000.
-        #[serde(default = "default_hold_ms", deserialize_with = "bounded::<_, 0, HOLD_MS_MAX>")]
-        #[schema(minimum = 0, maximum = 30000)]
-        pub hold_ms: u64,
-    }
+    AcquireOptions {} + hold_ms
 }
 
 with_acquire_fields! {
@@ -90,12 +100,7 @@ with_acquire_fields! {
         /// 2 to 16 resources with the same placement, in order of preference.
         #[schema(min_items = 2, max_items = 16)]
         pub any_of: Vec<String>,
-        /// Maximum time that this request stays open while the lease waits, in milliseconds.
-        /// Defaults to 20000.
-        #[serde(default = "default_hold_ms", deserialize_with = "bounded::<_, 0, HOLD_MS_MAX>")]
-        #[schema(minimum = 0, maximum = 30000)]
-        pub hold_ms: u64,
-    }
+    } + hold_ms
 }
 
 with_acquire_fields! {

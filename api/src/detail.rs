@@ -16,7 +16,7 @@ use crate::lease::{Lease, Released};
 use crate::lenient;
 use crate::resource::{LeaseTimes, Queue};
 use crate::series::ResourceSeries;
-use crate::watch::{QueueHead, ResourceStats};
+use crate::watch::{LimitStats, Percentiles, QueueHead, Throughput};
 
 /// Declares a struct that adds optional fields to the JSON object of `$base`.
 macro_rules! extends {
@@ -98,23 +98,63 @@ extends! {
 }
 
 extends! {
-    /// The current state of a resource and its activity in the last 10 s.
-    StatsDetail: ResourceStats {
-        /// The active pause, if any.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub paused: (Option<Pause>),
-        /// Waiters that are skipped while their clients are disconnected. They count against
-        /// `max_waiting` but are not included in `queue_depth`.
-        pub skipped: (u64),
-        /// Totals for the last 10 s.
-        pub recent: (RecentCounts),
-        /// The configured lanes and the busiest others. Absent if the resource uses no lanes.
-        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-        pub lanes: (BTreeMap<String, LaneStats>),
-        /// Milliseconds until each fixed window resets, by limit name.
-        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-        pub resets_in_ms: (BTreeMap<String, u64>),
+    /// The usage of one limit.
+    LimitStatsDetail: LimitStats {
+        /// Units that blocks of fast grants have reserved. They are neither `used` nor `remaining`.
+        pub reserved: (u64),
     }
+}
+
+extends! {
+    /// Rates per second.
+    #[derive(Copy, Default)]
+    ThroughputDetail: Throughput {
+        /// Fast grants. `granted_per_s` includes them.
+        pub fast_per_s: (f64),
+    }
+}
+
+/// The current state of a resource and its activity in the last 10 s.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = ResourceStats)]
+#[non_exhaustive]
+pub struct StatsDetail {
+    /// Leases in the queue.
+    pub queue_depth: u64,
+    /// Their total load.
+    pub queue_load: u64,
+    /// The wait of the oldest waiter so far, in milliseconds.
+    pub oldest_wait_ms: u64,
+    /// Leases held.
+    pub held: u64,
+    /// Usage by limit name.
+    pub limits: BTreeMap<String, LimitStatsDetail>,
+    /// The first waiter, or `null` if the queue is empty.
+    #[serde(default)]
+    pub head: Option<QueueHead>,
+    /// Rates over the last 10 s.
+    pub throughput: ThroughputDetail,
+    /// Waits of the leases granted in the last 10 s, in milliseconds, or `null` if there were none.
+    pub wait_ms: Option<Percentiles>,
+    /// The active pause, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Pause>,
+    /// Waiters that are skipped while their clients are disconnected. They count against
+    /// `max_waiting` but are not included in `queue_depth`.
+    #[serde(default)]
+    pub skipped: u64,
+    /// Blocks that nodes hold for fast grants.
+    #[serde(default)]
+    pub blocks: u64,
+    /// Totals for the last 10 s.
+    #[serde(default)]
+    pub recent: RecentCounts,
+    /// The configured lanes and the busiest others. Absent if the resource uses no lanes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub lanes: BTreeMap<String, LaneStats>,
+    /// Milliseconds until each fixed window resets, by limit name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub resets_in_ms: BTreeMap<String, u64>,
 }
 
 extends! {
@@ -300,6 +340,9 @@ pub struct EventDetail {
     /// `granted`: milliseconds spent in the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
+    /// `granted`: a node granted the lease from a block. The event follows the grant.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fast: bool,
     /// `rejected`: the error code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::ErrorCode>)]

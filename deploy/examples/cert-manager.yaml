@@ -2,7 +2,7 @@
 # Apply it instead of running `ratequeue cert`. Adapt the names if you changed the namespace, the
 # release name or the cluster name.
 #
-# Whoever can read the Secret, or request a certificate from this CA, can act as any node.
+# Anyone who can read the Secret, or request a certificate from this CA, can act as any node.
 # Nodes of version 0.1 read only the first URI, so upgrade them first.
 apiVersion: cert-manager.io/v1
 kind: Issuer

@@ -182,7 +182,7 @@ fn row(lease: &View) -> Vec<String> {
     vec![
         lease.id.clone(),
         if lease.any_of.is_empty() { lease.resource.clone() } else { lease.any_of.join(",") },
-        name(lease.state),
+        name(lease.state) + if lease.fast { "+fast" } else { "" },
         cell(lease.position),
         load,
         cell(lease.priority),

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use futures::StreamExt;
 use ratequeue_api::ErrorCode;
-use ratequeue_api::detail::StatsDetail;
+use ratequeue_api::detail::{LimitStatsDetail, StatsDetail};
 use ratequeue_api::lane::LaneStats;
-use ratequeue_api::watch::{LimitStats, ResourceStats};
 
 use super::completions::resource_names;
 use super::output::{Failures, NONE, cell, json, notes, print, table};
@@ -22,7 +21,7 @@ const RESOURCES_MAX: usize = 1_000;
 /// Show holders, queues and usage of resources
 ///
 /// Prints one row per limit. Rates and wait times cover the last 10 s, as seen by the connected
-/// node. Lanes, pauses, provider 429s and calendar resets are listed below the table.
+/// node. Lanes, pauses, fast grants, provider 429s and calendar resets are listed below the table.
 #[derive(Debug, Args)]
 pub struct Stats {
     /// Resources to show [default: all]
@@ -125,6 +124,9 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
     [
         stats.paused.as_ref().map(|pause| format!("paused {}", resource::describe_pause(pause))),
+        resource::describe_blocks(stats),
+        (stats.throughput.fast_per_s > 0.0)
+            .then(|| format!("{:.1} fast grants/s", stats.throughput.fast_per_s)),
         recent(stats.recent.throttled, "provider 429s"),
         recent(stats.recent.usage_warnings, "loads or usage reports that matched no limit"),
     ]
@@ -138,7 +140,11 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     )
 }
 
-fn row(name: &str, stats: &ResourceStats, (limit, usage): (&String, &LimitStats)) -> Vec<String> {
+fn row(
+    name: &str,
+    stats: &StatsDetail,
+    (limit, usage): (&String, &LimitStatsDetail),
+) -> Vec<String> {
     let rates = stats.throughput;
     let wait = |ms: Option<u64>| cell(ms.map(duration::about));
     let oldest = if stats.queue_depth == 0 {

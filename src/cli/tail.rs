@@ -110,6 +110,9 @@ fn line(event: &EventDetail) -> String {
     if let Some(token) = event.fencing_token {
         append(format!("token {token}"));
     }
+    if event.fast {
+        append("fast".to_owned());
+    }
     if let Some(used) = event.used {
         append(format!("used {used}"));
     }

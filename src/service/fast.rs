@@ -110,6 +110,16 @@ impl Service {
         attempt
     }
 
+    /// As [`Service::keep_in_region`], for a read or a change. Clients follow the leader of these
+    /// responses for their acquires too.
+    pub(super) fn keep_resource_in_region<T>(
+        &self,
+        name: &ResourceName,
+        attempt: Attempt<T>,
+    ) -> Attempt<T> {
+        self.keep_in_region(attempt, |_| Some(name.clone()))
+    }
+
     /// As [`Service::keep_in_region`], for the resource of a lease.
     pub(super) fn keep_lease_in_region<T>(
         &self,

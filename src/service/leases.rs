@@ -260,7 +260,10 @@ impl Service {
             let rendered = self.node.lists.run(read).await?;
             Ok((rendered.ok_or_else(|| ServiceError::resource_not_found(&query.resource))?, None))
         };
-        router.by_resource(&query.resource, read).await
+        self.keep_resource_in_region(
+            &query.resource,
+            router.by_resource(&query.resource, read).await,
+        )
     }
 }
 

@@ -92,7 +92,7 @@ impl Service {
         if let Ok(Routed::Local(Decided { group, index, .. })) = &put {
             await_holders(group, &resource, *index).await;
         }
-        put.map_err(about)
+        self.keep_resource_in_region(&resource, put.map_err(about))
     }
 }
 

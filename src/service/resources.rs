@@ -37,7 +37,7 @@ impl Service {
             }
             Ok((view, None))
         };
-        router.by_resource(name, read).await
+        self.keep_resource_in_region(name, router.by_resource(name, read).await)
     }
 
     /// Patches, pauses or resumes a resource. `placement` is the one that the client expects.
@@ -75,7 +75,7 @@ impl Service {
             await_holders(&group, resource, index).await;
             Ok((view, index))
         };
-        router.change_resource(resource, change).await
+        self.keep_resource_in_region(resource, router.change_resource(resource, change).await)
     }
 
     /// Deletes a resource and frees its name. The operation completes even if the client

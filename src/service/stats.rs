@@ -107,7 +107,7 @@ impl Service {
             let lanes = lane_stats(&spec, lanes, &recent.lanes);
             Ok((ResourceStatus { usage, head, recent, lanes }, None))
         };
-        router.by_resource(name, read).await
+        self.keep_resource_in_region(name, router.by_resource(name, read).await)
     }
 
     /// Checks that the node can reach a quorum of its group and has caught up.
@@ -132,6 +132,7 @@ impl Service {
             node.metrics.text(&Sources {
                 region: &node.options.region,
                 stats: &node.stats,
+                fast: &node.fast,
                 certificates: node.options.certificate_expiries(),
                 cluster,
             })

@@ -10,7 +10,7 @@ use ratequeue_limiter::{Miss, ResourceName};
 /// Beyond this many resources, the counters of those without a holder are dropped.
 const RESOURCES_MAX: usize = 4_000;
 
-/// The totals of one resource.
+/// Fast grants, and misses by their reason.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FastCounts {
     pub grants: u64,
@@ -18,6 +18,16 @@ pub struct FastCounts {
     pub recalled: u64,
     pub too_large: u64,
     pub ineligible: u64,
+}
+
+impl FastCounts {
+    pub fn add(&mut self, other: Self) {
+        self.grants += other.grants;
+        self.no_block += other.no_block;
+        self.recalled += other.recalled;
+        self.too_large += other.too_large;
+        self.ineligible += other.ineligible;
+    }
 }
 
 /// The counters of one resource, which its holder updates.
@@ -43,13 +53,13 @@ impl FastCounter {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn counts(&self) -> FastCounts {
+    fn take(&self) -> FastCounts {
         FastCounts {
-            grants: self.grants.load(Ordering::Relaxed),
-            no_block: self.no_block.load(Ordering::Relaxed),
-            recalled: self.recalled.load(Ordering::Relaxed),
-            too_large: self.too_large.load(Ordering::Relaxed),
-            ineligible: self.ineligible.load(Ordering::Relaxed),
+            grants: self.grants.swap(0, Ordering::Relaxed),
+            no_block: self.no_block.swap(0, Ordering::Relaxed),
+            recalled: self.recalled.swap(0, Ordering::Relaxed),
+            too_large: self.too_large.swap(0, Ordering::Relaxed),
+            ineligible: self.ineligible.swap(0, Ordering::Relaxed),
         }
     }
 }
@@ -68,8 +78,15 @@ impl FastCounters {
         Arc::clone(counters.entry(resource.clone()).or_default())
     }
 
-    /// Returns the totals in name order.
-    pub fn snapshot(&self) -> Vec<(ResourceName, FastCounts)> {
-        self.0.lock().iter().map(|(name, counter)| (name.clone(), counter.counts())).collect()
+    /// Returns the counts since the last call, and drops the counters that have no holder.
+    pub fn take(&self) -> Vec<(ResourceName, FastCounts)> {
+        let mut taken = Vec::new();
+        self.0.lock().retain(|name, counter| {
+            // Read first, because a holder may count once more before it goes.
+            let has_holder = Arc::strong_count(counter) > 1;
+            taken.push((name.clone(), counter.take()));
+            has_holder
+        });
+        taken
     }
 }

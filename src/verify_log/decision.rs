@@ -130,8 +130,6 @@ pub enum DecisionKind {
     UsageWarning,
     /// A pause ended.
     Resumed,
-    /// A block of fast grants changed.
-    Block,
     /// A pool's lease left this queue without ending here.
     Withdrawn {
         /// The lease id as the API shows it.
@@ -266,7 +264,6 @@ impl DecisionKind {
             }
             EventKind::UsageWarning => Self::UsageWarning,
             EventKind::Resumed => Self::Resumed,
-            EventKind::Block(_) => Self::Block,
             EventKind::Withdrawn { lease } => Self::Withdrawn { lease: shown(*lease) },
             EventKind::Block(step) => {
                 Self::Block(BlockDecision::of(group, &event.resource, step, state))

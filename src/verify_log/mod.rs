@@ -263,7 +263,6 @@ impl Verifier {
             DecisionKind::Paused { remaining_ms, .. } => self.pause(name, *remaining_ms, at),
             DecisionKind::Resumed => self.pause(name, Some(0), at),
             DecisionKind::Queued { .. }
-            | DecisionKind::Block
             | DecisionKind::Refused { .. }
             | DecisionKind::UsageWarning
             | DecisionKind::Withdrawn { .. }

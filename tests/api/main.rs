@@ -17,6 +17,7 @@ mod description;
 mod event_readers;
 mod events;
 mod fast;
+mod fast_stats;
 mod feedback;
 #[path = "../harness/mod.rs"]
 mod harness;

@@ -12,6 +12,7 @@ mod audit;
 mod bench;
 mod cert;
 mod errors;
+mod fast;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod input;

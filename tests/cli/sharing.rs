@@ -26,7 +26,7 @@ resources:
 ";
 
 /// Runs a command line that has no quotes, and returns its output with single spaces.
-async fn cli(client: &Client, line: &str) -> String {
+pub async fn cli(client: &Client, line: &str) -> String {
     let output = ended(&against(client, &line.split(' ').collect::<Vec<_>>()).await, 0);
     output
         .lines()
@@ -34,18 +34,18 @@ async fn cli(client: &Client, line: &str) -> String {
         .collect()
 }
 
-async fn fails(client: &Client, line: &str, code: i32, words: &[&str]) {
+pub async fn fails(client: &Client, line: &str, code: i32, words: &[&str]) {
     said(&against(client, &line.split(' ').collect::<Vec<_>>()).await, code, words);
 }
 
 #[track_caller]
-fn has(output: &str, parts: &[&str]) {
+pub fn has(output: &str, parts: &[&str]) {
     for part in parts {
         assert!(output.contains(part), "{part:?} is missing from:\n{output}");
     }
 }
 
-async fn apply(client: &Client, file: &str) -> String {
+pub async fn apply(client: &Client, file: &str) -> String {
     ended(&fed(client, &["resource", "apply", "-"], file).await, 0)
 }
 

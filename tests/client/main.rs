@@ -11,6 +11,7 @@ mod batch;
 mod by_chance;
 mod credentials;
 mod fake;
+mod fast;
 #[path = "../harness/mod.rs"]
 mod harness;
 mod in_queue;

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 
 use crate::cluster::Cluster;
-use crate::harness::{concurrency, eventually, rate};
+use crate::harness::{concurrency, eventually, rate, roomy};
 use crate::turn::Turn;
 
 /// The values of the samples whose name and labels begin like this.
@@ -87,6 +87,8 @@ async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
     let template = json!({"match": "user:*", "limits": rate(1_000, 600_000)});
     client.put("/v1/templates/users", template).await.is(201);
     client.granted("user:1", json!({})).await;
+    client.create_fast("fast", roomy()).await;
+    client.granted_fast("fast", json!({})).await;
     for used in [5, 15] {
         let lease = client.granted("r", json!({"load": 10, "lane": "batch"})).await;
         let release = format!("/v1/leases/{}/release", lease.id());

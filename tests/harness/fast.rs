@@ -5,6 +5,14 @@ use serde_json::{Value, json};
 
 use super::{Answer, Client, eventually};
 
+/// A definition with 1,000 `slots`, and 100,000 `units` that do not refill during a test.
+pub fn roomy() -> Value {
+    json!({"limits": {
+        "slots": {"kind": "concurrency", "quota": 1_000},
+        "units": {"kind": "rate", "quota": 100_000, "window_ms": 3_600_000},
+    }})
+}
+
 impl Client {
     /// Creates a fast resource from the rest of its definition.
     pub async fn create_fast(&self, name: &str, mut body: Value) -> Answer {
@@ -21,12 +29,21 @@ impl Client {
 
     /// Acquires until a grant is fast, and releases the others.
     pub async fn granted_fast(&self, resource: &str, body: Value) -> Answer {
+        self.until_fast(resource, body, json!({})).await
+    }
+
+    /// Like [`Client::granted_fast`], and refunds the others.
+    pub async fn granted_fast_alone(&self, resource: &str, body: Value) -> Answer {
+        self.until_fast(resource, body, json!({"used": 0})).await
+    }
+
+    async fn until_fast(&self, resource: &str, body: Value, release: Value) -> Answer {
         eventually("a grant is fast", || async {
             let lease = self.granted(resource, body.clone()).await;
             if lease.body["fast"] == true {
                 return Some(lease);
             }
-            self.release(&lease.id()).await.is(200);
+            self.post(&format!("/v1/leases/{}/release", lease.id()), release.clone()).await.is(200);
             None
         })
         .await

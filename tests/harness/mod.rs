@@ -25,6 +25,7 @@ mod secrets;
 mod terminal;
 mod wait;
 
+pub use fast::roomy;
 pub use http::{Answer, Client, LEVEL, bare_client, concurrency, rate};
 pub use inside::NodeInside;
 pub use node::{Node, Start, Tree, program, program_at_terminal, program_in_session, run, url_in};

@@ -8,7 +8,7 @@ use std::process::Output;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::json;
 
-use crate::harness::{Node, Start, Tree, concurrency, program, run};
+use crate::harness::{Node, Start, Tree, concurrency, eventually, program, roomy, run};
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -162,4 +162,38 @@ async fn an_offline_backup_rejects_directories_of_different_clusters() {
         ["backup", "--data", text(one.data()), "--data", text(two.data()), "--to", text(&to)];
     assert_exit(&run(&args, &[]).await, 2, "belong to different clusters");
     assert!(!to.exists());
+}
+
+#[tokio::test]
+async fn a_restored_block_stays_reserved_until_it_is_written_off() {
+    let node = Node::start().await;
+    node.client.create_fast("r", roomy()).await;
+    let settled = node.client.granted_fast_alone("r", json!({"load": 5, "ttl_ms": 600_000})).await;
+    node.client.lease(&settled.id()).await.is(200);
+    let (backup, start) = (node.tree().path().join("backup"), Start::dev());
+    assert_exit(&back_up(&node, text(&backup)).await, 0, "");
+    let restore = ["restore", "--from", text(&backup), "--data", text(&start.data)];
+    assert_exit(&run(&restore, &[]).await, 0, "");
+
+    let restored = start.run().await;
+    let client = &restored.client;
+    assert_eq!(client.lease(&settled.id()).await.is(200).body["fast"], true);
+    let before = client.stats("r").await;
+    let after = eventually("the blocks are written off", || async {
+        Some(client.stats("r").await).filter(|stats| stats["limits"]["units"]["reserved"] == 0)
+    })
+    .await;
+
+    // The units are charged instead of freed, and the slots stay reserved for the TTL.
+    assert!(after["limits"]["units"]["used"].as_u64() > Some(5), "{after}");
+    assert_eq!(after["limits"]["units"]["remaining"], before["limits"]["units"]["remaining"]);
+    assert!(after["limits"]["slots"]["reserved"].as_u64() > Some(0), "{after}");
+    let counted =
+        format!("ratequeue_blocks_written_off_total{{resource=\"r\"}} {}\n", after["blocks"]);
+    eventually(&counted, || async {
+        client.get("/metrics").await.text.contains(&counted).then_some(())
+    })
+    .await;
+    let next = client.granted_fast_alone("r", json!({})).await;
+    assert!(next.u64("fencing_token") > settled.u64("fencing_token"));
 }

@@ -302,10 +302,8 @@ impl Drop for Acquisition {
         }
         let (target, pending) =
             (self.target.clone(), std::mem::replace(&mut self.pending, Pending::Nothing));
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            // There is no caller to report to. Anything left behind expires on the server.
-            runtime.spawn(async move { drop(target.give_up(&pending).await) });
-        }
+        // There is no caller to report to. Anything left behind expires on the server.
+        self.target.client.background.spawn(async move { drop(target.give_up(&pending).await) });
     }
 }
 

@@ -213,6 +213,19 @@ impl Held {
         self.client.release_within(self.release_budget(), &self.lease.id, report).await
     }
 
+    /// Starts the release at once, without waiting for its result. A failure is passed to the
+    /// warning handler, and the lease then expires. See [`Client::flush`].
+    pub fn release_in_background(mut self, report: Report) {
+        self.released = true;
+        let (client, id, budget) =
+            (self.client.clone(), self.lease.id.clone(), self.release_budget());
+        self.client.background.spawn(async move {
+            if let Err(error) = client.release_within(budget, &id, &report).await {
+                client.warnings.emit(&format!("a background release failed: {error}"));
+            }
+        });
+    }
+
     fn release_budget(&self) -> Duration {
         let trusted_until = *self.trusted_until.borrow();
         let left = trusted_until
@@ -229,7 +242,7 @@ impl Held {
 }
 
 impl Drop for Held {
-    /// Releases the lease in the background, on a best-effort basis.
+    /// Releases the lease in the background, on a best-effort basis. See [`Client::flush`].
     fn drop(&mut self) {
         self.renewer.abort();
         if self.released || self.is_lost() {
@@ -237,11 +250,9 @@ impl Drop for Held {
         }
         let (client, id, budget) =
             (self.client.clone(), self.lease.id.clone(), self.release_budget());
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            // There is no caller to report to. On failure the lease expires.
-            runtime.spawn(async move {
-                drop(client.release_within(budget, &id, &Report::default()).await)
-            });
-        }
+        // There is no caller to report to. On failure the lease expires.
+        self.client.background.spawn(async move {
+            drop(client.release_within(budget, &id, &Report::default()).await);
+        });
     }
 }

@@ -9,6 +9,10 @@
 //! [`Acquisition`] offers the same in steps, for callers that may be interrupted. Acquires and
 //! releases that start at the same time are sent as one batch.
 //!
+//! A release always waits for the log, even for a resource with fast grants. To keep it off the
+//! caller's path, drop the lease or use [`Held::release_in_background`], and call [`Client::flush`]
+//! before the program exits.
+//!
 //! # Errors
 //! A request fails with [`ClientError::Problem`] when the server rejects it, and with
 //! [`ClientError::Unavailable`] when no node completes it in time. The latter says whether the
@@ -31,6 +35,7 @@ use crate::secret::Secret;
 
 mod acquire;
 mod attempt;
+mod background;
 mod batch;
 mod cluster;
 mod credentials;
@@ -51,6 +56,7 @@ mod warnings;
 
 pub use acquire::Acquisition;
 use attempt::{Request, TimeShare};
+use background::Background;
 use batch::Batcher;
 use credentials::{ApiKey, Connector, reloadable};
 pub use error::{ClientError, Unavailable};
@@ -73,6 +79,7 @@ pub struct Client {
     /// The URLs as given. Those without a scheme get `https` once a CA is set.
     given_urls: Arc<str>,
     batcher: Arc<Batcher>,
+    background: Arc<Background>,
     api_key: Arc<ApiKey>,
     warnings: Arc<Warnings>,
     /// Time limit for a request with all its retries, excluding time in the queue.
@@ -98,6 +105,7 @@ impl Client {
             nodes: Arc::new(Nodes::new(urls)),
             given_urls,
             batcher: Arc::default(),
+            background: Arc::default(),
             api_key: Arc::new(ApiKey::fixed(api_key)?),
             warnings: Arc::default(),
             timeout,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
-use clap::{ArgGroup, Args};
-use ratequeue_api::config::RateAlgorithm;
+use clap::{ArgGroup, Args, ValueEnum};
+use ratequeue_api::config::{Grants, RateAlgorithm};
 use ratequeue_api::lane::LaneConfig;
 use ratequeue_api::resource::Kind;
 use ratequeue_api::{LimitConfig, ResourceConfig};
@@ -69,6 +69,27 @@ pub struct Definition {
     /// Region that serves the resource, or `global` [default: the region of the node]
     #[arg(long, value_name = "REGION")]
     placement: Option<String>,
+    /// How leases are granted [default: committed]
+    #[arg(long, value_enum, value_name = "MODE")]
+    grants: Option<GrantMode>,
+}
+
+/// The values of `--grants`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum GrantMode {
+    /// Replicate every grant before its response
+    Committed,
+    /// Grant from a node's memory; weakens order, fencing tokens and idempotency
+    Fast,
+}
+
+impl From<GrantMode> for Grants {
+    fn from(mode: GrantMode) -> Self {
+        match mode {
+            GrantMode::Committed => Self::Committed,
+            GrantMode::Fast => Self::Fast,
+        }
+    }
 }
 
 fn preset_names() -> PossibleValuesParser {
@@ -189,6 +210,7 @@ impl Definition {
             calendars.for_each(|limit| limit.time_zone.clone_from(&self.time_zone));
         }
         config.placement.clone_from(&self.placement);
+        config.grants = self.grants.map(Grants::from);
         config.queue.max_wait_ms = self.max_wait.map(duration::ms).or(config.queue.max_wait_ms);
         Ok(config)
     }

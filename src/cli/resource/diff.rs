@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_api::config::RateAlgorithm;
+use ratequeue_api::config::{Grants, RateAlgorithm};
 use ratequeue_api::resource::{Kind, LeaseTimes, TrueUp};
 use ratequeue_api::template::TemplateDetail;
 use ratequeue_api::{Queue, ResourceConfig, ResourceDetail, TemplateConfig};
@@ -26,6 +26,7 @@ pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String>
     // Fill in the server's defaults, so that they do not show as changes.
     let mut config = config.clone();
     config.placement.get_or_insert_with(|| current.placement.clone());
+    config.grants.get_or_insert(Grants::Committed);
     for (name, limit) in &mut config.limits {
         let is_rate = limit.kind == Kind::Rate;
         limit.cost.get_or_insert_with(|| if is_rate { "load" } else { "one" }.to_owned());
@@ -82,6 +83,7 @@ fn compare(old: &Fields, new: &Fields) -> Vec<String> {
 fn settings(resource: &ResourceDetail) -> Fields {
     let mut fields = flatten(resource);
     fields.retain(|field, _| !field.split('.').next().is_some_and(|top| READ_ONLY.contains(&top)));
+    fields.entry("grants".to_owned()).or_insert_with(|| json!(Grants::Committed));
     // Replacing an instance detaches it from its template, even if no setting changes.
     fields.extend(resource.template.as_ref().map(|name| ("template".to_owned(), json!(name))));
     fields

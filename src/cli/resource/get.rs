@@ -5,7 +5,7 @@ use ratequeue_api::ResourceDetail;
 use ratequeue_api::detail::StatsDetail;
 
 use super::view::{self, LIMIT_TITLES, limit_cells};
-use super::{describe_pause, fetch};
+use super::{describe_blocks, describe_pause, fetch};
 use crate::cli::completions::resource_names;
 use crate::cli::duration;
 use crate::cli::output::{cell, json, print, table};
@@ -51,6 +51,7 @@ fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     ]);
     fields.extend(view::timing(resource));
     fields.extend(resource.paused.as_ref().map(|pause| ("paused", describe_pause(pause))));
+    fields.extend(describe_blocks(stats).map(|blocks| ("reservations", blocks)));
     let resets = stats.resets_in_ms.iter();
     fields
         .extend(resets.map(|(name, ms)| ("resets", format!("{name} in {}", duration::rough(*ms)))));

@@ -18,11 +18,12 @@ pub mod view;
 use clap::Subcommand;
 use ratequeue_api::ResourceDetail;
 use ratequeue_api::client::Client;
+use ratequeue_api::detail::StatsDetail;
 
 pub use self::list::{Filter, all, incomplete};
 pub use self::pause::describe as describe_pause;
 use super::failed;
-use super::output::{print, printable};
+use super::output::{pairs, print, printable};
 use crate::exit::{Exit, Failed};
 
 #[derive(Debug, Subcommand)]
@@ -73,4 +74,15 @@ pub fn print_changes(name: &str, action: &str, changes: &[String]) {
 pub fn print_update(old: &ResourceDetail, new: &ResourceDetail) {
     let changes = diff::between(old, new);
     print_changes(&new.name, if changes.is_empty() { "unchanged" } else { "changed" }, &changes);
+}
+
+/// Describes the blocks of fast grants, if there are any: `2 blocks reserve rpm=10,tpm=900`.
+pub fn describe_blocks(stats: &StatsDetail) -> Option<String> {
+    let reserved = stats.limits.iter().map(|(name, usage)| (name, &usage.reserved));
+    let blocks = match stats.blocks {
+        0 => return None,
+        1 => "1 block reserves".to_owned(),
+        n => format!("{n} blocks reserve"),
+    };
+    Some(format!("{blocks} {}", pairs(reserved)))
 }

@@ -1,18 +1,21 @@
 //! The `KEY=VALUE` arguments of `resource set` and `template set`.
 
 use clap::Args;
-use ratequeue_api::config::{LimitUpdate, RateAlgorithm};
+use ratequeue_api::config::{Grants, LimitUpdate, RateAlgorithm};
 use ratequeue_api::detail::LimitDetail;
 use ratequeue_api::{ResourceDetail, ResourceUpdate};
 use ratequeue_input::number;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
+use super::definition::GrantMode;
 use super::presets;
 use crate::document::relaxed::{self, Rules};
 use crate::exit::{Exit, Failed};
 
 /// Top-level fields of a resource. Any other first part of a key is the name of a limit.
 const SECTIONS: [&str; 6] = ["limits", "queue", "lease", "feedback", "lanes", "placement"];
+/// A top-level field without parts. `grants.FIELD` refers to a limit.
+const GRANTS: &str = "grants";
 
 /// The changes to make.
 #[derive(Debug, Args)]
@@ -22,8 +25,11 @@ pub struct Settings {
     /// KEY is LIMIT.FIELD, queue.FIELD, lease.FIELD, feedback.FIELD or lanes.LANE.FIELD. Write
     /// limits.LIMIT.FIELD if a limit has one of those names. Fields that end in _ms also accept
     /// durations such as 5m. The value `null` restores a default, or removes a limit or a lane.
-    #[arg(required = true, value_parser = parse_setting, value_name = "KEY=VALUE")]
+    #[arg(required_unless_present = "grants", value_parser = parse_setting, value_name = "KEY=VALUE")]
     settings: Vec<Setting>,
+    /// How leases are granted; the same as grants=MODE
+    #[arg(long, value_enum, value_name = "MODE")]
+    grants: Option<GrantMode>,
 }
 
 #[derive(Debug, Clone)]
@@ -56,7 +62,7 @@ fn parse_setting(text: &str) -> Result<Setting, InvalidSetting> {
     if text.is_empty() || path.iter().any(String::is_empty) {
         return Err(InvalidSetting::Syntax);
     }
-    if path.first().is_some_and(|first| !SECTIONS.contains(&first.as_str())) {
+    if key != GRANTS && path.first().is_some_and(|first| !SECTIONS.contains(&first.as_str())) {
         path.insert(0, "limits".to_owned());
     }
 
@@ -102,6 +108,7 @@ impl Settings {
     /// Builds the merge patch.
     pub fn update(&self) -> Result<ResourceUpdate, Failed> {
         let mut patch = Map::new();
+        patch.extend(self.grants.map(|mode| (GRANTS.to_owned(), json!(Grants::from(mode)))));
         for Setting { path, value } in &self.settings {
             insert(&mut patch, path, value).ok_or_else(|| {
                 Failed::new(Exit::Usage, format!("{} is set more than once", path.join(".")))

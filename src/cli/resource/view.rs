@@ -32,7 +32,7 @@ pub fn version(resource: &ResourceDetail) -> String {
     format!("{} (since log index {})", resource.version, resource.effective_index)
 }
 
-/// Returns the wait, lease and feedback settings as labeled values.
+/// Returns the wait, lease, feedback and grant settings as labeled values.
 pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
     let ResourceDetail { queue, lease, feedback, .. } = resource;
     let ttl = format!("{} (max {})", show(lease.default_ttl_ms), show(lease.max_ttl_ms));
@@ -45,6 +45,7 @@ pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
         let (pause, headroom) = (show(feedback.max_pause_ms), feedback.headroom_percent);
         ("feedback", format!("max pause {pause}, headroom {headroom}%"))
     }));
+    fields.extend(resource.grants.clone().map(|grants| ("grants", grants)));
     fields
 }
 

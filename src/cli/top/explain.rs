@@ -6,7 +6,7 @@ use ratequeue_api::detail::{LimitDetail, StatsDetail};
 use ratequeue_api::watch::QueueHead;
 
 use super::format::{count, duration};
-use crate::cli::resource::describe_pause;
+use crate::cli::resource::{describe_blocks, describe_pause};
 
 type Limits = BTreeMap<String, LimitDetail>;
 
@@ -25,13 +25,14 @@ pub fn rule(limit: &LimitDetail) -> String {
     format!("{} per {window}{}", count(limit.quota), burst.unwrap_or_default())
 }
 
-/// Explains what blocks the resource now, and mentions recent 429s from the provider.
+/// Explains what blocks the resource now, and mentions reservations and recent provider 429s.
 pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
     let mut sentences = match (&stats.paused, &stats.head) {
         (Some(pause), _) => vec![format!("Paused {}", describe_pause(pause))],
         (None, None) => vec![idle(stats)],
         (None, Some(head)) => full_limits(head, stats, limits),
     };
+    sentences.extend(describe_blocks(stats).map(|blocks| format!("Fast grants: {blocks}")));
     let throttled = stats.recent.throttled;
     if throttled > 0 {
         sentences.push(format!("Provider 429s in the last 10 s: {}", count(throttled)));
@@ -50,7 +51,10 @@ fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<St
         let needed =
             (needs(name) > 1).then(|| format!(", next waiter needs {}", count(needs(name))));
         let (used, capacity) = (count(usage.used), count(usage.capacity));
-        format!("{name} is full: {used} of {capacity} {verb}{}", needed.unwrap_or_default())
+        let reserved =
+            (usage.reserved > 0).then(|| format!(", {} reserved", count(usage.reserved)));
+        let details = reserved.unwrap_or_default() + &needed.unwrap_or_default();
+        format!("{name} is full: {used} of {capacity} {verb}{details}")
     };
 
     let mut sentences: Vec<String> = head.violated.iter().map(sentence).collect();
@@ -140,6 +144,23 @@ mod tests {
             [
                 "rpm is full: 500 of 500 used",
                 "slots is full: 20 of 20 held; next grant once enough is released and the rates allow it"
+            ]
+        );
+    }
+
+    #[test]
+    fn reserved_units_explain_a_limit_that_is_not_used_up() {
+        let head = json!({
+            "id": "eu.1", "load": 1, "priority": 5, "waited_ms": 0, "violated": ["slots"],
+            "needs": {"slots": 1}, "fits_in_ms": null, "fits_at_release": true
+        });
+        let mut stats = stats(head, [("tpm", 0), ("rpm", 0), ("slots", 15)]);
+        (stats.blocks, stats.limits.get_mut("slots").unwrap().reserved) = (2, 5);
+        assert_eq!(
+            blockers(&stats, &limits()),
+            [
+                "slots is full: 15 of 20 held, 5 reserved; next grant on the next release",
+                "Fast grants: 2 blocks reserve rpm=0,slots=5,tpm=0"
             ]
         );
     }

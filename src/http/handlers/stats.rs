@@ -3,8 +3,8 @@
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use ratequeue_api::detail::{SeriesDetail, StatsDetail};
-use ratequeue_api::watch::{LimitStats, QueueHead, ResourceStats};
+use ratequeue_api::detail::{LimitStatsDetail, SeriesDetail, StatsDetail};
+use ratequeue_api::watch::{LimitStats, QueueHead};
 use ratequeue_limiter as core;
 use serde::Deserialize;
 
@@ -46,26 +46,27 @@ pub async fn stats(
 fn stats_response(status: ResourceStatus, group: &str) -> Response {
     let ResourceStatus { usage, head, recent, lanes } = status;
     let limits = usage.limits.iter().map(|limit| {
-        let stats = LimitStats {
+        let mut stats = LimitStatsDetail::from(LimitStats {
             quota: limit.quota,
             capacity: limit.capacity,
             used: limit.used,
             remaining: limit.remaining,
             utilization: ratio(limit.used, limit.capacity),
-        };
+        });
+        stats.reserved = limit.reserved;
         (limit.name.to_string(), stats)
     });
 
-    let mut stats = StatsDetail::from(ResourceStats {
-        queue_depth: usage.queue_depth,
-        queue_load: usage.queue_load,
-        oldest_wait_ms: usage.oldest_wait_ms,
-        held: usage.held,
-        limits: limits.collect(),
-        head: head.map(|head| wire_head(&head, group)),
-        throughput: recent.throughput,
-        wait_ms: recent.wait_ms,
-    });
+    let mut stats = StatsDetail::default();
+    stats.queue_depth = usage.queue_depth;
+    stats.queue_load = usage.queue_load;
+    stats.oldest_wait_ms = usage.oldest_wait_ms;
+    stats.held = usage.held;
+    stats.blocks = usage.blocks;
+    stats.limits = limits.collect();
+    stats.head = head.map(|head| wire_head(&head, group));
+    stats.throughput = recent.throughput;
+    stats.wait_ms = recent.wait_ms;
     stats.paused = usage.paused.as_ref().map(wire_pause);
     stats.skipped = usage.skipped;
     stats.recent = recent.counts;

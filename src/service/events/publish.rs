@@ -170,7 +170,8 @@ fn describe(mut detail: EventDetail, event: &Event) -> EventDetail {
         (detail.load, detail.priority) = (Some(*load), Some(*priority));
     }
 
-    if let EventKind::Granted { fencing_token, waited_us, .. } = kind {
+    if let EventKind::Granted { fencing_token, waited_us, path, .. } = kind {
+        detail.fast = path.is_fast();
         (detail.fencing_token, detail.waited_ms) = (Some(*fencing_token), Some(waited_us / 1000));
     } else if let EventKind::Ended { rejection, used, .. } = kind {
         (detail.reason, detail.used) = (rejection.map(reason), *used);

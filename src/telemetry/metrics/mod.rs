@@ -14,6 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use ratequeue_raft::Group;
 
+use crate::telemetry::fast::FastCounters;
 use crate::telemetry::stats::Stats;
 use exposition::{Exposition, MICROS};
 pub use process::open_files;
@@ -27,6 +28,7 @@ pub struct Sources<'a> {
     /// The region of the node.
     pub region: &'a str,
     pub stats: &'a Stats,
+    pub fast: &'a FastCounters,
     /// The role and the expiry, in Unix milliseconds, of each loaded certificate.
     pub certificates: Vec<(&'static str, u64)>,
     /// `None` until the node has joined a cluster.
@@ -85,6 +87,7 @@ impl Sources<'_> {
         out.histogram(&table::ACQUIRE_WAIT, &[], &self.stats.waits(), MICROS);
 
         let Some(cluster) = &self.cluster else { return out };
+        self.stats.take_fast(self.fast, cluster.groups);
         resources::expose(&mut out, self.stats, cluster.groups);
         for group in cluster.groups {
             let leader_changes = self.stats.leader_changes(group.name());

@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_limiter::{
-    LaneUsage, LiveLeases, NamePattern, PauseCause, ResourceName, ResourceSpec, ResourceUsage,
+    Grants, LaneUsage, LiveLeases, NamePattern, PauseCause, ResourceName, ResourceSpec,
+    ResourceUsage,
 };
 use ratequeue_raft::Group;
 
 use super::exposition::Exposition;
 use super::table;
+use crate::telemetry::fast::FastCounts;
 use crate::telemetry::stats::{CHUNK, LISTED_MAX, Stats, Tally, Units, ratio};
 
 /// The label for the sum of unlisted resources, limits or lanes. It is not a valid name for any.
@@ -148,6 +150,7 @@ fn expose_listed(
             let Some((usage, spec, lanes)) = usage else { continue };
             if is_leader {
                 expose_usage(out, name.as_str(), &usage);
+                expose_blocks(out, name.as_str(), &spec, &usage);
             }
             if let Some(lanes) = lanes {
                 expose_lane_usage(out, name.as_str(), &usage, &lanes);
@@ -243,6 +246,28 @@ fn expose_tally(out: &mut Exposition, name: &str, tally: &Tally) {
         out.count(&table::REFUNDED, &[name, limit], units.refunded);
         out.count(&table::DEBITED, &[name, limit], units.debited);
     }
+    expose_fast(out, name, tally);
+}
+
+/// Adds the counters of fast grants, once a resource has any.
+fn expose_fast(out: &mut Exposition, name: &str, Tally { counts, holder, .. }: &Tally) {
+    if counts.fast + counts.written_off > 0 {
+        out.count(&table::WRITTEN_OFF, &[name], counts.written_off);
+        out.count(&table::ADOPTED, &[name], counts.adopted);
+        out.count(&table::DUPLICATE_KEYS, &[name], counts.duplicate_keys);
+    }
+    if *holder == FastCounts::default() {
+        return;
+    }
+    out.count(&table::FAST_GRANTS, &[name], holder.grants);
+    for (reason, n) in [
+        ("no_block", holder.no_block),
+        ("recalled", holder.recalled),
+        ("too_large", holder.too_large),
+        ("ineligible", holder.ineligible),
+    ] {
+        out.count(&table::FAST_MISSES, &[name, reason], n);
+    }
 }
 
 /// Adds the gauges of a resource.
@@ -262,5 +287,16 @@ fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
         out.count(&table::QUOTA, &labels, limit.quota);
         out.count(&table::REMAINING, &labels, limit.remaining);
         out.set(&table::UTILIZATION, &labels, ratio(limit.used, limit.capacity));
+    }
+}
+
+/// Adds the gauges of a resource that is fast or still has blocks.
+fn expose_blocks(out: &mut Exposition, name: &str, spec: &ResourceSpec, usage: &ResourceUsage) {
+    if spec.grants == Grants::Committed && usage.blocks == 0 {
+        return;
+    }
+    out.count(&table::BLOCKS, &[name], usage.blocks);
+    for limit in &usage.limits {
+        out.count(&table::RESERVED, &[name, limit.name.as_str()], limit.reserved);
     }
 }

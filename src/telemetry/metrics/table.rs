@@ -84,6 +84,21 @@ table! {
     INSTANCES: Gauge "ratequeue_template_instances", "resources", ["template"],
         "Instances of the template. Other metrics sum them, with its match as the resource label. Leader only.";
 
+    FAST_GRANTS: Counter "ratequeue_fast_grants_total", "leases", ["resource"],
+        "Leases that this node granted from its blocks.";
+    FAST_MISSES: Counter "ratequeue_fast_misses_total", "acquires", ["resource", "reason"],
+        "Acquires of a fast resource that this node passed to the log: no_block, recalled, too_large or ineligible.";
+    RESERVED: Gauge "ratequeue_limit_reserved", "units", ["resource", "limit"],
+        "Units of the limit that blocks reserve. Leader only.";
+    BLOCKS: Gauge "ratequeue_blocks", "blocks", ["resource"],
+        "Blocks of a fast resource. Leader only.";
+    WRITTEN_OFF: Counter "ratequeue_blocks_written_off_total", "blocks", ["resource"],
+        "Blocks that were charged in full because their holder did not close them.";
+    ADOPTED: Counter "ratequeue_fast_adopted_total", "leases", ["resource"],
+        "Fast grants that a client presented before their holder had reported them.";
+    DUPLICATE_KEYS: Counter "ratequeue_fast_duplicate_keys_total", "leases", ["resource"],
+        "Fast grants whose idempotency key already had a lease.";
+
     RESOURCES: Gauge "ratequeue_resources", "resources", ["group"],
         "Number of resources. Leader only.";
     LEFT_OUT: Gauge "ratequeue_metrics_resources_left_out", "resources", ["group"],

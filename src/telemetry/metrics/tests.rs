@@ -57,6 +57,7 @@ fn a_name_says_what_kind_it_is_and_stands_once() {
             "template",
             "outcome",
             "cause",
+            "reason",
             "group",
             "region",
             "version",

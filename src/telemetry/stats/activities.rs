@@ -9,6 +9,7 @@ use super::activity::{Activity, Counts, RECENT_S, Tally};
 use super::lanes::GrantedIn;
 use super::pinned::Pinned;
 use super::series::Series;
+use crate::telemetry::fast::FastCounts;
 
 /// Maximum number of tracked resources per group. At this size the less busy half is evicted.
 pub(super) const RESOURCES_MAX: usize = 10_000;
@@ -113,6 +114,13 @@ impl Activities {
             Some(tally) => tally.corrected.add(corrections),
             None => self.unlisted.corrected.add_to_others(corrections),
         }
+    }
+
+    /// Counts the grants and misses of this node's holder of a resource.
+    pub(super) fn count_holder(&mut self, name: &ResourceName, counts: FastCounts) {
+        let activity = self.by_resource.get_mut(name);
+        let tally = activity.and_then(|activity| exported(activity, &mut self.templates));
+        tally.unwrap_or(&mut self.unlisted).holder.add(counts);
     }
 
     /// Records the wait of a grant.

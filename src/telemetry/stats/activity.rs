@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ratequeue_api::detail::RecentCounts;
+use ratequeue_api::detail::{RecentCounts, ThroughputDetail};
 use ratequeue_api::watch::{Percentiles, Throughput};
-use ratequeue_limiter::{LaneName, NamePattern};
+use ratequeue_limiter::{GrantPath, LaneName, NamePattern};
 
 use super::corrected::Corrected;
 use super::histogram::Histogram;
 use super::lanes::{ByLane, GrantedIn, Grants};
+use crate::telemetry::fast::FastCounts;
 
 /// The window for rates and percentiles, in seconds.
 pub(super) const RECENT_S: u64 = 10;
@@ -32,6 +33,11 @@ pub struct Counts {
     pub usage_warnings: u64,
     pub load_reserved: u64,
     pub load_used: u64,
+    /// The permits among `granted`.
+    pub fast: u64,
+    pub adopted: u64,
+    pub duplicate_keys: u64,
+    pub written_off: u64,
 }
 
 /// The exported counters of one or more resources.
@@ -40,12 +46,15 @@ pub struct Tally {
     pub counts: Counts,
     pub corrected: Corrected,
     pub lanes: ByLane,
+    /// Counted by this node's holders, whether or not it leads.
+    pub holder: FastCounts,
 }
 
 impl Tally {
     /// Adds another tally, merging its limits into `others` and ignoring its lanes.
     pub fn add(&mut self, other: &Self) {
         self.counts.add(&other.counts);
+        self.holder.add(other.holder);
         self.corrected.add_all_to_others(&other.corrected);
     }
 }
@@ -63,6 +72,17 @@ impl Counts {
         self.throttled += other.throttled;
         self.usage_warnings += other.usage_warnings;
         self.add_load(other.load_reserved, other.load_used);
+        self.fast += other.fast;
+        self.adopted += other.adopted;
+        self.duplicate_keys += other.duplicate_keys;
+        self.written_off += other.written_off;
+    }
+
+    pub(super) fn add_grant(&mut self, path: GrantPath) {
+        self.granted += 1;
+        self.fast += u64::from(path.is_fast());
+        self.adopted += u64::from(path == GrantPath::Adopted);
+        self.duplicate_keys += u64::from(path == GrantPath::FastDuplicate);
     }
 
     pub(super) fn add_load(&mut self, reserved: u64, used: u64) {
@@ -118,7 +138,7 @@ impl Second {
 /// The last 10 seconds of a resource.
 #[derive(Debug, Default)]
 pub struct Recent {
-    pub throughput: Throughput,
+    pub throughput: ThroughputDetail,
     pub wait_ms: Option<Percentiles>,
     pub counts: RecentCounts,
     pub lanes: BTreeMap<LaneName, Grants>,
@@ -210,14 +230,16 @@ impl Activity {
         totals.load_used = counts.load_used;
 
         let per_s = |n: u64| ratio(n, RECENT_S);
+        let mut throughput = ThroughputDetail::from(Throughput {
+            granted_per_s: per_s(counts.granted),
+            released_per_s: per_s(counts.released),
+            rejected_per_s: per_s(counts.failed()),
+        });
+        throughput.fast_per_s = per_s(counts.fast);
         Recent {
             counts: totals,
             lanes,
-            throughput: Throughput {
-                granted_per_s: per_s(counts.granted),
-                released_per_s: per_s(counts.released),
-                rejected_per_s: per_s(counts.failed()),
-            },
+            throughput,
             wait_ms: waits
                 .percentile(50)
                 .zip(waits.percentile(90))

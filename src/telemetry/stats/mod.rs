@@ -17,12 +17,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    Corrections, Event, EventKind, LeaseState, NamePattern, ResourceName, ResourceSpec, WorkOutcome,
+    BlockEvent, Corrections, Event, EventKind, LeaseState, NamePattern, ResourceName, ResourceSpec,
+    WorkOutcome,
 };
 use ratequeue_raft::{
     AtomicHistogram, EntrySource, EventBatch, EventsError, Group, HistogramCounts, JournalEntry,
 };
 
+use crate::telemetry::fast::FastCounters;
 use activities::Activities;
 pub use activities::LISTED_MAX;
 use activity::RECENT_S;
@@ -250,8 +252,9 @@ impl Stats {
         };
 
         match &event.kind {
-            EventKind::Granted { waited_us, .. } => {
-                count(|counts| counts.granted += 1);
+            EventKind::Granted { waited_us, path, .. } => {
+                let add = |counts: &mut Counts| counts.add_grant(*path);
+                activities.count(&event.resource, second, is_counted, add);
                 if is_counted {
                     self.waits.record(*waited_us);
                 }
@@ -275,6 +278,10 @@ impl Stats {
                     activities.correct(&event.resource, corrections);
                 }
             }
+            // Its units appear in the usage of the limits. They are no grants and no corrections.
+            EventKind::Block(BlockEvent::WrittenOff { .. }) => {
+                count(|counts| counts.written_off += 1);
+            }
             EventKind::Refused { .. } => count(|counts| counts.refused += 1),
             EventKind::Reported { outcome: WorkOutcome::Throttled, .. } => {
                 count(|counts| counts.throttled += 1);
@@ -295,12 +302,24 @@ impl Stats {
             | EventKind::Observed { .. }
             | EventKind::Deferred { .. }
             | EventKind::Recharged { .. }
-            | EventKind::Block(_)
             | EventKind::Withdrawn { .. }
             | EventKind::Paused(_) => {}
-            EventKind::LimitsChanged { .. } | EventKind::Resumed | EventKind::Deleted => return,
+            // An idle holder renews its block, and a late settle was counted at its adoption.
+            EventKind::Block(_)
+            | EventKind::LimitsChanged { .. }
+            | EventKind::Resumed
+            | EventKind::Deleted => return,
         }
         activities.busy(&event.resource, second);
+    }
+
+    /// Moves the holders' counts to the exported counters, whose labels are bounded.
+    pub fn take_fast(&self, counters: &FastCounters, [region, global]: [&Group; 2]) {
+        for (name, counts) in counters.take() {
+            let is_global = self.of(global.name(), |activities| activities.get(&name).is_some());
+            let group = if is_global { global } else { region };
+            self.of(group.name(), |activities| activities.count_holder(&name, counts));
+        }
     }
 
     /// Returns the number of leader changes in a group since the start.

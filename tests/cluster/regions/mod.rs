@@ -10,6 +10,7 @@
 mod creation;
 mod cut;
 mod delivery;
+mod fast_client;
 mod grow;
 mod keys;
 mod loss;

@@ -1,0 +1,81 @@
+//! Fast grants in statistics, events and metrics.
+
+use std::time::Duration;
+
+use ratequeue_api::client::{Client, EventsRequest, StreamMessage};
+use ratequeue_api::event::EventType;
+use serde_json::json;
+
+use crate::harness::{NodeInside, concurrency, eventually, roomy};
+use crate::metrics::{sample, samples};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[tokio::test]
+async fn stats_and_events_show_fast_grants() {
+    let node = NodeInside::start().await;
+    let typed = Client::new(&node.url(), None, PATIENCE).unwrap();
+    let mut events = typed.events_of_kinds(&EventsRequest::default(), &[EventType::Granted]);
+    assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
+    node.client.create_fast("r", roomy()).await;
+    let lease = node.client.granted_fast_alone("r", json!({"load": 7})).await;
+
+    let stats = eventually("the grant is settled", || async {
+        let stats = node.client.stats("r").await;
+        (stats["throughput"]["fast_per_s"] == 0.1 && stats["blocks"] != 0).then_some(stats)
+    })
+    .await;
+    assert!(stats["throughput"]["granted_per_s"].as_f64() >= Some(0.2), "{stats}");
+    for (name, used, quota) in [("slots", 1, 1_000), ("units", 7, 100_000)] {
+        let of = |field: &str| stats["limits"][name][field].as_u64().unwrap();
+        assert!(of("reserved") > 0, "{stats}");
+        assert_eq!((of("used"), of("reserved") + of("remaining")), (used, quota - used));
+    }
+    // The types of version 0.1 still read them.
+    assert_eq!(typed.stats("r").await.unwrap().limits["units"].used, 7);
+
+    loop {
+        let message = tokio::time::timeout(PATIENCE, events.next_detail()).await.unwrap().unwrap();
+        let StreamMessage::Event(event) = message else { panic!("{message:?}") };
+        assert_eq!(event.fast, event.id == Some(lease.id()), "{event:?}");
+        if event.fast {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn metrics_count_fast_grants_by_resource_or_template() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.create_fast("r", roomy()).await;
+    client.create("plain", concurrency(1)).await;
+    let template = json!({"match": "user:*", "grants": "fast", "limits": concurrency(100)});
+    client.put("/v1/templates/users", template).await.is(201);
+    client.granted("plain", json!({})).await;
+    for name in ["r", "user:1", "user:2"] {
+        client.granted_fast_alone(name, json!({})).await;
+    }
+    client.granted("r", json!({"load": 0})).await;
+    eventually("the last instance is tracked", || async {
+        (client.stats("user:2").await["throughput"]["fast_per_s"] == 0.1).then_some(())
+    })
+    .await;
+
+    let text = &client.get("/metrics").await.text;
+    let (r, users) = ("resource=\"r\"", "resource=\"user:*\"");
+    assert_eq!(sample(text, "ratequeue_fast_grants_total", &[r]), 1.0);
+    assert_eq!(sample(text, "ratequeue_fast_grants_total", &[users]), 2.0);
+    assert_eq!(samples(text, "ratequeue_fast_grants_total").len(), 2, "{text}");
+    let misses = |reason: &str| sample(text, "ratequeue_fast_misses_total", &[r, reason]);
+    assert!(misses("no_block") >= 1.0);
+    assert_eq!(["recalled", "too_large", "ineligible"].map(misses), [0.0, 0.0, 1.0]);
+
+    assert!(sample(text, "ratequeue_blocks", &[]) >= 1.0);
+    let units = |name: &str| sample(text, name, &[r, "limit=\"units\""]);
+    assert!(units("ratequeue_limit_reserved") > 0.0);
+    assert_eq!(units("ratequeue_limit_reserved") + units("ratequeue_limit_remaining"), 99_999.0);
+    for name in ["blocks_written_off", "fast_adopted", "fast_duplicate_keys"] {
+        assert_eq!(sample(text, &format!("ratequeue_{name}_total"), &[r]), 0.0);
+    }
+}

@@ -1,0 +1,68 @@
+//! Fast grants on the command line.
+
+use std::process::Stdio;
+
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+use super::ended;
+use super::harness::{Node, eventually, program, roomy, run};
+use super::sharing::{apply, cli, fails, has};
+use serde_json::json;
+
+#[tokio::test]
+async fn grants_are_set_by_flags_keys_and_files() {
+    let node = Node::start().await;
+    let client = &node.client;
+    for (kind, name, more) in [("resource", "r", ""), ("template", "t", " --match u:*")] {
+        let created =
+            cli(client, &format!("{kind} create {name} --rate 100/1m --grants fast{more}")).await;
+        has(&created, &["grants: \"fast\"\n"]);
+        has(&cli(client, &format!("{kind} get {name}")).await, &["grants fast\n"]);
+        let export = cli(client, &format!("{kind} get {name} --json")).await;
+        has(&apply(client, &export).await, &["unchanged"]);
+
+        let (off, on) = ("grants: \"fast\" -> \"committed\"", "grants: \"committed\" -> \"fast\"");
+        let set = format!("{kind} set {name}");
+        has(&cli(client, &format!("{set} --grants committed")).await, &[off]);
+        has(&apply(client, &export).await, &[on]);
+        has(&cli(client, &format!("{set} grants=null")).await, &[off]);
+        fails(client, &format!("{set} --grants fast grants=fast"), 2, &["more than once"]).await;
+        fails(client, &format!("{set} grants=quick"), 2, &["committed", "fast"]).await;
+        fails(client, &set, 2, &["KEY=VALUE"]).await;
+    }
+
+    let file = "resources:\n  f:\n    limits:\n      grants: {kind: concurrency, quota: 50}\n";
+    has(&apply(client, &format!("{file}    grants: fast\n")).await, &["grants: \"fast\""]);
+    has(&apply(client, file).await, &["grants: \"fast\" -> \"committed\""]);
+    assert_eq!(apply(client, file).await, "f: unchanged\n");
+    has(&cli(client, "resource set f grants.quota=60").await, &["limits.grants.quota: 50 -> 60"]);
+}
+
+#[tokio::test]
+async fn fast_leases_and_their_blocks_are_shown_and_verified() {
+    let mut node = Node::start().await;
+    let client = &node.client;
+    client.create_fast("r", roomy()).await;
+    let mut tail = program();
+    tail.args(["tail", "--kinds", "granted", "--url", &node.url()]).stdout(Stdio::piped());
+    let mut tail = tail.spawn().unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
+    let shown = async { while !lines.next_line().await.unwrap().unwrap().contains(" fast (") {} };
+    let granting = eventually("tail shows a fast grant", || async {
+        client.release(&client.granted_fast("r", json!({})).await.id()).await.is(200);
+        None::<()>
+    });
+    tokio::select! { () = shown => {}, () = granting => {} }
+
+    let id = client.granted_fast("r", json!({})).await.id();
+    has(&cli(client, &format!("lease get {id}")).await, &[" r held+fast "]);
+    has(&cli(client, "stats r").await, &[" slots=", ",units=", " fast grants/s"]);
+    has(&cli(client, "resource get r").await, &["reservations ", " slots="]);
+
+    node.kill().await;
+    let source = ["--data", node.data().to_str().unwrap(), "--resource", "r"];
+    let dump = ended(&run(&[&["log", "dump"], &source[..]].concat(), &[]).await, 0);
+    has(&dump, &[" opened by node 1: {\"load\": "]);
+    assert!(dump.lines().any(|line| line.contains(&id) && line.ends_with(", fast")), "{dump}");
+    has(&ended(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0), &["held"]);
+}

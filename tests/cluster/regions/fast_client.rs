@@ -1,0 +1,47 @@
+//! The Rust client stays in its region for a fast global resource.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use ratequeue_api::client::Client;
+use ratequeue_api::{AcquireRequest, ExtendRequest, ReleaseRequest, ResourceDetail};
+use serde_json::json;
+
+use super::{EU, US, near};
+use crate::harness::concurrency;
+use crate::turn::Turn;
+
+#[tokio::test]
+async fn no_request_moves_a_client_to_the_global_leader() {
+    let _turn = Turn::shared();
+    let cluster = near(&[(EU, 1), (US, 1)]).await;
+    let leader = cluster.leader_of("global").await;
+    let own = 3 - leader;
+    let body = json!({"placement": "global", "limits": concurrency(1_000)});
+    cluster.at(own).create_fast("r", body).await;
+    cluster.at(own).granted_fast("r", json!({})).await;
+
+    let client = Client::new(&cluster.urls([own, leader]), None, Duration::from_secs(30)).unwrap();
+    let work = async || {
+        let lease =
+            client.acquire("r", &AcquireRequest::default(), &Client::new_key(), |_| ()).await;
+        let id = lease.unwrap().id;
+        client.extend(&id, &ExtendRequest::default()).await.unwrap();
+        client.release(&id, &ReleaseRequest::default()).await.unwrap();
+    };
+    for _ in 0..2 {
+        work().await;
+        join_all([work(), work(), work()]).await;
+        // The proxy reads the definition with the client that acquires.
+        client.resource("r").await.unwrap();
+        work().await;
+        client.stats("r").await.unwrap();
+        client.leases("r", None, 1, None).await.unwrap();
+        client.patch_resource::<ResourceDetail>("r", &json!({})).await.unwrap();
+    }
+
+    let counts_acquires = async |id| {
+        cluster.at(id).get("/metrics").await.text.contains("ratequeue_fast_misses_total{")
+    };
+    assert_eq!((counts_acquires(own).await, counts_acquires(leader).await), (true, false));
+}
