@@ -19,7 +19,7 @@ from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import Flow, MakeFlow
 from ._core.feedback import Feedback, Outcome, checked
-from ._core.flows import Core, Grant
+from ._core.flows import Core, Grant, Release
 from ._core.log import log, warn_once
 from ._core.wire import AcquireRequest, Load
 from ._runtime.runner import Runner, Timer
@@ -79,6 +79,19 @@ class LeaseState(Generic[E]):
 
     def release(self) -> Flow[bool]:
         self.released = True
+        return self.core.release(self.grant.view, self._final_feedback(), self.valid_until, self.lost.is_set())
+
+    def release_in_background(self) -> bool:
+        """Hands the release of a fast lease to the runner. Returns False if the caller must wait for the release."""
+        if not self.grant.view.fast or self.lost.is_set():
+            return False
+        feedback = self._final_feedback()
+        # A rejection by the provider must take effect before the caller acquires again.
+        if feedback.outcome != "ok" or self._deferred.observed:
+            return False
+        return self.runner.release_in_background(Release(self.grant.view, feedback))
+
+    def _final_feedback(self) -> Feedback:
         with self._lock:
             # A background report may lose the race against the release, so the release repeats it.
             unacknowledged = (self._in_flight or Feedback()).merged(self._queued)
@@ -86,7 +99,7 @@ class LeaseState(Generic[E]):
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
             warn_once(("usage", self.grant.view.resource), message, self.grant.view.resource)
-        return self.core.release(self.grant.view, feedback, self.valid_until, self.lost.is_set())
+        return feedback
 
     def begin_release(self) -> Optional[MakeFlow]:
         """Marks the lease as released. Returns the release flow, unless there is nothing to send."""
@@ -206,6 +219,14 @@ class BaseLease(Generic[E]):
         return self._state.grant.degraded
 
     @property
+    def fast(self) -> bool:
+        """True if a node granted the lease without waiting for a commit, which needs ``"grants": "fast"`` on the resource.
+
+        The end of a block releases such a lease in the background. Do not use its :attr:`fencing_token` for fencing.
+        """
+        return self._state.grant.view.fast
+
+    @property
     def expires_in(self) -> float:
         """Seconds until the lease expires unless it is extended: 0.0 when lost or released, 31 days when degraded."""
         state = self._state
@@ -216,8 +237,8 @@ class BaseLease(Generic[E]):
     def fencing_token(self) -> int:
         """A number higher than that of every earlier lease of the resource; 0 when :attr:`degraded`.
 
-        Pass it to the system that you write to, which should reject any token below the highest it has seen. Raises
-        :class:`~ratequeue.LeaseLost`.
+        Pass it to the system that you write to, which should reject any token below the highest it has seen. The tokens
+        of a resource with fast grants are unique, but not ordered. Raises :class:`~ratequeue.LeaseLost`.
         """
         self.check()
         return self._state.grant.view.fencing_token

@@ -70,7 +70,7 @@ class _LeasedStream:
 
     async def _release(self, *, eof: bool = False, failed: bool = False) -> None:
         self._attempt.finish(self._lease, eof=eof, failed=failed)
-        await self._lease.release()
+        await self._lease._release(wait=False)
 
 
 async def _send(policy: Policy, transport: Any, request: Any) -> Any:
@@ -105,12 +105,12 @@ async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, transpo
         reader.feed(response.content)
     except BaseException as error:
         attempt.finish(lease, failed=isinstance(error, Exception))
-        await lease.release()
+        await lease._release(wait=False)
         if response is not None:
             await response.aclose()
         raise
     attempt.finish(lease, eof=True)
-    await lease.release()
+    await lease._release(wait=False)
     return response
 
 

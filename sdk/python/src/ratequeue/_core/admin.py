@@ -9,7 +9,7 @@ from urllib.parse import quote, urlencode
 
 from ..errors import ConfigurationError
 from .durations import Duration
-from .wire import FEATURE_NOT_ENABLED, Request, check_name, milliseconds, new_key, resource_subject
+from .wire import FEATURE_NOT_ENABLED, Request, check_name, milliseconds, new_key
 
 PAGE_SIZE = 1000
 
@@ -54,7 +54,8 @@ class Collection:
         )
 
     def _subject(self, name: str) -> Optional[str]:
-        return resource_subject(name) if self is RESOURCES else None
+        # Not the subject of acquires: those of a fast global resource stay in the client's region, and these do not.
+        return f"definition {name}" if self is RESOURCES else None
 
 
 RESOURCES = Collection("resource")

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import functools
+import json
 import logging
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Callable, Optional
 
@@ -61,6 +62,19 @@ class Grant:
     degraded: bool = False
     free: Optional[Callable[[], None]] = None
     """Releases the charge of the local limiter."""
+
+
+@dataclass(frozen=True, eq=False)
+class Release:
+    """A release that no caller waits for."""
+
+    lease: LeaseView
+    feedback: Feedback
+
+    @functools.cached_property
+    def item(self) -> str:
+        """The release as an item of a batch."""
+        return json.dumps({"id": self.lease.id, **self.feedback.fields()})
 
 
 @dataclass(eq=False)
@@ -437,6 +451,40 @@ class Core:
             elif not lost:
                 log.warning(_NOT_RELEASED, lease.id, error)
         return not lost
+
+    def release_all(self, releases: Sequence[Release]) -> Flow[None]:
+        """Releases leases of one group, in one batch if possible. Failures are logged, not raised."""
+        left = list(releases)
+        try:
+            if len(left) > 1:
+                left = yield from self._release_batch(left)
+            while left:
+                yield from self._release(left[0].lease, left[0].feedback, self.settings.retry_timeout, lost=False)
+                del left[0]
+        except Unavailable as error:
+            others = f" and {len(left) - 1} more" if len(left) > 1 else ""
+            log.warning(_NOT_RELEASED, left[0].lease.id + others, error)
+
+    def _release_batch(self, releases: list[Release]) -> Flow[list[Release]]:
+        """Returns the releases that did not simply succeed. Repeating each alone is safe, and handles its error."""
+        subject = wire.lease_subject(releases[0].lease.id)
+        request = wire.release_batch(subject, [release.item for release in releases])
+        try:
+            items = responses.batch_items((yield from self.send(request)), len(releases))
+        except RateQueueError as error:
+            if isinstance(error, Unavailable) and error.status != 501:
+                raise
+            return releases
+        if items is None:
+            return releases
+        for item in items:
+            for warning in responses.warnings(item):
+                warn_once((subject, warning), "server warning (%s): %s", subject, warning)
+        return [
+            release
+            for release, item in zip(releases, items)
+            if item.status != 200 or responses.release_state(item) != "released"
+        ]
 
     def _release(self, lease: LeaseView, feedback: Feedback, seconds: float, lost: bool) -> Flow[bool]:
         """Releases a lease, dropping any feedback that the server rejects. Raises :class:`Unavailable` after ``seconds``."""

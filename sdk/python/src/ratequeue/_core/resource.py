@@ -7,6 +7,7 @@ from typing import Any, Literal, Optional, TypedDict
 
 Algorithm = Literal["sliding_window", "token_bucket", "fixed_window"]
 Period = Literal["minute", "hour", "day", "week", "month"]
+Grants = Literal["committed", "fast"]
 
 _PERIOD_MS = {"minute": 60_000, "hour": 3_600_000, "day": 86_400_000, "week": 604_800_000, "month": 2_678_400_000}
 
@@ -96,6 +97,8 @@ class ResourceSettings(_Resource, total=False):
 
     placement: str
     """The region that owns the resource, or ``"global"``."""
+    grants: Grants
+    """``"fast"`` lets nodes grant from reserved blocks without waiting for a commit (default ``"committed"``)."""
     queue: QueueSettings
     lease: LeaseSettings
     feedback: FeedbackSettings
@@ -130,6 +133,7 @@ class ResourceChanges(TypedDict, total=False):
     """A JSON merge patch for a resource. Omitted fields are unchanged, and a limit or lane set to None is removed."""
 
     limits: Mapping[str, Optional[LimitChanges]]
+    grants: Optional[Grants]
     queue: Optional[QueueSettings]
     lease: Optional[LeaseSettings]
     feedback: Optional[FeedbackSettings]

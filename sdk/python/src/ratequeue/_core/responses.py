@@ -57,6 +57,8 @@ class LeaseView:
     retry_after: float
     deferred: bool = False
     """The grant was delivered late, and waits to be charged against the rate limits again."""
+    fast: bool = False
+    """The lease was granted from a node's block, without waiting for a commit."""
 
 
 def lease(response: Response) -> LeaseView:
@@ -79,6 +81,7 @@ def lease(response: Response) -> LeaseView:
             position=body.get("position", 0),
             retry_after=body.get("retry_after_ms", 0) / 1000,
             deferred=body.get("deferred") is True,
+            fast=body.get("fast") is True,
         )
     except (KeyError, TypeError, AttributeError) as error:
         raise not_a_node(response) from error
@@ -87,6 +90,17 @@ def lease(response: Response) -> LeaseView:
 def release_state(response: Response) -> Optional[str]:
     """Returns the final state of a released lease, or None if the response has none."""
     return _text(_object(response).get("state"))
+
+
+def batch_items(response: Response, count: int) -> Optional[list[Response]]:
+    """Splits the response to a batch of ``count`` items. Returns None for any other response."""
+    try:
+        items = [(int(item["status"]), json.dumps(item).encode()) for item in json.loads(response.content)["items"]]
+    except (ValueError, KeyError, TypeError, OverflowError):
+        return None
+    if response.status != 200 or len(items) != count:
+        return None
+    return [Response(response.url, status, response.headers, content, response.sent) for status, content in items]
 
 
 def warnings(response: Response) -> list[str]:

@@ -37,6 +37,7 @@ POOL_MAX = 16
 LANE_MAX = 128
 DEFAULT_LANE = "default"
 DURATION_MS_MAX = 31 * 24 * 3600 * 1000
+_RELEASE_BATCH = "/v1/release:batch"
 _NAME = re.compile(r"[A-Za-z0-9._:@/+=~\[\]-]{1,256}\Z")
 _DIMENSION = re.compile(r"[a-z][a-z0-9_]{0,31}\Z")
 _RESERVED = ("one", "load", "line")
@@ -65,7 +66,7 @@ class Request:
     without_hold: Optional[Request] = None
     """For a long poll, the variant that returns at once. It is used after an attempt got no response."""
     subject: Optional[str] = None
-    """The routing key, from :func:`resource_subject` or :func:`lease_subject`."""
+    """The routing key, such as that of :func:`resource_subject` or :func:`lease_subject`."""
     item: Optional[BatchItem] = None
     """The batch form, if the request can be batched."""
     final_codes: tuple[str, ...] = ()
@@ -297,9 +298,13 @@ def release(lease_id: str, body: Mapping[str, Any]) -> Request:
         f"/v1/leases/{lease_id}/release",
         json.dumps(body).encode(),
         subject=lease_subject(lease_id),
-        item=BatchItem("/v1/release:batch", json.dumps({"id": lease_id, **body})),
+        item=BatchItem(_RELEASE_BATCH, json.dumps({"id": lease_id, **body})),
         final_codes=(FEATURE_NOT_ENABLED,) if body else (),
     )
+
+
+def release_batch(subject: str, items: Sequence[str]) -> Request:
+    return Request("POST", _RELEASE_BATCH, f'{{"items":[{",".join(items)}]}}'.encode(), subject=subject)
 
 
 def extend(lease_id: str, ttl_ms: Optional[int]) -> Request:

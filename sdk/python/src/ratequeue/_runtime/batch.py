@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import json
 import time
 from collections.abc import Awaitable, Iterator
 from dataclasses import replace
@@ -142,13 +141,8 @@ def split(reply: Reply, count: int) -> Optional[list[Reply]]:
     """
     if not isinstance(reply, Response) or reply.status in (408, 429) or (reply.status >= 500 and reply.status != 501):
         return [reply] * count
-    try:
-        items = [(int(item["status"]), json.dumps(item).encode()) for item in json.loads(reply.content)["items"]]
-    except (ValueError, KeyError, TypeError, OverflowError):
-        return None
-    if reply.status != 200 or len(items) != count:
-        return None
-    return [Response(reply.url, status, reply.headers, content, reply.sent) for status, content in items]
+    items = responses.batch_items(reply, count)
+    return None if items is None else list(items)
 
 
 def _route_is_missing(response: Response) -> bool:

@@ -16,7 +16,7 @@ from typing import Any, Callable, Optional, TypeVar
 import httpx
 
 from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
-from .._core.flows import CLEANUP_TIMEOUT, Core
+from .._core.flows import CLEANUP_TIMEOUT, Core, Release
 from .._core.settings import OnWait
 from ..errors import ConfigurationError
 from . import transport
@@ -77,6 +77,7 @@ class AsyncioRunner(Runner):
             await asyncio.wait(self._tasks, timeout=CLEANUP_TIMEOUT)
             for task in self._tasks:
                 task.cancel()
+        self._releases.give_up(self)
         await self._until_shutdown.aclose()
 
     async def run(self, flow: Flow[T], on_wait: Optional[OnWait] = None) -> T:
@@ -98,11 +99,16 @@ class AsyncioRunner(Runner):
         task.add_done_callback(self._tasks.discard)
         return task
 
+    def release_in_background(self, release: Release) -> bool:
+        loop = self._loop()
+        return not self.closed and loop is not None and _is_current(loop) and super().release_in_background(release)
+
     def clean_up(self, until: float) -> None:
         if self.cleanups:
             cleanups, self.cleanups = self.cleanups, {}
             self._run_blocking(cleanups, until)
         self._join(until)
+        self._releases.give_up(self)
 
     def _run_blocking(self, flows: dict[object, MakeFlow], until: float) -> None:
         blocking = ThreadRunner(self.core)

@@ -7,6 +7,9 @@ tracks the queue positions and leases that are still open, and releases them whe
 from __future__ import annotations
 
 import atexit
+import functools
+import os
+import sys
 import threading
 import time
 import weakref
@@ -14,7 +17,8 @@ from typing import Any, Callable, Optional, Protocol
 
 from .._core import descriptors
 from .._core.effects import MakeFlow
-from .._core.flows import CLEANUP_TIMEOUT, Core
+from .._core.flows import CLEANUP_TIMEOUT, Core, Release
+from .releases import BackgroundReleases
 from .timers import new_thread
 
 
@@ -28,6 +32,7 @@ class Runner:
         self.cleanups: dict[object, MakeFlow] = {}
         """Flows that release a lease or queue position, by owner. Only atomic dict operations are used on it."""
         self._connections_max = descriptors.connections_per_node(len(core.settings.urls))
+        self._releases = BackgroundReleases()
         self._threads: set[threading.Thread] = set()
         _runners.add(self)
 
@@ -41,6 +46,11 @@ class Runner:
     def in_background(self, make: MakeFlow) -> Any:
         """Starts a flow without waiting for it."""
         raise NotImplementedError
+
+    def release_in_background(self, release: Release) -> bool:
+        """Sends a release without waiting for it. Returns False if the caller must send it instead."""
+        _clean_up_in_worker(os.getpid())
+        return self._releases.add(self, release)
 
     def clean_up(self, until: float) -> None:
         """Runs the cleanups with blocking calls, until a ``time.monotonic`` deadline."""
@@ -94,3 +104,13 @@ def clean_up_all(seconds: float = CLEANUP_TIMEOUT) -> None:
     until = time.monotonic() + seconds
     for runner in list(_runners):
         runner.clean_up(until)
+
+
+@functools.lru_cache(maxsize=1)
+def _clean_up_in_worker(pid: int) -> None:
+    """Runs the cleanups at the end of a ``multiprocessing`` worker, which may skip ``atexit``. Registers once per process."""
+    if "multiprocessing" in sys.modules:
+        from multiprocessing import parent_process, util
+
+        if parent_process() is not None:
+            util.Finalize(None, clean_up_all, exitpriority=0)

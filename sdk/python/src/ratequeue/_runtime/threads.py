@@ -85,6 +85,7 @@ class ThreadRunner(Runner):
             except Exception:
                 log.exception("a lease could not be released at exit")
         self._join(until)
+        self._releases.give_up(self)
 
     def disown(self) -> None:
         super().disown()

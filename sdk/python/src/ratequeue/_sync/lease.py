@@ -31,16 +31,21 @@ class Lease(BaseLease[threading.Event]):
         self._runner = runner
 
     def release(self) -> None:
-        """Releases the lease and sends the reported usage, as the end of a block does. Idempotent.
+        """Releases the lease, sends the reported usage, and waits for the server, even if the lease is fast. Idempotent.
 
         Server failures are logged, not raised. If no node responds, this returns after 3 s and retries in the background.
         """
+        self._release(wait=True)
+
+    def _release(self, *, wait: bool) -> None:
+        """Releases the lease. Without ``wait``, as at the end of a block, a fast lease is released in the background."""
         make = self._begin_release()
         if make is None:
             return
 
         try:
-            was_held = self._runner.run(make())
+            handed_over = not wait and self._state.release_in_background()
+            was_held = None if handed_over else self._runner.run(make())
         except BaseException:
             # Interrupted by Ctrl-C or a cancellation. A second release is harmless, and a missing one is not.
             self._runner.finish(make)
@@ -106,4 +111,4 @@ class Acquire(BaseAcquire[SyncRunners, L]):
     ) -> None:
         lease: Optional[Lease] = self._leave()
         if lease is not None:
-            lease.release()
+            lease._release(wait=False)

@@ -71,7 +71,7 @@ class _LeasedStream:
 
     def _release(self, *, eof: bool = False, failed: bool = False) -> None:
         self._attempt.finish(self._lease, eof=eof, failed=failed)
-        self._lease.release()
+        self._lease._release(wait=False)
 
 
 def _send(policy: Policy, transport: Any, request: Any) -> Any:
@@ -106,12 +106,12 @@ def _exchange(client: Client, attempt: Attempt, lease: Lease, transport: Any, re
         reader.feed(response.content)
     except BaseException as error:
         attempt.finish(lease, failed=isinstance(error, Exception))
-        lease.release()
+        lease._release(wait=False)
         if response is not None:
             response.close()
         raise
     attempt.finish(lease, eof=True)
-    lease.release()
+    lease._release(wait=False)
     return response
 
 

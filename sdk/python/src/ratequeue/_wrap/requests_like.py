@@ -58,7 +58,7 @@ class _Held:
 
     def release(self, *, eof: bool = False, failed: bool = False) -> None:
         self._attempt.finish(self._lease, eof=eof, failed=failed)
-        self._lease.release()
+        self._lease._release(wait=False)
 
 
 class _Attempts:
