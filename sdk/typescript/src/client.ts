@@ -6,6 +6,7 @@ import { Fallback } from "./fallback.js";
 import { type Fetch, type FetchOptions, limitedFetch } from "./fetch.js";
 import { Holder, holders } from "./holder.js";
 import { Lease } from "./lease.js";
+import { BackgroundReleases } from "./releases.js";
 import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { Settings } from "./settings.js";
@@ -31,6 +32,7 @@ export class RateQueue implements AsyncDisposable {
   readonly #cluster: Cluster;
   readonly #cache: ResourceCache;
   readonly #fallback: Fallback;
+  readonly #releases: BackgroundReleases;
   readonly #polls = new LongPolls();
   readonly #pending = new Map<AbortController, Promise<unknown>>();
   #closed: ConfigurationError | undefined;
@@ -39,6 +41,7 @@ export class RateQueue implements AsyncDisposable {
     this.#cluster = new Cluster(new Settings(options));
     this.#cache = new ResourceCache(this.#cluster);
     this.#fallback = new Fallback(this.#cache, (message) => this.#cluster.warn(message));
+    this.#releases = new BackgroundReleases(this.#cluster);
     this.resources = new Resources(this.#cluster, this.#cache);
     this.templates = new Templates(this.#cluster);
   }
@@ -60,7 +63,7 @@ export class RateQueue implements AsyncDisposable {
     try {
       return await work(lease);
     } finally {
-      await lease.release();
+      await lease[Symbol.asyncDispose]();
     }
   }
 
@@ -125,7 +128,7 @@ export class RateQueue implements AsyncDisposable {
       const grant = await (choice === "deny"
         ? acquisition.run(patienceMs, HOLD_MS.max)
         : this.#fallback.acquire(acquisition, choice, patienceMs));
-      return new Lease(new Holder(this.#cluster, grant, acquisition.ttlMs));
+      return new Lease(new Holder(this.#cluster, this.#releases, grant, acquisition.ttlMs));
     } catch (error) {
       acquisition.abandon();
       throw error;

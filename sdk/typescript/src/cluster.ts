@@ -87,7 +87,10 @@ export class Cluster {
       } else {
         this.nodes.responded(url);
         this.nodes.prefer(call.subject, reply.leader);
-        if (reply.status < 300) return this.#logWarnings(reply);
+        if (reply.status < 300) {
+          this.logWarnings(reply.body);
+          return reply;
+        }
         const rejection = errorOf(reply);
         if (!(rejection instanceof Unavailable)) throw rejection;
         if (holdMs && rejection.code === undefined) throw new PollInterrupted(url, now() - sentAt);
@@ -126,10 +129,9 @@ export class Cluster {
     }
   }
 
-  #logWarnings(reply: Reply): Reply {
-    const warnings = isObject(reply.body) ? reply.body.warnings : undefined;
+  logWarnings(body: unknown): void {
+    const warnings = isObject(body) ? body.warnings : undefined;
     if (Array.isArray(warnings)) for (const warning of warnings) this.warnOnce(String(warning));
-    return reply;
   }
 
   warn(message: string): void {
@@ -222,7 +224,9 @@ function connectionError(url: string, { failure, reason }: NoReply): Unavailable
 
 export function resourceCall(method: string, name: string, suffix = "", body?: object): Call {
   const path = `/v1/resources/${encodeURIComponent(checkResource(name))}${suffix}`;
-  return { method, path, subject: `resource ${name}`, body, headers: keyFor(method) };
+  // Acquires of a fast global resource stay in the client's region, and other requests do not.
+  const subject = `${suffix === "/acquire" ? "resource" : "definition"} ${name}`;
+  return { method, path, subject, body, headers: keyFor(method) };
 }
 
 export function templateCall(method: string, name: string, suffix = "", body?: object): Call {

@@ -108,7 +108,8 @@ export class Exchange {
     } else if (meter?.stream && meter.json !== undefined) {
       feedback = classify(provider, { status: 200, headers: response.headers }, meter.json, this.#limits);
     }
-    await this.lease.release(feedback);
+    if (Object.keys(feedback).length === 0) await this.lease[Symbol.asyncDispose]();
+    else await this.lease.release(feedback);
   }
 
   #reportUsage(used: Used, complete: boolean): void {

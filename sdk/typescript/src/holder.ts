@@ -4,6 +4,7 @@ import process from "node:process";
 import { type Grant, validUntil } from "./acquire.js";
 import { type Cluster, leaseCall } from "./cluster.js";
 import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
+import type { BackgroundReleases } from "./releases.js";
 import { after, now } from "./time.js";
 import type { Load } from "./types.js";
 import { isObject } from "./validate.js";
@@ -34,6 +35,7 @@ export class Holder {
 
   constructor(
     readonly cluster: Cluster,
+    private readonly releases: BackgroundReleases,
     readonly grant: Grant,
     private ttlMs: number | undefined,
   ) {
@@ -148,18 +150,31 @@ export class Holder {
 
   /** Releases the lease once. Never rejects: the work is done, and an unreleased lease expires. */
   release(): Promise<void> {
+    return this.#end(() => this.#release(false));
+  }
+
+  /** Releases the lease at the end of its scope. The release of a fast lease is not awaited. */
+  async dispose(): Promise<void> {
+    const { id, fast } = this.grant.view;
+    if (fast !== true || this.releasing || this.lost.signal.aborted || !this.releases.accepts(id)) {
+      return this.release();
+    }
+    void this.#end(() => this.releases.add({ id, used: this.used }, () => this.#release(true)));
+  }
+
+  #end(send: () => Promise<void>): Promise<void> {
     if (!this.releasing) {
       holders.delete(this);
       this.#stopTimers();
       this.#ended.abort(new LeaseLost(`The ${this.name} was released.`, { state: "released" }));
       this.grant.releaseLocal?.();
-      this.releasing = this.grant.releaseLocal ? Promise.resolve() : this.#release();
+      this.releasing = this.grant.releaseLocal ? Promise.resolve() : send();
       this.cluster.background(this.releasing);
     }
     return this.releasing;
   }
 
-  async #release(): Promise<void> {
+  async #release(inBackground: boolean): Promise<void> {
     const budgetMs = Math.min(this.cluster.settings.patienceMs, Math.max(this.validUntil - now(), 0) + 1000);
     const failed = (error: unknown) => {
       if (this.lost.signal.aborted) return;
@@ -169,6 +184,9 @@ export class Holder {
       await this.#sendRelease(Math.min(budgetMs, RELEASE_MS), false);
     } catch (error) {
       if (error instanceof Unavailable && budgetMs > RELEASE_MS) {
+        // The process may exit during these retries, and no caller has noticed the delay.
+        const delayed = `releases of ${this.grant.view.resource} are delayed, and are lost if the process exits`;
+        if (inBackground) this.cluster.warnOnce(`${delayed}: ${error.message}`, delayed);
         this.cluster.background(this.#sendRelease(budgetMs - RELEASE_MS, true).catch(failed));
       } else failed(error);
     }
@@ -189,7 +207,8 @@ export class Holder {
       }
       if (error instanceof Unavailable && error.code !== "feature-not-enabled") throw error;
       // A rejected report must not keep the lease held. Drop the feedback first, then the usage.
-      if (!(error instanceof RateQueueError) || !this.#dropReport(error)) throw error;
+      const isRejection = error instanceof RateQueueError && error.status !== undefined;
+      if (!isRejection || !this.#dropReport(error)) throw error;
       await this.#sendRelease(budgetMs, detached);
     }
   }

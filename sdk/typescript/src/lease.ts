@@ -21,6 +21,11 @@ export class Lease implements AsyncDisposable {
   readonly waitedMs: number;
   /** True if `onUnavailable` granted this lease instead of a node. */
   readonly degraded: boolean;
+  /**
+   * True if a node granted the lease without waiting for a commit, which needs `grants: "fast"` on
+   * the resource. The end of its scope releases such a lease in the background.
+   */
+  readonly fast: boolean;
   /** Aborts with `LeaseLost` when the lease is lost. A normal release does not abort it. */
   readonly signal: AbortSignal;
   readonly #holder: Holder;
@@ -34,6 +39,7 @@ export class Lease implements AsyncDisposable {
     this.charged = view.charged ?? {};
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;
+    this.fast = view.fast === true;
     this.signal = holder.lost.signal;
     this.#holder = holder;
     dropped.register(this, holder, this);
@@ -41,7 +47,8 @@ export class Lease implements AsyncDisposable {
 
   /**
    * A number above that of every earlier lease of the resource, or 0 if degraded. Storage that you
-   * write to should reject lower numbers than it has seen. Throws `LeaseLost`.
+   * write to should reject lower numbers than it has seen. The tokens of a resource with fast
+   * grants are unique, but not ordered. Throws `LeaseLost`.
    */
   get fencingToken(): number {
     this.check();
@@ -84,8 +91,9 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Releases the lease, optionally with feedback. Later calls do nothing. If no node responds
-   * within 3 s, it resolves and the release continues in the background.
+   * Releases the lease, optionally with feedback, and waits for the server even if the lease is
+   * fast. Later calls do nothing. If no node responds within 3 s, it resolves and the release
+   * continues in the background.
    */
   async release(feedback: Feedback = {}): Promise<void> {
     const fields = feedbackFields(feedback);
@@ -95,6 +103,7 @@ export class Lease implements AsyncDisposable {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.release();
+    dropped.unregister(this);
+    return this.#holder.dispose();
   }
 }

@@ -17,6 +17,7 @@ const SOCKETS_MAX = { poll: LONG_POLLS_MAX, lease: 32, other: 32 };
 const RESPONSE_BYTES_MAX = 64 << 20;
 const IDLE_MS = 30_000;
 
+const LEASE_PATH = /^\/v1\/(leases\/|release:batch)/;
 const CONNECT_ERROR = /^(ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|EMFILE|EADDRNOTAVAIL)$/;
 const TLS_ERROR = /CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|wrong version number/;
 
@@ -124,7 +125,7 @@ export class Transport {
   }
 
   #agent(secure: boolean, call: Call): http.Agent {
-    const pool = call.holdMs ? "poll" : call.path.startsWith("/v1/leases/") ? "lease" : "other";
+    const pool = call.holdMs ? "poll" : LEASE_PATH.test(call.path) ? "lease" : "other";
     const name = `${secure} ${pool}`;
     const options = { keepAlive: true, timeout: IDLE_MS, maxSockets: SOCKETS_MAX[pool] };
     const agent = this.#agents.get(name) ?? new (secure ? https : http).Agent(options);

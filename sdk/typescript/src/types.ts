@@ -105,6 +105,8 @@ export interface Lane {
 export interface Resource {
   limits: Record<string, Limit>;
   placement?: string;
+  /** `fast` lets nodes grant from reserved blocks without waiting for a commit. Default: `committed`. */
+  grants?: Open<"committed" | "fast">;
   queue?: { max_waiting?: number; max_wait_ms?: number; claim_ms?: number };
   lease?: { default_ttl_ms?: number; max_ttl_ms?: number };
   feedback?: { max_pause_ms?: number; headroom_percent?: number };
@@ -153,9 +155,20 @@ export interface Stats {
   held: number;
   limits: Record<
     string,
-    { quota: number; capacity: number; used: number; remaining: number; utilization: number }
+    {
+      quota: number;
+      capacity: number;
+      used: number;
+      /** The units that nodes have reserved for fast grants. `remaining` excludes them. */
+      reserved?: number;
+      remaining: number;
+      utilization: number;
+    }
   >;
-  throughput: { granted_per_s: number; released_per_s: number; rejected_per_s: number };
+  /** The number of blocks that nodes have reserved for fast grants. */
+  blocks?: number;
+  /** `fast_per_s` is the part of `granted_per_s` that was granted from blocks. */
+  throughput: { granted_per_s: number; released_per_s: number; rejected_per_s: number; fast_per_s?: number };
   wait_ms: { p50: number; p90: number; p99: number } | null;
   /** The configured and the busiest lanes. `granted` and `granted_load` cover the last 10 s. */
   lanes?: Record<
@@ -173,6 +186,8 @@ export interface LeaseView {
   resource: string;
   state: Open<"waiting" | "held">;
   fencing_token?: number;
+  /** True if the lease was granted from a block. */
+  fast?: boolean;
   charged?: Record<string, number>;
   expires_in_ms?: number;
   waited_ms?: number;

@@ -77,13 +77,16 @@ export async function startNode(...args: string[]) {
   return { ...node, url };
 }
 
-/** Three nodes on a loopback address of their own, so that fixed ports are free. */
-export async function startCluster() {
+/** Nodes by region, on a loopback address of their own, so that fixed ports are free. */
+export async function startCluster(regions: Record<string, number[]> = { eu: [1, 2, 3] }) {
   const host = `127.77.${(process.pid >> 8) & 255}.${process.pid & 255}`;
   const file = join(scratch, "cluster.toml");
-  const ids = [1, 2, 3];
-  const lines = ids.map((id) => `{ id = ${id}, http = "${host}:1100${id}", peer = "${host}:1200${id}" }`);
-  writeFileSync(file, `name = "test"\n[regions.eu]\nnodes = [${lines.join(", ")}]\n`);
+  const ids = Object.values(regions).flat();
+  const line = (id: number) => `{ id = ${id}, http = "${host}:1100${id}", peer = "${host}:1200${id}" }`;
+  const tables = Object.entries(regions).map(
+    ([name, own]) => `[regions.${name}]\nnodes = [${own.map(line)}]\n`,
+  );
+  writeFileSync(file, `name = "test"\n${tables.join("")}`);
   const nodes = ids.map((id) => ({
     url: `http://${host}:1100${id}`,
     ...start(BINARY, ["node", "--cluster", file, "--id", `${id}`, "--data", join(scratch, `data-${id}`)]),
