@@ -4,6 +4,7 @@ export type Load = number | Record<string, number>;
 
 export type Algorithm = "sliding_window" | "token_bucket" | "fixed_window";
 export type Period = "minute" | "hour" | "day" | "week" | "month";
+export type Grants = "committed" | "fast";
 
 export interface Limit {
   kind: "rate" | "concurrency";
@@ -43,6 +44,8 @@ export interface Pause {
 export interface Resource {
   name: string;
   placement: string;
+  /** Absent means `committed`. */
+  grants?: Grants;
   limits: Record<string, Limit>;
   queue: { max_waiting: number; max_wait_ms: number; claim_ms: number };
   lease: { default_ttl_ms: number; max_ttl_ms: number };
@@ -63,6 +66,8 @@ export interface Template extends Resource {
 export interface LimitStats {
   quota: number;
   used: number;
+  /** The units in blocks for fast grants, which are neither used nor remaining. */
+  reserved?: number;
   remaining: number;
   utilization: number;
   capacity?: number | undefined;
@@ -85,6 +90,9 @@ export interface ResourceStats {
   oldest_wait_ms: number;
   held: number;
   limits: Record<string, LimitStats>;
+  /** The number of blocks that nodes have reserved for fast grants. */
+  blocks?: number;
+  throughput?: { granted_per_s: number; fast_per_s?: number };
   head?: Head | null;
   paused?: Pause | null;
   /** Disconnected waiters, which `queue_depth` does not count. */
@@ -105,6 +113,7 @@ export interface Lease {
   load_ahead?: number | null;
   retry_after_ms?: number | null;
   fencing_token?: number | null;
+  fast?: boolean;
   expires_in_ms?: number | null;
   waited_ms?: number | null;
   held_ms?: number | null;
@@ -188,6 +197,7 @@ export interface LogEvent {
   lane?: string;
   any_of?: string[];
   fencing_token?: number;
+  fast?: boolean;
   waited_ms?: number;
   reason?: string;
   used?: number;

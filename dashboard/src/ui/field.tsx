@@ -82,20 +82,31 @@ interface SelectProps<T extends string> {
   label: string;
   value: T;
   choices: readonly Choice<T>[];
+  hint?: string;
   onChange: (value: T) => void;
 }
 
-export function SelectField<T extends string>({ label, value, choices, onChange }: SelectProps<T>) {
+export function SelectField<T extends string>({ label, value, choices, hint, onChange }: SelectProps<T>) {
   const id = useId();
   return (
     <Frame id={id} label={label}>
-      <select id={id} value={value as string} onChange={(event) => onChange(event.currentTarget.value as T)}>
+      <select
+        id={id}
+        aria-describedby={hint ? `${id}-note` : undefined}
+        value={value as string}
+        onChange={(event) => onChange(event.currentTarget.value as T)}
+      >
         {choices.map((choice) => (
           <option key={choice.value} value={choice.value}>
             {choice.label}
           </option>
         ))}
       </select>
+      {hint && (
+        <span id={`${id}-note`} class="hint">
+          {hint}
+        </span>
+      )}
     </Frame>
   );
 }

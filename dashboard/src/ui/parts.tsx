@@ -7,6 +7,8 @@ import { percent } from "../words/format.ts";
 
 interface MeterProps {
   ratio: number | null;
+  /** A further share, drawn in a lighter color after `ratio`. */
+  extra?: number;
   label?: string;
   /** In a table: what the column is called, where there is no head of columns. */
   name?: string;
@@ -16,14 +18,14 @@ interface MeterProps {
 }
 
 /** How full something is: the text says it, the bar below (in the style sheet) adds to it. */
-export function Meter({ ratio, label, name, role, neutral }: MeterProps) {
+export function Meter({ ratio, extra = 0, label, name, role, neutral }: MeterProps) {
   const share = Math.max(0, Math.min(1, ratio ?? 0));
   return (
     <span
       role={role}
       class={`meter ${share >= 0.8 && !neutral ? "high" : ""}`}
       data-name={name}
-      style={{ "--share": share }}
+      style={{ "--share": share, "--extra": extra }}
     >
       {label !== undefined && <span class="meter-name">{label}</span>}
       {percent(ratio)}

@@ -49,10 +49,11 @@ function concurrencySentence(name: string, head: Head, stats: LimitStats, most: 
   return [code(name), " is full", said, need > 1 ? `, ${count(need)} needed next` : ""];
 }
 
-function when(head: Head, limits: Record<string, Limit>): string {
+function when(head: Head, limits: Record<string, Limit>, inBlocks: boolean): string {
   const waitsForRelease = head.violated.some((name) => limits[limitOf(name)]?.kind === "concurrency");
   const alone = head.violated.length === 1;
   if (head.fits_at_release || waitsForRelease) {
+    if (inBlocks && !waitsForRelease) return "; it waits for nodes to return their blocks";
     if (!alone) return "; it fits once enough is released and the rate limits allow it";
     const need = head.needs[head.violated[0] ?? ""] ?? 1;
     if (head.violated[0]?.startsWith(CEILING)) return "; it fits once that lane releases enough";
@@ -94,10 +95,12 @@ export function blocking(
       now,
       most,
     );
+    if (now.reserved) sentence.push(` (${count(now.reserved)} reserved for fast grants)`);
     const reserves = reserved(lanes, name);
     return reserves > 0 ? [...sentence, ` (lanes reserve ${count(reserves)})`] : sentence;
   });
-  sentences[sentences.length - 1]?.push(when(head, limits));
+  const inBlocks = head.violated.some((name) => stats.limits[name]?.reserved);
+  sentences[sentences.length - 1]?.push(when(head, limits, inBlocks));
   return sentences;
 }
 

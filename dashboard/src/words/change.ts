@@ -1,9 +1,10 @@
 // Turns the fields of "Change limits" into a merge patch and a preview. The patch has only the fields
 // that changed, so it cannot drop lanes or any other setting that the form does not show.
 
-import type { Algorithm, Limit, Period, Resource, ResourceStats } from "../api/types.ts";
+import type { Algorithm, Grants, Limit, Period, Resource, ResourceStats } from "../api/types.ts";
 import { capacity } from "./blocks.ts";
 import { count } from "./format.ts";
+import { grantsOf } from "./grants.ts";
 import { exactDuration, parseAmount, parseDuration } from "./input.ts";
 import { costOf, costWords, limitWords } from "./limits.ts";
 
@@ -21,12 +22,17 @@ export interface LimitDraft {
 export interface Edits {
   limits: Map<string, Partial<LimitDraft>>;
   maxWait?: string;
+  grants?: Grants;
 }
 
 export type DraftErrors = Partial<Record<keyof LimitDraft, string | undefined>>;
 
 export interface Change {
-  patch: { limits?: Record<string, Record<string, unknown>>; queue?: { max_wait_ms: number } };
+  patch: {
+    limits?: Record<string, Record<string, unknown>>;
+    queue?: { max_wait_ms: number };
+    grants?: Grants;
+  };
   lines: string[];
   errors: Map<string, DraftErrors>;
   maxWaitError?: string;
@@ -132,6 +138,11 @@ export function preview(resource: Resource, edits: Edits, stats: ResourceStats |
   } else if (wait.value !== before) {
     change.patch.queue = { max_wait_ms: wait.value };
     change.lines.push(`Maximum wait: ${exactDuration(before)} → ${exactDuration(wait.value)}.`);
+  }
+
+  if (edits.grants && edits.grants !== grantsOf(resource)) {
+    change.patch.grants = edits.grants;
+    change.lines.push(`Grants: ${grantsOf(resource)} → ${edits.grants}.`);
   }
   return change;
 }

@@ -34,7 +34,7 @@ export function decisionWords(event: LogEvent): string {
     case "granted":
       return [
         ...weighs,
-        event.waited_ms ? `after ${duration(event.waited_ms)}` : "at once",
+        event.waited_ms ? `after ${duration(event.waited_ms)}` : event.fast ? "fast" : "at once",
         `fencing token ${count(event.fencing_token)}`,
       ].join(", ");
     case "queued":

@@ -1,6 +1,6 @@
 // The common shapes of a resource, and what a form makes of them. Everything here is pure.
 
-import type { Limit } from "../api/types.ts";
+import type { Grants, Limit } from "../api/types.ts";
 import { parseAmount, parseDuration } from "./input.ts";
 import { PERIODS } from "./limits.ts";
 import { PRESETS, type Preset, presetLimits } from "./presets.ts";
@@ -104,12 +104,23 @@ export interface Draft {
   placement: string;
   values: Record<string, string>;
   maxWait: string;
+  grants?: Grants;
 }
 
-export const EMPTY_DRAFT: Draft = { name: "", placement: "", values: {}, maxWait: "10 min" };
+export const EMPTY_DRAFT: Draft = {
+  name: "",
+  placement: "",
+  values: {},
+  maxWait: "10 min",
+};
 
 export interface Made {
-  body: { placement?: string; limits: Record<string, Limit>; queue?: { max_wait_ms: number } };
+  body: {
+    placement?: string;
+    grants?: Grants;
+    limits: Record<string, Limit>;
+    queue?: { max_wait_ms: number };
+  };
   errors: Record<string, string>;
 }
 
@@ -131,6 +142,8 @@ export function make(shape: Shape, draft: Draft): Made {
   const body: Made["body"] = { limits: shape.limits(values), ...shape.settings };
   if (Object.keys(values).length === 0) errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
   if (draft.placement) body.placement = draft.placement;
+  // A cluster below the feature level of fast grants may reject the field, so the default is left out.
+  if (draft.grants === "fast") body.grants = draft.grants;
   const wait = parseDuration(draft.maxWait);
   if (wait.error !== undefined) errors.maxWait = wait.error;
   else body.queue = { ...body.queue, max_wait_ms: wait.value };

@@ -1,6 +1,7 @@
 import { cluster } from "../../live/cluster.ts";
 import { Field } from "../../ui/field.tsx";
 import { type Draft, SHAPES, type Shape } from "../../words/shapes.ts";
+import { GrantsField } from "../resource/grants-field.tsx";
 
 interface Props {
   shape: Shape;
@@ -81,6 +82,7 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
         onInput={(maxWait) => onDraft({ ...draft, maxWait })}
       />
       <Placement draft={draft} onDraft={onDraft} />
+      <GrantsField value={draft.grants ?? "committed"} onChange={(grants) => onDraft({ ...draft, grants })} />
       <div class="actions">
         <button type="submit" class="button primary" disabled={busy}>
           Create

@@ -82,6 +82,9 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
   const waitMs = row.waitMs(second);
   const blocked = state === "waiting" && row.head ? briefly(row.head) : null;
   const reason = row.paused ? [pauseWords(row.paused, 0)] : blocked;
+  const facts = [placed && row.placement, row.spec?.grants === "fast" && "fast grants"]
+    .filter(Boolean)
+    .join(" · ");
   const status = row.paused ? "paused" : row.isFailing(second) ? "failing" : state;
   return (
     <div
@@ -101,12 +104,12 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
         <a href={resourceHref(row.name)} title={row.name}>
           <bdi dir="ltr">{row.name}</bdi>
         </a>
-        {(placed || reason) && (
+        {(facts || reason) && (
           <span class="place">
-            {placed && row.placement}
+            {facts}
             {reason && (
               <span class="warm">
-                {placed && " · "}
+                {facts && " · "}
                 <Words of={reason} />
               </span>
             )}

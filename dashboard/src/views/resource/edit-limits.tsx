@@ -8,7 +8,9 @@ import { Field } from "../../ui/field.tsx";
 import { Problem } from "../../ui/parts.tsx";
 import { draftOf, type Edits, type LimitDraft, preview } from "../../words/change.ts";
 import { count } from "../../words/format.ts";
+import { grantsOf } from "../../words/grants.ts";
 import { exactDuration } from "../../words/input.ts";
+import { GrantsField } from "./grants-field.tsx";
 import { LimitFields } from "./limit-fields.tsx";
 
 interface Props {
@@ -83,6 +85,10 @@ export function EditLimits({ path, resource, stats, note, onClose, onDone }: Pro
           hint="With 0, a request that does not fit is rejected."
           error={change.maxWaitError}
           onInput={(maxWait) => setEdits((old) => ({ ...old, maxWait }))}
+        />
+        <GrantsField
+          value={edits.grants ?? grantsOf(base)}
+          onChange={(grants) => setEdits((old) => ({ ...old, grants }))}
         />
         <div class="preview" aria-live="polite">
           <h3>Preview</h3>

@@ -42,7 +42,9 @@ export function Holders({ model }: { model: ResourceModel }) {
           leases={held}
           cells={(lease) => (
             <>
-              <LeaseCell lease={lease}>waited {duration(lease.waited_ms)}</LeaseCell>
+              <LeaseCell lease={lease}>
+                {lease.fast ? "fast grant" : `waited ${duration(lease.waited_ms)}`}
+              </LeaseCell>
               <td class="right num" data-label="Load">
                 {load(lease.load)}
               </td>
@@ -90,8 +92,9 @@ export function Holders({ model }: { model: ResourceModel }) {
             holds is free for others.
           </p>
           <p class="muted">
-            The holder finds out only when it extends or releases, so its work may continue. Its writes can be
-            rejected by their fencing token, {count(ending.fencing_token)}.
+            The holder finds out only when it extends or releases, so its work may continue.
+            {model.resource.value?.grants !== "fast" &&
+              ` Its writes can be rejected by their fencing token, ${count(ending.fencing_token)}.`}
           </p>
         </Confirm>
       )}

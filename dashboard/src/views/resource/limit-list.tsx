@@ -4,16 +4,23 @@ import { tick } from "../../live/ticker.ts";
 import { Meter } from "../../ui/parts.tsx";
 import { capacity } from "../../words/blocks.ts";
 import { count, duration, moment } from "../../words/format.ts";
+import { fastWords } from "../../words/grants.ts";
 import { costWords, limitWords, queueWords } from "../../words/limits.ts";
 
 function Usage({ limit, now }: { limit: Limit; now: LimitStats | undefined }) {
   const most = now ? capacity(now, limit) : (limit.burst ?? limit.quota);
+  const reserved = now?.reserved ?? 0;
   return (
     <div class="limit-use">
       <span>
         <b class="num">{count(now?.used)}</b> of {count(most)} {limit.kind === "rate" ? "used" : "held"}
+        {reserved > 0 && (
+          <>
+            , <b class="num">{count(reserved)}</b> reserved
+          </>
+        )}
       </span>
-      <Meter ratio={now ? now.used / Math.max(1, most) : null} />
+      <Meter ratio={now ? now.used / Math.max(1, most) : null} extra={reserved / Math.max(1, most)} />
     </div>
   );
 }
@@ -31,6 +38,7 @@ function NextReset({ at }: { at: number }) {
 
 /** The limits of a resource with their usage. A template has no `snapshot`, not even a null one. */
 export function LimitList({ resource, snapshot }: { resource: Resource; snapshot?: Snapshot | null }) {
+  const fast = snapshot && fastWords(resource, snapshot.stats);
   return (
     <section class="card limits" aria-label="Limits">
       <h2>Limits</h2>
@@ -52,6 +60,11 @@ export function LimitList({ resource, snapshot }: { resource: Resource; snapshot
           );
         })}
       </ul>
+      {fast && (
+        <p class="note" data-testid="fast">
+          {fast}
+        </p>
+      )}
       <p class="note">{queueWords(resource)}</p>
     </section>
   );

@@ -86,7 +86,8 @@ export function ResourcePage({ name }: { name: string }) {
       <div class="page-head">
         <h1 class="break">{resource.name}</h1>
         <p class="facts break">
-          {resource.placement} · version {resource.version}
+          {resource.placement}
+          {resource.grants === "fast" && " · fast grants"} · version {resource.version}
           {changedAt?.index === resource.effective_index && `, since ${moment(changedAt.atMs)}`}
           {resource.template && (
             <>

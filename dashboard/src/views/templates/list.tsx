@@ -31,6 +31,7 @@ function NoTemplates() {
 
 function TemplateRow({ template }: { template: Template }) {
   const limits = Object.entries(template.limits).map(([name, limit]) => `${name} ${limitWords(limit)}`);
+  if (template.grants === "fast") limits.push("fast grants");
   return (
     <tr data-template={template.name}>
       <td class="main break">

@@ -35,7 +35,8 @@ export function TemplatePage({ name }: { name: string }) {
       <div class="page-head">
         <h1 class="break">{template.name}</h1>
         <p class="facts break">
-          matches <code>{template.match}</code> · {template.placement} · version {template.version}
+          matches <code>{template.match}</code> · {template.placement}
+          {template.grants === "fast" && " · fast grants"} · version {template.version}
         </p>
         <span class="grow" />
         <button type="button" class="button" onClick={() => setEditing(true)}>
