@@ -12,7 +12,7 @@ from history import History
 _DOUBTFUL = ("unknown-outcome", "shutting-down")
 # Of what an answer says, this is written down.
 _SAID = ("state", "expires_in_ms", "charged", "position", "refunded", "debited", "version", "code", "violated",
-         "granted_ago_ms", "deferred", "resource")
+         "granted_ago_ms", "deferred", "resource", "fast", "effective_index")
 _IDLE_MAX = 64
 _END_OF_HEAD = b"\r\n\r\n"
 
@@ -78,6 +78,11 @@ class Caller:
         self.places = places
         for node in places:
             self._idle.setdefault(node, [])
+
+    def close(self) -> None:
+        for connections in self._idle.values():
+            while connections:
+                connections.pop().transport.close()
 
     async def call(self, node: int, method: str, path: str, body: dict[str, Any], within_s: float,
                    key: str | None = None, **record: Any) -> Answer:

@@ -38,6 +38,12 @@ _END_S = 30.0
 _ALIVE_MAX = 600
 # So many of those who hold a lease notice that its time is over when they go on with it.
 _LATE = 0.03
+# A fast resource has few callers a second, so that blocks open, and now and then a burst that saturates it. Counts are for all clients.
+_CALM_RATE = 6.0
+_BURST_CALLERS = 44
+_BURST_S = 0.2
+_FIRST_BURST_S = 0.9
+_BURST_EVERY_S = 7.0
 _FOR_THE_MOMENT = ("no-quorum", "shutting-down", "storage-full", "too-many-requests")
 
 
@@ -59,15 +65,35 @@ class Client:
         watch = asyncio.get_running_loop().create_task(self._watch())
         for call in unanswered(self._folder / f"history-{number}.jsonl" for number in dead):
             self._begin(self.take_over(call))
+        phases = asyncio.gather(*(phase(each) for each in self.load.resources if each.is_fast for phase in (self._calm, self._bursts)))
         due = time.monotonic()
         while not self.is_ending.is_set():
             due += self.random.expovariate(self.load.rate)
             await asyncio.sleep(max(0.0, due - time.monotonic()))
             if len(self._alive) < _ALIVE_MAX:
                 self._bear()
+        await phases
         if self._alive:
             await asyncio.wait(self._alive, timeout=_END_S)
         watch.cancel()
+
+    async def _calm(self, resource: Resource) -> None:
+        weights = {self.hold: 5, self.try_once: 3, self.poll: 1, self.hang_up: 2, self.forget: 1, self.restrict: 0.4}
+        while await self._continues_after(self.random.expovariate(_CALM_RATE / self.load.clients)):
+            self._start_caller(resource, weights)
+
+    async def _bursts(self, resource: Resource) -> None:
+        delay_s, callers = _FIRST_BURST_S, _BURST_CALLERS // self.load.clients
+        while await self._continues_after(delay_s):
+            delay_s = _BURST_EVERY_S
+            for _ in range(callers):
+                self._start_caller(resource, {self.hold: 4, self.poll: 1})
+                await asyncio.sleep(_BURST_S / callers)
+
+    async def _continues_after(self, seconds: float) -> bool:
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(self.is_ending.wait(), seconds)
+        return not self.is_ending.is_set()
 
     async def _watch(self) -> None:
         """Follows the workload, and notes by how much this process is late at most: what it says of the time of an
@@ -91,9 +117,12 @@ class Client:
                 (self._folder / f"lag-{self.number}").write_text(f"{worst_ms:.0f}")
 
     def _bear(self) -> None:
-        self._born += 1
-        resource = self.random.choice(self.load.resources)
+        resource = self.random.choice([each for each in self.load.resources if not each.is_fast])
         weights = {self.hold: 5, self.try_once: 3, self.poll: 3, self.hang_up: 1, self.forget: 1, self.change_limits: 0.3}
+        self._start_caller(resource, weights)
+
+    def _start_caller(self, resource: Resource, weights: dict[Any, float]) -> None:
+        self._born += 1
         [life] = self.random.choices(list(weights), list(weights.values()))
         self._begin(life(resource, f"c{self.number}-{self._born}-{life.__name__}"))
 
@@ -146,7 +175,22 @@ class Client:
 
     async def change_limits(self, resource: Resource, key: str) -> None:
         """Has fewer admitted for a while, or as many as before."""
-        factor = self.random.choice((0.5, 1))
+        await self.patch(resource, key, self.random.choice((0.5, 1)))
+
+    async def restrict(self, resource: Resource, key: str) -> None:
+        """Pauses a fast resource or halves its quota. Both are brief, because no block opens meanwhile."""
+        if self.random.random() < 0.5:
+            await self.pause_for(resource, self.random.randint(200, 600))
+        else:
+            await self.patch(resource, f"{key}-down", 0.5)
+            await asyncio.sleep(self.random.uniform(0.2, 0.6))
+            await self.patch(resource, f"{key}-up", 1)
+
+    async def pause_for(self, resource: Resource, for_ms: int) -> None:
+        await self.caller.call(self.node(resource), "POST", f"/v1/resources/{resource.name}/pause", {"for_ms": for_ms}, _CALL_S,
+                               do="pause", resource=resource.name, for_ms=for_ms)
+
+    async def patch(self, resource: Resource, key: str, factor: float) -> None:
         limits = {name: {"quota": max(math.ceil(limit["quota"] * factor), resource.load[1])} for name, limit in resource.limits.items()}
         await self.settle(lambda: self.caller.call(
             self.node(resource), "PATCH", f"/v1/resources/{resource.name}", {"limits": limits}, _CALL_S, key,
@@ -213,9 +257,7 @@ class Client:
         used = {"used": self.random.randint(0, asked)} if resource.is_corrected and asked else {}
         await self.release(resource, lease, used | (self.feedback(resource, asked) if gives_feedback else {}))
         if gives_feedback and self.random.random() < 0.02:
-            pause = {"for_ms": self.random.randint(20, 300)}
-            await self.caller.call(self.node(resource), "POST", f"/v1/resources/{resource.name}/pause", pause, _CALL_S,
-                                   do="pause", resource=resource.name, **pause)
+            await self.pause_for(resource, self.random.randint(20, 300))
 
     def feedback(self, resource: Resource, asked: int) -> dict[str, Any]:
         """Draws a release's report: usage by dimension, a debt, a provider's 429, or the provider's remaining quota."""

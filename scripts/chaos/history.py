@@ -22,7 +22,7 @@ did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one ma
 `outcome` is one of
 
     ok        a 2xx answer. What it says stands beside it: lease, state, token, index, expires_in_ms, charged, position,
-              refunded, debited, version, granted_ago_ms, deferred, resource;
+              refunded, debited, version, granted_ago_ms, deferred, resource, fast, effective_index;
               each only if the answer has it. `index` is the RateQueue-Log-Index of a write,
               or the log_index of the body.
     refused   for certain nothing was granted or changed: a 4xx, or a 503 or 507 that says that nothing happened. `code`

@@ -17,7 +17,7 @@ from disks import Disk
 from layout import Layout
 from scenarios import ONE_REGION, Scenario
 from stage import Caller, Nodes, NotInstalled, Stage, lan, net
-from workload import FRESH, Resource, Workload, usual
+from workload import FRESH, Resource, Workload, fast, usual
 
 _CLIENTS = 4
 _RTT_MS = 40.0
@@ -26,6 +26,8 @@ _WARM_S = 1.5
 _BETWEEN_S = (0.3, 1.5)
 # After the faults, all nodes have one state within this.
 _HEALED_MAX_S = 10.0
+# A scenario with fewer callers a second, as in the simulation, draws one of the fast resources.
+_ALL_FAST_FROM_RATE = 100
 _BALLAST_TTL_MS = 3_600_000
 _SIGNS = (" ERROR ratequeue", "panicked at", "a follower has lost entries")
 # After these a node may well log an error.
@@ -144,7 +146,15 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
             resources += usual(region, f"{region}.", scenario.rate)[:2]
         resources.append(Resource("world", "global", {"slots": {"kind": "concurrency", "quota": 4}}))
     fresh = Resource(FRESH.name, stage.group, FRESH.limits)
-    return Workload(scenario.rate / clients, stage.watch_every_s, {}, {}, [*resources, fresh])
+    return Workload(scenario.rate / clients, stage.watch_every_s, {}, {}, [*resources, *fast_resources(scenario, stage), fresh], clients)
+
+
+def fast_resources(scenario: Scenario, stage: Stage) -> list[Resource]:
+    if scenario.is_quiet or scenario.has_sharing or scenario.has_older_node:
+        return []
+    if scenario.regions != ONE_REGION:
+        return [stage.random.choice(fast(placement, f"{placement}.")) for placement in (stage.group, "global")]
+    return stage.random.sample(fast(stage.group), 3 if scenario.rate >= _ALL_FAST_FROM_RATE else 1)
 
 
 def lay_ballast(stage: Stage, count: int) -> None:

@@ -106,7 +106,7 @@ class Stage:
         self._paused_since: dict[int, int] = {}
         self._decks: dict[str, list[Any]] = {}
         self._shimmed: set[int] = set()
-        self._history = History(folder / "history-0.jsonl")
+        self.history = History(folder / "history-0.jsonl")
         self._clients: dict[int, subprocess.Popen[bytes]] = {}
         self._clients_begun = 0
         self._predecessors: dict[int, tuple[int, ...]] = {}
@@ -494,7 +494,7 @@ class Stage:
         while time.monotonic() < end:
             number = self.random.choice([each for each in self.ids if each not in self.down])
             shown = {"spec": body} if do == "put" else {"limits": body["limits"]}
-            call = self._history.call(do, node=number, resource=resource, key=key, **shown)
+            call = self.history.call(do, node=number, resource=resource, key=key, **shown)
             caller = Caller(self.by_id[number].http, 5.0)
             try:
                 status, said = caller.call(do.upper(), path, body, key)
@@ -504,8 +504,8 @@ class Stage:
                 caller.close()
             outcome = "ok" if 200 <= status < 300 else "refused" if 400 <= status < 500 else "unknown"
             said = said if isinstance(said, dict) else {}
-            self._history.outcome(call, outcome, status=status, version=said.get("version"), code=said.get("code"),
-                                  index=said.get("effective_index"))
+            self.history.outcome(call, outcome, status=status, version=said.get("version"), code=said.get("code"),
+                                 index=said.get("effective_index"), effective_index=said.get("effective_index"))
             if outcome != "unknown":
                 return outcome == "ok"
             time.sleep(0.2)

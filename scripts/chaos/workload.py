@@ -25,11 +25,13 @@ class Resource:
     # Callers say at the release how much they have used.
     is_corrected: bool = False
     lanes: dict[str, Any] | None = None
+    is_fast: bool = False
 
     def spec(self) -> dict[str, Any]:
         return {"placement": self.placement, "limits": self.limits,
                 "queue": {"max_waiting": 2_000, "max_wait_ms": 60_000},
-                "lease": {"default_ttl_ms": 2_000, "max_ttl_ms": 3_600_000}} | ({"lanes": self.lanes} if self.lanes else {})
+                "lease": {"default_ttl_ms": 2_000, "max_ttl_ms": 3_600_000},
+                **({"lanes": self.lanes} if self.lanes else {}), **({"grants": "fast"} if self.is_fast else {})}
 
 
 @dataclass(frozen=True)
@@ -44,6 +46,7 @@ class Workload:
     # The nodes of each region.
     regions: dict[str, list[int]]
     resources: list[Resource]
+    clients: int
 
     def near(self, resource: Resource) -> list[int]:
         return self.regions.get(resource.placement) or list(self.places)
@@ -65,7 +68,7 @@ def read(path: Path) -> Workload:
     ranges = ("load", "wait_ms", "ttl_ms", "hold_ms")
     resources = [Resource(**(each | {name: tuple(each[name]) for name in ranges})) for each in read["resources"]]
     places = {int(node): place for node, place in read["places"].items()}
-    return Workload(read["rate"], read["watch_every_s"], places, read["regions"], resources)
+    return Workload(read["rate"], read["watch_every_s"], places, read["regions"], resources, read["clients"])
 
 
 def usual(placement: str, prefix: str = "", rate: float = 120.0) -> list[Resource]:
@@ -84,4 +87,18 @@ def usual(placement: str, prefix: str = "", rate: float = 120.0) -> list[Resourc
         Resource(f"{prefix}bucket", placement, {"tpm": bucket}, load=(1, 5), hold_ms=(5, 100), is_corrected=True),
         Resource(f"{prefix}line", placement, {"slots": concurrency | {"quota": 1}, "rpm": window}, hold_ms=(20, 150),
                  has_priorities=True),
+    ]
+
+
+def fast(placement: str, prefix: str = "") -> list[Resource]:
+    """One resource with fast grants for each kind of limit. Their load does not depend on the scenario's rate, because blocks need a
+    capacity of at least 32."""
+    def resource(name: str, limit: dict[str, Any], **more: Any) -> Resource:
+        return Resource(f"{prefix}fast-{name}", placement, {name: limit}, wait_ms=(300, 3_000), ttl_ms=(1_500, 2_000), is_fast=True, **more)
+
+    rate = {"kind": "rate", "cost": "load", "window_ms": 1_500}
+    return [
+        resource("slots", {"kind": "concurrency", "quota": 32}, hold_ms=(500, 1_000)),
+        resource("window", rate | {"algorithm": "sliding_window", "quota": 64}, load=(1, 3), hold_ms=(5, 100)),
+        resource("bucket", rate | {"algorithm": "token_bucket", "quota": 64, "burst": 48}, load=(1, 3), hold_ms=(5, 100), is_corrected=True),
     ]

@@ -52,6 +52,8 @@ class _Queue:
         # By priority and by arrival; those that have gone are still there.
         self._order: list[tuple[int, int, str]] = []
         self._told: set[str] = set()
+        # While a block is open, slots that look free may be reserved.
+        self._blocks: set[int] = set()
 
     def take(self, decision: Decision) -> None:
         lease = decision.lease
@@ -65,13 +67,17 @@ class _Queue:
         elif decision.kind == "ended":
             self._waiting.pop(lease, None)
             self._held.pop(lease, None)
+        elif decision.kind == "block_opened":
+            self._blocks.add(decision.number)
+        elif decision.kind == "block_ended":
+            self._blocks.discard(decision.number)
         elif decision.kind == "deleted":
             self._rules, self._waiting = None, {}
         elif decision.kind == "limits_changed":
             self._rules = _exactly(self._world.limits, self._resource, self._rules, decision.number)
 
     def judge(self, result: Check, group: str, last: Decision) -> None:
-        if self._rules is None or not self._waiting or None in self._waiting.values():
+        if self._rules is None or self._blocks or not self._waiting or None in self._waiting.values():
             return
         while self._order[0][2] not in self._waiting:
             heapq.heappop(self._order)

@@ -6,7 +6,7 @@ from typing import Iterator
 
 from .oracle import oracle
 from .report import Check
-from .world import ENDED, HELD, MS, REMEMBERED_NS, S, WAITING, Call, Lease, Request, World
+from .world import BLOCK_VALID_NS, ENDED, HELD, MS, REMEMBERED_NS, S, WAITING, Call, Lease, Request, World
 
 # A waiting lease is cancelled 15 s of log time after it was last asked for: by an acquire or a look that was answered.
 _KEPT_NS = 14 * S
@@ -32,12 +32,16 @@ def _token(world: World, result: Check) -> None:
 
 
 def _rise(result: Check, resource: str, leases: list[Lease]) -> None:
-    """A grant that was answered before another lease can have been granted has a lower token."""
+    """A grant that was answered before another lease can have been granted has a lower token. The token of a fast grant is as old as
+    its block."""
+    def drawn(lease: Lease) -> float:
+        return lease.asked - BLOCK_VALID_NS * lease.is_fast
+
     answered = sorted((lease for lease in leases if lease.told_held < math.inf), key=lambda lease: lease.told_held)
     highest: Lease | None = None
     nth = 0
-    for lease in sorted(leases, key=lambda lease: lease.asked):
-        while nth < len(answered) and answered[nth].told_held < lease.asked:
+    for lease in sorted(leases, key=drawn):
+        while nth < len(answered) and answered[nth].told_held < drawn(lease):
             if highest is None or (answered[nth].token or 0) > (highest.token or 0):
                 highest = answered[nth]
             nth += 1
@@ -86,7 +90,9 @@ def _one_lease(world: World, result: Check, request: Request, of_place: bool) ->
         if last is not None and lease != last[1]:
             is_place = last[0].rank == WAITING
             is_remembered = call.until <= last[0].at + REMEMBERED_NS and call.until - call.at < _CALL_MAX_NS
-            if is_remembered and is_place == of_place and request.resource not in world.limits.deleted:
+            # fast.py checks the second lease of a key that has a fast one.
+            is_fast = world.leases[lease].is_fast or world.leases[last[1]].is_fast
+            if is_remembered and not is_fast and is_place == of_place and request.resource not in world.limits.deleted:
                 result.violate(f"{request.resource}: the key {request.key} has two leases, {last[1]} and {lease}",
                                last[0], call)
         if last is None or lease != last[1] or call.at >= last[0].at:
@@ -183,7 +189,9 @@ def _kept(world: World, result: Check, lease: Lease) -> None:
             continue
 
         if call.code == "lease-not-found":
-            if alive is not None and call.until <= alive.at + REMEMBERED_NS:
+            # A fast lease that was never settled is forgotten with its block, but not before its deadline.
+            may_be_lost = lease.is_fast and alive is not None and alive.do == "acquire" and held is not None and call.until > held[0]
+            if alive is not None and not may_be_lost and call.until <= alive.at + REMEMBERED_NS:
                 result.violate(f"{lease.id} is not found, though it was there", alive, call)
             continue
         lost = _lost(call, lease.released, may_lapse, len(changes) == 1)

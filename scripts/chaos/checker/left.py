@@ -22,9 +22,9 @@ class _Lag:
     """How far the log time of a group is behind the clients' clock."""
 
     def __init__(self, group: Group, leases: list[Lease]) -> None:
-        # A grant was stamped between its first call and its first answer.
+        # A grant was stamped between its first call and its first answer, unless it was fast.
         known = sorted((lease.request.began, lease.told_held * (1 + _DRIFT) - group.granted[lease.id].time_us * _US)
-                       for lease in leases if lease.request)
+                       for lease in leases if lease.request and not lease.is_fast)
         self._asked = [asked for asked, _ in known]
         self._least = list(accumulate((lag for _, lag in reversed(known)), min, initial=math.inf))[::-1]
 
@@ -45,6 +45,9 @@ def check(world: World, merged: Merged) -> Check:
             grant = group.granted[lease.id]
             deadline = grant.time_us * _US + lease.request.ttl_ms * MS
             for call in _before_extends(lease):
+                # An adopted lease gets the time to live of its block.
+                if grant.path == "adopted" and call.do != "acquire":
+                    continue
                 end = deadline + lag.at_most(call)
                 result.looked += end < math.inf
                 more = world.margin.made_since(call) + (call.left or 0) * MS - end

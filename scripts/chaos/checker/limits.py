@@ -114,6 +114,8 @@ class Limits:
         self.changes: dict[str, list[Change]] = {}
         # Resources that a client deleted: a later one of that name is another one.
         self.deleted: set[str] = set()
+        # Resources with fast grants.
+        self.fast: set[str] = set()
         # The rule of each limit whose shape never changed.
         self.steady: dict[str, dict[str, Rule]] = {}
         self.unsteady: set[tuple[str, str]] = set()
@@ -122,6 +124,8 @@ class Limits:
 
     def add(self, change: Change) -> None:
         self.changes.setdefault(change.resource, []).append(change)
+        if (change.spec or {}).get("grants") == "fast":
+            self.fast.add(change.resource)
 
     def settle(self) -> None:
         """Works out the bounds, once all changes are there."""

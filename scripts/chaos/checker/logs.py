@@ -39,10 +39,12 @@ class Decision(NamedTuple):
     said: str | None
     # The load of a grant; what an end gave back.
     amount: Any
-    # The fencing token of a grant; the version of limits.
+    # The fencing token of a grant; the version of limits; the number of a block.
     number: int
     # Charged on top, by limit.
     debited: dict[str, int] | None = None
+    # For a grant from a block: fast, fast_duplicate or adopted.
+    path: str = ""
 
     def __str__(self) -> str:
         return (f"entry {self.index}, {self.time_us} us: {self.kind} {self.resource} {self.lease} {self.said or ''} "
@@ -224,8 +226,9 @@ def _decision(line: str) -> Decision | None:
     kind, index, time_us = intern(record["decision"]), record["index"], record["time_us"]
     resource, lease = intern(record["resource"]), intern(record.get("lease", ""))
     if kind == "granted":
-        return Decision(index, time_us, kind, resource, lease, record.get("request"), record.get("load"),
-                        record["fencing_token"])
+        path = record.get("path", "")
+        key = None if path in ("adopted", "fast_duplicate") else record.get("request")
+        return Decision(index, time_us, kind, resource, lease, key, record.get("load"), record["fencing_token"], path=path)
     if kind == "queued":
         return Decision(index, time_us, kind, resource, lease, record.get("request"), None, 0)
     if kind == "ended":
@@ -239,7 +242,7 @@ def _decision(line: str) -> Decision | None:
         return Decision(index, time_us, kind, resource, "", record["cause"], record["remaining_ms"], 0)
     if kind in ("refused", "reported", "usage_warning"):
         return None
-    return Decision(index, time_us, kind, resource, "", None, None, record.get("version", 0))
+    return Decision(index, time_us, kind, resource, "", None, None, record.get("version", record.get("block", 0)))
 
 
 def _groups_of_resources(world: World) -> dict[str, str]:

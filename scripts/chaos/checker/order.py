@@ -19,7 +19,8 @@ _COMPARED_MAX = 16
 def _order(world: World, result: Check) -> None:
     """First come, first served, inside a priority; and nothing of a lower one before it.
 
-    A place that was told before another acquire began is before it in the queue, and gets the lower token.
+    A place that was told before another acquire began is before it in the queue, and gets the lower token. fast.py checks the order
+    of fast grants.
     """
     by_resource: dict[str, list[Lease]] = {}
     for lease in world.leases.values():
@@ -42,7 +43,7 @@ def _in_order(result: Check, resource: str, places: list[Lease], leases: list[Le
     last_waiting: dict[int, Lease] = {}
     places = sorted(places, key=lambda lease: lease.told_waiting)
     nth = 0
-    later = [(lease.request.began, lease) for lease in leases if lease.request and lease.token is not None]
+    later = [(lease.request.began, lease) for lease in leases if lease.request and lease.token is not None and not lease.is_fast]
     for began, lease in sorted(later, key=lambda one: one[0]):
         while nth < len(places) and places[nth].told_waiting <= began:
             place = places[nth]
@@ -105,6 +106,9 @@ def _is_as_asked(world: World, result: Check, lease: Lease, told: Call) -> None:
 def _does_not_grow(world: World, result: Check, lease: Lease, before: list[Call], later: Call,
                    extends: list[Call]) -> None:
     for call in before:
+        # The deadline in the log counts from the settle or the adoption.
+        if lease.is_fast and call.do == "acquire":
+            continue
         if any(extend is not call and extend.at < later.until and extend.decided_by > call.at for extend in extends):
             continue
         taken_off = call.until - call.at

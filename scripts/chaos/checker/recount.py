@@ -157,6 +157,9 @@ class _Recount:
                 continue
             is_told = lease is not None and lease.charged is not None
             units = lease.costs(limit, rule.cost) if lease and is_told else cost_of(decision.amount, rule.cost)
+            if decision.path == "adopted" and rule.kind == "rate":
+                # Its rates are charged with the rest of its block.
+                units = 0
             count = resource.counts.get(limit)
             if count is None:
                 count = resource.counts[limit] = _count_of(rule)
@@ -168,7 +171,8 @@ class _Recount:
                 used, bound = count.grant(rule, decision.lease, units, decision.time_us), rule.capacity
                 result = self._both.rate
             result.saw_in_use(resource.name, used / bound if bound else 0.0)
-            if units and used > bound:
+            # A fast grant was made before this entry, so the clients' times judge it. It counts against later grants.
+            if units and used > bound and not decision.path:
                 result.violate(f"{self._group}: {resource.name} {limit}: {used:g} units after a grant of {units}, and "
                                f"the bound was {bound:g}", decision)
         self._both.held.looked += is_held
@@ -257,10 +261,10 @@ def _tokens(merged: Merged) -> Check:
                     continue
                 result.looked += 1
                 before = highest.get(decision.resource)
-                if before is not None and decision.number <= before.number:
-                    result.violate(f"{name}: the token {decision.number} follows {before.number}", before, decision)
-                else:
+                if before is None or decision.number > before.number:
                     highest[decision.resource] = decision
+                elif not decision.path:
+                    result.violate(f"{name}: the token {decision.number} follows {before.number}", before, decision)
     return result
 
 
@@ -308,7 +312,7 @@ def _paused(merged: Merged) -> Check:
                     pauses[decision.resource] = decision
                 elif decision.kind in ("resumed", "deleted"):
                     pauses.pop(decision.resource, None)
-                elif decision.kind in ("granted", "recharged"):
+                elif decision.kind in ("granted", "recharged") and not decision.path:
                     result.looked += 1
                     pause = pauses.get(decision.resource)
                     # The time left is rounded up.

@@ -16,7 +16,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from checker import Damaged, Report, check, log_plants
+from checker import Damaged, Report, check, fast_plants, log_plants
 from checker.plants import PLANTS, late_answer
 from checker.simulate import MS, Record, Run, Simulation
 
@@ -82,6 +82,7 @@ def check_harmless(folder: Path, clean: Run) -> None:
     harmless: dict[str, Callable[[Run], None]] = {
         "a place in the gap between two dumps": log_plants.place_in_a_gap,
         "an answer that waited with its node": partial(late_answer, node=1, since_ms=500),
+        "the weaker guarantees of fast grants": fast_plants.allowed,
     }
     for nth, (what, put) in enumerate(harmless.items()):
         run = clean.copy()

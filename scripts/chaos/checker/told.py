@@ -49,7 +49,8 @@ def _granted(result: Check, group: Group, lease: Lease) -> bool:
     decision = group.granted.get(lease.id)
     if decision is None:
         index = _index_of_grant(lease)
-        if index is None or not group.covers(index, index):
+        # fast.py checks a fast grant that is not in the log.
+        if index is None or lease.is_fast or not group.covers(index, index):
             return False
         result.violate(f"{lease.id} was told held, and the log of {group.name} has no grant of it", teller)
         return True

@@ -27,6 +27,8 @@ CLOCK_PARTS = 5_000
 # Ended leases are remembered for 60 s of log time, which is never faster than real time but for that.
 REMEMBERED_NS = 59 * S
 PRIORITY_DEFAULT = 5
+# A holder grants from a block for at most this long after it requested the block.
+BLOCK_VALID_NS = 2 * S
 _ENDED = ("released", "expired", "cancelled", "timed_out", "rejected", "lapsed")
 # A refusal with one of these speaks of a lease that there was; any other one left none.
 _OF_A_LEASE = {"lease-ended", "wait-timeout", "resource-deleted", "lease-expired", "lease-not-held"}
@@ -39,7 +41,8 @@ class Call:
     """One call and its outcome."""
 
     __slots__ = ("file", "n", "at", "until", "node", "do", "outcome", "subject", "state", "rank", "code", "token", "index",
-                 "left", "span_ms", "used", "refunded", "debited", "status", "age_ms")
+                 "left", "span_ms", "used", "refunded", "debited", "status", "age_ms", "is_fast",
+                 "effective_index")
 
     def __init__(self, file: str, record: dict[str, Any]) -> None:
         get = record.get
@@ -57,14 +60,16 @@ class Call:
         self.token: int | None = None
         self.index: int | None = None
         self.left: int | None = None
-        # ttl_ms of an extend; how long others are held open.
-        self.span_ms: int | None = get("ttl_ms" if self.do == "extend" else
+        # ttl_ms of an extend; for_ms of a pause; how long others are held open.
+        self.span_ms: int | None = get("ttl_ms" if self.do == "extend" else "for_ms" if self.do == "pause" else
                                        "hold_ms" if self.do == "acquire" else "wait_ms")
         self.used: Any = get("used")
         self.refunded: dict[str, int] | None = None
         self.debited: dict[str, int] | None = None
         self.status: int | None = None
         self.age_ms: int | None = None
+        self.is_fast = False
+        self.effective_index: int | None = None
 
     def end(self, record: dict[str, Any]) -> None:
         get = record.get
@@ -77,7 +82,7 @@ class Call:
         if get("deferred"):
             # It was granted and waits only to be charged again, so "waiting" says nothing about its stage.
             self.rank = None
-        self.age_ms = get("granted_ago_ms")
+        self.age_ms, self.is_fast, self.effective_index = get("granted_ago_ms"), get("fast", False), get("effective_index")
         self.token, self.index, self.left = get("token"), get("index"), get("expires_in_ms")
         self.refunded, self.debited, self.status = get("refunded"), get("debited"), get("status")
 
@@ -160,7 +165,7 @@ class Lease:
     """A lease that some client was told of."""
 
     __slots__ = ("id", "group", "request", "resource", "calls", "charged", "token", "asked", "granted", "told_held",
-                 "told_waiting", "waited", "released", "held_until", "is_lapsed")
+                 "told_waiting", "waited", "released", "held_until", "is_lapsed", "is_fast")
 
     def __init__(self, lease: str) -> None:
         self.id = lease
@@ -181,6 +186,8 @@ class Lease:
         self.released: float = math.inf
         self.held_until: float = -math.inf
         self.is_lapsed = False
+        # Granted from a block. Only a resource with fast grants can have such a lease.
+        self.is_fast = False
 
     @property
     def priority(self) -> int:
@@ -275,6 +282,8 @@ class World:
         for path in folder.histories:
             self._read(path.name.removesuffix(".jsonl"), objects(path, torn_end=True), path.name)
         self.limits.settle()
+        for lease in self.leases.values():
+            lease.is_fast = lease.resource in self.limits.fast and any(call.is_fast for call in lease.calls)
         self._link_refusals()
         for lease in self.leases.values():
             lease.derive(self.limits, self.margin)
@@ -293,7 +302,7 @@ class World:
         writes: dict[str, list[tuple[float, float]]] = {}
         for lease in self.leases.values():
             for call in lease.calls:
-                if call.is_ok and call.do != "look":
+                if call.is_ok and call.do != "look" and not (lease.is_fast and call.do == "acquire"):
                     writes.setdefault(lease.group, []).append((call.until, call.at))
         for group, ended in writes.items():
             ended.sort()
@@ -333,6 +342,7 @@ class World:
             self.limits.add(change)
             return change
         if call.do == "pause":
+            call.subject = record["resource"]
             return None
         if call.do == "delete":
             self.limits.deleted.add(record["resource"])
@@ -375,5 +385,6 @@ class World:
             request.derive()
             if len(request.leases) == 1:
                 lease = self.leases[request.leases[0]]
-                lease.calls += [call for call in request.calls if call.code in _OF_A_LEASE or
+                # The key of a fast lease may have a second lease, which the refusal is about.
+                lease.calls += [call for call in request.calls if call.code in _OF_A_LEASE and not lease.is_fast or
                                 call.outcome == "unknown"]
