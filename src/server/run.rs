@@ -133,7 +133,7 @@ impl Listening {
         } else {
             None
         };
-        server.open(service, router);
+        server.open(router, Some(service));
         Ok(Running { node, server, serving, working, first_key, _relay: relay })
     }
 }

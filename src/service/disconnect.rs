@@ -77,9 +77,24 @@ impl DisconnectGuard {
     }
 
     /// Builds the command for an acquire by this request.
+    pub fn command(&self, acquire: &Acquire) -> Command {
+        Command::Call(Call { acquire: acquire.clone(), call: self.call })
+    }
+
+    /// As [`DisconnectGuard::command`], addressed to the guard's group.
     pub fn submission(&self, acquire: &Acquire) -> Submission {
-        let call = Call { acquire: acquire.clone(), call: self.call };
-        Submission::new(&self.group, Command::Call(call))
+        Submission::new(&self.group, self.command(acquire))
+    }
+
+    /// Takes responsibility for the lease that a decision has created, if any.
+    pub fn watch(&mut self, decision: &Decision) {
+        self.stage = lease_of(decision).map_or(Stage::Idle, Stage::Lease);
+    }
+
+    /// As [`DisconnectGuard::track`], for a submission that is decided already.
+    pub fn with_decision(mut self, decision: Decision) -> Self {
+        self.stage = Stage::Deciding(std::future::ready(decision).boxed());
+        self
     }
 
     /// Takes responsibility for the lease that the submission may create.
@@ -96,7 +111,7 @@ impl DisconnectGuard {
             Stage::Lease(_) | Stage::Permit(_) | Stage::Idle => Poll::Pending,
         });
         let decision = decision.await;
-        self.stage = lease_of(&decision).map_or(Stage::Idle, Stage::Lease);
+        self.watch(&decision);
         decision
     }
 

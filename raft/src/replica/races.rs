@@ -43,6 +43,7 @@ fn one_waits() -> (Arc<Replica>, LeaseId) {
             queue: QueueSpec::default(),
             lease: LeaseSpec::default(),
             lanes: Default::default(),
+            grants: ratequeue_limiter::Grants::Committed,
         },
         condition: Condition::Any,
         pattern: None,

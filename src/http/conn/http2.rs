@@ -312,7 +312,7 @@ mod tests {
     fn session(idle: &Arc<Idle>, is_surplus: bool) -> Session {
         let descriptors = Descriptors::acquire(0).unwrap();
         let server = Server::new(1, descriptors, None, BasePath::default());
-        server.open(Router::new().route("/healthz", get(async || vec![b'a'; LENGTH])));
+        server.open(Router::new().route("/healthz", get(async || vec![b'a'; LENGTH])), None);
         Session {
             server: Arc::new(server),
             connection: Connection::new(idle),

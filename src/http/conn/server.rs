@@ -35,7 +35,7 @@ pub const HEALTH: [&str; 3] = ["/healthz", "/startupz", "/readyz"];
 #[derive(Debug)]
 pub struct Server {
     pub node: NodeId,
-    routes: OnceLock<(Service, TowerToHyperService<Router>)>,
+    routes: OnceLock<(TowerToHyperService<Router>, Option<Service>)>,
     pub(super) closing: watch::Sender<bool>,
     pub limiter: ConnectionLimiter,
     pub(super) tls: Option<PortTls>,
@@ -60,9 +60,9 @@ impl Server {
         }
     }
 
-    /// Starts serving all routes.
-    pub fn open(&self, service: Service, router: Router) {
-        let _ = self.routes.set((service, TowerToHyperService::new(router)));
+    /// Starts serving all routes. With a service, acquires and releases skip the router.
+    pub fn open(&self, router: Router, service: Option<Service>) {
+        let _ = self.routes.set((TowerToHyperService::new(router), service));
     }
 
     /// Routes a request, or rejects it if the node is starting or the connection is surplus.
@@ -76,8 +76,9 @@ impl Server {
         }
         let is_health = HEALTH.contains(&request.uri().path());
         let failure = match self.routes.get() {
-            Some((service, router)) if is_health || !is_surplus => {
-                let mut response = if let Some(direct) = Direct::of(service, &request) {
+            Some((router, service)) if is_health || !is_surplus => {
+                let direct = service.as_ref().and_then(|it| Some((it, Direct::of(it, &request)?)));
+                let mut response = if let Some((service, direct)) = direct {
                     // Boxed, so that an idle connection does not hold the handler's memory.
                     Box::pin(direct.respond(service, request.map(Body::new))).await
                 } else {

@@ -152,7 +152,7 @@ mod tests {
             Some(tls),
             BasePath::default(),
         ));
-        server.open(axum::Router::new().route("/", get(who)));
+        server.open(axum::Router::new().route("/", get(who)), None);
         let serving = tokio::spawn(Arc::clone(&server).run(listeners));
 
         let client = ca.client("ci", 1).unwrap();

@@ -18,7 +18,7 @@ use super::respond;
 use crate::http::convert;
 use crate::http::extract::{BufferedRequest, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
-use crate::http::response::{json_response, only};
+use crate::http::response::json_response;
 use crate::service::{AcquireItem, Acquired, RequestContext, Service};
 
 /// Initial capacity of a `RateLimit` header for each limit.
@@ -87,7 +87,7 @@ pub async fn acquire_any(
 
 async fn acquire_one(service: &Service, item: AcquireItem) -> Result<Response, Failure> {
     let item = AcquireItem { with_limits: true, ..item };
-    Ok(respond(only(service.acquire(vec![item]).await)?, acquire_response))
+    Ok(respond(service.acquire(&item).await?, acquire_response))
 }
 
 /// The resource of an acquire, and the further resources of a pool.

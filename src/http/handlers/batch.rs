@@ -44,7 +44,7 @@ pub async fn acquire(
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
     let (slots, items) = parse(&batch, |slot, body| acquire_item(&service, &batch, slot, body))?;
-    let results = service.acquire(items).await;
+    let results = service.acquire_all(items.into()).await;
     Ok(batch_response(&service, slots, results, acquire::status_and_body))
 }
 

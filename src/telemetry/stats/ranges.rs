@@ -180,6 +180,7 @@ mod tests {
             oldest_wait_ms: 0,
             held,
             skipped: 0,
+            blocks: 0,
             paused: None,
             limits: Vec::new(),
         };

@@ -149,6 +149,7 @@ mod tests {
             capacity: 10,
             window_ms: None,
             used,
+            reserved: 0,
             remaining: 10 - used,
             next_in_ms: None,
             resets_in_ms: None,
@@ -160,6 +161,7 @@ mod tests {
             oldest_wait_ms: 0,
             held: 1,
             skipped: 0,
+            blocks: 0,
             paused: None,
             limits: vec![limit],
         }

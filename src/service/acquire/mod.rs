@@ -1,9 +1,11 @@
-//! Acquires leases. A single request is a batch of one item.
+//! Acquires leases. A single request and each item of a batch take the same steps.
 //!
 //! 1. **Decide.** Each item is granted from a block of this node, or else is routed to its group,
 //!    decided, and waits for its grant.
 //! 2. **Refresh.** A result that went stale while it waited for the other items is checked again.
 //! 3. **Commit.** The disconnect guards are disarmed, and the response is sent without delay.
+
+mod start;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,21 +13,18 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    Acquire, FastRequest, LeaseState, LeaseView, LimitUsage, Load, Miss, Phase, Refusal, Reply,
-    State,
+    Acquire, LeaseState, LeaseView, LimitUsage, Load, Phase, Refusal, Reply, State,
 };
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::{Instant, timeout};
 
-use super::batch::Submission;
-use super::disconnect::{DisconnectGuard, new_call};
+use super::disconnect::DisconnectGuard;
 use super::error::{Cause, ServiceError};
 use super::relay::{RemoteLeaseGuard, whole_ms};
-use super::router::{Attempt, Handled, RequestKind, Router, decided, local, placement_of};
+use super::router::{Attempt, Handled, RequestKind, Router, decided, local};
 use super::wait::LongPoll;
-use super::{Decided, RequestContext, Routed, Service, fast, warnings};
+use super::{Decided, RequestContext, Routed, Service, warnings};
 use crate::auth::Permit;
-use crate::node::holders::Holders;
 use crate::node::peer_calls::Verdict;
 
 /// Longest wait for this node to apply a grant, so that it can report the remaining quota.
@@ -64,13 +63,18 @@ struct PendingLease {
     as_of: Instant,
 }
 
+/// Brings the time left and the age of a grant from `as_of` to the present, which it returns.
+fn age(view: &mut LeaseView, as_of: Instant) -> Instant {
+    let now = Instant::now();
+    if let Phase::Held(grant) = &mut view.phase {
+        grant.age_by(whole_ms(now - as_of));
+    }
+    now
+}
+
 impl PendingLease {
-    /// Brings the time left and the age of the grant up to date.
     fn age(&mut self) {
-        if let Phase::Held(grant) = &mut self.view.phase {
-            grant.age_by(whole_ms(self.as_of.elapsed()));
-        }
-        self.as_of = Instant::now();
+        self.as_of = age(&mut self.view, self.as_of);
     }
 
     fn is_stale(&self) -> bool {
@@ -86,122 +90,55 @@ impl PendingLease {
 
 /// An item's result until the response is sent. Dropping it counts as a client disconnect.
 struct PendingItem {
-    item: Arc<AcquireItem>,
     result: Attempt<PendingLease>,
     remote: Option<RemoteLeaseGuard>,
     refreshes: u8,
 }
 
-/// The first step of an item, which needs no waiting.
-enum Start {
-    /// It was granted from a block.
-    Fast(Decided<PendingLease>),
-    /// Its command is ready for a local group.
-    Prepared(DisconnectGuard, Submission),
-    /// It must be routed.
-    Unrouted,
+impl PendingItem {
+    fn new(result: Attempt<PendingLease>) -> Self {
+        Self { result, remote: None, refreshes: 0 }
+    }
+
+    /// The result of an item whose task has panicked.
+    fn unknown() -> Self {
+        Self::new(Err(SubmitError::UnknownOutcome.into()))
+    }
 }
 
 impl Service {
-    /// Acquires a lease for each item, and returns the results in the same order. The caller must
-    /// send them without further waiting.
-    pub async fn acquire(&self, items: Vec<AcquireItem>) -> Vec<Attempt<Acquired>> {
-        let is_batch = items.len() > 1;
-        let mut starts: Vec<_> = items.iter().map(|item| self.start(item)).collect();
-        if is_batch {
-            Submission::start_all(starts.iter_mut().filter_map(|start| match start {
-                Start::Prepared(_, submission) => Some(submission),
-                Start::Fast(_) | Start::Unrouted => None,
-            }));
+    /// Acquires a lease. The caller must send the result without further waiting.
+    ///
+    /// # Errors
+    /// The acquire was rejected, or its group is unavailable.
+    pub async fn acquire(&self, item: &AcquireItem) -> Attempt<Acquired> {
+        let mut pending = self.decide_one(item).await;
+        while self.is_stale(&pending) {
+            pending = Box::pin(self.refresh(item, pending)).await;
         }
+        self.commit(item, pending)
+    }
 
-        let deciding = items.into_iter().zip(starts).map(|(item, start)| {
-            let item = Arc::new(item);
-            let (fast, guard) = match start {
-                Start::Fast(decided) => (Some(decided), None),
-                Start::Prepared(guard, submission) => (None, Some(guard.track(submission))),
-                Start::Unrouted => (None, None),
-            };
-            async move {
-                if let Some(decided) = fast {
-                    let result = Ok(Routed::Local(decided));
-                    return PendingItem { item, result, remote: None, refreshes: 0 };
-                }
-                if guard.is_some() || !is_batch {
-                    return self.decide(item, guard).await;
-                }
-                // Continue after a disconnect: a reply from another region may be in transit, and
-                // its lease can be released only by the id that it carries.
-                let (service, own) = (self.clone(), Arc::clone(&item));
-                let task = tokio::spawn(async move { service.decide(own, None).await });
-                task.await.unwrap_or_else(|_panic| {
-                    let result = Err(SubmitError::UnknownOutcome.into());
-                    PendingItem { item, result, remote: None, refreshes: 0 }
-                })
-            }
-        });
-        let mut pending = join_all(deciding).await;
-
+    /// As [`Service::acquire`] for each item. Returns the results in the same order.
+    pub async fn acquire_all(&self, items: Arc<[AcquireItem]>) -> Vec<Attempt<Acquired>> {
+        let mut pending = self.decide_all(&items).await;
         while pending.iter().any(|item| self.is_stale(item)) {
-            pending = join_all(pending.into_iter().map(|item| Box::pin(self.refresh(item)))).await;
+            let refresh = |(item, pending)| Box::pin(self.refresh(item, pending));
+            pending = join_all(items.iter().zip(pending).map(refresh)).await;
         }
-        let commit = |pending: PendingItem| {
-            let resource = pending.item.acquire.resource.clone();
-            self.keep_in_region(self.commit(pending), |_| Some(resource))
-        };
-        pending.into_iter().map(commit).collect()
+        items.iter().zip(pending).map(|(item, pending)| self.commit(item, pending)).collect()
     }
 
-    /// Grants an item from a block, or prepares its command, if a local group has its resource.
-    fn start(&self, item: &AcquireItem) -> Start {
-        let AcquireItem { acquire, context, .. } = item;
-        let member = self.node.joined_member().ok().filter(|_| !self.node.is_stopping());
-        let Some(member) = member else { return Start::Unrouted };
-
-        let (owner, call) = (context.caller.key_id(), new_call());
-        let request = FastRequest { acquire, owner, call, is_keyed: context.can_retry };
-        let as_of = Instant::now();
-        let grant = |holders: &'_ Holders| {
-            holders.group.read_now(|state, now| {
-                Some(holders.grant((state, now), state.grants(&acquire.resource)?, request))
-            })
-        };
-        let found = member.holders.iter().find_map(|it| Some((&it.group, grant(it)?)));
-        let group = match found {
-            Some((group, Ok(view))) => {
-                let permit = fast::Permit { lease: view.id, owner };
-                let index =
-                    if let Phase::Held(it) = &view.phase { Some(it.log_index) } else { None };
-                let guard = DisconnectGuard::of_permit(group, permit, call, context.can_retry);
-                let lease = PendingLease { guard, view, as_of };
-                return Start::Fast(Decided::new(lease, group, index));
-            }
-            Some((_, Err(Miss::Unsettled))) => None,
-            Some((group, Err(_))) if acquire.alternatives.is_empty() => Some(group),
-            Some(_) | None => {
-                placement_of(member, acquire).ok().flatten().and_then(|at| member.group_of(&at))
-            }
-        };
-        group.map_or(Start::Unrouted, |group| {
-            let guard = DisconnectGuard::new(group, context.can_retry);
-            let submission = guard.submission(acquire);
-            Start::Prepared(guard, submission)
-        })
-    }
-
-    async fn decide(
-        &self,
-        item: Arc<AcquireItem>,
-        started: Option<DisconnectGuard>,
-    ) -> PendingItem {
-        let result = self.route(&item, started).await;
+    /// Routes an item and waits for its grant. `started` has a command that is submitted already.
+    async fn decide(&self, item: &AcquireItem, started: Option<DisconnectGuard>) -> PendingItem {
+        let result = self.route(item, started).await;
         let remote = match &result {
             Ok(Routed::Relayed(reply)) if !item.context.can_retry => {
                 RemoteLeaseGuard::new(&self.node, reply, &item.context)
             }
             Ok(_) | Err(_) => None,
         };
-        PendingItem { item, result, remote, refreshes: 0 }
+        PendingItem { result, remote, refreshes: 0 }
     }
 
     async fn route(
@@ -300,25 +237,25 @@ impl Service {
             }
     }
 
-    async fn refresh(&self, pending: PendingItem) -> PendingItem {
+    async fn refresh(&self, item: &AcquireItem, pending: PendingItem) -> PendingItem {
         if !self.is_stale(&pending) {
             return pending;
         }
-        let PendingItem { item, result, remote, refreshes } = pending;
+        let PendingItem { result, remote, refreshes } = pending;
         let result = if let Ok(Routed::Local(Decided { mut value, group, index, .. })) = result {
             let settled = value.guard.settle().await.map_err(ServiceError::after_effect);
             value.age();
             let PendingLease { mut guard, view, .. } = value;
             let lease = (view, index.unwrap_or_default());
             let polled = match settled {
-                Ok(()) => self.poll(&item, &mut guard, lease, Duration::from_millis(1)).await,
+                Ok(()) => self.poll(item, &mut guard, lease, Duration::from_millis(1)).await,
                 Err(error) => Err(error),
             };
-            local(&group, self.hold_result(&item, guard, polled).await)
+            local(&group, self.hold_result(item, guard, polled).await)
         } else {
             // The other region handles the same request as a retry. The lease exists by now, so a
             // failure must not claim that nothing happened.
-            match self.route(&item, None).await {
+            match self.route(item, None).await {
                 Ok(Routed::Relayed(reply))
                     if !matches!(reply.verdict, Verdict::Unavailable { .. }) =>
                 {
@@ -327,11 +264,15 @@ impl Service {
                 Ok(_) | Err(_) => Err(SubmitError::UnknownOutcome.into()),
             }
         };
-        PendingItem { item, result, remote, refreshes: refreshes + 1 }
+        PendingItem { result, remote, refreshes: refreshes + 1 }
     }
 
-    fn commit(&self, pending: PendingItem) -> Attempt<Acquired> {
-        let PendingItem { item, result, remote, refreshes: _ } = pending;
+    fn commit(&self, item: &AcquireItem, pending: PendingItem) -> Attempt<Acquired> {
+        self.keep_in_region(self.disarm(item, pending), |_| Some(item.acquire.resource.clone()))
+    }
+
+    fn disarm(&self, item: &AcquireItem, pending: PendingItem) -> Attempt<Acquired> {
+        let PendingItem { result, remote, refreshes: _ } = pending;
         let Decided { mut value, group, index, .. } = match result? {
             Routed::Local(decided) => decided,
             Routed::Relayed(reply) => {
@@ -352,8 +293,10 @@ impl Service {
         // Both come from one lock of the state, and only a map can cause a warning.
         let is_read = with_limits || matches!(load, Load::Map(_));
         let (limits, warnings) = if is_read { group.read_now(read) } else { (None, Vec::new()) };
-        let acquired = (Acquired { lease, limits, warnings }, index);
-        local(&group, self.finish(guard, &item.context.caller, Ok(acquired)))
+        match self.finish(guard, &item.context.caller, Ok(Acquired { lease, limits, warnings })) {
+            Ok(value) => Ok(Routed::Local(Decided { value, group, index, contact: None })),
+            Err(error) => Err(error.by(&group)),
+        }
     }
 }
 
