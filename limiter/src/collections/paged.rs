@@ -1,7 +1,9 @@
-//! An ordered map for sequential ids. Neighboring ids share a page, so a lookup walks a small tree
-//! whatever the size of the values, and an insertion moves nothing.
+//! An ordered map for sequential ids. Neighboring ids share a page, which is found by a hash of its
+//! number, so a lookup takes constant time and an insertion moves no value.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use hashbrown::HashTable;
 
 /// Ids per page.
 const PAGE_LEN: usize = 64;
@@ -9,7 +11,10 @@ const PAGE_LEN: usize = 64;
 /// An ordered map keyed by sequential ids.
 #[derive(Debug)]
 pub(crate) struct Paged<T> {
-    pages: BTreeMap<u64, Box<Page<T>>>,
+    /// Never iterated, so its order cannot affect a decision.
+    pages: HashTable<(u64, Box<Page<T>>)>,
+    /// The numbers of the pages.
+    order: BTreeSet<u64>,
     len: usize,
 }
 
@@ -22,7 +27,7 @@ struct Page<T> {
 
 impl<T> Default for Paged<T> {
     fn default() -> Self {
-        Self { pages: BTreeMap::new(), len: 0 }
+        Self { pages: HashTable::new(), order: BTreeSet::new(), len: 0 }
     }
 }
 
@@ -36,21 +41,36 @@ fn place(id: u64) -> (u64, usize) {
     (id / PAGE_LEN as u64, usize::try_from(id % PAGE_LEN as u64).unwrap_or(0))
 }
 
+/// Spreads consecutive page numbers over all bits.
+fn hash(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
 impl<T> Paged<T> {
+    fn page(&self, number: u64) -> Option<&Page<T>> {
+        self.pages.find(hash(number), |(own, _)| *own == number).map(|(_, page)| &**page)
+    }
+
     pub fn get(&self, id: u64) -> Option<&T> {
-        let (page, slot) = place(id);
-        self.pages.get(&page)?.slots.get(slot)?.as_deref()
+        let (number, slot) = place(id);
+        self.page(number)?.slots.get(slot)?.as_deref()
     }
 
     pub fn get_mut(&mut self, id: u64) -> Option<&mut T> {
-        let (page, slot) = place(id);
-        self.pages.get_mut(&page)?.slots.get_mut(slot)?.as_deref_mut()
+        let (number, slot) = place(id);
+        let (_, page) = self.pages.find_mut(hash(number), |(own, _)| *own == number)?;
+        page.slots.get_mut(slot)?.as_deref_mut()
     }
 
     /// Inserts a value and returns the one it replaces.
     pub fn insert(&mut self, id: u64, value: T) -> Option<T> {
-        let (page, slot) = place(id);
-        let page = self.pages.entry(page).or_default();
+        let (number, slot) = place(id);
+        let entry = self.pages.entry(hash(number), |(own, _)| *own == number, |it| hash(it.0));
+        let entry = entry.or_insert_with(|| {
+            self.order.insert(number);
+            (number, Box::default())
+        });
+        let (_, page) = entry.into_mut();
         let before = page.slots.get_mut(slot)?.replace(Box::new(value));
         if before.is_none() {
             page.len += 1;
@@ -61,28 +81,27 @@ impl<T> Paged<T> {
 
     pub fn remove(&mut self, id: u64) -> Option<T> {
         let (number, slot) = place(id);
-        let page = self.pages.get_mut(&number)?;
+        let mut entry = self.pages.find_entry(hash(number), |(own, _)| *own == number).ok()?;
+        let (_, page) = entry.get_mut();
         let value = page.slots.get_mut(slot)?.take()?;
         page.len -= 1;
         self.len -= 1;
         if page.len == 0 {
-            self.pages.remove(&number);
+            entry.remove();
+            self.order.remove(&number);
         }
         Some(*value)
     }
 
     /// The first id at or after this one that has a value.
     pub fn first_from(&self, from: u64) -> Option<u64> {
-        let (page, slot) = place(from);
-        let of_page = |(number, page): (&u64, &Page<T>), skip: usize| {
-            let found = page.slots.iter().skip(skip).position(Option::is_some)?;
-            Some(number * PAGE_LEN as u64 + (found + skip) as u64)
-        };
+        let (start, slot) = place(from);
         // Pages are never empty, so only the first one can lack an id at or after `from`.
-        let mut pages = self.pages.range(page..).map(|(number, page)| (number, &**page));
-        let first = pages.next()?;
-        let skip = if *first.0 == page { slot } else { 0 };
-        of_page(first, skip).or_else(|| of_page(pages.next()?, 0))
+        self.order.range(start..).find_map(|&number| {
+            let skip = if number == start { slot } else { 0 };
+            let found = self.page(number)?.slots.iter().skip(skip).position(Option::is_some)?;
+            Some(number * PAGE_LEN as u64 + (found + skip) as u64)
+        })
     }
 
     pub fn first(&self) -> Option<(u64, &T)> {
@@ -96,7 +115,8 @@ impl<T> Paged<T> {
 
     /// Iterates in id order.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        self.pages.iter().flat_map(|(number, page)| {
+        let pages = self.order.iter().filter_map(|&number| Some((number, self.page(number)?)));
+        pages.flat_map(|(number, page)| {
             (number * PAGE_LEN as u64..)
                 .zip(&page.slots)
                 .filter_map(|(id, value)| Some((id, value.as_deref()?)))
@@ -106,6 +126,8 @@ impl<T> Paged<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
@@ -130,6 +152,6 @@ mod tests {
         assert!(paged.iter().map(|(id, value)| (id, *value)).eq(tree.into_iter()));
         let ids: Vec<_> = paged.iter().map(|(id, _)| id).collect();
         ids.into_iter().for_each(|id| assert!(paged.remove(id).is_some()));
-        assert!(paged.pages.is_empty());
+        assert!(paged.pages.is_empty() && paged.order.is_empty());
     }
 }
