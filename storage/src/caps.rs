@@ -50,8 +50,8 @@ pub const STATE_REMOVED_AGAIN_MAX: u32 = 100;
 /// Delay between sled batches, to keep checkpoints in the background.
 pub const STATE_BATCH_PAUSE: Duration = Duration::from_millis(2);
 
-/// Page cache of sled.
-pub const STATE_CACHE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Page cache of sled. It is small because records are read only at startup and for snapshots.
+pub const STATE_CACHE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Records per call of `StateStore::page`.
 pub const STATE_PAGE_RECORDS_MAX: usize = 4_096;
