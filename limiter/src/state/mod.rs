@@ -3,6 +3,7 @@
 //! Decisions are made in `lease/` and `commands/`.
 
 pub(crate) mod block;
+pub(crate) mod block_index;
 pub(crate) mod calendar;
 pub(crate) mod catalog;
 pub(crate) mod changes;

@@ -5,30 +5,9 @@
 //! it. To Raft that is a delayed or lost message. Notices go out at once after isolated writes, and
 //! to a follower whose own clients may be waiting for it to apply the entry.
 
-use std::collections::BTreeMap;
-
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::caps;
-use crate::node::NodeId;
-
-/// The followers that have recently forwarded a request to this node.
-#[derive(Debug, Default)]
-pub(crate) struct Forwarders(Mutex<BTreeMap<NodeId, Instant>>);
-
-impl Forwarders {
-    pub fn record(&self, node: NodeId, now: Instant) {
-        let mut until = self.0.lock();
-        if until.insert(node, now + caps::FORWARDER_TIME).is_none() {
-            until.retain(|_, until| *until > now);
-        }
-    }
-
-    pub fn contains(&self, node: NodeId, now: Instant) -> bool {
-        self.0.lock().get(&node).is_some_and(|until| *until > now)
-    }
-}
 
 /// The held notice of one append stream.
 pub(super) struct HeldNotice<T> {
@@ -80,6 +59,7 @@ impl<T> HeldNotice<T> {
 mod tests {
     use super::*;
     use crate::caps::COMMIT_NOTICE_DELAY as DELAY;
+    use crate::replica::forwarders::Forwarders;
 
     fn steady(now: Instant) -> HeldNotice<u8> {
         let mut held = HeldNotice::new(now);

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::caps;
-use crate::consensus::commit_notice::{Forwarders, HeldNotice};
+use crate::consensus::commit_notice::HeldNotice;
 use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::pending::PendingAppends;
 use crate::consensus::reversion::Acknowledged;
@@ -27,6 +27,7 @@ use crate::consensus::snapshot::{self, SnapshotData};
 use crate::format::types::{RaftLogId, RaftVote, Snapshot, Types, without_later_commit};
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
+use crate::replica::forwarders::Forwarders;
 use crate::transport::{self, Lane, Responses, Target, Transport, TransportError};
 
 type Append = AppendEntriesRequest<Types>;
