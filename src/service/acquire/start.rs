@@ -18,6 +18,7 @@ use crate::service::router::placement_of;
 use crate::service::{Decided, Routed, Service};
 
 /// The first step of an item, which needs no waiting.
+#[allow(clippy::large_enum_variant, reason = "a box would allocate for every fast grant")]
 enum Start<'a> {
     /// It was granted from a block.
     Fast(PendingItem),

@@ -236,15 +236,7 @@ impl Stats {
         if matches!(event.kind, EventKind::Deleted) {
             return activities.remove(&event.resource);
         }
-        // Administrative events do not start tracking a resource. Nor do the rejections that follow
-        // a delete.
-        let begins_nothing = matches!(
-            event.kind,
-            EventKind::LimitsChanged { .. }
-                | EventKind::Resumed
-                | EventKind::Ended { state: LeaseState::Rejected, .. }
-        );
-        if !begins_nothing {
+        if starts_tracking(&event.kind) {
             activities.add(&event.resource, event.pattern.as_ref(), second);
         }
         let mut count = |count: fn(&mut Counts)| {
@@ -370,4 +362,15 @@ impl Stats {
     pub fn waits(&self) -> HistogramCounts {
         self.waits.counts()
     }
+}
+
+/// Administrative events do not start tracking a resource. Nor do the rejections that follow a
+/// delete.
+fn starts_tracking(kind: &EventKind) -> bool {
+    !matches!(
+        kind,
+        EventKind::LimitsChanged { .. }
+            | EventKind::Resumed
+            | EventKind::Ended { state: LeaseState::Rejected, .. }
+    )
 }
