@@ -206,5 +206,5 @@ bench: release-build ## Compare with Redis and a null server, and check the targ
 bench-etcd: release-build ## Compare with etcd, and measure failover and idle cost (about six minutes)
 	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2
 
-bench-full: ## Measure the release binary, Redis too, and write docs/performance.md (over half an hour)
-	program=$$(scripts/dist/program.sh) && scripts/bench/run.sh --binary "$$program" --write docs/performance.md
+bench-full: ## Compare the binary of `make dist` with Redis and etcd at 1 to 256 connections (over half an hour)
+	program=$$(scripts/dist/program.sh) && scripts/bench/run.sh --binary "$$program"

@@ -124,17 +124,6 @@ need_peers() {
   fi
 }
 
-# matplotlib, for the plots of docs/performance.md.
-need_plots() {
-  need_python
-  local tools=target/tools/plots version=3.11.2
-  [ "$("$tools/bin/python" -c 'import matplotlib; print(matplotlib.__version__)' 2>/dev/null)" = "$version" ] && return
-  say "installing matplotlib into $tools"
-  rm -rf "$tools"
-  python3 -m venv "$tools"
-  "$tools/bin/python" -m pip install --quiet --disable-pip-version-check "matplotlib==$version"
-}
-
 # The Celery tests start their own broker.
 need_redis() {
   command -v redis-server >/dev/null || { no_services; install redis-server redis-server; }
@@ -159,6 +148,6 @@ case "${1:-}" in
   test | sdk) need_cargo; need_python; need_node; need_curl ;;
   browser) need_cargo; need_node; need_browser; need_nginx ;;
   system) need_system; need_cargo; need_python; need_node ;;
-  bench) need_cargo; need_peers; need_plots ;;
+  bench) need_cargo; need_peers ;;
   *) say "usage: scripts/setup.sh build|test|system|browser|sdk|bench"; exit 2 ;;
 esac

@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import datetime
 import json
 import os
 import re
@@ -39,20 +38,13 @@ import promises
 import servers
 from figures import percentile
 from promises import Target
-from servers import ROOT, cpu_s, free_ports, running, scratch
+from servers import cpu_s, free_ports, running, scratch
 
 _STEAL_MAX = 0.02
 _TRIES = 3
 _READY_S = 60
 _SYNCS = 200
-# Of whom latencies are drawn, at which parts of what they can take at most, with how many callers.
-_DRAWN = ("one node", "three nodes", "redis", "etcd")
-_SHARES = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85)
-_CALLERS = 64
-_PLOT = "images/latency.svg"
 _BATCH_ITEMS = 64
-# --write keeps the page from this heading on.
-_KEPT_FROM = "## Failover and idle cost"
 # What RateQueue is to reach.
 _OF_NULL_MIN = 0.35
 _BATCH_OF_NULL_MIN = 8
@@ -63,42 +55,6 @@ _P50_MS_MAX = 1
 _RESOURCE_BYTES_MAX = 300
 _LEASE_BYTES_MAX = 500
 _START_S_MAX = 10
-
-_PAGE = """# Performance
-
-Clients and servers shared the same cores in these measurements, so dedicated machines do better.
-To measure your own hardware, see `ratequeue bench --help`. [Scaling](#scaling) explains the
-bottlenecks.
-
-## Latency and throughput
-
-`make bench-full` on {date}, on {machine}, with the binary of `make dist`. The systems take turns, and
-each figure is the median of {rounds} rounds of {seconds} s. `fdatasync` took {sync50:.0f} us (p50) and
-{sync99:.0f} us (p99).
-
-{table}
-
-| System | One request is |
-|---|---|
-| null | A fixed response from a server built on the same HTTP library |
-| one node, three nodes | A granted acquire, synced to disk on a majority of the nodes |
-| release | An acquire and its release on three nodes. The latency is that of the acquire |
-| waiting | The same with slots for a quarter of the clients, so that each acquire waits |
-| batch | 64 acquires on three nodes |
-| redis | A GCRA rate limit script on one Redis node with `appendfsync always` |
-| redis, memory | The same without persistence |
-| etcd | A put on three etcd nodes |
-
-![Latency by request rate, and CPU time per request by number of clients](images/latency.svg)
-
-## Memory
-
-`scripts/bench/memory.py --binary FILE`, on one node with the same machine and binary. Sizes include
-names. A new resource also includes the record of its creation, which is evicted after a minute.
-
-{memory}
-
-{rest}"""
 
 
 @dataclass(frozen=True)
@@ -221,8 +177,8 @@ def sync_us() -> list[float]:
     return took
 
 
-def measure(binary: Path, system: System, server: Server, connections: int, seconds: int, *flags: object) -> dict:
-    asked = ["--call", system.call, "--connections", connections, "--time", f"{seconds}s", "--warm-up", "500ms", *server.leader(), *flags]
+def measure(binary: Path, system: System, server: Server, connections: int, seconds: int) -> dict:
+    asked = ["--call", system.call, "--connections", connections, "--time", f"{seconds}s", "--warm-up", "500ms", *server.leader()]
     for _ in range(_TRIES):
         (all_before, taken_before), before = machine(), server.cpu_s()
         report = servers.load(binary, *asked)
@@ -235,24 +191,6 @@ def measure(binary: Path, system: System, server: Server, connections: int, seco
     calls = report["calls"] * (seconds + 0.5) / seconds
     latency = report["latency_us"]
     return {"per_s": report["calls_per_s"], "p50": latency["p50"], "p99": latency["p99"], "cpu": 1e6 * (after - before) / calls}
-
-
-def to_draw(binary: Path, systems: list[System], sizes: list[int], seconds: int) -> dict[str, dict]:
-    """Latencies over rates, and the CPU of a call over callers."""
-    curves = {}
-    for system in systems:
-        if system.name in _DRAWN:
-            most = system.median(_CALLERS, "per_s")
-            rates = [round(share * most) for share in _SHARES]
-            with system.start(binary) as server:
-                curves[system.name] = [{"rate": rate, **measure(binary, system, server, _CALLERS, seconds, "--rate", rate)} for rate in rates]
-    costs = {system.name: {size: system.median(size, "cpu") for size in sizes} for system in systems if system.name in ("null", *_DRAWN)}
-    return {"curves": curves, "costs": costs}
-
-
-def draw(figures: dict[str, dict], plot: Path) -> None:
-    command = [ROOT / "target/tools/plots/bin/python", ROOT / "scripts/bench/plots.py", plot]
-    subprocess.run(command, input=json.dumps(figures), text=True, check=True)
 
 
 def table(systems: list[System], sizes: list[int]) -> str:
@@ -297,13 +235,9 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--connections", type=int, nargs="+", default=[1, 16, 64, 256])
-    parser.add_argument("--write", type=Path, metavar="FILE", help="write the page of the benchmarks, and its plots")
     parser.add_argument("--decisions", type=Path, metavar="FILE", help="what the benchmark of the core has printed")
     parser.add_argument("--only", nargs="+", choices=[system.name for system in all_systems()], help="measure only these")
-    wish = parser.parse_args()
-    if wish.write and _CALLERS not in wish.connections:
-        parser.error(f"--write draws what {_CALLERS} callers see: add {_CALLERS} to --connections")
-    return wish
+    return parser.parse_args()
 
 
 def installed(systems: list[System]) -> Iterator[System]:
@@ -312,14 +246,6 @@ def installed(systems: list[System]) -> Iterator[System]:
             yield system
         else:
             print(f"{system.name} is not installed: left out", file=sys.stderr)
-
-
-def write(wish: argparse.Namespace, **found: object) -> None:
-    cpu = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    machine_ = f"{os.cpu_count()} cores, {cpu[1] if cpu else os.uname().machine}"
-    before = wish.write.read_text() if wish.write.exists() else ""
-    rest = before[before.index(_KEPT_FROM):] if _KEPT_FROM in before else ""
-    wish.write.write_text(_PAGE.format(date=datetime.date.today(), machine=machine_, rounds=wish.rounds, seconds=wish.seconds, rest=rest, **found))
 
 
 def main() -> None:
@@ -347,10 +273,6 @@ def main() -> None:
     used = kept.table() if kept else "Memory is not measured: wrk is not installed."
     reached = promises.table([*targets(systems, wish.connections, sync50, kept), *promised])
     print(f"{used}\n\n{reached}", flush=True)
-
-    if wish.write:
-        draw({**to_draw(binary, systems, wish.connections, wish.seconds), "memory": kept.each if kept else {}}, wish.write.parent / _PLOT)
-        write(wish, table=rates, memory=used, sync50=sync50, sync99=sync99)
 
 
 if __name__ == "__main__":
