@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::limit::{capacity, cost_of};
-use super::{Answer, Model};
+use super::{Answer, LeaseStage, Model};
 use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
 
 /// The validity of a block and the grace period after it.
@@ -140,6 +140,8 @@ impl Model {
         let lease = self.admit(acquire, call, &[id], number);
         (self.leases[lease].permit, self.leases[lease].salt) = (Some(permit), salt);
         self.leases[lease].ttl_ms = acquire.ttl_ms.unwrap();
+        // A permit never waits, so it is not in the queue that its lane is charged against.
+        self.leases[lease].life = LeaseStage::Held;
         self.grant(lease, false);
         lease
     }
