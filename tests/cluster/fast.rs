@@ -47,8 +47,31 @@ async fn a_change_is_answered_only_when_a_stalled_holder_cannot_grant() {
     cluster.at(holder).granted_fast("r", json!({})).await;
     cluster.node(holder).suspend();
     cluster.at(leader).post("/v1/resources/r/pause", json!({})).await.is(200);
+    assert_grants_nothing(&cluster, holder).await;
+}
 
-    // The holder resumes alone, so that it cannot learn of the pause.
+#[tokio::test]
+async fn a_repeated_change_also_waits_for_a_stalled_holder() {
+    let _turn = Turn::alone();
+    let (cluster, leader, holder) = fast_cluster().await;
+    cluster.at(holder).granted_fast("r", json!({})).await;
+    cluster.node(holder).suspend();
+
+    let (api, smaller) = (cluster.at(leader), json!({"limits": concurrency(1), "grants": "fast"}));
+    let repeat = async {
+        while api.get("/v1/resources/r").await.body["version"] == 1 {}
+        api.put("/v1/resources/r", smaller.clone()).await
+    };
+    let first_response = tokio::select! {
+        response = api.put("/v1/resources/r", smaller.clone()) => response,
+        response = repeat => response,
+    };
+    first_response.is(200);
+    assert_grants_nothing(&cluster, holder).await;
+}
+
+/// Resumes a suspended holder alone, so that it cannot learn of a change, and asks it for a lease.
+async fn assert_grants_nothing(cluster: &Cluster, holder: u64) {
     let others = (1..=3).filter(|id| *id != holder);
     others.for_each(|id| cluster.node(id).suspend());
     cluster.node(holder).signal(rustix::process::Signal::CONT);
