@@ -72,6 +72,7 @@ def play(scenario: Scenario, stage: Stage, seed: int, seconds: float, clients: i
     weak = ["no leader changed"] if lacks_election() else []
     lag_ms = max((int(path.read_text() or 0) for path in folder.glob("lag-*")), default=0)
     notes = {"margin_ms": stage.margin_ms + lag_ms, "pauses": stage.pauses, "least_ok": int(scenario.rate * seconds / 4),
+             "fast": [resource.name for resource in stage.load.resources if resource.is_fast],
              "must_bind": [resource.name for resource in stage.load.resources if resource.name != FRESH.name]}
     if scenario.has_sharing:
         notes["sharing"] = sharing_workload.notes(stage)

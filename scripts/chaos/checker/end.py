@@ -142,7 +142,8 @@ def progress(report: Report, folder: Folder, merged: Merged) -> None:
             weak(f"the fault {fault.get('fault')!r} at {fault.get('at', 0) / MS:.3f} ms was not confirmed{why}")
     for resource in folder.notes.get("must_bind") or []:
         most = max(check.most.get(resource, 0.0) for check in report.checks)
-        if most < _BOUND_SHARE_MIN:
+        # Blocks can reserve half of a fast resource, and those of a dead holder stay reserved.
+        if most < _BOUND_SHARE_MIN / (2 if resource in folder.notes.get("fast", ()) else 1):
             weak(f"{resource}: at most {most:.0%} of a quota was in use")
     if folder.final is None:
         weak("there is no final.json: nothing is known of the end of the run")

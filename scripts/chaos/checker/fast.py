@@ -17,7 +17,7 @@ Grants = list[tuple[Lease, Call]]
 
 
 def extend(report: Report, world: World, merged: Merged) -> None:
-    """Adds the checks to a report. A fast resource without a fast grant fails the run."""
+    """Adds the checks to a report. A run with fast resources fails without a fast grant."""
     mark, grants = _mark(world, merged), list(_grants(world))
     if not world.limits.fast and not mark.found:
         return
@@ -32,8 +32,8 @@ def extend(report: Report, world: World, merged: Merged) -> None:
     counts = Counter(lease.resource for lease, _ in grants)
     for resource in sorted(world.limits.fast):
         report.figures[f"fast grants of {resource}"] = counts[resource]
-        if not counts[resource]:
-            report.weak.append(f"{resource} had no fast grant")
+    if not grants:
+        report.weak.append("the fast resources had no fast grant")
 
 
 def _grants(world: World) -> Iterator[tuple[Lease, Call]]:

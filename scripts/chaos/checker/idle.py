@@ -6,6 +6,7 @@ certain then how much is free.
 from __future__ import annotations
 
 import heapq
+import math
 from itertools import groupby
 
 from .limits import Change, Limits, Rule
@@ -54,6 +55,7 @@ class _Queue:
         self._told: set[str] = set()
         # While a block is open, slots that look free may be reserved.
         self._blocks: set[int] = set()
+        self._paused_until_us = 0.0
 
     def take(self, decision: Decision) -> None:
         lease = decision.lease
@@ -71,6 +73,10 @@ class _Queue:
             self._blocks.add(decision.number)
         elif decision.kind == "block_ended":
             self._blocks.discard(decision.number)
+        elif decision.kind == "paused":
+            self._paused_until_us = math.inf if decision.amount is None else decision.time_us + decision.amount * 1_000
+        elif decision.kind == "resumed":
+            self._paused_until_us = 0.0
         elif decision.kind == "deleted":
             self._rules, self._waiting = None, {}
         elif decision.kind == "limits_changed":
@@ -78,6 +84,8 @@ class _Queue:
 
     def judge(self, result: Check, group: str, last: Decision) -> None:
         if self._rules is None or self._blocks or not self._waiting or None in self._waiting.values():
+            return
+        if last.time_us < self._paused_until_us:
             return
         while self._order[0][2] not in self._waiting:
             heapq.heappop(self._order)
