@@ -32,7 +32,7 @@ def extend(report: Report, world: World, merged: Merged) -> None:
     counts = Counter(lease.resource for lease, _ in grants)
     for resource in sorted(world.limits.fast):
         report.figures[f"fast grants of {resource}"] = counts[resource]
-    if not grants:
+    if world.limits.fast and not grants:
         report.weak.append("the fast resources had no fast grant")
 
 
