@@ -116,8 +116,10 @@ impl State {
         while budget > 0 {
             budget = self.refresh_lanes(entry.now, id, budget)?;
             let resource = self.records.resource(id)?;
-            Self::head(resource).map(|seq| self.records.lease(seq)).transpose()?;
-            let next = self.next_waiter(id, resource, entry.now).filter(|_| budget > 0);
+            let Some(head) = Self::head(resource) else { break };
+            // A head without a lease is a defect, which `next_waiter` would hide.
+            self.records.lease(head)?;
+            let next = self.next_waiter((id, resource), head, entry.now).filter(|_| budget > 0);
             let Some((seq, fits)) = next else { break };
             let lease = self.records.lease(seq)?;
             if lease.client.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {

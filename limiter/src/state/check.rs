@@ -216,7 +216,8 @@ impl State {
 
     /// The head of the queue never waits while it fits, unless its resource is due.
     fn check_work_conserving(&self, id: u64, resource: &Resource) -> Result<(), Broken> {
-        let next = self.next_waiter(id, resource, self.now());
+        let next = Self::head(resource)
+            .and_then(|head| self.next_waiter((id, resource), head, self.now()));
         let fits = !resource.deleted && next.is_some_and(|(_, fits)| fits);
         let left_over = resource.is_due(self.now());
         ensure(!fits || left_over, || {

@@ -63,6 +63,10 @@ impl State {
         request: Request<'_>,
         from: LogTime,
     ) -> Fit {
+        let needed = limit.needed(request.load, self.level());
+        if resource.spec.lanes.is_empty() {
+            return limit.fit(needed);
+        }
         let reserve = |(other, quota): (LaneName, u64)| {
             let nth = resource.spec.lane(&other).reserve.keys().position(|name| name == limit.name);
             let counter = self.lane(id, &other).and_then(|lane| lane.reserves.get(nth?));
@@ -70,7 +74,7 @@ impl State {
         };
         let reserves: SmallVec<[_; 4]> =
             resource.reserves_beside(request.lane, limit).map(reserve).collect();
-        limit.fit_beside(&reserves, limit.needed(request.load, self.level()), from)
+        limit.fit_beside(&reserves, needed, from)
     }
 
     /// The time at which a request fits when it is its turn. Ceilings are not considered.
@@ -196,14 +200,16 @@ impl State {
         })
     }
 
-    /// The waiter to grant next, and whether it fits now. Reserves go first, oldest first.
+    /// The waiter to grant next, and whether it fits now. Reserves go before `head`, oldest first.
     pub(crate) fn next_waiter(
         &self,
-        id: u64,
-        resource: &Resource,
+        (id, resource): (u64, &Resource),
+        head: u64,
         now: LogTime,
     ) -> Option<(u64, bool)> {
-        let head = Self::head(resource).filter(|_| resource.live.deferred.is_empty())?;
+        if !resource.live.deferred.is_empty() {
+            return None;
+        }
         let reserved = self.reserved_heads(id, resource, now).filter(|(_, fit)| fit.is_by(now));
         let reserved = reserved.map(|(seq, _)| seq).min();
         let seq = reserved.unwrap_or(head);
