@@ -77,8 +77,6 @@ struct Report {
     seconds: f64,
     calls: u64,
     calls_per_s: f64,
-    /// The number of requests that took less than a millisecond.
-    calls_under_1_ms: u64,
     latency_us: Latency,
 }
 
@@ -223,7 +221,6 @@ impl LoadArgs {
             seconds,
             calls,
             calls_per_s,
-            calls_under_1_ms: latencies.count_between(0, 999),
             latency_us: Latency {
                 p50: at(0.5),
                 p90: at(0.9),
