@@ -44,7 +44,13 @@ def check(world: World, merged: Merged) -> Check:
                 continue
             grant = group.granted[lease.id]
             deadline = grant.time_us * _US + lease.request.ttl_ms * MS
+            ended = group.ended.get(lease.id)
+            has_gap = not group.covers(grant.index, ended.index if ended else group.covered[-1][1])
             for call in _before_extends(lease):
+                # A response that reports a later charge may follow a deferral that is in a gap of the dumps.
+                charged = math.inf if call.age_ms is None else call.at - call.age_ms * MS
+                if has_gap and grant.time_us * _US + lag.at_most(call) < charged < math.inf:
+                    continue
                 # An adopted lease gets the time to live of its block.
                 if grant.path == "adopted" and call.do != "acquire":
                     continue
