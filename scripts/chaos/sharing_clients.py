@@ -74,7 +74,9 @@ class SharingClient(Client):
     async def pause(self, resource: Resource, key: str) -> None:
         """Pauses a member of the pool briefly."""
         body = {"for_ms": self.random.randint(100, 800)}
-        await self._change(resource, "POST", f"/v1/resources/{resource.name}/pause", body, key, do="pause")
+        await self._change(
+            resource, "POST", f"/v1/resources/{resource.name}/pause", body, key, do="pause", resource=resource.name
+        )
 
     async def change_template(self, resource: Resource, key: str) -> None:
         """Changes the concurrency of all users."""
