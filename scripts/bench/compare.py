@@ -106,14 +106,14 @@ def sample(binary: Path, server: systems.Server, row: Row, column: Column, secon
     return Sample(latency["p50"] / 1000, latency["p99"] / 1000, per_s, 1e6 * cpu_s / (per_s * (seconds + WARM_UP_S)))
 
 
-def measure_speed(binary: Path, rounds: int, seconds: float, fast_rows: tuple[Row, ...]) -> Samples:
+def measure_speed(binary: Path, rounds: int, seconds: float) -> Samples:
     committed, fast = (partial(systems.ratequeue, binary, grants) for grants in ("committed", "fast"))
     plan: list[tuple[Row, Start]] = [
         (NULL, partial(systems.null, binary)),
         (REDIS, partial(systems.redis, 0)),
         (REDIS_THREE, partial(systems.redis, 2)),
         *((row, committed) for row in COMMITTED),
-        *((row, fast) for row in fast_rows),
+        *((row, fast) for row in FAST),
         *((row, committed) for row in BATCHES),
     ]
     samples = Samples()
@@ -152,7 +152,7 @@ def print_speed(samples: Samples) -> None:
     print_table(header, [cells(row) for row, column in list(samples.rounds) if column == ONE])
 
 
-def speed_targets(samples: Samples, fast_rows: tuple[Row, ...]) -> Iterator[Target]:
+def speed_targets(samples: Samples) -> Iterator[Target]:
     def rate(row: Row, other: Row, least: float) -> Target:
         ratio = samples.ratio("per_s", (row, MANY), (other, MANY))
         return Target(f"{row.name}: rate relative to {other.name}", f">= {least}", f"{ratio:.2f}", ratio >= least)
@@ -167,7 +167,7 @@ def speed_targets(samples: Samples, fast_rows: tuple[Row, ...]) -> Iterator[Targ
         yield median(f"p50 relative to {REDIS_THREE.name}", (row, ONE), (REDIS_THREE, ONE), 1)
     for row in BATCHES:
         yield rate(row, NULL, 3)
-    for row in fast_rows:
+    for row in FAST:
         yield rate(row, NULL, 0.5)
         yield rate(row, REDIS, 1)
         yield median(f"p50 relative to {NULL.name}", (row, ONE), (NULL, ONE), 2)
@@ -210,18 +210,17 @@ def main() -> None:
     # Unwind, so that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
 
-    fast_rows = FAST if systems.has_fast_grants(binary) else ()
-    targets = [] if fast_rows else [Target("Fast grants", "supported", "not in this binary", False)]
+    targets: list[Target] = []
     with contextlib.ExitStack() as stack:
         node = stack.enter_context(idle_memory.idle_node(binary)) if "memory" in args.only else None
         if "speed" in args.only:
-            samples = measure_speed(binary, args.rounds, args.seconds, fast_rows)
+            samples = measure_speed(binary, args.rounds, args.seconds)
             print(f"fdatasync: p50 {statistics.median(peers.sync_us()):.0f} us\n")
             print_speed(samples)
-            targets += speed_targets(samples, fast_rows)
+            targets += speed_targets(samples)
         if "regions" in args.only and os.geteuid() != 0:
             print("skipping the regions: network namespaces need root", file=sys.stderr)
-        elif "regions" in args.only and fast_rows:
+        elif "regions" in args.only:
             targets += region_targets(global_grants.measure(binary))
         if node:
             targets += memory_targets(*node.measure())

@@ -48,15 +48,6 @@ def put_resource(url: str, name: str, body: dict[str, object]) -> None:
         time.sleep(0.2)
 
 
-def has_fast_grants(binary: Path) -> bool:
-    """Returns true if the binary's API has the `grants` field."""
-    with servers.cluster(binary, 1) as cluster:
-        url = f"http://{cluster.places[0]}/openapi.json"
-        with urllib.request.urlopen(url, timeout=READY_S) as response:
-            schemas = json.load(response)["components"]["schemas"]
-    return '"grants":' in json.dumps(schemas)
-
-
 @contextlib.contextmanager
 def slower_fsync() -> Iterator[None]:
     """Adds 1 ms to every fsync of the processes that are started within."""
@@ -78,10 +69,8 @@ def null(binary: Path) -> Iterator[Server]:
 def ratequeue(binary: Path, grants: str) -> Iterator[Server]:
     """Runs three nodes with the resource `bench`, whose limit is never reached. Yields the leader."""
     with servers.cluster(binary) as cluster:
-        body: dict[str, object] = {"limits": {"slots": {"kind": "concurrency", "quota": 1_000_000_000}}}
-        if grants != "committed":
-            body["grants"] = grants
-        put_resource(f"http://{cluster.places[0]}", "bench", body)
+        limits = {"slots": {"kind": "concurrency", "quota": 1_000_000_000}}
+        put_resource(f"http://{cluster.places[0]}", "bench", {"limits": limits, "grants": grants})
         yield Server(str(cluster.leader()[1]), [cluster.pid])
 
 
