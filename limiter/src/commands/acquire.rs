@@ -100,7 +100,7 @@ impl State {
     }
 
     /// The load of an acquire as a resource spells it.
-    pub(crate) fn load_for(&self, id: u64, acquire: &Acquire) -> Result<Load, InvariantViolation> {
+    fn load_for(&self, id: u64, acquire: &Acquire) -> Result<Load, InvariantViolation> {
         if !self.level().aliases_dimensions() || matches!(acquire.load, Load::Scalar(_)) {
             return Ok(acquire.load.clone());
         }
