@@ -162,7 +162,7 @@ impl Model {
         }
     }
 
-    /// A permit takes virtual time whoever waits. It is older than all waiters, so it wins a tie.
+    /// A permit always takes virtual time. It is older than all waiters, so it wins a tie.
     fn charge_lane_for_permit(&mut self, id: usize, lease: usize, acquire: &Acquire) {
         let is_peer = |other: &usize| self.leases[*other].acquire.priority == acquire.priority;
         let is_new = !self.lane_queue(id, acquire.lane).iter().any(is_peer);
