@@ -1,4 +1,4 @@
-# Builds and publishes a release when a tag such as v0.2.0 is pushed.
+# Builds and publishes a release when a tag such as v0.3.0 is pushed.
 #
 # The `release` environment must be a trusted publisher of ratequeue and ratequeue-server on PyPI and
 # of ratequeue on npm. It also needs the variables IMAGE_REGISTRY and IMAGE_NAME and the secrets
