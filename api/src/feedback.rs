@@ -34,13 +34,43 @@ pub struct Observation {
     #[serde(deserialize_with = "bounded::<_, 0, LOAD_MAX>")]
     #[schema(minimum = 0, maximum = 9007199254740992u64)]
     pub remaining: u64,
+    /// The provider's own quota for the same cost and window. On an adaptive resource, the limit's
+    /// pace follows it, up to the configured quota.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "optional::<_, 1, LOAD_MAX>"
+    )]
+    #[schema(minimum = 1, maximum = 9007199254740992u64)]
+    pub limit: Option<u64>,
+    /// Milliseconds until the provider restores its quota. A debit that `remaining` causes ends
+    /// then.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "optional::<_, 0, DURATION_MS_MAX>"
+    )]
+    #[schema(minimum = 0, maximum = 2678400000u64)]
+    pub reset_ms: Option<u64>,
 }
 
 impl Observation {
     /// Reports that the provider has `remaining` units left.
     #[must_use]
     pub fn new(remaining: u64) -> Self {
-        Self { remaining }
+        Self { remaining, limit: None, reset_ms: None }
+    }
+
+    /// Sets the provider's own quota.
+    #[must_use]
+    pub fn limit(self, limit: u64) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
+
+    /// Sets the time until the provider restores its quota, in milliseconds.
+    #[must_use]
+    pub fn reset_ms(self, reset_ms: u64) -> Self {
+        Self { reset_ms: Some(reset_ms), ..self }
     }
 }
 
