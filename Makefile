@@ -143,6 +143,7 @@ test-install:
 	scripts/dist/check-git-install.sh
 
 test-upgrade: debug-build
+	scripts/members/upgrade.py --from 794779a
 	scripts/members/upgrade.py --from 082aae7
 	scripts/members/upgrade_66656ad.py
 

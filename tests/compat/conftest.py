@@ -19,7 +19,7 @@ class Release:
 @pytest.fixture
 def release(request, tmp_path_factory):
     """A fresh copy of what record.py saved of a release: the latest, unless the test names one."""
-    return Release(getattr(request, "param", "082aae7"), tmp_path_factory.mktemp("release"))
+    return Release(getattr(request, "param", "0.2.0"), tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture

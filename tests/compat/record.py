@@ -17,45 +17,49 @@ import time
 from pathlib import Path
 from typing import Any
 
+import features
 import state
 import surface
 
 from node import RELEASES, Node, run, serve
 
 
-def create_keys(node: Node) -> dict[str, str]:
+def create_keys(node: Node, admin: str, revoked: str) -> dict[str, str]:
     secrets = {}
-    for name, actions in {"admin": ["acquire", "read", "resources", "cluster"], "revoked": ["read"]}.items():
+    for name, actions in {admin: ["acquire", "read", "resources", "cluster"], revoked: ["read"]}.items():
         key = node.ok("POST", "/v1/keys", {"name": name, "scopes": [{"action": action} for action in actions]})
         secrets[name] = key["key"]
     node.ok("DELETE", f"/v1/keys/{key['id']}")
     return secrets
 
 
-def record_data(binary: Path, out: Path, has_keys: bool) -> dict[str, Any]:
-    """Writes a data directory with a checkpoint and a log behind it, and a backup if the release has them."""
+def record_data(binary: Path, out: Path) -> dict[str, Any]:
+    """Writes a data directory with a checkpoint and a log behind it, and a backup."""
     data = out / "data"
-    with serve(binary, data) as node:
-        # A new cluster of 082aae7 reports ready before it has raised its feature level.
-        time.sleep(1)
-        state.populate(node)
-        secrets = create_keys(node) if has_keys else {}
-        # A clean stop writes a checkpoint.
-        node.process.terminate()
-        node.process.wait()
-    with serve(binary, data) as node:
-        state.populate(node, {"in-the-log": "local"})
-        expected = state.read(node, has_keys)
-        time.sleep(1.5)
-        metrics = sorted(set(surface.metrics(node.ok("GET", "/metrics"))))
-    if has_keys:
-        # From a copy, since a backup makes the node write a checkpoint.
-        with (
-            tempfile.TemporaryDirectory() as scratch,
-            serve(binary, shutil.copytree(data, Path(scratch, "data"))) as node,
-        ):
+    with tempfile.TemporaryDirectory() as scratch:
+        with serve(binary, data) as node:
+            state.populate(node)
+            secrets = create_keys(node, "admin", "revoked")
+            features.populate(binary, node, "checkpoint")
+            # A backup makes the node write a checkpoint. So would a clean stop, but that returns the blocks first.
+            run(binary, "backup", "--url", node.url, "--to", Path(scratch, "discarded")).check_returncode()
+
+            state.populate(node, {"in-the-log": "local"})
+            secrets |= create_keys(node, "admin-in-the-log", "revoked-in-the-log")
+            features.populate(binary, node, "log")
+            time.sleep(1.5)
+            resets_in_ms = features.Resources(node, "log").stats("calendar")["resets_in_ms"]["month"]
+            facts = {
+                "state": state.read(node, with_keys=True),
+                "features": features.read(node),
+                "month_ends_at": time.time() + resets_in_ms / 1000,
+                "secrets": secrets,
+                "metrics": sorted(set(surface.metrics(node.ok("GET", "/metrics")))),
+            }
+        # From a copy, to keep the log behind the checkpoint.
+        with serve(binary, shutil.copytree(data, Path(scratch, "data"))) as node:
             run(binary, "backup", "--url", node.url, "--to", out / "backup").check_returncode()
-    return {"state": expected, "secrets": secrets, "metrics": metrics}
+    return facts
 
 
 def main() -> None:
@@ -64,7 +68,7 @@ def main() -> None:
     page = next(tree.glob("docs/**/metrics.md"), tree / "docs/reference/metrics.md")
     with tempfile.TemporaryDirectory() as directory:
         out = Path(directory)
-        facts = record_data(binary, out, has_keys="/v1/keys" in document["paths"])
+        facts = record_data(binary, out)
         facts["cli"] = sorted(set(surface.cli(binary)))
         facts["documented_metrics"] = sorted(surface.documented_metrics(page.read_text())) if page.exists() else []
         (out / "facts.json").write_text(json.dumps(facts, indent=1))

@@ -36,6 +36,8 @@ def read(node: Node, with_keys: bool) -> dict[str, Any]:
     """Everything that a restart must preserve, without the values that depend on time."""
     state: dict[str, Any] = {}
     for resource in node.ok("GET", "/v1/resources")["items"]:
+        if ":" in resource["name"]:
+            continue  # features.py reads it.
         path = f"/v1/resources/{resource['name']}"
         usage = node.ok("GET", f"{path}/stats")["limits"]
         state[resource["name"]] = {

@@ -1,5 +1,6 @@
 """Data stored by a release opens whole."""
 
+import features
 import pytest
 import state
 
@@ -21,13 +22,15 @@ def assert_contains(actual, expected, path="state"):
 
 def assert_intact(node, release):
     expected, secrets = release.facts["state"], release.facts["secrets"]
-    if secrets:
-        node.api_key = secrets["revoked"]
-        assert node.request("GET", "/v1/resources")[0] == 401
-        node.api_key = secrets["admin"]
+    for name, node.api_key in secrets.items():
+        assert node.request("GET", "/v1/resources")[0] == (401 if name.startswith("revoked") else 200)
+    node.api_key = secrets.get("admin")
     actual = state.read(node, with_keys=bool(secrets))
     assert actual.keys() == expected.keys()
     assert_contains(actual, expected)
+    if "features" in release.facts:
+        assert features.read(node).keys() == release.facts["features"].keys()
+        assert_contains(features.read(node), release.facts["features"])
 
     # The queue moves on in its recorded order, with rising fencing tokens.
     for name in expected.keys() - {"keys"}:
@@ -39,14 +42,14 @@ def assert_intact(node, release):
         assert granted["fencing_token"] > max(lease["fencing_token"] for lease in held)
 
 
-@pytest.mark.parametrize("release", ["66656ad", "082aae7"], indirect=True)
+@pytest.mark.parametrize("release", ["66656ad", "082aae7", "0.2.0"], indirect=True)
 def test_a_data_directory_opens(release):
     auth = "--auth=on" if release.facts["secrets"] else "--auth=off"
     with serve(BINARY, release.directory / "data", "dev", auth) as node:
         assert_intact(node, release)
 
 
-@pytest.mark.parametrize("release", ["66656ad", "082aae7"], indirect=True)
+@pytest.mark.parametrize("release", ["66656ad", "082aae7", "0.2.0"], indirect=True)
 def test_an_idempotency_key_still_names_its_lease(release):
     with serve(BINARY, release.directory / "data") as node:
         for name in ("regional", "everywhere", "in-the-log"):
@@ -54,6 +57,7 @@ def test_an_idempotency_key_still_names_its_lease(release):
             assert lease["id"] in [held["id"] for held in release.facts["state"][name]["held"]]
 
 
+@pytest.mark.parametrize("release", ["082aae7", "0.2.0"], indirect=True)
 def test_a_backup_restores(release, tmp_path):
     backup, data = release.directory / "backup", tmp_path / "data"
     this_node = ("--cluster", ROOT / "cluster-configs/one-node.toml", "--id", "1")

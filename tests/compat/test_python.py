@@ -52,8 +52,10 @@ print(ratequeue.__file__)
 """
 
 NAMES = """
-import importlib, inspect
-for module in ("ratequeue", "ratequeue.aio"):
+import importlib.util, inspect
+for module in ("ratequeue", "ratequeue.aio", "ratequeue.presets"):
+    if not importlib.util.find_spec(module):  # 082aae7 has no presets
+        continue
     module = importlib.import_module(module)
     for name in module.__all__:
         item = getattr(module, name)
@@ -87,7 +89,7 @@ def assert_program_works(package, node):
     assert (stats["held"], stats["limits"]["tpm"]["used"]) == (0, 100 + 2 * 5 + 5 * 10)
 
 
-@pytest.mark.parametrize("release", ["66656ad", "082aae7"], indirect=True)
+@pytest.mark.parametrize("release", ["66656ad", "082aae7", "0.2.0"], indirect=True)
 def test_a_released_package_works_against_this_server(release, node):
     assert_program_works(release.directory / "python", node)
 
@@ -96,6 +98,7 @@ def test_the_same_program_works_with_this_package(node):
     assert_program_works(CURRENT, node)
 
 
+@pytest.mark.parametrize("release", ["082aae7", "0.2.0"], indirect=True)
 def test_every_released_name_and_argument_still_exists(release):
     released = set(python(NAMES, release.directory / "python").splitlines())
     assert len(released) > 100

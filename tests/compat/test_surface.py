@@ -1,13 +1,16 @@
-"""Everything that the latest release offered is still offered."""
+"""Everything that a release offered is still offered."""
 
 import json
 import time
 
+import features
 import pytest
 import state
 import surface
 
 from node import BINARY, ROOT, run, serve
+
+every_release = pytest.mark.parametrize("release", ["082aae7", "0.2.0"], indirect=True)
 
 
 @pytest.fixture
@@ -19,28 +22,33 @@ def missing(released, current):
     return sorted(set(released) - set(current))
 
 
+@every_release
 def test_the_api_is_still_offered(release, document):
     assert missing(surface.api(release.openapi), surface.api(document)) == []
 
 
+@every_release
 def test_no_request_needs_more_than_before(release, document):
     current = surface.required_inputs(document)
     for operation, required in surface.required_inputs(release.openapi).items():
         assert current[operation] <= required, operation
 
 
+@every_release
 def test_the_cli_is_still_offered(release):
     # That default is the highest level that the binary knows.
     released = [fact for fact in release.facts["cli"] if "--feature-level-max default" not in fact]
     assert missing(released, surface.cli(BINARY)) == []
 
 
+@every_release
 def test_the_metrics_are_still_exported(release, tmp_path):
     documented = surface.documented_metrics((ROOT / "docs/reference/metrics.md").read_text())
     assert missing(release.facts["documented_metrics"], documented) == []
 
     with serve(BINARY, tmp_path, "dev", "--checkpoint-interval", "1s") as node:
         state.populate(node)
+        features.populate(BINARY, node, "log")
         # Some metrics appear with the first checkpoint or the next sample.
         deadline = time.monotonic() + 30
         while absent := missing(release.facts["metrics"], surface.metrics(node.ok("GET", "/metrics"))):
