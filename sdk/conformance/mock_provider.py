@@ -1,16 +1,19 @@
-"""A local stand-in for the OpenAI, Anthropic and Gemini APIs that enforces its own rate limits.
+"""A local stand-in for the OpenAI, Azure, Anthropic, Gemini and GitHub APIs that enforces its own rate limits.
 
     python3 mock_provider.py [--port N]     # listens on 127.0.0.1 and prints its URL
 
 The first path segment names an account with its own limits and counts, so an SDK's base URL is URL/ACCOUNT/v1 for
-OpenAI and URL/ACCOUNT for Anthropic and Gemini. Other paths of an account return an empty list.
+OpenAI and URL/ACCOUNT for the others. Other paths of an account return an empty list.
 
     PUT /_accounts/ACCOUNT    create or reset the account; the body has fields of Settings
     GET /_accounts/ACCOUNT    {"requests", "rejected", "proxied", "active", "now", "charges", "last"}
 
-An unknown account is created with the default settings. A request is admitted with its prompt plus max_tokens, and
-corrected to its usage when it ends. "charges" lists the admitted requests as {"at", "input", "output"}, with times in
-seconds since the account's first request. "last" is the latest request as {"method", "target", "headers", "body"}.
+An unknown account is created with the default settings, and counts as its provider does. provider_mock/settings.py
+describes both. They follow the providers' documentation and recorded responses, never RateQueue's own rules, so that
+a test can show where the two differ.
+
+"charges" lists what each admitted request was charged, as {"at", "requests", "tokens", "input", "output"}, with times
+in seconds since the account's first request. "last" is the latest request as {"method", "target", "headers", "body"}.
 A request for an absolute URL is served like any other and counted as "proxied"; nothing is ever forwarded.
 """
 
@@ -21,220 +24,29 @@ import asyncio
 import contextlib
 import gzip
 import json
-import math
-import random
 import time
-from collections import deque
-from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
-Json = dict[str, Any]
-DEFAULT_LIMITS = {
-    "openai": {"requests": 500, "tokens": 90_000},
-    "anthropic": {"requests": 500, "input": 60_000, "output": 30_000},
-    "gemini": {"requests": 500, "input": 60_000},
-}
-LONGEST_OUTPUT = 4096
+from provider_mock.account import Account, Rejection
+from provider_mock.feedback import github_headers, limit_headers, too_many_requests
+from provider_mock.replies import REPLIES
+from provider_mock.settings import Json, Settings
+
 STREAM_CHUNKS = 4
+ENDPOINTS = {
+    "/chat/completions": "openai",
+    "/responses": "responses",
+    "/messages": "anthropic",
+    "enerateContent": "gemini",
+}
+EMPTY_LIST = {"object": "list", "data": []}
+GITHUB_ERROR = {"message": "API rate limit exceeded"}
 
 
-@dataclass
-class Settings:
-    limits: dict[str, int] | None = None
-    """Quotas of "requests", "tokens", "input" and "output". Default: DEFAULT_LIMITS of the first request's API."""
-    algorithm: str | None = None
-    """Either "window" (sliding) or "bucket". Default: a bucket for Anthropic, otherwise a window."""
-    window_s: float = 60
-    other: float = 0
-    """Fraction of every quota that a second consumer uses, evenly."""
-    keeps: bool = False
-    """Keep max_tokens charged instead of correcting it to the usage."""
-    output: int | None = None
-    """Output tokens of every response. Default: 100 to max_tokens, or for streams log-normal with a mean of 400."""
-    seed: int = 1
-    bytes_per_token: float = 4
-    latency_s: float = 0.3
-    token_s: float = 0.004
-    """A response takes latency_s plus token_s for each output token."""
-    gzip: bool = False
-    """Compress responses that are not streams."""
-    reject_after_s: float | None = None
-    """From this many seconds after the first request, respond with 429 and a Retry-After of one second."""
-    script: list[Json] = field(default_factory=list)
-    """Responses for the next requests, which charge nothing: {"status", "headers", "body": JSON or text}."""
-
-
-@dataclass
-class Charge:
-    at: float
-    units: int
-
-
-class Window:
-    """Admits at most the quota in any window."""
-
-    def __init__(self, quota: int, settings: Settings) -> None:
-        self.quota = quota
-        self._available = quota * (1 - settings.other)
-        self._window = settings.window_s
-        self._charges: deque[Charge] = deque()
-
-    def remaining(self, now: float) -> float:
-        while self._charges and self._charges[0].at + self._window <= now:
-            self._charges.popleft()
-        return self._available - sum(charge.units for charge in self._charges)
-
-    def delay(self, units: int, now: float) -> float:
-        free, until = self.remaining(now), now
-        for charge in self._charges:
-            if free >= units:
-                break
-            free, until = free + charge.units, charge.at + self._window
-        return until - now if free >= units else self._window
-
-    def add(self, charge: Charge) -> None:
-        self._charges.append(charge)
-
-    def correct(self, charge: Charge, units: int, now: float) -> None:
-        charge.units = units
-
-
-class Bucket:
-    """Holds at most the quota, and refills it in one window."""
-
-    def __init__(self, quota: int, settings: Settings) -> None:
-        self.quota = quota
-        self._rate = quota * (1 - settings.other) / settings.window_s
-        self._level = float(quota)
-        self._at = 0.0
-
-    def remaining(self, now: float) -> float:
-        self._level = min(self.quota, self._level + (now - self._at) * self._rate)
-        self._at = now
-        return self._level
-
-    def delay(self, units: int, now: float) -> float:
-        return max(0, units - self.remaining(now)) / self._rate
-
-    def add(self, charge: Charge) -> None:
-        self._level = self.remaining(charge.at) - charge.units
-
-    def correct(self, charge: Charge, units: int, now: float) -> None:
-        self._level = self.remaining(now) + charge.units - units
-
-
-class Account:
-    def __init__(self, settings: Settings) -> None:
-        self.settings = settings
-        self.random = random.Random(settings.seed)
-        self.counts: Json = {"requests": 0, "rejected": 0, "proxied": 0, "active": 0, "charges": [], "last": None}
-        self._limits: dict[str, Window | Bucket] = {}
-        self.started: float | None = None
-
-    def now(self) -> float:
-        return 0 if self.started is None else time.monotonic() - self.started
-
-    def limits(self, api: str) -> dict[str, Window | Bucket]:
-        if not self._limits:
-            algorithm = self.settings.algorithm or ("bucket" if api == "anthropic" else "window")
-            for name, quota in (self.settings.limits or DEFAULT_LIMITS[api]).items():
-                self._limits[name] = (Bucket if algorithm == "bucket" else Window)(quota, self.settings)
-        return self._limits
-
-    def headers(self, api: str) -> Json:
-        headers: Json = {}
-        for name, limit in self.limits(api).items():
-            remaining = max(0, int(limit.remaining(self.now())))
-            if api == "openai":
-                headers[f"x-ratelimit-limit-{name}"] = limit.quota
-                headers[f"x-ratelimit-remaining-{name}"] = remaining
-            elif api == "anthropic":
-                prefix = "anthropic-ratelimit-" + (f"{name}-tokens" if name in ("input", "output") else name)
-                headers[f"{prefix}-limit"] = limit.quota
-                headers[f"{prefix}-remaining"] = remaining if name == "requests" else round(remaining, -3)
-        return headers
-
-    def output_tokens(self, maximum: int, stream: bool) -> int:
-        if self.settings.output is not None:
-            tokens = self.settings.output
-        elif stream:
-            tokens = math.ceil(self.random.lognormvariate(5.6, 0.9))
-        else:
-            tokens = self.random.randint(100, max(100, maximum or 500))
-        return min(tokens, maximum or LONGEST_OUTPUT)
-
-
-def costs(prompt: int, output: int) -> dict[str, int]:
-    return {"requests": 1, "tokens": prompt + output, "input": prompt, "output": output}
-
-
-def prompt_bytes(value: Any) -> int:
-    if isinstance(value, dict):
-        return sum(prompt_bytes(value.get(key)) for key in ("messages", "contents", "content", "parts", "text"))
-    if isinstance(value, list):
-        return sum(map(prompt_bytes, value))
-    return len(value.encode()) if isinstance(value, str) else 0
-
-
-def event(data: Json) -> str:
-    name = f"event: {data['type']}\n" if "type" in data else ""
-    return f"{name}data: {json.dumps(data)}\n\n"
-
-
-def openai_reply(request: Json, texts: list[str], prompt: int, output: int) -> tuple[Json, list[str]]:
-    """Return a response both as one body and as the parts of a stream, like the two functions below."""
-    head = {"id": "chatcmpl-1", "created": 1, "model": request.get("model")}
-    usage = {"prompt_tokens": prompt, "completion_tokens": output, "total_tokens": prompt + output}
-    choice = {"index": 0, "message": {"role": "assistant", "content": "".join(texts)}, "finish_reason": "stop"}
-    chunk = {**head, "object": "chat.completion.chunk"}
-    parts = [event({**chunk, "choices": [{"index": 0, "delta": {"role": "assistant", "content": t}}]}) for t in texts]
-    end = event({**chunk, "choices": [{"index": 0, "delta": {}, "finish_reason": "stop"}]})
-    if (request.get("stream_options") or {}).get("include_usage"):
-        end += event({**chunk, "choices": [], "usage": usage})
-    body = {**head, "object": "chat.completion", "choices": [choice], "usage": usage}
-    return body, [*parts, end + "data: [DONE]\n\n"]
-
-
-def anthropic_reply(request: Json, texts: list[str], prompt: int, output: int) -> tuple[Json, list[str]]:
-    head = {"id": "msg_1", "type": "message", "role": "assistant", "model": request.get("model")}
-    stop = {"stop_reason": "end_turn", "stop_sequence": None}
-    empty: Json = {**head, "content": [], "usage": {"input_tokens": prompt, "output_tokens": 1}}
-    start = event({"type": "message_start", "message": empty})
-    start += event({"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}})
-    parts = [
-        event({"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": t}}) for t in texts
-    ]
-    end = event({"type": "content_block_stop", "index": 0})
-    end += event({"type": "message_delta", "delta": stop, "usage": {"output_tokens": output}})
-    usage = {"input_tokens": prompt, "output_tokens": output}
-    body = {**head, **stop, "content": [{"type": "text", "text": "".join(texts)}], "usage": usage}
-    return body, [start + parts[0], *parts[1:], end + event({"type": "message_stop"})]
-
-
-def gemini_reply(request: Json, texts: list[str], prompt: int, output: int) -> tuple[Json, list[str]]:
-    def candidates(text: str) -> Json:
-        return {"candidates": [{"content": {"role": "model", "parts": [{"text": text}]}}]}
-
-    usage = {"promptTokenCount": prompt, "candidatesTokenCount": output, "totalTokenCount": prompt + output}
-    end = event({**candidates(""), "usageMetadata": usage})
-    return {**candidates("".join(texts)), "usageMetadata": usage}, [*(event(candidates(t)) for t in texts), end]
-
-
-REPLIES = {"openai": openai_reply, "anthropic": anthropic_reply, "gemini": gemini_reply}
-ENDPOINTS = {"/chat/completions": "openai", "/messages": "anthropic", "enerateContent": "gemini"}
-
-
-def rejection(api: str, seconds: int, oversized: bool) -> tuple[Json, Json]:
-    """Return the extra headers and the body of a 429."""
-    message = "Request too large for this account" if oversized else "Rate limit reached"
-    headers = {} if oversized else {"retry-after": seconds}
-    if api == "openai":
-        return headers, {"error": {"message": message, "type": "tokens", "code": "rate_limit_exceeded"}}
-    if api == "anthropic":
-        return headers, {"type": "error", "error": {"type": "rate_limit_error", "message": message}}
-    details = [{"violations": [{"quotaId": "GenerateRequestsPerMinute"}]}, {"retryDelay": f"{seconds}s"}]
-    return {}, {"error": {"code": 429, "message": message, "status": "RESOURCE_EXHAUSTED", "details": details}}
+def provider_of(path: str) -> str | None:
+    provider = next((provider for suffix, provider in ENDPOINTS.items() if path.endswith(suffix)), None)
+    return "azure" if provider == "openai" and "/openai/deployments/" in path else provider
 
 
 class Connection:
@@ -287,16 +99,16 @@ class Connection:
         if account.settings.script:
             reply = account.settings.script.pop(0)
             return self._send(reply["status"], reply.get("headers", {}), reply.get("body", ""), account.settings.gzip)
-        api = next((api for suffix, api in ENDPOINTS.items() if path.endswith(suffix)), None)
-        if api is None or request["method"] != "POST":
-            return self._send(200, {}, {"object": "list", "data": []})
+        provider = provider_of(path)
+        if provider is None or request["method"] != "POST":
+            return self._list(account, rest)
         try:
             body = dict(json.loads(request["body"]))
         except (TypeError, ValueError):
             return self._send(400, {}, {"error": {"message": "The body is not a JSON object"}})
         account.counts["active"] += 1
         try:
-            return await self._generate(account, api, body, bool(body.get("stream")) or ":stream" in path)
+            return await self._generate(account, provider, body, bool(body.get("stream")) or ":stream" in path)
         finally:
             account.counts["active"] -= 1
 
@@ -309,47 +121,32 @@ class Connection:
         account = self._accounts.setdefault(name, Account(Settings()))
         return self._send(200, {}, {**account.counts, "now": account.now()})
 
-    async def _generate(self, account: Account, api: str, body: Json, stream: bool) -> None:
-        settings, limits, now = account.settings, account.limits(api), account.now()
-        prompt = math.ceil(prompt_bytes(body) / settings.bytes_per_token)
-        maximum = body.get("max_tokens") or body.get("max_completion_tokens")
-        maximum = maximum or body.get("generationConfig", {}).get("maxOutputTokens") or 0
-        reserved = costs(prompt, maximum)
-        delay = max(limit.delay(reserved[name], now) for name, limit in limits.items())
-        if settings.reject_after_s is not None and now >= settings.reject_after_s:
-            delay = 1
-        if delay > 0:
-            account.counts["rejected"] += 1
-            oversized = any(reserved[name] > limit.quota for name, limit in limits.items())
-            headers, error = rejection(api, math.ceil(delay), oversized)
-            return self._send(429, {**account.headers(api), **headers}, error)
+    def _list(self, account: Account, path: str) -> None:
+        if not account.settings.github:
+            return self._send(200, {}, EMPTY_LIST)
+        resource = "search" if path.startswith("search/") else "core"
+        status, body = (200, EMPTY_LIST) if account.admit_github(resource) else (403, GITHUB_ERROR)
+        return self._send(status, github_headers(account, resource), body)
 
-        charges = {name: Charge(now, reserved[name]) for name in limits}
-        for name, charge in charges.items():
-            limits[name].add(charge)
-        record = {"at": now, "input": prompt, "output": maximum}
-        account.counts["charges"].append(record)
-        headers = account.headers(api)
+    async def _generate(self, account: Account, provider: str, body: Json, stream: bool) -> None:
+        admission = account.admit(provider, body, stream)
+        if isinstance(admission, Rejection):
+            return self._send(429, *too_many_requests(account, provider, admission))
 
-        output = account.output_tokens(maximum, stream)
+        settings, output = account.settings, admission.usage.output
+        headers = limit_headers(account, provider, stream)
         size = round(output * settings.bytes_per_token)
         text = ("abc " * size)[:size]
         texts = [text[size * n // STREAM_CHUNKS : size * (n + 1) // STREAM_CHUNKS] for n in range(STREAM_CHUNKS)]
-        whole, parts = REPLIES[api](body, texts, prompt, output)
-        duration = settings.latency_s + settings.token_s * output
+        whole, parts = REPLIES[provider](body, texts, admission.usage)
         if stream:
             self._send_head(200, {**headers, "content-type": "text/event-stream", "transfer-encoding": "chunked"})
-            for part in parts[:-1]:
+        for n, part in enumerate(parts[:-1]):
+            if stream:
                 self._send_chunk(part)
                 await self._writer.drain()
-                await asyncio.sleep(duration / STREAM_CHUNKS)
-        else:
-            await asyncio.sleep(duration)
-
-        if not settings.keeps:
-            record["output"] = output
-            for name, charge in charges.items():
-                limits[name].correct(charge, costs(prompt, output)[name], account.now())
+            await asyncio.sleep((settings.latency_s + settings.token_s * output) / STREAM_CHUNKS)
+            account.produce(admission, output * (n + 1) // STREAM_CHUNKS - output * n // STREAM_CHUNKS)
         if not stream:
             return self._send(200, headers, whole, settings.gzip)
         self._send_chunk(parts[-1])

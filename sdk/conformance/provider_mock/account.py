@@ -1,0 +1,139 @@
+"""An account: admits or rejects requests, and counts them."""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from dataclasses import dataclass
+
+from .limits import ALGORITHMS, FixedWindow, Limit
+from .prompts import Cache, Prompt, Usage
+from .settings import PROVIDERS, Json, Settings
+
+LONGEST_OUTPUT = 4096
+"""The output limit of a request that sets none."""
+OUTPUT_SIGMA = 0.9
+MAX_CHARGES = 100_000
+
+
+@dataclass
+class Rejection:
+    limit: str = "requests"
+    delay_s: float = 0
+    """The delay to report, or 0 for none."""
+    oversized: bool = False
+
+
+@dataclass
+class Admission:
+    usage: Usage
+    charges_output: bool
+    record: Json
+    """The request's entry in "charges"."""
+
+
+def arrival_costs(counts: str, prompt: int, maximum: int) -> dict[str, int]:
+    reserved = 0 if counts == "usage" else maximum
+    tokens = max(prompt, maximum) if counts == "larger" else prompt + reserved
+    return {"requests": 1, "tokens": tokens, "input": prompt, "output": reserved}
+
+
+def max_output(body: Json) -> int:
+    values = [body.get(key) for key in ("max_tokens", "max_completion_tokens", "max_output_tokens")]
+    values.append(body.get("generationConfig", {}).get("maxOutputTokens"))
+    return next(filter(None, values), 0)
+
+
+class Account:
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.counts: Json = {"requests": 0, "rejected": 0, "proxied": 0, "active": 0, "charges": [], "last": None}
+        self.started: float | None = None
+        self.limits: dict[str, Limit] = {}
+        self.github = {"core": FixedWindow(5000, 3600, 0), "search": FixedWindow(30, 60, 0)}
+        self._random = random.Random(settings.seed)
+        self._cache = Cache()
+
+    def now(self) -> float:
+        return 0 if self.started is None else time.monotonic() - self.started
+
+    def admit(self, provider: str, body: Json, stream: bool) -> Admission | Rejection:
+        now, maximum = self.now(), max_output(body)
+        self._update_limits(provider, now)
+        prompt = Prompt(body, self.settings.bytes_per_token)
+        usage = self._cache.usage(prompt, now) if provider == "anthropic" else Usage(prompt.tokens)
+        counts = self.settings.counts or PROVIDERS[provider].counts
+        costs = arrival_costs(counts, usage.counted_input, maximum)
+        rejection = self._fault(now) or self._exceeded(costs, now)
+        if rejection:
+            self.counts["rejected"] += 1
+            return rejection
+
+        for name, limit in self.limits.items():
+            limit.charge(costs[name], now)
+        self._cache.store(prompt, now)
+        usage.output = min(self._output(prompt, maximum, stream), maximum or LONGEST_OUTPUT)
+        return Admission(usage, counts == "usage", self._record(costs, now))
+
+    def produce(self, admission: Admission, tokens: int) -> None:
+        """Count a part of a response's output."""
+        if not admission.charges_output:
+            return
+        for name in ("tokens", "output"):
+            admission.record[name] += tokens
+            if name in self.limits:
+                self.limits[name].charge(tokens, self.now())
+
+    def admit_github(self, resource: str) -> bool:
+        limit, now = self.github[resource], self.now()
+        if limit.remaining(now) < 1:
+            self.counts["rejected"] += 1
+            return False
+        limit.charge(1, now)
+        self._record(arrival_costs("usage", 0, 0), now)
+        return True
+
+    def _record(self, costs: dict[str, int], now: float) -> Json:
+        record = {"at": now, **costs}
+        if len(self.counts["charges"]) < MAX_CHARGES:
+            self.counts["charges"].append(record)
+        return record
+
+    def _update_limits(self, provider: str, now: float) -> None:
+        settings, defaults = self.settings, PROVIDERS[provider]
+        if not self.limits:
+            algorithm = ALGORITHMS[settings.algorithm or defaults.algorithm]
+            for name, quota in (settings.limits or defaults.limits).items():
+                self.limits[name] = algorithm(quota, settings.window_s, settings.other)
+        while settings.changes and settings.changes[0]["at"] <= now:
+            for name, quota in settings.changes.pop(0)["limits"].items():
+                self.limits[name].quota = quota
+
+    def _fault(self, now: float) -> Rejection | None:
+        settings = self.settings
+        if settings.reject_after_s is not None and now >= settings.reject_after_s:
+            return Rejection(delay_s=1)
+        down = settings.outage_s and settings.outage_s[0] <= now < settings.outage_s[1]
+        stray = settings.reject_fraction and self._random.random() < settings.reject_fraction
+        return Rejection() if down or stray else None
+
+    def _exceeded(self, costs: dict[str, int], now: float) -> Rejection | None:
+        for name, limit in self.limits.items():
+            if costs[name] > limit.quota:
+                return Rejection(name, oversized=True)
+        # An exhausted limit also rejects a request that costs it nothing on arrival.
+        delay, name = max((limit.delay(max(1, costs[name]), now), name) for name, limit in self.limits.items())
+        if delay <= 0:
+            return None
+        return Rejection(name, delay if self.settings.retry_after_s is None else self.settings.retry_after_s)
+
+    def _output(self, prompt: Prompt, maximum: int, stream: bool) -> int:
+        settings = self.settings
+        if settings.output is not None:
+            return settings.output
+        if not settings.mean_output and not stream:
+            return self._random.randint(100, max(100, maximum or 500))
+        source = random.Random(f"{settings.seed} {prompt.text!a}") if settings.mean_output else self._random
+        mu = math.log(settings.mean_output or 400) - OUTPUT_SIGMA**2 / 2
+        return math.ceil(source.lognormvariate(mu, OUTPUT_SIGMA))

@@ -1,0 +1,86 @@
+"""The settings of an account, and the defaults that describe each provider."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from .limits import ALGORITHMS
+
+Json = dict[str, Any]
+
+
+@dataclass
+class Provider:
+    limits: dict[str, int]
+    algorithm: str
+    counts: str
+
+
+OPENAI_LIMITS = {"requests": 500, "tokens": 90_000}
+PROVIDERS = {
+    # OpenAI documents the charge on arrival. It is not known to charge output afterwards.
+    "openai": Provider(OPENAI_LIMITS, "bucket", "larger"),
+    # In recordings, the Responses API charges the real input and does not reserve max_output_tokens.
+    "responses": Provider(OPENAI_LIMITS, "bucket", "usage"),
+    "anthropic": Provider({"requests": 500, "input": 60_000, "output": 30_000}, "bucket", "usage"),
+    # Azure and Gemini do not publish their algorithms. A sliding window is the strictest one.
+    "azure": Provider(OPENAI_LIMITS, "window", "sum"),
+    "gemini": Provider({"requests": 500, "input": 60_000}, "window", "usage"),
+}
+
+
+@dataclass
+class Settings:
+    limits: dict[str, int] | None = None
+    """Quotas of "requests", "tokens", "input" and "output". Default: those of the first request's provider."""
+    algorithm: str | None = None
+    """One of "bucket", "window" (sliding) and "fixed". Default: the provider's."""
+    window_s: float = 60
+    counts: str | None = None
+    """The tokens that a request is charged. Default: the provider's.
+
+    "larger": the larger of the prompt and max_tokens, on arrival. "sum": both, on arrival.
+    "usage": the prompt on arrival, and the output as it is produced.
+    """
+    keeps: bool = False
+    """The same as counts="sum"."""
+    other: float = 0
+    """Fraction of every quota that a second consumer uses, evenly."""
+    changes: list[Json] = field(default_factory=list)
+    """New quotas, in order of time: {"at": seconds after the first request, "limits"}."""
+    github: bool = False
+    """Limit the other paths as GitHub does: 30 searches per minute, and 5,000 other requests per hour."""
+
+    headers: bool = True
+    """Send the provider's limit, remaining and reset headers."""
+    retry_after_s: int | None = None
+    """The delay in every 429 of a limit, or 0 to send none. Default: the time until the request fits."""
+    reject_fraction: float = 0
+    """Fraction of the requests that get a 429 without a delay, at random."""
+    outage_s: list[float] | None = None
+    """Between these two times after the first request, respond with a 429 without a delay."""
+    reject_after_s: float | None = None
+    """From this many seconds after the first request, respond with 429 and a Retry-After of one second."""
+    script: list[Json] = field(default_factory=list)
+    """Responses for the next requests, which charge nothing: {"status", "headers", "body": JSON or text}."""
+
+    output: int | None = None
+    """Output tokens of every response. Default: 100 to max_tokens, or for streams log-normal with a mean of 400."""
+    mean_output: int | None = None
+    """Makes all outputs log-normal with this mean. Equal prompts then get equal outputs."""
+    seed: int = 1
+    bytes_per_token: float = 4
+    latency_s: float = 0.3
+    token_s: float = 0.004
+    """A response takes latency_s plus token_s for each output token."""
+    gzip: bool = False
+    """Compress responses that are not streams."""
+
+    def __post_init__(self) -> None:
+        if self.algorithm not in (None, *ALGORITHMS):
+            raise ValueError(f"unknown algorithm {self.algorithm!r}")
+        if self.counts not in (None, "larger", "sum", "usage"):
+            raise ValueError(f"unknown counts {self.counts!r}")
+        if self.keeps:
+            self.counts = "sum"
