@@ -63,6 +63,7 @@ pub use error::{ClientError, Unavailable};
 pub use events::{EventMessage, EventReader, EventsRequest, StreamMessage};
 pub use held::Held;
 use nodes::Nodes;
+use report::OmitDetails;
 pub use report::Report;
 use retry::Retries;
 pub use stream::ByteStream;
@@ -82,6 +83,7 @@ pub struct Client {
     background: Arc<Background>,
     api_key: Arc<ApiKey>,
     warnings: Arc<Warnings>,
+    omit_details: Arc<OmitDetails>,
     /// Time limit for a request with all its retries, excluding time in the queue.
     timeout: Duration,
     failover_timeout: Option<Duration>,
@@ -108,6 +110,7 @@ impl Client {
             background: Arc::default(),
             api_key: Arc::new(ApiKey::fixed(api_key)?),
             warnings: Arc::default(),
+            omit_details: Arc::default(),
             timeout,
             failover_timeout: None,
         })

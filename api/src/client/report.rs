@@ -1,8 +1,10 @@
 //! Usage and provider feedback, sent with a release or while a lease is held.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use ratequeue_limiter::caps::{DURATION_MS_MAX, LOAD_MAX};
 use reqwest::Method;
 use serde::{Serialize, Serializer};
 
@@ -11,30 +13,51 @@ use super::batch::Item;
 use super::retry::Retries;
 use super::{Client, ClientError, Outcome};
 use crate::error::ErrorCode;
-use crate::feedback::Observation;
+use crate::feedback::{Observation, ReleaseOptions};
 use crate::lease::{Lease, Load, ReleaseRequest, Released};
 use crate::path;
 
+/// After a server has rejected an observation's `limit` and `reset_ms`, they are omitted for this
+/// long. The cluster may have been upgraded by then.
+const OMIT_DETAILS: Duration = Duration::from_secs(600);
+
 /// Usage and provider feedback for a lease. Only the fields that are set are sent.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
     /// Total usage so far. A dimension missing from a map keeps its charge.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub used: Option<Load>,
     /// The result of the work.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
     /// The delay that a throttling provider asked for, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// The provider's remaining quota, by the name of a rate limit of the resource.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", serialize_with = "observed")]
     pub observed: BTreeMap<String, u64>,
+    /// The other fields of the entries of `observed` that have any.
+    details: BTreeMap<String, Details>,
 }
 
-fn observed<S: Serializer>(limits: &BTreeMap<String, u64>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(limits.iter().map(|(name, n)| (name, Observation::new(*n))))
+/// The fields of an [`Observation`] that servers before 0.3 reject.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Details {
+    limit: Option<u64>,
+    reset_ms: Option<u64>,
+}
+
+impl Serialize for Report {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let observe = |(name, &remaining): (&String, &u64)| {
+            let Details { limit, reset_ms } = self.details.get(name).copied().unwrap_or_default();
+            (name.clone(), Observation { remaining, limit, reset_ms })
+        };
+        let options = ReleaseOptions {
+            used: self.used.clone(),
+            outcome: self.outcome,
+            retry_after_ms: self.retry_after_ms,
+            observed: self.observed.iter().map(observe).collect(),
+        };
+        options.serialize(serializer)
+    }
 }
 
 impl Report {
@@ -58,8 +81,25 @@ impl Report {
 
     /// Reports the quota that the provider has left for one limit.
     #[must_use]
-    pub fn observed(mut self, limit: impl Into<String>, remaining: u64) -> Self {
-        self.observed.insert(limit.into(), remaining);
+    pub fn observed(self, limit: impl Into<String>, remaining: u64) -> Self {
+        self.observation(limit, Observation::new(remaining))
+    }
+
+    /// Like [`Report::observed`], with the provider's own quota and the time until its reset.
+    /// Either is left out if it is outside the range that the server accepts.
+    #[must_use]
+    pub fn observation(mut self, limit: impl Into<String>, observation: Observation) -> Self {
+        let name = limit.into();
+        let details = Details {
+            limit: observation.limit.filter(|quota| (1..=LOAD_MAX).contains(quota)),
+            reset_ms: observation.reset_ms.filter(|ms| *ms <= DURATION_MS_MAX),
+        };
+        if details == Details::default() {
+            self.details.remove(&name);
+        } else {
+            self.details.insert(name.clone(), details);
+        }
+        self.observed.insert(name, observation.remaining);
         self
     }
 
@@ -76,16 +116,28 @@ impl From<&ReleaseRequest> for Report {
     }
 }
 
+/// The time until which reports omit their [`Details`], shared by a client and its clones.
+#[derive(Debug, Default)]
+pub(super) struct OmitDetails(Mutex<Option<Instant>>);
+
+impl OmitDetails {
+    fn until(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl Client {
     /// Reports usage or feedback for a held lease without changing its deadline. Usage above the
     /// charge is debited at once. An empty report extends the lease by the resource's default TTL.
     pub async fn report(&self, lease: &str, report: &Report) -> Result<Lease, ClientError> {
-        self.extend_within(self.timeout, lease, report).await.map(|(lease, _)| lease)
+        let send = |report| async move { self.extend_within(self.timeout, lease, &report).await };
+        self.send_report(report, send).await.map(|(lease, _)| lease)
     }
 
     /// Releases a lease with usage and feedback.
     ///
-    /// If the server rejects the feedback, because it is too old or lacks an observed limit, the
+    /// A server before 0.3 gets observations without their `limit` and `reset_ms`. If the server
+    /// rejects the other feedback too, because it is older still or lacks an observed limit, the
     /// client logs a warning and releases the lease with the usage alone.
     pub async fn release_with(
         &self,
@@ -103,15 +155,38 @@ impl Client {
     ) -> Result<Released, ClientError> {
         let deadline = Instant::now() + budget;
         let usage = Report { used: report.used.clone(), ..Report::default() };
+        let send =
+            |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
         if *report != usage {
-            match self.send_release(lease, report, Retries::new(deadline)).await {
+            match self.send_report(report, send).await {
                 Err(ClientError::Problem(problem)) if problem.code == ErrorCode::BadRequest => {
                     self.warnings.emit(&format!("provider feedback was dropped: {problem}"));
                 }
                 result => return result,
             }
         }
-        self.send_release(lease, &usage, Retries::new(deadline)).await
+        send(usage).await
+    }
+
+    /// Sends a report, and sends it again without its [`Details`] if the server rejects it.
+    async fn send_report<T, F: Future<Output = Result<T, ClientError>>>(
+        &self,
+        report: &Report,
+        send: impl Fn(Report) -> F,
+    ) -> Result<T, ClientError> {
+        let basic = || Report { details: BTreeMap::new(), ..report.clone() };
+        let is_omitted = || self.omit_details.until().is_some_and(|until| Instant::now() < until);
+        if report.details.is_empty() || is_omitted() {
+            return send(basic()).await;
+        }
+        match send(report.clone()).await {
+            Err(ClientError::Problem(problem)) if problem.code == ErrorCode::BadRequest => {}
+            result => return result,
+        }
+        // Only a success shows that the details were the cause.
+        let response = send(basic()).await?;
+        *self.omit_details.until() = Some(Instant::now() + OMIT_DETAILS);
+        Ok(response)
     }
 
     async fn send_release(
