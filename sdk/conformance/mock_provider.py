@@ -13,7 +13,8 @@ describes both. They follow the providers' documentation and recorded responses,
 a test can show where the two differ.
 
 "charges" lists what each admitted request was charged, as {"at", "requests", "tokens", "input", "output"}, with times
-in seconds since the account's first request. "last" is the latest request as {"method", "target", "headers", "body"}.
+in seconds since the account's first request. Its "produced" has the part that was charged after arrival, as
+[time, output tokens]. "last" is the latest request as {"method", "target", "headers", "body"}.
 A request for an absolute URL is served like any other and counted as "proxied"; nothing is ever forwarded.
 """
 
@@ -135,6 +136,8 @@ class Connection:
 
         settings, output = account.settings, admission.usage.output
         headers = limit_headers(account, provider, stream)
+        if settings.processing_ms:
+            headers["openai-processing-ms"] = round(settings.latency_s * 1000)
         size = round(output * settings.bytes_per_token)
         text = ("abc " * size)[:size]
         texts = [text[size * n // STREAM_CHUNKS : size * (n + 1) // STREAM_CHUNKS] for n in range(STREAM_CHUNKS)]

@@ -80,6 +80,7 @@ class Account:
         """Count a part of a response's output."""
         if not admission.charges_output:
             return
+        admission.record["produced"].append([self.now(), tokens])
         for name in ("tokens", "output"):
             admission.record[name] += tokens
             if name in self.limits:
@@ -95,7 +96,7 @@ class Account:
         return True
 
     def _record(self, costs: dict[str, int], now: float) -> Json:
-        record = {"at": now, **costs}
+        record = {"at": now, **costs, "produced": []}
         if len(self.counts["charges"]) < MAX_CHARGES:
             self.counts["charges"].append(record)
         return record

@@ -54,6 +54,8 @@ class Settings:
 
     headers: bool = True
     """Send the provider's limit, remaining and reset headers."""
+    processing_ms: bool = False
+    """Send openai-processing-ms with successes, as OpenAI itself does and compatible servers do not."""
     retry_after_s: int | None = None
     """The delay in every 429 of a limit, or 0 to send none. Default: the time until the request fits."""
     reject_fraction: float = 0
