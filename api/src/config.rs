@@ -279,13 +279,18 @@ pub struct FeedbackConfig {
     )]
     #[schema(nullable = false, minimum = 0, maximum = 2678400000u64)]
     pub max_pause_ms: Option<u64>,
-    /// Percentage of a limit's quota to keep free below an observed `remaining`. Defaults to 0.
+    /// Percentage of a limit's quota to keep free below an observed `remaining`. An adaptive limit
+    /// with a window of a minute or less always keeps it free. Defaults to 0.
     #[serde(
         skip_serializing_if = "Option::is_none",
         deserialize_with = "set::<_, 0, HEADROOM_PERCENT_MAX>"
     )]
     #[schema(nullable = false, minimum = 0, maximum = 50)]
     pub headroom_percent: Option<u64>,
+    /// Lets the pace of each rate limit follow the provider's `limit` headers and rejections, up to
+    /// its quota. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub adaptive: Option<bool>,
 }
 
 /// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the
@@ -390,6 +395,9 @@ pub struct FeedbackPatch {
     )]
     #[schema(value_type = Option<u64>, minimum = 0, maximum = 50)]
     pub headroom_percent: Option<Option<u64>>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[schema(value_type = Option<bool>)]
+    pub adaptive: Option<Option<bool>>,
 }
 
 #[cfg(test)]

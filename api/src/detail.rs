@@ -295,6 +295,9 @@ pub struct FeedbackSettings {
     pub max_pause_ms: u64,
     /// Percentage of a limit's quota that is kept free below an observed `remaining`.
     pub headroom_percent: u64,
+    /// True if the pace of each rate limit follows the provider. Absent when false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub adaptive: bool,
 }
 
 /// An event, identified by its position in the log of its group.

@@ -179,3 +179,27 @@ pub const BLOCK_RETRY_US: u64 = 250_000;
 pub const SYNC_ITEMS_MAX: usize = 1_000;
 /// Approximate bytes of one such command, which must fit a request that is forwarded to the leader.
 pub const SYNC_BYTES_MAX: usize = 400 * 1024;
+/// On an adaptive resource, a quota of at least this stands for an unknown one.
+pub const OPEN_QUOTA: u64 = 1_000_000_000_000;
+/// The longest window whose pace follows rejections, in milliseconds.
+pub const PACED_WINDOW_MS_MAX: u64 = 60_000;
+/// The first pace of an open limit on requests, and its rise with each success.
+pub const START_PACE: u64 = 60;
+/// Until its first rejection, the burst of such a limit is its pace divided by this number.
+pub const START_BURST_DIVISOR: u64 = 15;
+/// A limit is saturated once it has held a request back for its window divided by this number.
+pub const SATURATED_WINDOW_DIVISOR: u64 = 8;
+/// A pace with a longer window admits a request at least this often, in milliseconds.
+pub const PROBE_INTERVAL_MS: u64 = 60_000;
+/// A `remaining` of at most the provider's `limit` divided by this number explains a rejection.
+pub const LOW_REMAINING_DIVISOR: u64 = 20;
+/// The time in which a lease's repeated `throttled` report is a duplicate, if it caused no pause.
+pub const REPEATED_REPORT_MS: u64 = 1_000;
+/// The time for which an idle instance keeps a pace that it has learned, in microseconds.
+pub const PACE_KEPT_US: u64 = 24 * 60 * 60 * 1_000_000;
+/// The time after a calendar reset in which the provider may not have reset yet, in milliseconds.
+pub const RESET_SKEW_MS: u64 = 300_000;
+/// The time for which an observation holds if it is made that early, in milliseconds.
+pub const EARLY_OBSERVATION_MS: u64 = 60_000;
+/// Neither of these two times exceeds the period divided by this number.
+pub const RESET_SKEW_DIVISOR: u64 = 12;

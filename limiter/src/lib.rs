@@ -22,7 +22,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `model` | Commands, outcomes, events and their values |
-//! | `limit` | The algorithms: token bucket, sliding window, fixed window, concurrency |
+//! | `limit` | The algorithms: token bucket, sliding window, fixed window, concurrency; the pace |
 //! | `collections` | Containers |
 //! | `state` | Records, indexes and reads |
 //! | `lease` | The lifecycle of a lease |
@@ -52,12 +52,14 @@ pub use model::command::{
     PutResource, Reattach, Recharge, Release, Resume, UnclaimName,
 };
 pub use model::event::{Corrections, Event, EventKind, QueueCounts, Rejection};
-pub use model::feedback::{Feedback, FeedbackSpec, PauseCause, PauseView, WorkOutcome};
+pub use model::feedback::{
+    Feedback, FeedbackSpec, PaceCause, PauseCause, PauseView, ProviderQuota, WorkOutcome,
+};
 pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
     Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
-    LEVEL_MAX, LEVEL_NAMES, LEVEL_SHARING,
+    LEVEL_MAX, LEVEL_NAMES, LEVEL_PACE, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{

@@ -238,6 +238,12 @@ fn describe(decision: &Decision) -> String {
         DecisionKind::Paused { remaining_ms: None, cause } => write!(line, "paused ({cause})"),
         DecisionKind::UsageWarning => write!(line, "usage warning"),
         DecisionKind::Resumed => write!(line, "resumed"),
+        DecisionKind::Paced { limit, pace: Some(pace), cause } => {
+            write!(line, "pace of {limit} is {pace} ({})", cause.unwrap_or_default())
+        }
+        DecisionKind::Paced { limit, pace: None, .. } => {
+            write!(line, "pace of {limit} is its quota")
+        }
         DecisionKind::Block(step) => write!(line, "{}", describe_block(step)),
     };
     line

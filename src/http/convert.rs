@@ -16,8 +16,8 @@ use ratequeue_api::{
 use ratequeue_limiter::{
     Action, Algorithm, CalendarPeriod, Cost, Feedback, FeedbackPatch, FeedbackSpec, Grants,
     InvalidResource, Kind, LeasePatch, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName,
-    LimitPatch, LimitSpec, Load, NamePattern, Patch, Phase, QueuePatch, QueueSpec, Released,
-    ResourcePatch, ResourceSpec, ResourceView, TrueUp, WorkOutcome, ZoneName,
+    LimitPatch, LimitSpec, Load, NamePattern, Patch, Phase, ProviderQuota, QueuePatch, QueueSpec,
+    Released, ResourcePatch, ResourceSpec, ResourceView, TrueUp, WorkOutcome, ZoneName,
 };
 use ratequeue_raft::calendar;
 use serde::Deserialize;
@@ -140,6 +140,7 @@ pub fn resource_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure>
     let feedback = FeedbackSpec {
         max_pause_ms: given.max_pause_ms.unwrap_or(default.max_pause_ms),
         headroom_percent: given.headroom_percent.unwrap_or(default.headroom_percent),
+        adaptive: given.adaptive.unwrap_or(default.adaptive),
     };
 
     let lanes = lanes::specs(&resource.lanes)?;
@@ -211,6 +212,7 @@ pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure>
     let feedback = patch(change.feedback, |feedback| FeedbackPatch {
         max_pause_ms: patch(feedback.max_pause_ms, |n| n),
         headroom_percent: patch(feedback.headroom_percent, |n| n),
+        adaptive: patch(feedback.adaptive, |is_on| is_on),
     });
     let lanes = try_patch(&change.lanes, lanes::patches)?;
     Ok(ResourcePatch {
@@ -263,6 +265,7 @@ pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
     let mut settings = FeedbackSettings::default();
     settings.max_pause_ms = feedback.max_pause_ms;
     settings.headroom_percent = feedback.headroom_percent;
+    settings.adaptive = feedback.adaptive;
 
     let mut resource = ResourceDetail::default();
     resource.name = view.name.template_name().to_owned();
@@ -297,12 +300,15 @@ pub fn report(report: ReleaseOptions) -> Result<(Option<Load>, Feedback), Failur
         RequestOutcome::Throttled => WorkOutcome::Throttled,
         RequestOutcome::Ok | _ => WorkOutcome::Ok,
     });
-    let mut observed = BTreeMap::new();
+    let (mut observed, mut quotas) = (BTreeMap::new(), BTreeMap::new());
     for (name, observation) in &report.observed {
         let bad = |bad| Failure::bad_request(format!("observed.{name}: {bad}."));
-        observed.insert(existing_name(name).map_err(bad)?, observation.remaining);
+        let name: LimitName = existing_name(name).map_err(bad)?;
+        let quota = ProviderQuota { limit: observation.limit, reset_ms: observation.reset_ms };
+        quotas.extend((quota != ProviderQuota::default()).then(|| (name.clone(), quota)));
+        observed.insert(name, observation.remaining);
     }
-    let feedback = Feedback { outcome, retry_after_ms: report.retry_after_ms, observed };
+    let feedback = Feedback { outcome, retry_after_ms: report.retry_after_ms, observed, quotas };
     Ok((report.used.map(load).transpose()?, feedback))
 }
 

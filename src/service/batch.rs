@@ -4,7 +4,7 @@
 //! group travel to its leader in one frame. Each item then takes the same path as a single request
 //! and finds its command already submitted.
 
-use ratequeue_limiter::{Call, Command, Extend, Release};
+use ratequeue_limiter::{Call, Command, Extend, LEVEL_PACE, Release};
 use ratequeue_raft::{Applied, Group, SubmitError};
 use tokio::sync::oneshot;
 
@@ -18,7 +18,15 @@ pub struct Submission {
 }
 
 impl Submission {
-    pub fn new(group: &Group, command: Command) -> Self {
+    pub fn new(group: &Group, mut command: Command) -> Self {
+        // These details only refine an observation, so a group that is not upgraded does without.
+        if let Command::Release(Release { feedback, .. }) | Command::Extend(Extend { feedback, .. }) =
+            &mut command
+            && !feedback.quotas.is_empty()
+            && group.level() < LEVEL_PACE
+        {
+            feedback.quotas.clear();
+        }
         Self { group: group.clone(), command, batched: None }
     }
 

@@ -135,6 +135,15 @@ pub enum DecisionKind {
         /// The lease id as the API shows it.
         lease: String,
     },
+    /// The pace of a limit changed.
+    Paced {
+        /// The limit.
+        limit: String,
+        /// The new pace; `None` if it is the quota.
+        pace: Option<u64>,
+        /// The reason why it is below the quota.
+        cause: Option<&'static str>,
+    },
     /// A block of fast grants changed.
     #[serde(untagged)]
     Block(BlockDecision),
@@ -264,6 +273,10 @@ impl DecisionKind {
             }
             EventKind::UsageWarning => Self::UsageWarning,
             EventKind::Resumed => Self::Resumed,
+            EventKind::Paced { limit, pace, cause } => {
+                let cause = cause.map(|cause| cause.as_str());
+                Self::Paced { limit: limit.to_string(), pace: *pace, cause }
+            }
             EventKind::Withdrawn { lease } => Self::Withdrawn { lease: shown(*lease) },
             EventKind::Block(step) => {
                 Self::Block(BlockDecision::of(group, &event.resource, step, state))

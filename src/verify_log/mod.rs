@@ -15,7 +15,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ratequeue_limiter::{
-    LEVEL_FEEDBACK, LeaseId, Load, LogTime, Phase, ResourceName, ResourceSpec, State,
+    LEVEL_FEEDBACK, LEVEL_PACE, LeaseId, Load, LogTime, Phase, ResourceName, ResourceSpec, State,
     caps as core_caps,
 };
 use ratequeue_raft::Replayed;
@@ -243,6 +243,8 @@ impl Verifier {
                     .map(|ledger| ledger.end(*id, refunded, debited, at));
                 self.record_breaches(decision, broken);
             }
+            // Such a debit can end at any time, so it is no part of the configured limit.
+            DecisionKind::Observed(_) if state.feature_level() >= LEVEL_PACE => {}
             DecisionKind::Debited(debit) | DecisionKind::Observed(debit) => {
                 if let Some(ledger) = self.resources.get_mut(name) {
                     ledger.debit(&debit.units, at);
@@ -265,6 +267,7 @@ impl Verifier {
             DecisionKind::Queued { .. }
             | DecisionKind::Refused { .. }
             | DecisionKind::UsageWarning
+            | DecisionKind::Paced { .. }
             | DecisionKind::Withdrawn { .. }
             | DecisionKind::Reported { .. } => {}
         }

@@ -55,7 +55,7 @@ impl Group {
             queue: QueueSpec::default(),
             // Never the same as before: it is always a change.
             lease: LeaseSpec { default_ttl_ms: 100 + self.requests, max_ttl_ms: 3_000 },
-            feedback: FeedbackSpec { max_pause_ms: 100, headroom_percent: 10 },
+            feedback: FeedbackSpec { max_pause_ms: 100, headroom_percent: 10, adaptive: false },
             lanes: Default::default(),
             grants: Grants::Committed,
         };
@@ -132,6 +132,7 @@ fn report(random: &mut StdRng, lease: LeaseId) -> Command {
     }
     let limit = LimitName::new(if random.random_bool(0.5) { "window" } else { "bucket" }).unwrap();
     let feedback = Feedback {
+        quotas: [].into(),
         outcome: random.random_bool(0.2).then_some(WorkOutcome::Throttled),
         retry_after_ms: None,
         observed: [(limit, random.random_range(0..60))].into(),

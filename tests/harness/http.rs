@@ -17,7 +17,7 @@ use super::wait::eventually;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The highest feature level.
-pub const LEVEL: u64 = 4;
+pub const LEVEL: u64 = 5;
 
 /// A client of one node. It follows the node to the port of its next start.
 #[derive(Debug, Clone)]

@@ -313,8 +313,7 @@ fn trim(resource: &Resource, wanted: &Units, permits_max: u64, now: LogTime) -> 
     let mut units = vec![(Cost::One, units_of(wanted, &Cost::One).min(permits_max))];
     for limit in resource.limits() {
         let cost = &limit.spec.cost;
-        let free = limit.spec.rule.capacity().saturating_sub(limit.used(now));
-        let most = (free / 2).saturating_sub(limit.reserved);
+        let most = (limit.available(now) / 2).saturating_sub(limit.reserved);
         match units.iter_mut().find(|(other, _)| other == cost) {
             Some((_, amount)) => *amount = most.min(*amount),
             None => units.push((cost.clone(), units_of(wanted, cost).min(most))),

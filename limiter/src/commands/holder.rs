@@ -1,5 +1,6 @@
 //! Commands sent by the holder of a lease: release and extend. Both can report usage and feedback.
 
+use crate::lease::usage::Report;
 use crate::model::command::{Extend, Release};
 use crate::model::lease_id::LeaseId;
 use crate::model::numbers::TtlMs;
@@ -17,9 +18,13 @@ impl State {
                 LeaseStage::Waiting { .. } => Ok(state.release_live(entry, lease.seq, None)?),
                 LeaseStage::Held(_) => {
                     state.check_feedback(id, feedback)?;
-                    state.apply_outcome(entry, *lease, feedback)?;
-                    state.release_live(entry, lease.seq, used.as_ref())?;
-                    Ok(state.apply_observed(entry, *lease, feedback)?)
+                    Ok(state.with_feedback(
+                        entry,
+                        *lease,
+                        feedback,
+                        Report::Final,
+                        |state, entry| state.release_live(entry, lease.seq, used.as_ref()),
+                    )?)
                 }
                 LeaseStage::Ended(end) if end.state == LeaseState::Expired => {
                     state.release_expired(entry, id, release)
@@ -46,11 +51,9 @@ impl State {
         }
 
         self.check_feedback(id, feedback)?;
-        self.apply_outcome(entry, *lease, feedback)?;
-        if let Some(used) = used {
-            self.debit_usage(entry, *lease, used)?;
-        }
-        self.apply_observed(entry, *lease, feedback)?;
+        self.with_feedback(entry, *lease, feedback, Report::Final, |state, entry| {
+            used.as_ref().map_or(Ok(()), |used| state.debit_usage(entry, *lease, used))
+        })?;
         let EditLease { lease: record, changes, .. } = self.records.lease_mut(lease.seq)?;
         let record = changes.edit(RecordKey::Lease(lease.seq), record);
         record.progress.insert(Box::default()).is_released = true;
@@ -94,11 +97,9 @@ impl State {
                 let ttl_ms = ttl_ms.map_or(ttls.default_ttl_ms, TtlMs::get).min(ttls.max_ttl_ms);
                 state.set_deadline(entry.now, seq, entry.now.after_ms(ttl_ms))?;
             }
-            state.apply_outcome(entry, *lease, feedback)?;
-            if let Some(used) = used {
-                state.debit_usage(entry, *lease, used)?;
-            }
-            Ok(state.apply_observed(entry, *lease, feedback)?)
+            Ok(state.with_feedback(entry, *lease, feedback, Report::Running, |state, entry| {
+                used.as_ref().map_or(Ok(()), |used| state.debit_usage(entry, *lease, used))
+            })?)
         })?;
         self.lease_reply(seq, entry.now).map(Reply::Extended)
     }

@@ -12,9 +12,9 @@ use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};
 use crate::model::spec::ResourceSpec;
 use crate::state::calendar::Periods;
-use crate::state::pause::{INDEFINITE, PauseState};
+use crate::state::pause::INDEFINITE;
 use crate::state::records::RecordKey;
-use crate::state::resource::Role;
+use crate::state::resource::{ResourceRecord, Role};
 use crate::state::{Entry, State};
 
 impl State {
@@ -146,8 +146,8 @@ impl State {
         let body = hash_of(&("pause", &pause));
         self.once(entry, pause.request, body, |state, entry| {
             let until = pause.for_ms.map_or(INDEFINITE, |for_ms| entry.now.after_ms(for_ms));
-            state.change_pause(entry, &pause.resource, |state| {
-                let state = state.get_or_insert_default();
+            state.change_pause(entry, &pause.resource, |record| {
+                let state = record.pause.get_or_insert_default();
                 (state.manual_until, state.reason, state.is_active) = (until, pause.reason, true);
             })
         })
@@ -156,7 +156,11 @@ impl State {
     pub(crate) fn resume(&mut self, entry: &mut Entry, resume: Resume) -> Outcome {
         let body = hash_of(&("resume", &resume));
         self.once(entry, resume.request, body, |state, entry| {
-            state.change_pause(entry, &resume.resource, |state| *state = None)
+            let now = entry.now;
+            state.change_pause(entry, &resume.resource, |record| {
+                record.pause = None;
+                record.forget_feedback(now);
+            })
         })
     }
 
@@ -164,14 +168,15 @@ impl State {
         &mut self,
         entry: &mut Entry,
         name: &ResourceName,
-        change: impl FnOnce(&mut Option<Box<PauseState>>),
+        change: impl FnOnce(&mut ResourceRecord),
     ) -> Outcome {
         let id = self.resolve_or_instantiate(entry, name)?;
         self.with_resource(entry, id, Legacy::Settles, |state, entry| {
             let record = state.records.edit_resource(id)?;
-            let was_paused = record.paused(entry.now).is_some();
-            change(&mut record.pause);
+            let (was_paused, paces) = (record.paused(entry.now).is_some(), record.paces());
+            change(record);
             let resource = state.records.resource(id)?;
+            resource.pace_events(&paces).into_iter().for_each(|event| entry.emit(resource, event));
             match resource.paused(entry.now) {
                 Some(pause) => entry.emit(resource, EventKind::Paused(pause)),
                 None if was_paused => entry.emit(resource, EventKind::Resumed),

@@ -1,12 +1,24 @@
 //! Applies what a holder learned from the provider. Feedback can only lower what is admitted.
 
+use smallvec::SmallVec;
+
+use crate::caps;
+use crate::lease::usage::Report;
+use crate::limit::Limit;
 use crate::model::event::EventKind;
 use crate::model::feedback::{Feedback, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::outcome::Refusal;
+use crate::model::time::LogTime;
+use crate::state::lease::{LeaseRecord, LeaseStage};
+use crate::state::paces::Attempt;
 use crate::state::records::{EditLease, RecordKey};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
+
+/// An observation that applies: the id of its limit's counter, the units that the provider has left,
+/// and the end of the debit.
+type Observation = (u32, u64, Option<LogTime>);
 
 impl State {
     /// Checks that every observed limit is a rate limit of the resource.
@@ -22,29 +34,135 @@ impl State {
         Ok(())
     }
 
-    /// Lowers the limits to what the provider has left.
-    pub(crate) fn apply_observed(
+    /// Applies feedback around `report_usage`. The outcome goes first, since that may end the lease,
+    /// and the observations last, since they include its usage.
+    pub(crate) fn with_feedback(
         &mut self,
         entry: &mut Entry,
         lease: LeaseId,
         feedback: &Feedback,
+        report: Report,
+        report_usage: impl FnOnce(&mut Self, &mut Entry) -> Result<(), InvariantViolation>,
     ) -> Result<(), InvariantViolation> {
-        if feedback.observed.is_empty() {
+        let id = self.records.lease(lease.seq)?.resource;
+        let resource = self.records.resource(id)?;
+        let is_plain = resource.pause.is_none() && !resource.spec.feedback.adaptive;
+        if is_plain && *feedback == Feedback::default() {
+            return report_usage(self, entry);
+        }
+        let paces = resource.paces();
+        let observations = self.observations(entry.now, lease.seq, feedback)?;
+
+        self.follow_limits(entry.now, lease.seq, feedback)?;
+        match feedback.outcome {
+            Some(WorkOutcome::Throttled) => self.apply_rejection(entry, lease, feedback)?,
+            Some(outcome @ WorkOutcome::Failed) => {
+                let retry_after_ms = feedback.retry_after_ms;
+                let event = EventKind::Reported { lease, outcome, retry_after_ms };
+                entry.emit(self.records.resource(id)?, event);
+            }
+            Some(WorkOutcome::Ok) | None if report == Report::Final => {
+                self.apply_success(entry.now, lease.seq, feedback)?;
+            }
+            Some(WorkOutcome::Ok) | None => {}
+        }
+        report_usage(self, entry)?;
+        self.apply_observations(entry, lease, &observations)?;
+
+        let resource = self.records.resource(id)?;
+        resource.pace_events(&paces).into_iter().for_each(|event| entry.emit(resource, event));
+        Ok(())
+    }
+
+    /// The observations of a report, without those of an earlier calendar period.
+    fn observations(
+        &self,
+        now: LogTime,
+        seq: u64,
+        feedback: &Feedback,
+    ) -> Result<SmallVec<[Observation; 4]>, InvariantViolation> {
+        let lease = self.records.lease(seq)?;
+        let observations = self.records.resource(lease.resource)?.limits().filter_map(|limit| {
+            let remaining = *feedback.observed.get(limit.name)?;
+            let reset_ms = feedback.quotas.get(limit.name).and_then(|quota| quota.reset_ms);
+            let ends = reset_ms.map(|reset_ms| now.after_ms(reset_ms));
+            let latest = self.holds_until(&limit, lease, now);
+            let ends = ends.into_iter().chain(latest).min();
+            let has_ended =
+                ends.is_some_and(|ends| ends <= now) && self.level().gates_observations();
+            (!has_ended).then_some((limit.counter.id, remaining, ends))
+        });
+        Ok(observations.collect())
+    }
+
+    /// The time after which an observation of a calendar limit is not to be trusted, if any.
+    fn holds_until(&self, limit: &Limit<'_>, lease: &LeaseRecord, now: LogTime) -> Option<LogTime> {
+        let calendar = limit.spec.calendar()?;
+        let period = self.periods().get(&calendar)?;
+        let is_earlier = match &lease.stage {
+            LeaseStage::Held(holding) => limit
+                .charge_in(&holding.charges)
+                .is_some_and(|charge| charge.mark != period.generation.into()),
+            LeaseStage::Waiting { .. } | LeaseStage::Ended(_) => lease.arrived < period.began,
+        };
+        if is_earlier {
+            return Some(now);
+        }
+        // The provider's clock may be behind. `began` is also set when a calendar is first used.
+        let length_ms = calendar.period.length_ms();
+        let brief = |ms: u64| ms.min(length_ms / caps::RESET_SKEW_DIVISOR);
+        let is_early = now < period.began.after_ms(brief(caps::RESET_SKEW_MS))
+            && period.ends_at.in_ms(now) >= length_ms / 8 * 7;
+        is_early.then(|| now.after_ms(brief(caps::EARLY_OBSERVATION_MS)))
+    }
+
+    /// Records the quotas that the provider reports.
+    fn follow_limits(
+        &mut self,
+        now: LogTime,
+        seq: u64,
+        feedback: &Feedback,
+    ) -> Result<(), InvariantViolation> {
+        if feedback.quotas.is_empty() {
             return Ok(());
         }
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let settings = record.spec.feedback;
+        for mut limit in record.limits_mut() {
+            let quota = feedback.quotas.get(limit.name).and_then(|quota| quota.limit);
+            if let (Some(quota), Some(remaining)) = (quota, feedback.observed.get(limit.name)) {
+                limit.follow(quota, (*remaining, limit.cost(&lease.load)), settings, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lowers the limits to what the provider has left.
+    fn apply_observations(
+        &mut self,
+        entry: &mut Entry,
+        lease: LeaseId,
+        observations: &[Observation],
+    ) -> Result<(), InvariantViolation> {
+        if observations.is_empty() {
+            return Ok(());
+        }
+        let is_gated = self.level().gates_observations();
         let EditLease { lease: held, resource, changes, .. } = self.records.lease_mut(lease.seq)?;
         let record = changes.edit(RecordKey::Resource(held.resource), &mut resource.record);
-        let headroom_percent = record.spec.feedback.headroom_percent;
+        let settings = record.spec.feedback;
         let mut debited = Vec::new();
         for mut limit in record.limits_mut() {
-            if let Some(remaining) = feedback.observed.get(limit.name) {
-                let (units, slack) = limit.observe(*remaining, headroom_percent, entry.now);
-                entry
-                    .surplus
-                    .entry(limit.counter.id)
-                    .and_modify(|surplus| *surplus = slack.min(*surplus));
-                limit.list(units, &mut debited);
-            }
+            let found = observations.iter().find(|(id, ..)| *id == limit.counter.id);
+            let Some(&(id, remaining, ends)) = found else { continue };
+            let (units, slack) = if is_gated {
+                limit.observe(remaining, ends, settings, entry.now)
+            } else {
+                limit.observe_in_counter(remaining, settings.headroom_percent, entry.now)
+            };
+            entry.surplus.entry(id).and_modify(|surplus| *surplus = slack.min(*surplus));
+            limit.list(units, &mut debited);
         }
         if !debited.is_empty() {
             entry.emit(resource, EventKind::Observed { lease, debited });
@@ -52,40 +170,67 @@ impl State {
         Ok(())
     }
 
-    /// Reports an outcome other than success, and pauses the resource for `Throttled`.
-    pub(crate) fn apply_outcome(
+    /// Counts a release as a success, unless it is silent and follows a `throttled` report.
+    fn apply_success(
+        &mut self,
+        now: LogTime,
+        seq: u64,
+        feedback: &Feedback,
+    ) -> Result<(), InvariantViolation> {
+        let counts = self.level().counts_successes();
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
+        if counts && (feedback.outcome.is_some() || !lease.origin().is_rejected) {
+            let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+            record.count_success(attempt_of(lease), now);
+        }
+        Ok(())
+    }
+
+    /// Applies a `throttled` report, which pauses the resource and may cut its pace.
+    fn apply_rejection(
         &mut self,
         entry: &mut Entry,
         id: LeaseId,
         feedback: &Feedback,
     ) -> Result<(), InvariantViolation> {
-        let Some(outcome) = feedback.outcome.filter(|outcome| *outcome != WorkOutcome::Ok) else {
-            return Ok(());
-        };
         let (retry_after_ms, now) = (feedback.retry_after_ms, entry.now);
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(id.seq)?;
-        let is_throttled = outcome == WorkOutcome::Throttled;
-        // A resent extend, or a release that repeats its report, must not set_deadline the pause.
+        // A resent extend, or a release that repeats its report, must not lengthen the pause.
         let last = lease.progress.as_ref().and_then(|progress| progress.throttled);
-        if is_throttled && last.is_some_and(|(until, delay)| now < until && delay == retry_after_ms)
-        {
+        if last.is_some_and(|(until, delay)| now < until && delay == retry_after_ms) {
             return Ok(());
         }
+        let outcome = WorkOutcome::Throttled;
         entry.emit(resource, EventKind::Reported { lease: id, outcome, retry_after_ms });
 
         let max_pause_ms = resource.spec.feedback.max_pause_ms;
-        if !is_throttled || max_pause_ms == 0 {
+        if max_pause_ms == 0 {
             return Ok(());
         }
         let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
-        let pause = record.pause.get_or_insert_default();
-        let is_longer = pause.throttle(retry_after_ms, max_pause_ms, now);
-        let progress =
-            changes.edit(RecordKey::Lease(id.seq), lease).progress.get_or_insert_default();
-        progress.throttled = Some((pause.throttled_until, retry_after_ms));
-        if let Some(view) = pause.view(now).filter(|_| is_longer) {
+        let (attempt, has_delay) = (attempt_of(lease), retry_after_ms.is_some());
+        let reacts = record.count_rejection(attempt, has_delay, now);
+        let (mut until, mut is_longer) = (now.after_ms(caps::REPEATED_REPORT_MS), false);
+        if reacts || has_delay {
+            let pause = record.pause.get_or_insert_default();
+            is_longer = pause.throttle(retry_after_ms, max_pause_ms, now);
+            until = pause.throttled_until;
+        }
+        if reacts {
+            record.react(attempt, has_delay, now);
+        }
+        let lease = changes.edit(RecordKey::Lease(id.seq), lease);
+        lease.progress.get_or_insert_default().throttled = Some((until, retry_after_ms));
+        if let Some(view) = resource.paused(now).filter(|_| is_longer) {
             entry.emit(resource, EventKind::Paused(view));
         }
         Ok(())
     }
+}
+
+/// The latest request under a lease. After a `throttled` report, that is a retry.
+fn attempt_of(lease: &LeaseRecord) -> Attempt<'_> {
+    let retried_at = lease.progress.as_ref().and_then(|progress| progress.throttled);
+    let sent_at = retried_at.map_or(lease.origin().at, |(until, _)| until);
+    Attempt { load: &lease.load, sent_at, is_charged: retried_at.is_none() && lease.is_held() }
 }

@@ -119,7 +119,9 @@ impl State {
             && resource.resumes_at().is_none()
             && resource.paused_until() != INDEFINITE;
         if is_idle && before.is_none() {
-            keep_until = keep_until.max(now.after_us(caps::INSTANCE_LINGER_US));
+            let is_learned = resource.has_learned_pace();
+            let linger_us = if is_learned { caps::PACE_KEPT_US } else { caps::INSTANCE_LINGER_US };
+            keep_until = keep_until.max(now.after_us(linger_us));
         }
         let eviction = is_idle.then(|| {
             let empty = resource.limits().map(|limit| limit.empty_at());
@@ -150,7 +152,7 @@ impl State {
             !resource.deleted
                 && resource.instance().is_some_and(is_past)
                 && resource.backoff_until() <= now
-                && resource.limits().all(|limit| limit.used(now) == 0)
+                && resource.limits().all(|limit| limit.is_empty(now))
         })
     }
 }

@@ -2,6 +2,7 @@
 //! Nothing here has any effect on a resource without lanes.
 
 use crate::collections::queue::LaneQueue;
+use crate::limit::gate::Origin;
 use crate::limit::{Charge, Counter, Limit};
 use crate::model::spec::{ResourceSpec, Rule};
 use crate::model::time::LogTime;
@@ -53,7 +54,7 @@ impl EditLane<'_> {
             let charges = map_parts_mut(spec, amounts, counters, |mut limit| {
                 let mut cost = limit.cost(load);
                 if caps_buckets && limit.is_bucket() {
-                    cost = cost.min(limit.spec.rule.capacity().saturating_sub(limit.used(now)));
+                    cost = cost.min(limit.available(now));
                 }
                 applies(limit.spec.rule).then(|| limit.charge(cost, now))
             });
@@ -201,10 +202,10 @@ impl State {
             match (of(limit.counter.id), limit.charge_in(charges)) {
                 (Some(Correction::Debit(units)), _) => _ = limit.debit(units, now),
                 (Some(Correction::Unused(units)), Some(charge)) => {
-                    limit.refund_unused(charge, units.min(charge.amount), now);
+                    limit.refund_unused(charge, units.min(charge.amount), Origin::default(), now);
                 }
                 (Some(Correction::Undelivered), Some(charge)) => {
-                    _ = limit.refund(charge, charge.amount, now)
+                    _ = limit.refund(charge, charge.amount, Origin::default(), now)
                 }
                 (None, _) | (_, None) => {}
             }

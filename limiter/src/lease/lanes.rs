@@ -278,7 +278,8 @@ fn counters(
     let epoch = resource.lane_clock().map_or(0, |clock| clock.epoch);
     let mut counters = Vec::with_capacity(amounts.len());
     counters.extend(resource.limits().filter_map(|whole| {
-        let (id, spec) = (whole.counter.id, part::spec_of(whole.spec, *amounts.get(whole.name)?));
+        let spec = part::spec_of(whole.spec, *amounts.get(whole.name)?, resource.spec.feedback);
+        let id = whole.counter.id;
         let mut counter = match known.iter().find(|(_, counter)| counter.id == id).cloned() {
             Some((before, mut counter)) => {
                 counter.respec(&before, &spec, now, held);

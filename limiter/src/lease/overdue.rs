@@ -72,7 +72,7 @@ impl State {
         let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
         for mut limit in record.limits_mut() {
             let Some(charge) = limit.charge_in(&holding.charges) else { continue };
-            let refunded = limit.refund(charge, charge.amount, entry.now);
+            let refunded = limit.refund(charge, charge.amount, lease.origin(), entry.now);
             limit.list(refunded, &mut ending.corrections.refunded);
         }
         let id = lease.resource;

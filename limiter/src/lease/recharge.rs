@@ -31,7 +31,7 @@ impl State {
             return Ok(());
         }
 
-        let deadline = holding.deadline;
+        let (deadline, origin) = (holding.deadline, lease.origin());
         self.correct_lane(now, lease.resource, seq, |_| Some(Correction::Undelivered));
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let lease = changes.edit(RecordKey::Lease(seq), lease);
@@ -41,7 +41,7 @@ impl State {
         let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
         for mut limit in record.limits_mut() {
             let Some(charge) = limit.charge_in(&holding.charges) else { continue };
-            let units = limit.refund(charge, charge.amount, now);
+            let units = limit.refund(charge, charge.amount, origin, now);
             deferral.refunded.insert(charge.id, units);
             limit.list(units, &mut refunded);
         }

@@ -170,7 +170,7 @@ impl State {
                 resource.live.timers.is_empty(),
                 "a resource is removed after its leases"
             );
-            resource.due.map(|at| self.indexes.due.remove(&(at, id)));
+            resource.due().map(|at| self.indexes.due.remove(&(at, id)));
             self.indexes.left_over.remove(&id);
             self.indexes.awaiting_reset.remove(&id);
             self.records.changes.remove(RecordKey::Resource(id), resource.record);

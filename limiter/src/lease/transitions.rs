@@ -209,9 +209,16 @@ impl State {
         let charges = record.limits_mut().map(|mut limit| {
             // The rates of an adopted permit are charged by its settle or by the write-off.
             let is_unknown = path == GrantPath::Adopted && limit.spec.rule.is_rate();
-            limit.charge(if is_unknown { 0 } else { limit.cost(&lease.load) }, entry.now)
+            let cost = if is_unknown { 0 } else { limit.cost(&lease.load) };
+            if let Some(gate) = &mut limit.counter.gate {
+                gate.space_out_if_saturated(cost, lease.arrived, entry.now);
+            }
+            limit.charge(cost, entry.now)
         });
         let charges = charges.collect();
+        if let Some(pacer) = record.pacer_mut() {
+            pacer.accepted += 1;
+        }
         // The client of a permit has been promised its TTL already.
         if level.bounds_carry_over() && !path.is_fast() {
             lease.ttl_ms = lease.ttl_ms.min(record.spec.lease.max_ttl_ms);

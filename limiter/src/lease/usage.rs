@@ -145,7 +145,8 @@ impl State {
                     usage.counted.insert(limit.counter.id, actual);
                 }
             } else if let (Report::Final, Some(charge), true) = (report, charge, actual < charged) {
-                let (refunded, surplus) = limit.refund_unused(charge, charged - actual, entry.now);
+                let (refunded, surplus) =
+                    limit.refund_unused(charge, charged - actual, lease.origin(), entry.now);
                 entry.surplus.extend((surplus > 0).then_some((charge.id, surplus)));
                 limit.list(refunded, &mut corrections.refunded);
                 of_lane.push((charge.id, Correction::Unused(charged - actual)));

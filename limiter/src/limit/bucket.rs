@@ -120,6 +120,13 @@ impl Bucket {
         self.head = self.tail.saturating_sub(most).max(self.head);
     }
 
+    /// Changes the burst and keeps the free units, as far as they fit. This invalidates all marks.
+    pub fn resize(&mut self, from: BucketRates, to: BucketRates) {
+        let backlog = (self.tail - self.head).saturating_add(to.scaled(to.burst));
+        *self =
+            Self { head: 0, tail: backlog.saturating_sub(from.scaled(from.burst)), at: self.at };
+    }
+
     /// Debits up to `amount`, keeping the backlog within `burst + quota`. Returns the units
     /// debited.
     pub fn debit(&mut self, rates: BucketRates, amount: u64, now: LogTime) -> u64 {

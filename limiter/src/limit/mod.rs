@@ -1,27 +1,31 @@
 //! One limit of a resource.
 //!
 //! The rule is part of the resource's spec, which many resources may share. The usage is in a
-//! [`Counter`]. A [`Limit`] borrows both.
+//! [`Counter`], along with the gate that feedback from the provider may add. A [`Limit`] borrows both.
 
 mod bucket;
 mod fixed;
+pub(crate) mod gate;
+mod observe;
+pub(crate) mod pace;
 pub(crate) mod part;
 pub(crate) mod throttle;
+mod usage;
 mod window;
 
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limit::bucket::{Bucket, BucketRates};
-use crate::limit::fixed::Fixed;
-use crate::limit::window::{Window, WindowRates};
+use crate::limit::gate::{Gate, Origin};
+pub(crate) use crate::limit::usage::{Fit, HeldCost, Usage};
+use crate::limit::usage::{bucket_rates, window_rates};
 use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
 use crate::model::outcome::LimitUsage;
 use crate::model::spec::{Cost, LimitSpec, Rule, TrueUp};
-use crate::model::time::{LogTime, us};
+use crate::model::time::LogTime;
 
 /// The usage of one limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +35,9 @@ pub(crate) struct Counter {
     /// Incremented when the marks of earlier charges become invalid.
     pub epoch: u32,
     pub usage: Usage,
+    /// Only the counter of a resource can have one, which stores it separately.
+    #[serde(skip)]
+    pub gate: Option<Box<Gate>>,
 }
 
 /// A limit's spec together with its counter, which `C` borrows immutably or mutably.
@@ -41,27 +48,6 @@ pub(crate) struct Limit<'a, C = &'a Counter> {
     pub counter: C,
     /// The units that blocks have reserved. They do not drain.
     pub reserved: u64,
-}
-
-/// The state of a limit's algorithm.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Usage {
-    Bucket(Bucket),
-    Window(Window),
-    Concurrency(HeldCost),
-    Fixed(Fixed),
-}
-
-/// The total cost of the held leases, which can exceed 64 bits after a change of `cost`. Postcard
-/// encodes it like the `u64` of earlier releases. Packed to keep counters small.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[repr(Rust, packed(8))]
-pub(crate) struct HeldCost(pub u128);
-
-impl HeldCost {
-    fn fits(self, cost: u128, rule: Rule) -> bool {
-        self.0.saturating_add(cost) <= u128::from(rule.quota())
-    }
 }
 
 /// The charge of one lease under one limit.
@@ -82,65 +68,6 @@ impl Charge {
     }
 }
 
-/// The time at which a cost fits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fit {
-    /// From this time on, possibly in the past, if nothing else is charged.
-    At(LogTime),
-    /// Only after a release, the end of a block, or the reset of a fixed window.
-    OnRelease,
-}
-
-impl Fit {
-    /// A fit at any time.
-    pub const ALWAYS: Self = Self::At(LogTime(0));
-
-    pub fn time(self) -> Option<LogTime> {
-        if let Self::At(at) = self { Some(at) } else { None }
-    }
-
-    pub fn is_by(self, now: LogTime) -> bool {
-        self <= Self::At(now)
-    }
-}
-
-fn bucket_rates(rule: Rule) -> BucketRates {
-    BucketRates {
-        quota: rule.quota(),
-        window_us: us(rule.window_ms().unwrap_or(1)),
-        burst: rule.capacity(),
-    }
-}
-
-fn window_rates(rule: Rule) -> WindowRates {
-    WindowRates { quota: rule.quota(), window_us: us(rule.window_ms().unwrap_or(1)) }
-}
-
-impl Usage {
-    /// A rate limit with `used` units in use, or a concurrency limit with none.
-    fn holding(rule: Rule, used: u64, now: LogTime) -> Self {
-        match rule {
-            Rule::TokenBucket { .. } => {
-                Self::Bucket(Bucket::holding(bucket_rates(rule), used, now))
-            }
-            Rule::SlidingWindow { .. } => {
-                Self::Window(Window::holding(window_rates(rule), used, now))
-            }
-            Rule::FixedWindow { .. } => Self::Fixed(Fixed { used, ..Fixed::default() }),
-            Rule::Concurrency { .. } => Self::Concurrency(HeldCost(0)),
-        }
-    }
-
-    fn used(&self, rule: Rule, now: LogTime) -> u64 {
-        match self {
-            Self::Bucket(bucket) => bucket.used(bucket_rates(rule), now),
-            Self::Window(window) => window.used(window_rates(rule), now),
-            Self::Fixed(fixed) => fixed.used,
-            Self::Concurrency(held) => u64::try_from(held.0).unwrap_or(u64::MAX),
-        }
-    }
-}
-
 impl Counter {
     /// Creates an unused counter. A concurrency limit starts with the cost that `held` returns.
     pub fn new(
@@ -154,7 +81,7 @@ impl Counter {
         } else {
             Usage::Concurrency(held(&spec.cost))
         };
-        Self { id, epoch: 0, usage }
+        Self { id, epoch: 0, usage, gate: None }
     }
 
     /// Converts the counter to a new spec, carrying its usage over. `held` is called only for a
@@ -215,13 +142,14 @@ impl Counter {
         if let Usage::Fixed(fixed) = &mut self.usage {
             fixed.enter(generation, ends_at);
         }
+        if let Some(gate) = &mut self.gate {
+            gate.enter_period(generation, ends_at);
+        }
     }
 
     /// Drops the usage that a token bucket could not have accumulated under `rule`.
     pub fn cap_backlog(&mut self, rule: Rule) {
-        if let Usage::Bucket(bucket) = &mut self.usage {
-            bucket.cap_backlog(bucket_rates(rule));
-        }
+        self.usage.cap_backlog(rule);
     }
 }
 
@@ -243,18 +171,15 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         }
     }
 
-    /// Returns true if `cost` fits now. A cost of 0 always does.
-    pub fn fits(&self, cost: u64, now: LogTime) -> bool {
-        cost == 0 || self.has_space_for(cost.saturating_add(self.reserved), now)
+    fn gate(&self) -> Option<&Gate> {
+        self.counter.gate.as_deref()
     }
 
-    fn has_space_for(&self, cost: u64, now: LogTime) -> bool {
-        match &self.counter.usage {
-            Usage::Bucket(bucket) => bucket.fits(bucket_rates(self.spec.rule), cost, now),
-            Usage::Window(window) => window.fits(window_rates(self.spec.rule), cost, now),
-            Usage::Fixed(fixed) => fixed.fits(self.spec.rule.quota(), cost.into()),
-            Usage::Concurrency(held) => held.fits(cost.into(), self.spec.rule),
-        }
+    /// Returns true if `cost` fits now. A cost of 0 always does.
+    pub fn fits(&self, cost: u64, now: LogTime) -> bool {
+        cost == 0
+            || (self.counter.usage.fits(self.spec.rule, cost.saturating_add(self.reserved), now)
+                && self.gate_fit(cost).is_by(now))
     }
 
     /// The time at which a cost of at most the capacity fits.
@@ -262,61 +187,42 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         if cost == 0 {
             return Fit::ALWAYS;
         }
-        let cost = cost.saturating_add(self.reserved);
-        if self.reserved > 0 && cost > self.spec.rule.capacity() {
-            Fit::OnRelease
-        } else {
-            self.space_for(cost)
-        }
+        self.counter.usage.fit(self.spec.rule, cost, self.reserved).max(self.gate_fit(cost))
     }
 
-    fn space_for(&self, cost: u64) -> Fit {
-        match &self.counter.usage {
-            Usage::Bucket(bucket) => Fit::At(bucket.fits_at(bucket_rates(self.spec.rule), cost)),
-            Usage::Window(window) => Fit::At(window.fits_at(window_rates(self.spec.rule), cost)),
-            Usage::Concurrency(_) | Usage::Fixed(_) if self.has_space_for(cost, LogTime(0)) => {
-                Fit::ALWAYS
-            }
-            Usage::Concurrency(_) | Usage::Fixed(_) => Fit::OnRelease,
-        }
+    fn gate_fit(&self, cost: u64) -> Fit {
+        self.gate().map_or(Fit::ALWAYS, |gate| gate.fit(cost, self.reserved))
     }
 
     pub fn is_bucket(&self) -> bool {
         matches!(self.counter.usage, Usage::Bucket(_))
     }
 
-    /// The units in use, rounded up.
-    pub fn used(&self, now: LogTime) -> u64 {
-        self.counter.usage.used(self.spec.rule, now)
+    /// The units that could be granted now if no block reserved any.
+    pub fn available(&self, now: LogTime) -> u64 {
+        let rule = self.spec.rule;
+        let own = rule.capacity().saturating_sub(self.counter.usage.used(rule, now));
+        self.gate().map_or(own, |gate| gate.free(now).min(own))
+    }
+
+    /// Returns true if nothing is in use.
+    pub fn is_empty(&self, now: LogTime) -> bool {
+        self.counter.usage.used(self.spec.rule, now) == 0
+            && self.gate().is_none_or(|gate| gate.is_empty(now))
     }
 
     /// The time, possibly past, at which a rate limit has nothing in use. For a fixed window it is
     /// an estimate.
     pub fn empty_at(&self) -> LogTime {
-        match &self.counter.usage {
-            Usage::Fixed(fixed) if fixed.used > 0 => fixed.ends_at,
-            Usage::Bucket(_) | Usage::Window(_) | Usage::Concurrency(_) | Usage::Fixed(_) => {
-                self.space_for(self.spec.rule.capacity()).time().unwrap_or_default()
-            }
-        }
+        let own = self.counter.usage.empty_at(self.spec.rule);
+        self.gate().map_or(own, |gate| gate.empty_at().max(own))
     }
 
     /// Estimates the microseconds until `amount` has fit; `None` if that takes a release.
     pub fn fits_in_us(&self, amount: u128, now: LogTime) -> Option<u64> {
         let amount = amount.saturating_add(self.reserved.into());
-        match &self.counter.usage {
-            Usage::Bucket(bucket) => {
-                Some(bucket.fits_in_us(bucket_rates(self.spec.rule), amount, now))
-            }
-            Usage::Window(window) => {
-                Some(window.fits_in_us(window_rates(self.spec.rule), amount, now))
-            }
-            Usage::Fixed(fixed) => {
-                let WindowRates { quota, window_us } = window_rates(self.spec.rule);
-                Some(fixed.fits_in_us(quota, window_us, amount, now))
-            }
-            Usage::Concurrency(held) => held.fits(amount, self.spec.rule).then_some(0),
-        }
+        let own_us = self.counter.usage.fits_in_us(self.spec.rule, amount, now)?;
+        Some(self.gate().map_or(own_us, |gate| gate.fits_in_us(amount, now).max(own_us)))
     }
 
     /// Finds this limit's charge among those of a lease. A limit added after the grant has none.
@@ -332,46 +238,45 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
     }
 
     pub fn view(&self, now: LogTime) -> LimitUsage {
-        let rule = self.spec.rule;
-        let used = self.counter.usage.used(rule, now);
-        let reset_us = match &self.counter.usage {
+        let (rule, usage, gate) = (self.spec.rule, &self.counter.usage, self.gate());
+        let (own, available) = (usage.used(rule, now), self.available(now));
+        let accepted = gate.and_then(|gate| gate.accepted(now));
+        let used = accepted.unwrap_or_else(|| gate.map_or(own, |gate| gate.used(now).max(own)));
+        let reset_us = match usage {
             Usage::Fixed(fixed) => Some(fixed.resets_in_us(now)),
             Usage::Bucket(_) | Usage::Window(_) | Usage::Concurrency(_) => None,
         };
-        let next_us = match &self.counter.usage {
-            Usage::Bucket(bucket) => bucket.next_unit_in_us(bucket_rates(rule), now),
-            Usage::Window(window) => window.next_unit_in_us(window_rates(rule), now),
-            Usage::Fixed(_) => reset_us.filter(|_| used > 0),
-            Usage::Concurrency(_) => None,
+        let next_us = match gate.filter(|gate| gate.free(now) == available) {
+            Some(gate) => gate.next_unit_in_us(now),
+            None => usage.next_unit_in_us(rule, now),
         };
+        let pace_cause = gate.and_then(Gate::cause);
 
         LimitUsage {
             name: self.name.clone(),
-            capacity: rule.capacity(),
+            capacity: gate.and_then(Gate::shown).map_or(rule.capacity(), |rule| rule.capacity()),
             quota: rule.quota(),
             window_ms: rule.window_ms(),
             cost: self.spec.cost.clone(),
             used,
             reserved: self.reserved,
-            remaining: rule.capacity().saturating_sub(used).saturating_sub(self.reserved),
+            remaining: available.saturating_sub(self.reserved),
             next_in_ms: next_us.map(|us| us.div_ceil(1000)),
             resets_in_ms: reset_us.map(|us| us.div_ceil(1000)),
+            pace: pace_cause.and(gate.map(Gate::pace)),
+            pace_cause,
+            provider_limit: gate.and_then(|gate| gate.provider_limit),
+            debited: if accepted.is_some() { 0 } else { used - own },
         }
     }
 }
 
 impl Limit<'_, &mut Counter> {
     pub fn charge(&mut self, amount: u64, now: LogTime) -> Charge {
-        let rule = self.spec.rule;
-        let mark = match &mut self.counter.usage {
-            Usage::Bucket(bucket) => bucket.charge(bucket_rates(rule), amount, now),
-            Usage::Window(window) => window.charge(window_rates(rule), amount, now),
-            Usage::Fixed(fixed) => fixed.charge(amount),
-            Usage::Concurrency(held) => {
-                *held = HeldCost(held.0.saturating_add(amount.into()));
-                0
-            }
-        };
+        let Counter { usage, gate, .. } = &mut *self.counter;
+        gate.take_if(|gate| gate.tidy(usage, now));
+        gate.iter_mut().for_each(|gate| gate.charge(amount, now));
+        let mark = usage.charge(self.spec.rule, amount, now);
         Charge {
             limit: self.name.clone(),
             id: self.counter.id,
@@ -382,66 +287,58 @@ impl Limit<'_, &mut Counter> {
     }
 
     /// Refunds up to `amount` of a charge, as far as it still counts. Returns the units refunded.
-    pub fn refund(&mut self, charge: &Charge, amount: u64, now: LogTime) -> u64 {
+    pub fn refund(&mut self, charge: &Charge, amount: u64, origin: Origin, now: LogTime) -> u64 {
         if charge.epoch != self.counter.epoch {
             return 0;
         }
         let rule = self.spec.rule;
-        match &mut self.counter.usage {
+        let refunded = match &mut self.counter.usage {
             Usage::Bucket(b) => {
                 b.refund(bucket_rates(rule), charge.amount, charge.mark, amount, now)
             }
             Usage::Window(w) => w.refund(window_rates(rule), charge.mark, amount, now),
             Usage::Fixed(fixed) => fixed.refund(charge.mark, amount),
             Usage::Concurrency(_) => 0,
+        };
+        if let Some(gate) = &mut self.counter.gate {
+            gate.refund((amount, refunded), charge.mark, origin, now);
         }
+        refunded
     }
 
     /// Refunds the unused part of a charge if `true_up` allows it. Returns the units refunded, and
     /// the surplus that a bucket with overdraft had no backlog for.
-    pub fn refund_unused(&mut self, charge: &Charge, unused: u64, now: LogTime) -> (u64, u64) {
+    pub fn refund_unused(
+        &mut self,
+        charge: &Charge,
+        unused: u64,
+        origin: Origin,
+        now: LogTime,
+    ) -> (u64, u64) {
         if self.spec.true_up != TrueUp::Both || charge.epoch != self.counter.epoch {
             (0, 0)
         } else if self.spec.overdraft {
+            if let Some(gate) = &mut self.counter.gate {
+                gate.refund((unused, 0), charge.mark, origin, now);
+            }
             let refunded = self.refill(unused, now);
             (refunded, unused - refunded)
         } else {
-            (self.refund(charge, unused, now), 0)
+            (self.refund(charge, unused, origin, now), 0)
         }
     }
 
     /// Refunds up to `amount` from the backlog of a token bucket. Returns the units refunded.
     pub fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
-        match &mut self.counter.usage {
-            Usage::Bucket(bucket) => bucket.refill(bucket_rates(self.spec.rule), amount, now),
-            Usage::Window(_) | Usage::Fixed(_) | Usage::Concurrency(_) => 0,
-        }
+        let own = self.counter.usage.refill(self.spec.rule, amount, now);
+        self.counter.gate.as_mut().map_or(own, |gate| gate.refill(amount, now).max(own))
     }
 
     /// Charges a rate limit even if the amount does not fit, up to the cap on debt. Returns the
     /// units charged.
     pub fn debit(&mut self, amount: u64, now: LogTime) -> u64 {
-        let rule = self.spec.rule;
-        match &mut self.counter.usage {
-            Usage::Bucket(bucket) => bucket.debit(bucket_rates(rule), amount, now),
-            Usage::Window(window) => window.debit(window_rates(rule), amount, now),
-            Usage::Fixed(fixed) => fixed.debit(rule.quota(), amount),
-            Usage::Concurrency(_) => 0,
-        }
-    }
-
-    /// Debits the limit until at most `remaining`, less the headroom, is free. That is a debt when
-    /// the headroom is the larger. Returns the units debited, and how many more could be free.
-    pub fn observe(&mut self, remaining: u64, headroom_percent: u64, now: LogTime) -> (u64, u64) {
-        let rule = self.spec.rule;
-        let headroom = rule.quota().saturating_mul(headroom_percent) / 100;
-        let needed = rule.capacity().saturating_add(headroom);
-        let covered = remaining.saturating_add(self.counter.usage.used(rule, now));
-        if needed > covered {
-            (self.debit(needed - covered, now), 0)
-        } else {
-            (0, covered - needed)
-        }
+        self.counter.gate.iter_mut().for_each(|gate| gate.debit(amount, now));
+        self.counter.usage.debit(self.spec.rule, amount, now)
     }
 
     /// Frees the concurrency that a lease with this load holds. Rate limits are unaffected.

@@ -23,7 +23,7 @@ impl WindowRates {
         self.window_us.div_ceil(SEGMENTS_PER_WINDOW).max(1)
     }
 
-    fn segment(self, at: LogTime) -> u64 {
+    pub fn segment(self, at: LogTime) -> u64 {
         at.0 / self.width_us()
     }
 

@@ -125,8 +125,10 @@ impl Command {
                 put.spec.level().max(put.extension_level())
             }
             Self::PatchResource(patch) => patch.patch.level(),
-            Self::Release(release) => release.extension_level(),
-            Self::Extend(extend) => extend.extension_level(),
+            Self::Release(release) => {
+                release.extension_level().max(release.feedback.extension_level())
+            }
+            Self::Extend(extend) => extend.extension_level().max(extend.feedback.extension_level()),
             Self::DeleteResource(delete) => delete.extension_level(),
             Self::Acquire(acquire) => acquire.extension_level(),
             Self::Call(call) => call.acquire.extension_level().max(LEVEL_CALLERS),

@@ -1,7 +1,7 @@
 //! The events that applying an entry produces.
 
 use crate::model::block::{BlockEvent, GrantPath};
-use crate::model::feedback::{PauseView, WorkOutcome};
+use crate::model::feedback::{PaceCause, PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::name::{LaneName, LimitName, NamePattern, ResourceName};
 use crate::model::outcome::{LeaseState, Refusal};
@@ -106,7 +106,8 @@ pub enum EventKind {
         /// The units by limit.
         refunded: Vec<(LimitName, u64)>,
     },
-    /// Limits were debited to match what the provider has left.
+    /// Limits were debited to match what the provider has left. From level 5, such a debit can end
+    /// without an event.
     Observed {
         /// The reporting lease.
         lease: LeaseId,
@@ -146,6 +147,15 @@ pub enum EventKind {
     Withdrawn {
         /// The lease.
         lease: LeaseId,
+    },
+    /// The pace of a limit changed. A gradual change is reported in steps of a few percent.
+    Paced {
+        /// The limit.
+        limit: LimitName,
+        /// The new pace; `None` if it is the quota.
+        pace: Option<u64>,
+        /// The reason why it is below the quota.
+        cause: Option<PaceCause>,
     },
 }
 

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::model::level::LEVEL_PACE;
 use crate::model::name::LimitName;
 use crate::model::numbers::{Bounds, OutOfBounds};
+use crate::model::stored::stored;
 
 /// A holder's report on the provider's response, sent with a release or an extend.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Feedback {
     /// The result of the work, if reported.
     pub outcome: Option<WorkOutcome>,
@@ -17,6 +19,18 @@ pub struct Feedback {
     pub retry_after_ms: Option<u64>,
     /// The units that the provider has left, by rate limit.
     pub observed: BTreeMap<LimitName, u64>,
+    /// Further details on some of the observed limits.
+    pub quotas: BTreeMap<LimitName, ProviderQuota>,
+}
+stored!(Feedback: [] outcome [retry_after_ms, observed] { 1: quotas since LEVEL_PACE });
+
+/// The quota that an observed `remaining` belongs to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderQuota {
+    /// The units that the provider allows in the limit's window, 1 to 2^53.
+    pub limit: Option<u64>,
+    /// The time until the provider has restored the quota, 0 ms to 31 days.
+    pub reset_ms: Option<u64>,
 }
 
 impl Feedback {
@@ -27,6 +41,14 @@ impl Feedback {
         if self.observed.len() > caps::LIMITS_PER_RESOURCE_MAX {
             let max = caps::LIMITS_PER_RESOURCE_MAX;
             return Err(OutOfBounds(format!("observed must name at most {max} limits")));
+        }
+        for (name, ProviderQuota { limit, reset_ms }) in &self.quotas {
+            if !self.observed.contains_key(name) {
+                return Err(OutOfBounds(format!("observed.{name}.remaining is required")));
+            }
+            Bounds::QUOTA.check(format_args!("observed.{name}.limit"), limit.unwrap_or(1))?;
+            Bounds::WAIT_MS
+                .check(format_args!("observed.{name}.reset_ms"), reset_ms.unwrap_or(0))?;
         }
         self.observed.iter().try_for_each(|(limit, remaining)| {
             Bounds::LOAD.check(format_args!("observed.{limit}.remaining"), *remaining)
@@ -58,17 +80,53 @@ impl WorkOutcome {
 }
 
 /// The settings that control how a resource reacts to feedback.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FeedbackSpec {
     /// The longest pause that a `throttled` report causes, 0 ms (reports are ignored) to 31 days.
     pub max_pause_ms: u64,
-    /// The share of a limit's quota that is kept free below an observed `remaining`, 0 to 50.
+    /// The share of a limit's pace that is kept free below an observed `remaining`, 0 to 50. A
+    /// metered limit also keeps it free without an observation.
     pub headroom_percent: u64,
+    /// True if the pace of each rate limit follows the provider.
+    pub adaptive: bool,
+}
+stored!(FeedbackSpec: [] max_pause_ms [headroom_percent] { 1: adaptive since LEVEL_PACE });
+
+impl FeedbackSpec {
+    /// Returns true if a limit with this window is *metered*: it admits at most its pace in any
+    /// window, and the pace follows rejections.
+    #[must_use]
+    pub fn meters(&self, window_ms: Option<u64>) -> bool {
+        self.adaptive && window_ms.is_some_and(|window_ms| window_ms <= caps::PACED_WINDOW_MS_MAX)
+    }
 }
 
 impl Default for FeedbackSpec {
     fn default() -> Self {
-        Self { max_pause_ms: 60_000, headroom_percent: 0 }
+        Self { max_pause_ms: 60_000, headroom_percent: 0, adaptive: false }
+    }
+}
+
+/// The reason why a pace is below its quota.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PaceCause {
+    /// The provider reported a lower `limit`.
+    ProviderLimit,
+    /// The provider rejected requests.
+    Throttled,
+    /// The quota is unknown, and the pace rises with each success.
+    Starting,
+}
+
+impl PaceCause {
+    /// The name used in the API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::ProviderLimit => "provider_limit",
+            Self::Throttled => "throttled",
+            Self::Starting => "starting",
+        }
     }
 }
 

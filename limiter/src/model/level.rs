@@ -10,6 +10,7 @@
 //! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work budget per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
+//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses |
 
 use serde::{Deserialize, Serialize};
 
@@ -29,8 +30,10 @@ pub const LEVEL_FEEDBACK: u32 = 4;
 pub const LEVEL_SHARING: u32 = 4;
 /// Adds fast grants.
 pub const LEVEL_FAST: u32 = 4;
+/// Adds the adaptive pace, and `limit` and `reset_ms` in observations.
+pub const LEVEL_PACE: u32 = 5;
 /// The highest level that this version supports.
-pub const LEVEL_MAX: u32 = LEVEL_FEEDBACK;
+pub const LEVEL_MAX: u32 = LEVEL_PACE;
 
 /// The feature level of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +79,10 @@ rules! {
     bounds_carry_over since 4;
     /// Responses to changes have their own retention budget, counted from the commit.
     retains_changes_apart since 4;
+    /// An observation debits the limit's gate instead of its counter, so that the debit can end.
+    gates_observations since 5;
+    /// A success ends the doubling of pauses, and raises the pace.
+    counts_successes since 5;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::ApiKey;
-use crate::model::feedback::PauseView;
+use crate::model::feedback::{PaceCause, PauseView};
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
@@ -462,7 +462,8 @@ pub struct Released {
 pub struct LimitUsage {
     /// The name.
     pub name: LimitName,
-    /// The burst of a token bucket, otherwise the quota.
+    /// The burst of a token bucket, otherwise the quota, scaled to the pace. For a metered limit it
+    /// is the pace.
     pub capacity: u64,
     /// The quota.
     pub quota: u64,
@@ -470,7 +471,7 @@ pub struct LimitUsage {
     pub window_ms: Option<u64>,
     /// The part of a load that the limit counts.
     pub cost: Cost,
-    /// In use now, rounded up.
+    /// In use now, rounded up. For a metered limit, the usage of the last window.
     pub used: u64,
     /// Reserved by blocks.
     pub reserved: u64,
@@ -480,6 +481,14 @@ pub struct LimitUsage {
     pub next_in_ms: Option<u64>,
     /// The estimated time until a fixed window resets.
     pub resets_in_ms: Option<u64>,
+    /// The units per window that feedback allows, while that is below the quota.
+    pub pace: Option<u64>,
+    /// The reason for the pace.
+    pub pace_cause: Option<PaceCause>,
+    /// The quota that the provider last reported.
+    pub provider_limit: Option<u64>,
+    /// The part of `used` that comes from observations, and that a resume would clear.
+    pub debited: u64,
 }
 
 /// The first waiter of a resource, and what blocks it.

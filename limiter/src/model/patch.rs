@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::model::calendar::CalendarPeriod;
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::{LaneAmounts, LaneSpec};
-use crate::model::level::{LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING};
 use crate::model::name::{LaneKey, LimitName, ZoneName};
 use crate::model::spec::{
     Algorithm, Cost, Grants, InvalidResource, Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec,
@@ -113,12 +113,14 @@ impl<K: Clone + Ord, P> Patch<BTreeMap<K, Option<P>>> {
 }
 
 /// A change to the feedback settings.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of FeedbackSpec")]
 pub struct FeedbackPatch {
     pub max_pause_ms: Patch<u64>,
     pub headroom_percent: Patch<u64>,
+    pub adaptive: Patch<bool>,
 }
+stored!(FeedbackPatch: [] max_pause_ms [headroom_percent] { 1: adaptive since LEVEL_PACE });
 
 /// A change to the queue settings. Its stored form is in `model/stored_queue.rs`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -166,7 +168,11 @@ impl ResourcePatch {
         let limits = self.limits.values().flatten().map(Extensible::extension_level);
         let is_fixed = |limit: &LimitPatch| limit.algorithm == Patch::Set(Algorithm::FixedWindow);
         let fixed = self.limits.values().flatten().any(is_fixed).then_some(LEVEL_SHARING);
-        let others = claims.then_some(LEVEL_CALLERS).into_iter().chain(fixed);
+        let feedback = match &self.feedback {
+            Patch::Set(feedback) => Some(feedback.extension_level()),
+            Patch::Keep | Patch::Reset => None,
+        };
+        let others = claims.then_some(LEVEL_CALLERS).into_iter().chain(fixed).chain(feedback);
         limits.chain(others).fold(self.extension_level(), u32::max)
     }
 }
@@ -270,6 +276,7 @@ impl ResourceSpec {
                 change
                     .headroom_percent
                     .apply_or_default(&mut to.headroom_percent, default.headroom_percent);
+                change.adaptive.apply_or_default(&mut to.adaptive, default.adaptive);
             }
         }
 

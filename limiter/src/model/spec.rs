@@ -160,6 +160,23 @@ impl Rule {
         }
     }
 
+    /// The same algorithm and window with another quota. Only a token bucket uses `burst`.
+    pub(crate) fn resized(self, quota: u64, burst: u64) -> Self {
+        match self {
+            Self::TokenBucket { window_ms, .. } => {
+                Self::TokenBucket { quota, window_ms, burst: Some(burst) }
+            }
+            Self::SlidingWindow { window_ms, .. } => Self::SlidingWindow { quota, window_ms },
+            Self::FixedWindow { period, .. } => Self::FixedWindow { quota, period },
+            Self::Concurrency { .. } => Self::Concurrency { quota },
+        }
+    }
+
+    /// Returns true if the rules differ at most in their quota and burst.
+    pub(crate) fn is_like(self, other: Self) -> bool {
+        self.resized(1, 1) == other.resized(1, 1)
+    }
+
     /// Returns true for the algorithms that count admissions over time.
     #[must_use]
     pub fn is_rate(&self) -> bool {
@@ -505,7 +522,8 @@ impl ResourceSpec {
     pub(crate) fn level(&self) -> u32 {
         let claims = self.queue.claim_ms != caps::CLAIM_MS_DEFAULT;
         let limits = self.limits.values().map(Extensible::extension_level);
-        limits.chain(claims.then_some(LEVEL_CALLERS)).fold(self.extension_level(), u32::max)
+        let own = self.extension_level().max(self.feedback.extension_level());
+        limits.chain(claims.then_some(LEVEL_CALLERS)).fold(own, u32::max)
     }
 
     /// The dimensions that the limits count.

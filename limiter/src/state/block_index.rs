@@ -28,12 +28,13 @@ impl State {
     }
 
     /// Returns true if the holder of a block should stop: its resource has a queue, is paused, is
-    /// deleted or has another version.
+    /// deleted, has another version or has a lower pace.
     pub(crate) fn is_recalled(&self, block: &Block) -> bool {
         self.live(block.resource).has_waiting()
             || self.current(block.resource).is_none_or(|record| {
                 (record.version, record.effective_index) != block.version
                     || self.now() < record.paused_until()
+                    || record.gates().any(|gate| gate.is_lowered_since(block.stamp))
             })
     }
 

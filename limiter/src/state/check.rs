@@ -189,14 +189,14 @@ impl State {
         resource: &Resource,
         listed: &[LogTime],
     ) -> Result<(), Broken> {
-        let due = resource.due.into_iter().collect::<Vec<_>>();
+        let due = resource.due().into_iter().collect::<Vec<_>>();
         ensure(listed == due, || format!("{}: due {due:?} but listed {listed:?}", resource.name))?;
         let left_over = self.indexes.left_over.contains(&id);
         ensure(left_over == resource.is_left_over(), || {
             format!("{}: the leftover index is wrong", resource.name)
         })?;
         let is_scheduled = |due| self.next_tick().is_some_and(|tick| tick <= due);
-        ensure(!resource.has_waiting() || resource.due.is_none_or(is_scheduled), || {
+        ensure(!resource.has_waiting() || resource.due().is_none_or(is_scheduled), || {
             format!("{}: the next tick is too late for a waiter", resource.name)
         })?;
 
@@ -205,7 +205,7 @@ impl State {
             ensure(timer == Some(*at), || {
                 format!("{}: the timer of lease {seq} is wrong", resource.name)
             })?;
-            let in_time = resource.due.is_some_and(|due| due <= *at);
+            let in_time = resource.due().is_some_and(|due| due <= *at);
             ensure(in_time || resource.deleted, || {
                 format!("{}: lease {seq} is late", resource.name)
             })?;

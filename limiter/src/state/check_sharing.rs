@@ -130,7 +130,7 @@ fn check_lane(
     let is_right = |limit: Limit<'_>| {
         let cost =
             held.clone().map(|(_, lease)| limit.cost(&lease.load)).fold(0, u64::saturating_add);
-        limit.spec.rule.is_rate() || limit.used(Default::default()) == cost
+        limit.spec.rule.is_rate() || limit.view(Default::default()).used == cost
     };
     let mut parts = map_parts(spec, &settings.max, &lane.ceilings, is_right).chain(map_parts(
         spec,

@@ -126,7 +126,7 @@ pub(crate) fn map_parts<T>(
     map: impl Fn(Limit<'_>) -> T,
 ) -> impl Iterator<Item = T> {
     amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
-        let spec = part::spec_of(spec.limits.get(name)?, *quota);
+        let spec = part::spec_of(spec.limits.get(name)?, *quota, spec.feedback);
         Some(map(Limit { name, spec: &spec, counter, reserved: 0 }))
     })
 }
@@ -139,7 +139,7 @@ pub(crate) fn map_parts_mut<T>(
     mut map: impl FnMut(Limit<'_, &mut Counter>) -> T,
 ) -> impl Iterator<Item = T> {
     amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
-        let spec = part::spec_of(spec.limits.get(name)?, *quota);
+        let spec = part::spec_of(spec.limits.get(name)?, *quota, spec.feedback);
         Some(map(Limit { name, spec: &spec, counter, reserved: 0 }))
     })
 }

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 use crate::caps;
 use crate::limit::Charge;
+use crate::limit::gate::Origin;
 use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
 use crate::model::load::Load;
@@ -233,6 +234,19 @@ impl LeaseRecord {
 
     pub(crate) fn is_held(&self) -> bool {
         matches!(self.stage, LeaseStage::Held(_))
+    }
+
+    /// The origin of the charges of a held lease.
+    pub(crate) fn origin(&self) -> Origin {
+        let progress = self.progress.as_deref();
+        let granted = match &self.stage {
+            LeaseStage::Held(holding) => holding.granted,
+            LeaseStage::Waiting { .. } | LeaseStage::Ended(_) => self.arrived,
+        };
+        Origin {
+            at: progress.and_then(|progress| progress.recharged_at).unwrap_or(granted),
+            is_rejected: progress.is_some_and(|progress| progress.throttled.is_some()),
+        }
     }
 
     pub(crate) fn recharges(&self) -> u64 {

@@ -18,6 +18,8 @@ pub(crate) mod lane;
 pub(crate) mod lane_index;
 pub(crate) mod lease;
 pub(crate) mod load;
+pub(crate) mod pacer;
+pub(crate) mod paces;
 pub(crate) mod packed;
 pub(crate) mod pause;
 pub(crate) mod periods;

@@ -14,6 +14,7 @@ use crate::model::time::LogTime;
 use crate::state::changes::Tracked;
 use crate::state::pause::PauseState;
 use crate::state::resource::{Resource, ResourceRecord, Role, Sharing};
+use crate::state::stored::resource::{Gates, attach_gates, gates_of};
 use crate::state::template::Instance;
 
 /// The size of the cache of origins.
@@ -47,15 +48,16 @@ struct Origin {
     effective_index: u64,
 }
 
-/// The other fields: counters, `limits_made`, pause, `followed`, `keep_until` and `eviction`.
-type Own = (Box<[Counter]>, u32, Option<Box<PauseState>>, u64, LogTime, Option<u64>);
+/// The other fields: counters, `limits_made`, pause, `followed`, `keep_until`, `eviction` and gates.
+type Own = (Box<[Counter]>, u32, Option<Box<PauseState>>, u64, LogTime, Option<u64>, Gates);
 
 impl Packed {
     pub(super) fn unpack(&self) -> ResourceRecord {
         let own = postcard::from_bytes::<Own>(&self.own);
         debug_assert!(own.is_ok(), "this process encoded the bytes");
-        let (counters, limits_made, pause, followed, keep_until, eviction) =
+        let (mut counters, limits_made, pause, followed, keep_until, eviction, gates) =
             own.unwrap_or_default();
+        attach_gates(&mut counters, gates);
         let Origin { spec, template, pattern, version, effective_index } = &*self.origin;
         let (template, pattern) = (template.clone(), pattern.clone());
         let role = Role::Instance(Instance { template, pattern, followed, keep_until, eviction });
@@ -100,8 +102,9 @@ impl ResourceTable {
         let record = self.unpacked.get(id).filter(|record| !record.deleted)?;
         let instance = record.instance().filter(|instance| instance.eviction.is_some())?;
         let Instance { template, pattern, followed, keep_until, eviction } = instance;
+        let ResourceRecord { counters, limits_made, pause, .. } = &**record;
         let own =
-            (&record.counters, record.limits_made, &record.pause, followed, keep_until, eviction);
+            (counters, limits_made, pause, followed, keep_until, eviction, gates_of(counters));
         let mut buffer = [0; 256];
         let own = match postcard::to_slice(&own, &mut buffer) {
             Ok(bytes) => Box::from(&*bytes),

@@ -1,16 +1,17 @@
 //! The pause state of a resource. Manual and throttled pauses are kept apart, so that neither
 //! shortens the other.
 
-use serde::{Deserialize, Serialize};
-
 use crate::caps;
 use crate::model::feedback::{PauseCause, PauseView};
+use crate::model::level::LEVEL_PACE;
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::pacer::Pacer;
 
 /// The end of a pause that lasts until a resume.
 pub(crate) const INDEFINITE: LogTime = LogTime(u64::MAX);
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PauseState {
     /// The last pause computed by the backoff; 0 if the backoff has been reset.
     backoff_ms: u64,
@@ -19,7 +20,12 @@ pub(crate) struct PauseState {
     pub reason: Option<String>,
     /// True from the `Paused` event until the `Resumed` event.
     pub is_active: bool,
+    /// `None` until an adaptive resource has had a rejection.
+    pub pacer: Option<Box<Pacer>>,
 }
+stored!(PauseState: [] backoff_ms [throttled_until, manual_until, reason, is_active] {
+    1: pacer since LEVEL_PACE,
+});
 
 impl PauseState {
     pub fn until(&self) -> LogTime {
@@ -34,6 +40,11 @@ impl PauseState {
             reason: self.reason.clone().filter(|_| is_manual),
             cause: if is_manual { PauseCause::Manual } else { PauseCause::Throttled },
         })
+    }
+
+    /// Makes the next pause without a delay the shortest one.
+    pub fn end_backoff(&mut self) {
+        self.backoff_ms = 0;
     }
 
     /// Applies a `throttled` report. Returns true if the resource is now paused for longer.

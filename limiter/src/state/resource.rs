@@ -1,5 +1,6 @@
 //! The record of a resource, and the derived state stored next to it.
 
+use std::num::NonZeroU64;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::collections::live::{Leases, LiveLeases};
+use crate::limit::gate::Gate;
 use crate::limit::{Counter, Fit, Limit};
 use crate::model::feedback::PauseView;
 use crate::model::level::Level;
@@ -38,7 +40,7 @@ pub struct ResourceRecord {
     pub(crate) sweep: Option<Box<(u8, u64)>>,
     /// True while its leases are being ended after a delete. The name is already free.
     pub(crate) deleted: bool,
-    /// `None` unless the resource has been paused since its last resume.
+    /// `None` unless the resource has been paused or throttled since its last resume.
     pub(crate) pause: Option<Box<PauseState>>,
     /// `None` for an ordinary resource without lanes in use.
     pub(crate) sharing: Option<Box<Sharing>>,
@@ -136,6 +138,11 @@ impl ResourceRecord {
         limits.map(|((name, spec), counter)| Limit { name, spec, counter, reserved: 0 })
     }
 
+    /// The gates of the limits that have one.
+    pub(crate) fn gates(&self) -> impl Iterator<Item = &Gate> {
+        self.counters.iter().filter_map(|counter| counter.gate.as_deref())
+    }
+
     /// The end of the last pause, which may be in the past.
     pub(crate) fn paused_until(&self) -> LogTime {
         self.pause.as_ref().map_or(LogTime(0), |pause| pause.until())
@@ -189,8 +196,8 @@ impl ResourceRecord {
 pub(crate) struct Resource {
     pub record: Tracked<ResourceRecord>,
     pub live: LiveLeases,
-    /// Its key in `Indexes::due`.
-    pub due: Option<LogTime>,
+    /// Its key in `Indexes::due`, plus 1 so that it takes 8 bytes.
+    due: Option<NonZeroU64>,
 }
 
 impl Resource {
@@ -204,9 +211,19 @@ impl Resource {
             && self.limits().all(|limit| limit.fits(limit.needed(load, level), now))
     }
 
+    /// The time at which it is scheduled.
+    pub fn due(&self) -> Option<LogTime> {
+        self.due.map(|due| LogTime(due.get() - 1))
+    }
+
+    /// Sets that time. The last instant of log time stands for never.
+    pub fn set_due(&mut self, due: Option<LogTime>) {
+        self.due = due.and_then(|due| NonZeroU64::new(due.0.wrapping_add(1)));
+    }
+
     /// Returns true if the resource needs settling.
     pub fn is_due(&self, now: LogTime) -> bool {
-        self.is_left_over() || self.due.is_some_and(|due| due <= now)
+        self.is_left_over() || self.due().is_some_and(|due| due <= now)
     }
 
     /// Returns true if any lease is queued or deferred.

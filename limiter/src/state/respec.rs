@@ -50,6 +50,14 @@ impl ResourceRecord {
             counter
         };
         self.counters = self.spec.limits.iter().map(&mut counter_of).collect();
+
+        let feedback = self.spec.feedback;
+        self.limits_mut().for_each(|limit| limit.counter.regate(limit.spec, feedback, now));
+        if let Some(pause) = &mut self.pause {
+            pause
+                .pacer
+                .take_if(|_| before.limits != self.spec.limits || before.feedback != feedback);
+        }
         is_tightened
     }
 }

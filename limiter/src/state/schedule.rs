@@ -85,17 +85,17 @@ impl State {
         }
 
         let due = self.due_of(id, resource);
-        if due == resource.due {
+        if due == resource.due() {
             return;
         }
-        if let Some(old) = resource.due {
+        if let Some(old) = resource.due() {
             self.indexes.due.remove(&(old, id));
         }
         if let Some(new) = due {
             self.indexes.due.insert((new, id));
         }
         if let Some(resource) = self.records.resources.get_mut(id) {
-            resource.due = due;
+            resource.set_due(due);
         }
     }
 
@@ -127,6 +127,7 @@ impl State {
                     .and_then(|fit| reserved.fold(fit, Ord::min).time())
             }
         };
-        [timer, lane, next_grant, resource.resumes_at()].into_iter().flatten().min()
+        let times = [timer, lane, next_grant, resource.resumes_at()];
+        times.into_iter().flatten().min().filter(|at| at.0 < u64::MAX)
     }
 }

@@ -1,10 +1,13 @@
 //! Decides which waiter of a resource goes next, and when a load fits its lane's share.
 
+use std::borrow::Cow;
+
 use smallvec::SmallVec;
 
 use crate::collections::lane_order::{Listing, Turn};
 use crate::limit::part::{self, Reserve};
 use crate::limit::{Fit, Limit};
+use crate::model::lane::LaneAmounts;
 use crate::model::load::Load;
 use crate::model::name::LaneName;
 use crate::model::outcome::Refusal;
@@ -32,13 +35,26 @@ impl ResourceRecord {
                 capacity = capacity.max(quota);
             }
             if let Some(max) = self.spec.lane(lane).max.get(limit.name) {
-                capacity = capacity.min(part::spec_of(limit.spec, *max).max_cost());
+                capacity =
+                    capacity.min(part::spec_of(limit.spec, *max, self.spec.feedback).max_cost());
             }
             let cost = limit.cost(load);
             let is_too_large = cost.max(limit.needed(load, LANE_RULES)) > capacity;
             let limit = limit.name.clone();
             is_too_large.then_some(Refusal::LoadExceedsCapacity { limit, cost, capacity })
         })
+    }
+
+    /// Scales the reserves of a lane to the paces of their limits.
+    fn paced<'a>(&self, reserve: &'a LaneAmounts) -> Cow<'a, LaneAmounts> {
+        let mut paced = Cow::Borrowed(reserve);
+        for limit in self.limits() {
+            let gate = limit.counter.gate.as_ref().filter(|gate| gate.cause().is_some());
+            if let (Some(gate), Some(amount)) = (gate, reserve.get(limit.name)) {
+                paced.to_mut().insert(limit.name.clone(), gate.scaled(*amount).max(1));
+            }
+        }
+        paced
     }
 
     /// The reserves of the other lanes in one limit.
@@ -70,7 +86,7 @@ impl State {
         let reserve = |(other, quota): (LaneName, u64)| {
             let nth = resource.spec.lane(&other).reserve.keys().position(|name| name == limit.name);
             let counter = self.lane(id, &other).and_then(|lane| lane.reserves.get(nth?));
-            Reserve::new(limit.spec, quota, counter)
+            Reserve { quota, counter }
         };
         let reserves: SmallVec<[_; 4]> =
             resource.reserves_beside(request.lane, limit).map(reserve).collect();
@@ -101,7 +117,8 @@ impl State {
         if reserve.is_empty() {
             return Fit::OnRelease;
         }
-        let own = map_parts(&resource.spec, reserve, &lane.reserves, |part| {
+        let paced = resource.paced(reserve);
+        let own = map_parts(&resource.spec, &paced, &lane.reserves, |part| {
             let is_possible = part.cost(load) <= part.spec.max_cost();
             if is_possible { part.fit(part.needed(load, LANE_RULES)) } else { Fit::OnRelease }
         });

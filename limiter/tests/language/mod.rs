@@ -37,9 +37,9 @@ use goldenscript::{Argument, ArgumentConsumer};
 use ratequeue_limiter::{
     Acquire, Algorithm, ClaimName, Command, Condition, Cost, DeleteResource, Feedback,
     FeedbackPatch, FeedbackSpec, FenceClaims, Kind, LeasePatch, LeaseSpec, LimitDraft, LimitName,
-    LimitPatch, Load, LogTime, Metadata, Patch, PatchResource, Pause, Placement, PutClaimed,
-    PutResource, QueuePatch, QueueSpec, RequestId, ResourceName, ResourcePatch, ResourceSpec,
-    Resume, TrueUp, TtlMs, UnclaimName, WorkOutcome,
+    LimitPatch, Load, LogTime, Metadata, Patch, PatchResource, Pause, Placement, ProviderQuota,
+    PutClaimed, PutResource, QueuePatch, QueueSpec, RequestId, ResourceName, ResourcePatch,
+    ResourceSpec, Resume, TrueUp, TtlMs, UnclaimName, WorkOutcome,
 };
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
@@ -221,6 +221,7 @@ pub fn put(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PutResource> 
     let (mut queue, mut lease) = (QueueSpec::default(), LeaseSpec::default());
     let mut feedback = FeedbackSpec {
         headroom_percent: take(args, "headroom").map_or(Ok(0), number)?,
+        adaptive: take(args, "adaptive") == Some("true"),
         ..FeedbackSpec::default()
     };
 
@@ -318,6 +319,7 @@ pub fn patch(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<PatchResour
             "max_ttl" => lease.max_ttl_ms = set(value, time_ms)?,
             "max_pause" => feedback.max_pause_ms = set(value, time_ms)?,
             "headroom" => feedback.headroom_percent = set(value, number)?,
+            "adaptive" => feedback.adaptive = set(value, |text| Ok(text == "true"))?,
             "grants" => patch.grants = set(value, fast::grants)?,
             "feedback" => patch.feedback = Patch::Reset,
             "queue" => patch.queue = Patch::Reset,
@@ -407,7 +409,14 @@ pub fn feedback(args: &mut ArgumentConsumer<'_>) -> Result<Feedback> {
     let Load::Map(observed) = load(take(args, "observed").unwrap_or("{}"))? else {
         return Err("observed is LIMIT.N".into());
     };
+    // `limit` and `reset` apply to every observed limit.
+    let quota = ProviderQuota {
+        limit: take(args, "limit").map(number).transpose()?,
+        reset_ms: take(args, "reset").map(time_ms).transpose()?,
+    };
+    let described = observed.keys().filter(|_| quota != ProviderQuota::default());
     Ok(Feedback {
+        quotas: described.map(|name| (name.clone(), quota)).collect(),
         outcome: outcome.transpose()?,
         retry_after_ms: take(args, "retry").map(time_ms).transpose()?,
         observed: (*observed).clone(),

@@ -262,9 +262,13 @@ pub fn resource(view: &ResourceView) -> String {
     lines[0] += if view.spec.grants == Grants::Fast { ", fast" } else { "" };
     lines[0] += &prefixed(", instance of ", view.template.as_ref());
     lines[0] += &prefixed(", match ", view.pattern.as_ref());
-    let FeedbackSpec { max_pause_ms, headroom_percent } = view.spec.feedback;
+    let FeedbackSpec { max_pause_ms, headroom_percent, adaptive } = view.spec.feedback;
     if view.spec.feedback != FeedbackSpec::default() {
-        lines.push(format!("  max_pause {}, headroom {headroom_percent}%", ms(max_pause_ms)));
+        let adaptive = if adaptive { ", adaptive" } else { "" };
+        lines.push(format!(
+            "  max_pause {}, headroom {headroom_percent}%{adaptive}",
+            ms(max_pause_ms)
+        ));
     }
     lines[0] += &paused(view.paused.as_ref());
 
@@ -297,6 +301,8 @@ pub fn usage(usage: &ResourceUsage) -> String {
         if limit.used + limit.reserved + limit.remaining != limit.capacity {
             line += &format!(" (remaining {})", limit.remaining);
         }
+        line += &prefixed(" paced: ", limit.pace_cause.map(|cause| cause.as_str()));
+        line += &prefixed(" provider ", limit.provider_limit);
         line += &limit.next_in_ms.map_or(String::new(), |next| format!(" next in {}", ms(next)));
     }
 
@@ -377,6 +383,10 @@ impl Labels {
                 format!("{name}: limits changed, version {version}")
             }
             EventKind::Deleted => format!("{name}: deleted"),
+            EventKind::Paced { limit, pace: Some(pace), cause: Some(cause) } => {
+                format!("{name}: pace of {limit} {pace}, {}", cause.as_str())
+            }
+            EventKind::Paced { limit, .. } => format!("{name}: pace of {limit} at its quota"),
             EventKind::Debited { lease, debited } => {
                 format!("{name}: {} debited {}", self.of(*lease), amounts(debited))
             }
@@ -444,6 +454,7 @@ impl Labels {
                 EventKind::Paused(_) => "paused",
                 EventKind::UsageWarning => "usage warning",
                 EventKind::Resumed => "resumed",
+                EventKind::Paced { .. } => "paced",
                 EventKind::Withdrawn { .. } => "withdrawn",
                 EventKind::Block(_) => "block changed",
             };

@@ -50,7 +50,7 @@ pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String>
     let mut new = flatten(&json!({"queue": Queue::default(), "lease": LeaseTimes::default()}));
     // Servers before version 0.2 have no feedback settings.
     if current.feedback.is_some() {
-        let FeedbackSpec { max_pause_ms, headroom_percent } = FeedbackSpec::default();
+        let FeedbackSpec { max_pause_ms, headroom_percent, .. } = FeedbackSpec::default();
         let feedback = json!({"max_pause_ms": max_pause_ms, "headroom_percent": headroom_percent});
         new.extend(flatten(&json!({"feedback": feedback})));
     }

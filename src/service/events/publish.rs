@@ -114,6 +114,7 @@ fn public_kind(kind: &EventKind) -> Option<EventType> {
         | EventKind::Refunded { .. }
         | EventKind::Debited { .. }
         | EventKind::Observed { .. }
+        | EventKind::Paced { .. }
         | EventKind::Deferred { .. }
         | EventKind::Block(_)
         | EventKind::Withdrawn { .. }

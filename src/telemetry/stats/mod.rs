@@ -292,6 +292,7 @@ impl Stats {
             | EventKind::Debited { .. }
             | EventKind::Refunded { .. }
             | EventKind::Observed { .. }
+            | EventKind::Paced { .. }
             | EventKind::Deferred { .. }
             | EventKind::Recharged { .. }
             | EventKind::Withdrawn { .. }

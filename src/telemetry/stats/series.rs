@@ -144,6 +144,10 @@ mod tests {
     fn usage(depth: u64, used: u64) -> ResourceUsage {
         let name = LimitName::new("tpm").unwrap();
         let limit = LimitUsage {
+            pace: None,
+            pace_cause: None,
+            provider_limit: None,
+            debited: 0,
             name,
             quota: 10,
             capacity: 10,

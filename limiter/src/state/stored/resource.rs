@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::limit::gate::Gate;
 use crate::limit::{Counter, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
 use crate::model::lane::LaneSpec;
-use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING};
 use crate::model::name::{LaneKey, LimitName, ResourceName};
 use crate::model::spec::{Grants, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::stored::stored;
@@ -23,6 +24,7 @@ struct Extended {
     lanes: BTreeMap<LaneKey, LaneSpec>,
     sharing: Option<Box<Sharing>>,
     grants: Grants,
+    gates: Gates,
 }
 stored!(Extended: [] version [] {
     1: feedback since LEVEL_FEEDBACK,
@@ -30,7 +32,23 @@ stored!(Extended: [] version [] {
     3: lanes since LEVEL_SHARING,
     4: sharing since LEVEL_SHARING,
     5: grants since LEVEL_FAST,
+    6: gates since LEVEL_PACE,
 });
+
+/// The gates of a resource, by the id of their counter.
+pub(crate) type Gates = Vec<(u32, Box<Gate>)>;
+
+pub(crate) fn gates_of(counters: &[Counter]) -> Gates {
+    counters.iter().filter_map(|counter| Some((counter.id, counter.gate.clone()?))).collect()
+}
+
+pub(crate) fn attach_gates(counters: &mut [Counter], gates: Gates) {
+    for (id, gate) in gates {
+        if let Some(counter) = counters.iter_mut().find(|counter| counter.id == id) {
+            counter.gate = Some(gate);
+        }
+    }
+}
 
 /// The serialized form.
 #[derive(Serialize)]
@@ -68,6 +86,7 @@ impl Serialize for ResourceRecord {
                 lanes: self.spec.lanes.clone(),
                 sharing: self.sharing.clone(),
                 grants: self.spec.grants,
+                gates: gates_of(&self.counters),
             },
             effective_index: self.effective_index,
             limits: LimitForms(self),
@@ -103,13 +122,16 @@ impl TryFrom<StoredResource> for ResourceRecord {
         if !stored.limits.is_sorted_by(|one, next| one.0 < next.0) {
             return Err("the limits are not in the order of their names");
         }
-        let (limits, counters): (_, Vec<_>) = stored
+        let (limits, mut counters): (_, Vec<_>) = stored
             .limits
             .into_iter()
-            .map(|(name, id, epoch, spec, usage)| ((name, spec), Counter { id, epoch, usage }))
+            .map(|(name, id, epoch, spec, usage)| {
+                ((name, spec), Counter { id, epoch, usage, gate: None })
+            })
             .unzip();
 
-        let Extended { version, feedback, pause, lanes, sharing, grants } = stored.extended;
+        let Extended { version, feedback, pause, lanes, sharing, grants, gates } = stored.extended;
+        attach_gates(&mut counters, gates);
         Ok(Self {
             name: stored.name,
             version,

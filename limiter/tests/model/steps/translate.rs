@@ -86,6 +86,7 @@ fn used(used: Used) -> core::Load {
 
 fn feedback(report: &Report) -> core::Feedback {
     core::Feedback {
+        quotas: [].into(),
         outcome: report.throttled.map(|_| core::WorkOutcome::Throttled),
         retry_after_ms: report.throttled.flatten(),
         observed: report.observed.iter().map(|(name, left)| (limit_name(name), *left)).collect(),
@@ -151,6 +152,7 @@ fn spec(spec: &Spec) -> core::ResourceSpec {
     };
     let lease = LeaseSpec { default_ttl_ms: spec.default_ttl_ms, max_ttl_ms: spec.max_ttl_ms };
     let feedback = core::FeedbackSpec {
+        adaptive: false,
         max_pause_ms: spec.max_pause_ms,
         headroom_percent: spec.headroom_percent,
     };

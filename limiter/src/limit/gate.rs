@@ -1,0 +1,447 @@
+//! The gate of a rate limit: what feedback from the provider allows, beside what is configured.
+//!
+//! A request must fit both the limit's counter and its gate, and is charged to both. Feedback
+//! changes only the gate, so it can lower what is admitted, and can be undone, without ever
+//! exceeding the configured limit. A gate has up to three parts:
+//!
+//! | Part | Exists | Counts |
+//! |---|---|---|
+//! | Mirror | After an `observed` debit, while the pace is below the quota, or with meters | The usage plus the debits, against the pace |
+//! | Admitted meter | On an adaptive limit with a window of at most a minute | The last window's usage, against the quota |
+//! | Accepted meter | The same | That less the rejected requests, against the pace |
+//!
+//! For example, a preset with 500 requests a minute has a burst of 500 and a headroom of 5 %. When
+//! idle, it grants 475 requests at once. The accepted meter then holds the others back until those
+//! have left the window, although the bucket refills. A request that has waited for that empties the
+//! mirror, so from then on the queue is served evenly, at 475 a minute.
+//!
+//! # Invariants
+//!
+//! - The pace is at least 1 and at most the quota.
+//! - With meters, the mirror is a token bucket. Otherwise it has the limit's algorithm.
+//! - A gate never makes a cost impossible: one above its capacity fits when nothing is in use.
+
+use serde::{Deserialize, Serialize};
+
+use crate::caps;
+use crate::limit::pace::Estimate;
+use crate::limit::usage::{Fit, Usage, bucket_rates, window_rates};
+use crate::model::feedback::{FeedbackSpec, PaceCause};
+use crate::model::spec::Rule;
+use crate::model::time::{LogTime, us};
+
+/// A usage together with the rule that it is counted under.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Tally {
+    pub rule: Rule,
+    pub usage: Usage,
+}
+
+impl Tally {
+    fn holding(rule: Rule, used: u64, now: LogTime) -> Self {
+        Self { rule, usage: Usage::holding(rule, used, now) }
+    }
+
+    pub fn used(&self, now: LogTime) -> u64 {
+        self.usage.used(self.rule, now)
+    }
+
+    fn free(&self, now: LogTime) -> u64 {
+        self.rule.capacity().saturating_sub(self.used(now))
+    }
+
+    fn fit(&self, cost: u64, reserved: u64) -> Fit {
+        self.usage.fit(self.rule, cost.min(self.rule.capacity()), reserved)
+    }
+
+    /// Refunds units that were charged at `charged_at` to a window. A bucket is refilled.
+    fn refund(&mut self, amount: u64, (mark, charged_at): (u128, LogTime), now: LogTime) -> u64 {
+        match &mut self.usage {
+            Usage::Window(window) => {
+                let rates = window_rates(self.rule);
+                window.refund(rates, rates.segment(charged_at).into(), amount, now)
+            }
+            Usage::Fixed(fixed) => fixed.refund(mark, amount),
+            Usage::Bucket(_) | Usage::Concurrency(_) => self.usage.refill(self.rule, amount, now),
+        }
+    }
+
+    /// Forgets all usage. A fixed window stays in its period.
+    fn clear(&mut self, now: LogTime) {
+        match &mut self.usage {
+            Usage::Fixed(fixed) => fixed.used = 0,
+            Usage::Bucket(_) | Usage::Window(_) | Usage::Concurrency(_) => {
+                *self = Self::holding(self.rule, 0, now);
+            }
+        }
+    }
+}
+
+/// The two sliding windows of an adaptive limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Meters {
+    admitted: Tally,
+    pub accepted: Tally,
+}
+
+/// The origin of a charge, which a gate needs in order to refund it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Origin {
+    /// The time of the charge.
+    pub at: LogTime,
+    /// True if the provider rejected the request, so that it has left the accepted meter.
+    pub is_rejected: bool,
+}
+
+/// What happens to a bucket's content when its size changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Growth {
+    /// The added capacity is free at once.
+    Frees,
+    /// The added capacity has to refill.
+    Refills,
+}
+
+/// The gate of one rate limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Gate {
+    /// The configured rule and feedback settings.
+    pub(super) rule: Rule,
+    pub(super) settings: FeedbackSpec,
+    /// The last `limit` that the provider reported.
+    pub(super) provider_limit: Option<u64>,
+    /// The pace, while it is being searched for.
+    pub(super) estimate: Option<Estimate>,
+    pub(super) mirror: Option<Tally>,
+    pub(super) meters: Option<Meters>,
+    /// The time at which the provider resets the quota that it last reported.
+    pub(super) debit_ends: Option<LogTime>,
+    charged_at: LogTime,
+    lowered_at: Option<LogTime>,
+    /// The last time at which the provider reported this quota as nearly used up.
+    pub(super) low_at: Option<LogTime>,
+}
+
+impl Gate {
+    /// Creates a gate that allows what `usage` allows.
+    pub(super) fn new(rule: Rule, settings: FeedbackSpec, usage: &Usage, now: LogTime) -> Self {
+        let mut gate = Self {
+            rule,
+            settings,
+            provider_limit: None,
+            estimate: None,
+            mirror: None,
+            meters: None,
+            debit_ends: None,
+            charged_at: now,
+            lowered_at: None,
+            low_at: None,
+        };
+        if settings.meters(rule.window_ms()) {
+            let used = usage.used(rule, now);
+            let meter = Tally::holding(gate.meter_rule(rule.quota()), used, now);
+            gate.meters = Some(Meters { admitted: meter.clone(), accepted: meter });
+            gate.mirror = Some(Tally::holding(gate.mirror_rule(), used, now));
+        }
+        gate
+    }
+
+    /// Returns true if the configured quota stands for an unknown one.
+    pub(super) fn is_open(&self) -> bool {
+        self.settings.adaptive && self.rule.quota() >= caps::OPEN_QUOTA
+    }
+
+    /// The highest pace that the configuration and the provider's headers allow.
+    pub(super) fn ceiling(&self) -> u64 {
+        let reported = self.provider_limit.filter(|_| self.settings.adaptive);
+        reported.map_or(self.rule.quota(), |limit| limit.min(self.rule.quota()))
+    }
+
+    /// The units per window, including the headroom.
+    pub fn pace(&self) -> u64 {
+        let ceiling = self.ceiling();
+        self.estimate.as_ref().map_or(ceiling, |estimate| estimate.pace.clamp(1, ceiling))
+    }
+
+    /// The reason why the pace is below the quota, if it is.
+    pub fn cause(&self) -> Option<PaceCause> {
+        let cause = match &self.estimate {
+            Some(estimate) if estimate.is_starting() => PaceCause::Starting,
+            Some(_) => PaceCause::Throttled,
+            None => PaceCause::ProviderLimit,
+        };
+        (self.pace() < self.rule.quota()).then_some(cause)
+    }
+
+    pub(super) fn headroom(&self) -> u64 {
+        let is_unknown = self.is_open() && self.cause().is_none();
+        if is_unknown { 0 } else { self.pace() * self.settings.headroom_percent / 100 }
+    }
+
+    /// Scales a part of the quota to the pace.
+    pub fn scaled(&self, amount: u64) -> u64 {
+        scale(amount, self.pace(), self.rule.quota())
+    }
+
+    fn meter_rule(&self, quota: u64) -> Rule {
+        Rule::SlidingWindow { quota, window_ms: self.rule.window_ms().unwrap_or(1) }
+    }
+
+    /// The accepted meter as grants see it: without the headroom.
+    pub(super) fn admitting_rule(&self) -> Rule {
+        self.meter_rule(self.pace() - self.headroom())
+    }
+
+    fn mirror_rule(&self) -> Rule {
+        let burst = self.scaled(self.rule.capacity()).max(1);
+        if self.meters.is_none() {
+            return self.rule.resized(self.pace(), burst);
+        }
+        let quota = self.admitting_rule().quota();
+        let most = match &self.estimate {
+            Some(estimate) if estimate.is_starting() => quota.div_ceil(caps::START_BURST_DIVISOR),
+            Some(_) | None => quota,
+        };
+        let window_ms = self.rule.window_ms().unwrap_or(1);
+        Rule::TokenBucket { quota, window_ms, burst: Some(burst.min(most)) }
+    }
+
+    /// Changes what the pace depends on, and resizes the mirror and the meters to the result.
+    pub(super) fn retune(&mut self, growth: Growth, now: LogTime, change: impl FnOnce(&mut Self)) {
+        self.end_debit(now);
+        let before = self.pace();
+        change(self);
+        if self.pace() < before {
+            self.lowered_at = Some(now);
+        }
+
+        let rule = self.mirror_rule();
+        if let Some(mirror) = &mut self.mirror {
+            if let Usage::Bucket(bucket) = &mut mirror.usage {
+                let (from, to) = (bucket_rates(mirror.rule), bucket_rates(rule));
+                // Without meters the mirror stands for the usage of a whole window, which stays.
+                let keeps_free =
+                    self.meters.is_some() && (growth == Growth::Refills || to.burst < from.burst);
+                bucket.drain(from, now);
+                if keeps_free {
+                    bucket.resize(from, to);
+                }
+                bucket.cap_backlog(to);
+            }
+            mirror.rule = rule;
+        }
+        let rules = (self.meter_rule(self.rule.quota()), self.meter_rule(self.pace()));
+        if let Some(meters) = &mut self.meters {
+            (meters.admitted.rule, meters.accepted.rule) = rules;
+        }
+    }
+
+    /// Makes sure that there is a mirror. A new one starts as a copy of the limit's own usage.
+    pub(super) fn mirror_of(&mut self, usage: &Usage, now: LogTime) -> &mut Tally {
+        let (own, rule) = (self.rule, self.mirror_rule());
+        self.mirror.get_or_insert_with(|| {
+            let mut usage = usage.clone();
+            if let Usage::Bucket(bucket) = &mut usage {
+                bucket.drain(bucket_rates(own), now);
+            }
+            usage.cap_backlog(rule);
+            Tally { rule, usage }
+        })
+    }
+
+    /// Clears the mirror if the provider has reset its quota.
+    pub(super) fn end_debit(&mut self, now: LogTime) {
+        if self.debit_ends.take_if(|ends| *ends <= now).is_some() {
+            self.clear_mirror(now);
+        }
+    }
+
+    pub(super) fn clear_mirror(&mut self, now: LogTime) {
+        self.debit_ends = None;
+        if self.meters.is_none() && self.cause().is_none() {
+            self.mirror = None;
+        }
+        self.mirror.iter_mut().for_each(|mirror| mirror.clear(now));
+    }
+
+    /// Drops a mirror that allows all that `usage` does. Returns true if the gate is then of no use.
+    pub(super) fn tidy(&mut self, usage: &Usage, now: LogTime) -> bool {
+        if self.meters.is_some() {
+            return false;
+        }
+        let adds_nothing = |mirror: &Tally| mirror.used(now) <= usage.used(self.rule, now);
+        if self.cause().is_none() && self.mirror.as_ref().is_some_and(adds_nothing) {
+            self.clear_mirror(now);
+        }
+        self.mirror.is_none() && self.provider_limit.is_none()
+    }
+
+    /// The mirror, unless its debit has ended by `now`.
+    fn mirror_at(&self, now: LogTime) -> Option<&Tally> {
+        self.mirror.as_ref().filter(|_| self.debit_ends.is_none_or(|ends| now < ends))
+    }
+
+    /// The time from which the mirror lets a request pass whatever it counts: at the provider's
+    /// reset, or as a probe. Without probes, one wrong daily `limit` would close the resource for a
+    /// day, and no response could correct it.
+    pub(super) fn opens(&self) -> Fit {
+        let probes = self.meters.is_none() && self.cause().is_some();
+        let probe = probes.then(|| self.charged_at.after_ms(caps::PROBE_INTERVAL_MS));
+        self.debit_ends.into_iter().chain(probe).min().map_or(Fit::OnRelease, Fit::At)
+    }
+
+    /// The time at which a cost fits the meters. A grant needs a unit beyond the headroom to be
+    /// free, and may then reach into the headroom.
+    fn meter_fit(&self, cost: u64, reserved: u64) -> Fit {
+        self.meters.as_ref().map_or(Fit::ALWAYS, |Meters { admitted, accepted }| {
+            admitted.fit(cost, reserved).max(accepted.fit(cost.max(self.headroom() + 1), reserved))
+        })
+    }
+
+    /// The time at which a cost of at least 1 fits beside the units that blocks reserve.
+    pub(super) fn fit(&self, cost: u64, reserved: u64) -> Fit {
+        let mirror = self.mirror.as_ref().map_or(Fit::ALWAYS, |mirror| mirror.fit(cost, reserved));
+        mirror.min(self.opens()).max(self.meter_fit(cost, reserved))
+    }
+
+    /// Estimates the microseconds until `amount` has fit.
+    pub(super) fn fits_in_us(&self, amount: u128, now: LogTime) -> u64 {
+        let fits_in_us = |tally: &Tally, rule| tally.usage.fits_in_us(rule, amount, now);
+        let opens_in_us = self.opens().time().map_or(u64::MAX, |at| at.since_us(now));
+        let mirror = self.mirror_at(now).and_then(|mirror| fits_in_us(mirror, mirror.rule));
+        let meter = self.meters.as_ref().map(|meters| &meters.accepted);
+        let meter = meter.and_then(|meter| fits_in_us(meter, self.admitting_rule()));
+        mirror.unwrap_or(0).min(opens_in_us).max(meter.unwrap_or(0))
+    }
+
+    /// The units that count as used: those of the last window, or else those of the mirror.
+    pub(super) fn used(&self, now: LogTime) -> u64 {
+        let tally = self.meters.as_ref().map(|meters| &meters.accepted).or(self.mirror_at(now));
+        tally.map_or(0, |tally| tally.used(now))
+    }
+
+    /// The rule that [`Gate::used`] is counted under.
+    pub(super) fn shown(&self) -> Option<Rule> {
+        let tally = self.meters.as_ref().map(|meters| &meters.accepted).or(self.mirror.as_ref());
+        tally.map(|tally| tally.rule)
+    }
+
+    /// The units that could be granted now.
+    pub(super) fn free(&self, now: LogTime) -> u64 {
+        let mirror = self.mirror.as_ref().map_or(u64::MAX, |mirror| {
+            self.mirror_at(now).map_or(mirror.rule.capacity(), |mirror| mirror.free(now))
+        });
+        self.meters.as_ref().map_or(mirror, |Meters { admitted, accepted }| {
+            mirror.min(admitted.free(now)).min(accepted.free(now).saturating_sub(self.headroom()))
+        })
+    }
+
+    /// The microseconds until one more unit than now could be granted, if the gate prevents any.
+    pub(super) fn next_unit_in_us(&self, now: LogTime) -> Option<u64> {
+        let next_us = self.fits_in_us(u128::from(self.free(now)) + 1, now);
+        (self.used(now) > 0 || self.free(now) == 0).then_some(next_us)
+    }
+
+    /// The time, possibly past, at which the gate counts nothing.
+    pub(super) fn empty_at(&self) -> LogTime {
+        let empty_at = |tally: &Tally| tally.usage.empty_at(tally.rule);
+        let mirror = self.mirror.as_ref().map_or(LogTime(0), empty_at);
+        let mirror = self.debit_ends.map_or(mirror, |ends| ends.min(mirror));
+        self.meters.as_ref().map_or(mirror, |meters| mirror.max(empty_at(&meters.admitted)))
+    }
+
+    /// Returns true if the gate counts nothing at `now`.
+    pub(super) fn is_empty(&self, now: LogTime) -> bool {
+        let admitted = self.meters.as_ref().map(|meters| &meters.admitted);
+        self.mirror_at(now).into_iter().chain(admitted).all(|tally| tally.used(now) == 0)
+    }
+
+    /// Returns true if the pace has been lowered at or after `time`.
+    pub fn is_lowered_since(&self, time: LogTime) -> bool {
+        self.lowered_at.is_some_and(|at| at >= time)
+    }
+
+    fn tallies(&mut self, now: LogTime) -> impl Iterator<Item = &mut Tally> {
+        self.end_debit(now);
+        let meters = self.meters.iter_mut();
+        self.mirror
+            .iter_mut()
+            .chain(meters.flat_map(|both| [&mut both.admitted, &mut both.accepted]))
+    }
+
+    pub(super) fn charge(&mut self, amount: u64, now: LogTime) {
+        self.charged_at = now;
+        for tally in self.tallies(now) {
+            tally.usage.charge(tally.rule, amount, now);
+            tally.usage.cap_backlog(tally.rule);
+        }
+    }
+
+    pub(super) fn debit(&mut self, amount: u64, now: LogTime) {
+        self.tallies(now).for_each(|tally| _ = tally.usage.debit(tally.rule, amount, now));
+    }
+
+    /// Refunds `unused` units of a charge to the meters, and `refunded` to the mirror. Returns the
+    /// units that the mirror took back.
+    pub(super) fn refund(
+        &mut self,
+        (unused, refunded): (u64, u64),
+        mark: u128,
+        origin: Origin,
+        now: LogTime,
+    ) -> u64 {
+        self.end_debit(now);
+        if let Some(Meters { admitted, accepted }) = &mut self.meters {
+            admitted.refund(unused, (mark, origin.at), now);
+            accepted.refund(if origin.is_rejected { 0 } else { unused }, (mark, origin.at), now);
+        }
+        self.mirror.as_mut().map_or(0, |mirror| mirror.refund(refunded, (mark, origin.at), now))
+    }
+
+    /// Refills the mirror, if it is a token bucket. Returns the units that it took back.
+    pub(super) fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
+        self.end_debit(now);
+        self.mirror.as_mut().map_or(0, |mirror| mirror.usage.refill(mirror.rule, amount, now))
+    }
+
+    /// Takes the charge of a rejected request out of the accepted meter.
+    pub fn reject(&mut self, amount: u64, charged_at: LogTime, now: LogTime) {
+        if let Some(meters) = &mut self.meters {
+            meters.accepted.refund(amount, (0, charged_at), now);
+        }
+    }
+
+    /// Leaves at most `free` units in the mirror at time `at`, so that later grants are evenly
+    /// spaced until the mirror has had time to refill.
+    pub fn space_out(&mut self, free: u64, at: LogTime) {
+        if let (Some(mirror), true) = (&mut self.mirror, self.meters.is_some()) {
+            let used = mirror.rule.capacity().saturating_sub(free).max(mirror.used(at));
+            (*mirror, self.debit_ends) = (Tally::holding(mirror.rule, used, at), None);
+        }
+    }
+
+    /// Spaces out the grants from this one on if the meters have held it back for long. Otherwise
+    /// the burst that filled them would repeat in every window, with nothing granted in between.
+    pub fn space_out_if_saturated(&mut self, cost: u64, arrived: LogTime, now: LogTime) {
+        let long_us = us(self.rule.window_ms().unwrap_or(0)) / caps::SATURATED_WINDOW_DIVISOR;
+        let waited_long = arrived.after_us(long_us);
+        if waited_long < now && !self.meter_fit(cost.max(1), 0).is_by(waited_long) {
+            self.space_out(cost, now);
+        }
+    }
+
+    pub(super) fn enter_period(&mut self, generation: u64, ends_at: LogTime) {
+        if let Some(Tally { usage: Usage::Fixed(fixed), .. }) = &mut self.mirror {
+            if fixed.generation != generation {
+                self.debit_ends = None;
+            }
+            fixed.enter(generation, ends_at);
+        }
+    }
+}
+
+/// `amount * numerator / denominator`, rounded down.
+pub(super) fn scale(amount: u64, numerator: u64, denominator: u64) -> u64 {
+    let scaled = u128::from(amount) * u128::from(numerator) / u128::from(denominator.max(1));
+    u64::try_from(scaled).unwrap_or(u64::MAX)
+}

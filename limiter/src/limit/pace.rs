@@ -1,0 +1,267 @@
+//! Estimates a provider's quota from its rejections.
+//!
+//! A rejection cuts the pace to a little below what the provider accepted. Successes then raise it:
+//! slowly for the length of a *plateau*, which brings it just past the rejected pace, and ever faster
+//! after that. The plateau is short while the estimate is new, and grows while further rejections
+//! confirm it.
+//!
+//! For example, a provider accepts 600 requests a minute and the quota is 6,000. The first
+//! rejections cut the pace to about 570, with a plateau of four seconds. Each probe that is rejected
+//! near 600 lengthens the plateau, up to five minutes. If the provider's quota doubles, the next
+//! probe meets no rejection, and the pace follows.
+
+use serde::{Deserialize, Serialize};
+
+use crate::caps;
+use crate::limit::gate::{Gate, Growth, scale};
+use crate::limit::usage::{Usage, window_rates};
+use crate::model::time::{LogTime, us};
+
+const SECOND_US: u64 = 1_000_000;
+/// The share of an estimated quota that is admitted after a cut, in percent.
+const CUT_PERCENT: u64 = 94;
+/// The rise during one plateau, in thousandths.
+const PLATEAU_RISE: u64 = 80;
+/// After its plateau, the rise grows with this power of the time since the cut.
+const RISE_POWER: u32 = 5;
+/// The plateau of an unconfirmed estimate is the window divided by this number.
+const PLATEAU_MIN_DIVISOR: u64 = 15;
+/// The longest plateau in windows, unless a rejection costs a long pause.
+const PLATEAU_MAX_WINDOWS: u64 = 5;
+/// A plateau lasts this many times as long as the pause that a rejection causes.
+const PLATEAU_PAUSES: u64 = 8;
+/// A pause is long from the window divided by this number.
+const LONG_PAUSE_DIVISOR: u64 = 8;
+/// A round with at most this many accepted requests shows that the pace was far too high.
+const SHORT_ROUND: u64 = 20;
+/// The estimate after such a round, in percent of the rate, unless more was accepted.
+const SHORT_ROUND_PERCENT: u64 = 60;
+/// A round with more accepted requests than this has few enough rejections to be chance.
+const LONG_ROUND: u64 = 100;
+/// The plateau of a confirmed estimate lasts for at least this many requests.
+const PLATEAU_REQUESTS: u64 = 150;
+/// The pace binds while the mirror has fewer requests than this free, plus a second's worth.
+const BINDING_REQUESTS: u64 = 8;
+
+/// A pace that comes from successes and rejections.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Estimate {
+    pub(super) pace: u64,
+    /// The fraction of a unit that the pace has risen beyond that, in thousandths.
+    fraction: u64,
+    /// `None` until the first rejection.
+    cut: Option<Cut>,
+}
+
+/// The last cut of a pace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Cut {
+    /// The estimated quota of the provider.
+    quota: u64,
+    /// The units that the provider had accepted in the last window.
+    accepted: u64,
+    /// The time since which rejections have confirmed about this quota.
+    confirmed_since: LogTime,
+    plateau_from: LogTime,
+    plateau_us: u64,
+}
+
+impl Estimate {
+    pub(super) fn starting() -> Self {
+        Self { pace: caps::START_PACE, fraction: 0, cut: None }
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        self.cut.is_none()
+    }
+}
+
+/// One reaction to rejections, and what was true before it. Rejections of requests that were in
+/// flight arrive later, so the cut is computed again from this for each of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub at: LogTime,
+    /// The end of its pause.
+    pub resumes_at: LogTime,
+    /// True if the provider asked for that pause.
+    has_delay: bool,
+    /// The requests that were granted since the previous reaction and not rejected; `None` for the
+    /// first reaction.
+    pub accepted: Option<u64>,
+    before: Option<Estimate>,
+    /// The units per window that were admitted, without the headroom.
+    rate: u64,
+    /// True if requests were sent at that rate.
+    was_binding: bool,
+}
+
+impl Round {
+    /// Returns true for a streak that is more likely chance than a lower quota: it came below a
+    /// rate that the provider has accepted, after many successes. If the quota is lower, another
+    /// one follows soon.
+    fn is_doubtful(&self) -> bool {
+        let last = self.before.as_ref().and_then(|before| before.cut);
+        !self.has_delay
+            && self.accepted.is_some_and(|accepted| accepted > LONG_ROUND)
+            && last.is_some_and(|last| self.rate < last.quota)
+    }
+}
+
+impl Gate {
+    fn window_us(&self) -> u64 {
+        us(self.rule.window_ms().unwrap_or(1))
+    }
+
+    /// The units that the provider accepted in the last window; `None` without meters.
+    pub fn accepted(&self, now: LogTime) -> Option<u64> {
+        self.meters.as_ref().map(|meters| meters.accepted.used(now))
+    }
+
+    /// Returns true if the provider has reported this quota as nearly used up since `time`.
+    pub fn is_low_since(&self, time: LogTime) -> bool {
+        self.low_at.is_some_and(|at| at >= time)
+    }
+
+    /// Returns true if the pace has been learned from the provider.
+    pub fn is_learned(&self) -> bool {
+        self.cause().is_some() && self.estimate != Some(Estimate::starting())
+    }
+
+    /// Returns true if requests of this cost use up all that the pace admits.
+    fn is_binding(&self, cost: u64, now: LogTime) -> bool {
+        let per_second = scale(self.pace(), SECOND_US, self.window_us().max(60 * SECOND_US));
+        self.free(now) < cost.saturating_mul(BINDING_REQUESTS).saturating_add(per_second)
+    }
+
+    /// Begins a reaction to the rejection of a request of this cost.
+    pub fn begin_round(
+        &self,
+        cost: u64,
+        accepted: Option<u64>,
+        (resumes_at, has_delay): (LogTime, bool),
+        now: LogTime,
+    ) -> Round {
+        Round {
+            at: now,
+            resumes_at,
+            has_delay,
+            accepted,
+            before: self.estimate.clone(),
+            rate: self.admitting_rule().quota(),
+            was_binding: self.is_binding(cost, now),
+        }
+    }
+
+    /// Sets the pace that follows from a round. `cost` is that of a rejected request.
+    pub fn cut(&mut self, round: &Round, cost: u64, now: LogTime) {
+        let accepted = self.accepted(round.at).unwrap_or(0);
+        let cut = if accepted == 0 || round.accepted == Some(0) {
+            self.cut_after_silence(round)
+        } else if round.is_doubtful() {
+            None
+        } else {
+            Some(self.cut_after(round, accepted, cost))
+        };
+        let estimate = cut.map(|cut| Estimate {
+            pace: scale(cut.quota, CUT_PERCENT, 100 - self.settings.headroom_percent).max(1),
+            fraction: 0,
+            cut: Some(cut),
+        });
+        let estimate = estimate.or_else(|| round.before.clone());
+        let estimate = estimate.filter(|estimate| estimate.pace < self.ceiling());
+        self.retune(Growth::Refills, now, |gate| gate.estimate = estimate);
+    }
+
+    /// The cut after a round in which the provider accepted something.
+    fn cut_after(&self, round: &Round, accepted: u64, cost: u64) -> Cut {
+        let (window_us, pause_us) = (self.window_us(), round.resumes_at.since_us(round.at));
+        // What was accepted in a short burst, before a short pause, says little about a window.
+        let span_us = (self.busy_us(round.at) + pause_us).clamp(1, window_us);
+        let measured = scale(accepted, window_us, span_us);
+        // The average of the last window is too low if the pace has risen during it.
+        let percent = match round.accepted {
+            _ if !round.was_binding || pause_us >= window_us / LONG_PAUSE_DIVISOR => 0,
+            Some(0..=SHORT_ROUND) => SHORT_ROUND_PERCENT,
+            Some(_) | None => 100,
+        };
+        let quota = measured.max(scale(round.rate, percent, 100));
+        let quota = quota.min(scale(round.rate, 103, 100)).max(1);
+
+        let last = round.before.as_ref().and_then(|before| before.cut);
+        let confirms =
+            |last: &Cut| round.was_binding && (50..150).contains(&scale(quota, 100, last.quota));
+        let confirmed_since = last.filter(confirms).map_or(round.at, |last| last.confirmed_since);
+        let for_evidence_us = round.at.since_us(confirmed_since).saturating_mul(3);
+        // Each probe costs several rejections, which a low quota must spread over a longer time.
+        let is_confirmed = last.is_some_and(|last| confirms(&last)) && accepted >= quota / 2;
+        let for_requests_us = scale(window_us, cost.saturating_mul(PLATEAU_REQUESTS), quota);
+        let for_evidence_us = for_evidence_us.max(if is_confirmed { for_requests_us } else { 0 });
+        // A handful of requests in a quiet hour does not justify a long plateau.
+        let for_pause_us = pause_us.saturating_mul(PLATEAU_PAUSES);
+        let for_pause_us = for_pause_us.min(scale(accepted, window_us / 6, cost));
+        let plateau_us = for_evidence_us
+            .clamp(window_us / PLATEAU_MIN_DIVISOR, window_us * PLATEAU_MAX_WINDOWS)
+            .max(for_pause_us);
+        Cut { quota, accepted, confirmed_since, plateau_from: round.resumes_at, plateau_us }
+    }
+
+    /// The cut, if any, after a round in which the provider accepted nothing. It is down, or its
+    /// window is full. If that lasts, what it accepted before is the best estimate in both cases.
+    fn cut_after_silence(&self, round: &Round) -> Option<Cut> {
+        let (window_us, last) = (self.window_us(), round.before.as_ref()?.cut?);
+        let has_lasted = round.resumes_at.since_us(round.at) >= window_us / LONG_PAUSE_DIVISOR;
+        has_lasted.then(|| Cut {
+            quota: last.quota.min(last.accepted),
+            plateau_from: round.resumes_at,
+            plateau_us: last.plateau_us.max(window_us * 3),
+            ..last
+        })
+    }
+
+    /// The time since the oldest request in the accepted meter.
+    fn busy_us(&self, now: LogTime) -> u64 {
+        let Some(meter) = self.meters.as_ref().map(|meters| &meters.accepted) else { return 0 };
+        let Usage::Window(window) = &meter.usage else { return 0 };
+        let leaves_in_us = window.next_unit_in_us(window_rates(meter.rule), now);
+        leaves_in_us.map_or(0, |leaves_in_us| self.window_us().saturating_sub(leaves_in_us))
+    }
+
+    /// Ends the plateau, because the evidence for it no longer applies.
+    pub fn doubt(&mut self, now: LogTime) {
+        let plateau_us = self.window_us() / PLATEAU_MIN_DIVISOR;
+        if let Some(Estimate { cut: Some(cut), .. }) = &mut self.estimate {
+            *cut = Cut { confirmed_since: now, plateau_from: now, plateau_us, ..*cut };
+        }
+    }
+
+    /// Raises a pace that binds, for the success of a request of this cost.
+    pub fn raise(&mut self, cost: u64, now: LogTime) {
+        let Some(estimate) = self.estimate.as_ref().filter(|_| self.is_binding(cost, now)) else {
+            return;
+        };
+        let rise = u128::from(cost) * u128::from(self.gain(estimate.cut, now));
+        let rise = rise + u128::from(estimate.fraction);
+        // No single request more than doubles the pace.
+        let whole = u64::try_from(rise / 1000).unwrap_or(u64::MAX).min(estimate.pace);
+        let fraction = u64::try_from(rise % 1000).unwrap_or(0);
+        let raised = Estimate { pace: estimate.pace + whole, fraction, cut: estimate.cut };
+        let is_starting = raised.is_starting();
+        let raised = Some(raised).filter(|raised| raised.pace < self.ceiling());
+        self.retune(Growth::Refills, now, |gate| gate.estimate = raised);
+        if is_starting {
+            self.refill(2, now);
+        }
+    }
+
+    /// The rise of the pace for each unit that succeeds, in thousandths. A window has as many
+    /// successes as the pace, so this is also the relative rise per window.
+    fn gain(&self, cut: Option<Cut>, now: LogTime) -> u64 {
+        let most = caps::START_PACE * 1000;
+        cut.map_or(most, |cut| {
+            let age_us = now.since_us(cut.plateau_from).max(cut.plateau_us);
+            let gain = scale(PLATEAU_RISE * 1000, self.window_us(), cut.plateau_us);
+            let gain = (0..RISE_POWER).fold(gain, |gain, _| scale(gain, age_us, cut.plateau_us));
+            (gain / 1000).clamp(1, most)
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! Tells a streak of rejections from a stray one, and remembers the last reaction to a streak.
+
+use serde::{Deserialize, Serialize};
+
+use crate::limit::pace::Round;
+use crate::model::time::LogTime;
+
+/// The outcomes that count as recent, out of the 128 that are kept.
+const RECENT: u32 = 20;
+/// The recent rejections that cause a reaction. Each older one raises this by one, up to twice the
+/// number, because a provider that rejects at random has short streaks too.
+const RECENT_REJECTIONS: u32 = 3;
+/// The rejections among all kept outcomes that cause a reaction.
+const REJECTIONS_MAX: u32 = 9;
+
+/// The recent outcomes of an adaptive resource.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pacer {
+    /// One bit for each outcome, set for a rejection. The lowest is the newest.
+    outcomes: u128,
+    /// The requests that were granted since the last reaction, and not rejected.
+    pub accepted: u64,
+    pub last: Option<Reaction>,
+}
+
+/// The last reaction to rejections.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reaction {
+    pub round: Round,
+    /// The time of the reaction before it.
+    pub began: LogTime,
+    /// The counter id of the limit that is cut; `None` if the provider's headers explain the
+    /// rejections.
+    pub limit: Option<u32>,
+    /// The units accepted in the last window by counter id, which describe the mix of loads.
+    pub mix: Vec<(u32, u64)>,
+}
+
+impl Pacer {
+    pub fn count_success(&mut self) {
+        self.outcomes <<= 1;
+    }
+
+    /// Counts a rejection. Returns true if it is not a stray one.
+    pub fn count_rejection(&mut self) -> bool {
+        self.outcomes = self.outcomes << 1 | 1;
+        let (all, older) = (self.outcomes.count_ones(), (self.outcomes >> RECENT).count_ones());
+        (self.last.is_some() && self.accepted == 0)
+            || self.outcomes.trailing_ones() >= RECENT_REJECTIONS
+            || all - older >= RECENT_REJECTIONS + older.min(RECENT_REJECTIONS)
+            || all >= REJECTIONS_MAX
+    }
+
+    /// Forgets the streak that a reaction has answered.
+    pub fn end_streak(&mut self) {
+        self.outcomes = self.outcomes >> RECENT << RECENT;
+    }
+
+    /// Returns true if the last reaction covers a request that was sent at this time.
+    pub fn covers(&self, sent_at: LogTime) -> bool {
+        self.last.as_ref().is_some_and(|last| sent_at <= last.round.at)
+    }
+}

@@ -1,0 +1,88 @@
+//! A state machine with one resource, and the definitions that presets give.
+
+use ratequeue_limiter::{
+    Acquire, Algorithm, Applied, Command, Condition, Cost, FeedbackSpec, Kind, LEVEL_MAX, LaneName,
+    LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec,
+    RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
+};
+
+pub const LIMITS: [&str; 2] = ["rpm", "tpm"];
+
+pub struct Group {
+    pub state: State,
+    pub now: LogTime,
+    index: u64,
+}
+
+impl Group {
+    pub fn with(spec: &ResourceSpec) -> Self {
+        let mut group = Self { state: State::at_level(LEVEL_MAX), now: LogTime(0), index: 0 };
+        let (request, spec, condition) = (group.request(), spec.clone(), Condition::Any);
+        let put = PutResource { request, resource: resource(), spec, condition, pattern: None };
+        group.apply(Command::PutResource(put)).outcomes.remove(0).unwrap();
+        group
+    }
+
+    pub fn apply(&mut self, command: Command) -> Applied {
+        self.index += 1;
+        self.state.apply(self.index, self.now, vec![command])
+    }
+
+    pub fn seconds(&self) -> f64 {
+        self.now.0 as f64 / 1e6
+    }
+
+    pub fn check(&self) {
+        self.state.check().unwrap();
+    }
+
+    fn request(&self) -> RequestId {
+        RequestId::new(&format!("r{}", self.index)).unwrap()
+    }
+
+    /// An acquire that waits as long as it takes. An empty lane is the default one.
+    pub fn wait(&self, lane: &str, load: u64) -> Command {
+        Command::Acquire(Acquire {
+            request: self.request(),
+            resource: resource(),
+            load: Load::Scalar(load),
+            priority: Priority::DEFAULT,
+            wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
+            ttl_ms: None,
+            metadata: Metadata::default(),
+            lane: LaneName::new(lane).ok(),
+            alternatives: Vec::new(),
+        })
+    }
+}
+
+fn resource() -> ResourceName {
+    ResourceName::new("api").unwrap()
+}
+
+pub fn name(limit: &str) -> LimitName {
+    LimitName::new(limit).unwrap()
+}
+
+/// A preset with these requests and tokens per minute. Infinity stands for no number.
+pub fn preset(quotas: [f64; 2]) -> ResourceSpec {
+    let limits =
+        LIMITS.iter().zip([Cost::One, Cost::Load]).zip(quotas).map(|((limit, cost), quota)| {
+            let quota = Some((quota as u64).min(caps::OPEN_QUOTA));
+            let draft = LimitDraft {
+                kind: Some(Kind::Rate),
+                algorithm: Some(Algorithm::TokenBucket),
+                quota,
+                window_ms: Some(60_000),
+                burst: quota,
+                overdraft: Some(cost == Cost::Load),
+                cost: Some(cost),
+                ..LimitDraft::default()
+            };
+            (name(limit), draft)
+        });
+    let queue = QueueSpec { max_wait_ms: caps::DURATION_MS_MAX, ..QueueSpec::default() };
+    let feedback = FeedbackSpec { max_pause_ms: 60_000, headroom_percent: 5, adaptive: true };
+    let spec = ResourceSpec::new(limits.collect(), queue, LeaseSpec::default());
+    spec.unwrap().with_feedback(feedback).unwrap()
+}

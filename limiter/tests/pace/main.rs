@@ -1,0 +1,331 @@
+//! The adaptive pace over simulated hours: a resource uses nearly all of the provider's real quota
+//! with few rejections, whether or not its numbers are right, and is invisible below that quota.
+//!
+//! Run with `--nocapture` to see the figures.
+
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation)]
+#![allow(clippy::float_arithmetic, clippy::disallowed_types, missing_docs)]
+
+mod group;
+mod provider;
+mod run;
+
+use std::ops::Range;
+
+use group::preset;
+use provider::Algorithm::{Bucket, Fixed, Sliding};
+use provider::{Delay, MINUTE, Provider};
+use ratequeue_limiter::ResourceSpec;
+use run::{History, Workload, run};
+
+const NO_NUMBERS: f64 = f64::INFINITY;
+/// The configured quota as a multiple of the real one.
+const WRONG: [f64; 3] = [2.0, 10.0, NO_NUMBERS];
+
+/// A preset whose numbers are a multiple of the provider's.
+fn configured(provider: &Provider, factor: f64) -> ResourceSpec {
+    preset(provider.quotas.map(|quota| quota * factor))
+}
+
+/// Enough workers to saturate the provider, with fast or slow responses.
+fn saturating(provider: &Provider, seed: u64) -> Workload {
+    let per_minute = provider.quotas[0].min(provider.quotas[1] / 500.0);
+    Workload::saturating((per_minute as u32 / 4).clamp(20, 500), [0.3, 3.0][seed as usize % 2])
+}
+
+/// Providers without headers, each with a small, a usual and a large quota of requests, and with
+/// one of tokens.
+fn providers() -> impl Iterator<Item = Provider> {
+    let kinds = [
+        (Bucket(2.0), Delay::None),
+        (Bucket(MINUTE), Delay::None),
+        (Bucket(MINUTE), Delay::Exact),
+        (Sliding, Delay::None),
+        (Sliding, Delay::Exact),
+        (Fixed(17.0), Delay::None),
+        (Fixed(41.0), Delay::Minute),
+    ];
+    kinds.into_iter().flat_map(|(algorithm, delay)| {
+        [[120.0, 1e10], [600.0, 1e10], [2_400.0, 1e10], [5_000.0, 150_000.0]].map(|quotas| {
+            Provider::new(algorithm, 0).with(|it| (it.quotas, it.delay) = (quotas, delay))
+        })
+    })
+}
+
+/// Collects the runs that miss their targets, so that a failure shows all of them.
+#[derive(Default)]
+struct Verdicts(Vec<String>);
+
+impl Verdicts {
+    fn judge(
+        &mut self,
+        label: &str,
+        history: &History,
+        minutes: Range<u32>,
+        share: f64,
+        rejected: f64,
+    ) {
+        let seen = (history.share(&minutes), history.rejected(&minutes));
+        let line =
+            format!("{label}, minutes {minutes:?}: {:.0} % used, {:.1} % rejected", seen.0, seen.1);
+        println!("{line}");
+        if seen.0 < share || seen.1 > rejected {
+            self.0.push(format!("{line}; {:?}", history.series()));
+        }
+    }
+
+    fn assert_met(self) {
+        assert!(self.0.is_empty(), "missed:\n{}", self.0.join("\n"));
+    }
+}
+
+fn label(provider: &Provider, factor: f64) -> String {
+    let Provider { algorithm, delay, quotas, .. } = provider;
+    format!("{algorithm:?} {delay:?} {quotas:?}, configured x{factor}")
+}
+
+#[test]
+fn correct_numbers_use_the_quota_without_rejections() {
+    let mut verdicts = Verdicts::default();
+    for (seed, provider) in (0..).zip(providers()) {
+        for has_headers in [false, true] {
+            // A bucket of two seconds has no meaningful `remaining` for a minute.
+            let has_headers = has_headers && provider.algorithm != Bucket(2.0);
+            let provider = provider.clone().with(|it| it.has_headers = has_headers);
+            let (spec, workload) = (configured(&provider, 1.0), saturating(&provider, seed));
+            let history = run(&spec, provider.clone(), workload, 8, seed);
+            verdicts.judge(&label(&provider, 1.0), &history, 2..8, 90.0, 1.0);
+            assert_eq!(history.failed_jobs(), 0, "{provider:?}");
+        }
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn limit_headers_are_followed_up_and_down() {
+    let mut verdicts = Verdicts::default();
+    for (seed, provider) in (0..).zip(providers().filter(|it| it.algorithm != Bucket(2.0))) {
+        for factor in [2.0, 0.5] {
+            let change = (6.0 * MINUTE, factor);
+            let provider = provider.clone().with(|it| (it.has_headers, it.change) = (true, change));
+            let (spec, workload) = (configured(&provider, NO_NUMBERS), saturating(&provider, seed));
+            let history = run(&spec, provider.clone(), workload, 12, seed);
+            let label = format!("{}, then x{factor}", label(&provider, NO_NUMBERS));
+            verdicts.judge(&label, &history, 2..6, 90.0, 1.0);
+            verdicts.judge(&label, &history, 8..12, 90.0, 1.0);
+            assert_eq!(history.failed_jobs(), 0, "{label}");
+        }
+    }
+    verdicts.assert_met();
+}
+
+fn assert_rejections_find_the_quota(factor: f64) {
+    let mut verdicts = Verdicts::default();
+    for (seed, provider) in (0..).zip(providers()) {
+        let (spec, workload) =
+            (configured(&provider, factor), saturating(&provider, seed + seed / 4));
+        let minutes = if provider.quotas[0] == 2_400.0 { 15 } else { 60 };
+        let history = run(&spec, provider.clone(), workload, minutes, seed);
+        let share = if provider.delay == Delay::Minute { 75.0 } else { 85.0 };
+        verdicts.judge(&label(&provider, factor), &history, 2..8, share, 4.0);
+        verdicts.judge(&label(&provider, factor), &history, 2..minutes, share, 4.0);
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn rejections_find_a_quota_that_is_configured_twice_too_high() {
+    assert_rejections_find_the_quota(2.0);
+}
+
+#[test]
+fn rejections_find_a_quota_that_is_configured_ten_times_too_high() {
+    assert_rejections_find_the_quota(10.0);
+}
+
+#[test]
+fn rejections_find_a_quota_without_numbers() {
+    assert_rejections_find_the_quota(NO_NUMBERS);
+}
+
+#[test]
+fn a_provider_without_any_burst_is_followed() {
+    let mut verdicts = Verdicts::default();
+    for (seed, rpm) in [(0, 120), (1, 600)] {
+        for factor in [1.0, 2.0, NO_NUMBERS] {
+            let provider = Provider::new(Bucket(0.0), rpm);
+            let history = run(
+                &configured(&provider, factor),
+                provider.clone(),
+                saturating(&provider, seed),
+                20,
+                seed,
+            );
+            verdicts.judge(
+                &label(&provider, factor),
+                &history,
+                2..20,
+                if factor == 1.0 { 90.0 } else { 75.0 },
+                4.0,
+            );
+        }
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn random_rejections_do_not_throttle() {
+    let mut verdicts = Verdicts::default();
+    for (seed, provider) in (0..).zip(providers().filter(|it| it.delay == Delay::None)) {
+        for factor in [1.0, WRONG[seed as usize % 3]] {
+            let provider = provider.clone().with(|it| it.random = 0.02);
+            let (spec, workload) = (configured(&provider, factor), saturating(&provider, seed));
+            let history = run(&spec, provider.clone(), workload, 15, seed);
+            verdicts.judge(&label(&provider, factor), &history, 2..15, 85.0, 6.0);
+        }
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn the_pace_survives_an_outage() {
+    let mut verdicts = Verdicts::default();
+    for (seed, provider) in (0..).zip(providers().filter(|it| it.delay == Delay::None)) {
+        for factor in [1.0, WRONG[seed as usize % 3]] {
+            let provider = provider.clone().with(|it| it.outage = 4.0 * MINUTE..6.0 * MINUTE);
+            let (spec, workload) = (configured(&provider, factor), saturating(&provider, seed));
+            let history = run(&spec, provider.clone(), workload, 12, seed);
+            verdicts.judge(&label(&provider, factor), &history, 8..12, 85.0, 4.0);
+            let second_minute = history.within(&(5..6)).count();
+            assert!(second_minute <= 12, "{second_minute} requests to a provider that is down");
+        }
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn a_quota_that_changes_without_headers_is_found_again() {
+    let mut verdicts = Verdicts::default();
+    for algorithm in [Bucket(2.0), Sliding] {
+        for factor in [2.0, 0.5] {
+            let provider =
+                Provider::new(algorithm, 300).with(|it| it.change = (30.0 * MINUTE, factor));
+            let history = run(
+                &configured(&provider, NO_NUMBERS),
+                provider.clone(),
+                saturating(&provider, 0),
+                60,
+                0,
+            );
+            let from = if factor > 1.0 { 42 } else { 32 };
+            verdicts.judge(&format!("{algorithm:?} then x{factor}"), &history, from..60, 85.0, 4.0);
+        }
+    }
+    verdicts.assert_met();
+}
+
+/// Bursts of 88 % of a quota of 600, with 70 seconds between them.
+fn bursts(from: f64) -> Vec<f64> {
+    (0..8).flat_map(|nth| (0..528).map(move |_| from + 70.0 * f64::from(nth))).collect()
+}
+
+#[test]
+fn a_workload_below_the_quota_never_waits() {
+    let steady: Vec<f64> = (0..5_280).map(|nth| f64::from(nth) * MINUTE / 528.0).collect();
+    for algorithm in [Bucket(MINUTE), Sliding] {
+        for (jobs, has_headers) in
+            [(bursts(0.0), false), (bursts(0.0), true), (steady.clone(), true)]
+        {
+            let provider = Provider::new(algorithm, 600).with(|it| it.has_headers = has_headers);
+            let count = jobs.len();
+            let history =
+                run(&configured(&provider, 1.0), provider, Workload::of_jobs(jobs), 11, 0);
+            assert_eq!(history.sent.len(), count);
+            assert!(
+                history.sent.iter().all(|sent| sent.is_ok && sent.waited == 0.0),
+                "{algorithm:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn bursts_start_at_once_when_the_quota_is_learned() {
+    for has_headers in [true, false] {
+        let provider = Provider::new(Sliding, 600).with(|it| it.has_headers = has_headers);
+        // Without headers, only a backlog reveals the quota.
+        let mut jobs = vec![0.0; if has_headers { 1 } else { 2_000 }];
+        jobs.extend(bursts(10.0 * MINUTE));
+        let history =
+            run(&configured(&provider, NO_NUMBERS), provider, Workload::of_jobs(jobs), 20, 0);
+        assert_eq!(history.within(&(10..20)).count(), 8 * 528);
+        let late = history.within(&(10..20)).filter(|sent| !sent.is_ok || sent.waited > 0.0);
+        assert_eq!(late.count(), 0, "headers: {has_headers}");
+    }
+}
+
+#[test]
+fn a_cold_start_is_no_stampede() {
+    let provider = Provider::new(Bucket(MINUTE), 100_000);
+    let jobs = vec![5.0 * MINUTE; 1_000];
+    let history = run(&configured(&provider, NO_NUMBERS), provider, Workload::of_jobs(jobs), 6, 0);
+    let sent_by =
+        |seconds| history.sent.iter().filter(|sent| sent.at < 5.0 * MINUTE + seconds).count();
+    assert_eq!(sent_by(0.9), 4);
+    assert_eq!(sent_by(15.0), 1_000);
+}
+
+#[test]
+fn a_rejection_in_a_quiet_hour_does_not_throttle_the_next_busy_one() {
+    let mut verdicts = Verdicts::default();
+    for (factor, busy_from) in [(1.0, 32), (1.0, 60), (NO_NUMBERS, 60)] {
+        let outage = 30.0 * MINUTE..30.5 * MINUTE;
+        let provider = Provider::new(Bucket(MINUTE), 1_200).with(|it| it.outage = outage);
+        let workload = Workload {
+            jobs: (0..busy_from * 6).map(|nth| f64::from(nth) * 10.0).collect(),
+            workers: vec![f64::from(busy_from) * MINUTE; 200],
+            ..Workload::saturating(0, 1.0)
+        };
+        let history = run(&configured(&provider, factor), provider, workload, busy_from + 5, 0);
+        assert!(history.rejected(&(30..31)) > 25.0);
+        let minutes = busy_from + u32::from(busy_from < 60) * 2..busy_from + 5;
+        verdicts.judge(&format!("x{factor}"), &history, minutes, 85.0, 4.0);
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn a_changed_mix_of_loads_does_not_leave_the_wrong_limit_cut() {
+    let smaller: fn(f64) -> f64 = |at| if at < 20.0 * MINUTE { 5_000.0 } else { 100.0 };
+    let larger: fn(f64) -> f64 = |at| if at < 20.0 * MINUTE { 100.0 } else { 5_000.0 };
+    let mut verdicts = Verdicts::default();
+    for (tokens, mix) in [(smaller, "smaller"), (larger, "larger")] {
+        for quotas in [[NO_NUMBERS; 2], [1_200.0, 5e6], [6_000.0, 1e6]] {
+            let provider = Provider::new(Sliding, 0).with(|it| it.quotas = [600.0, 500_000.0]);
+            let workload = Workload { tokens, ..Workload::saturating(50, 1.0) };
+            let history = run(&preset(quotas), provider, workload, 35, 0);
+            verdicts.judge(&format!("{quotas:?}, {mix} loads"), &history, 24..35, 85.0, 4.0);
+        }
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn a_preset_admits_no_more_than_its_quota_in_any_minute() {
+    // The provider's quota is larger, smaller, or enforced over seconds.
+    for (algorithm, rpm) in [(Bucket(MINUTE), 5_000), (Sliding, 250), (Bucket(2.0), 500)] {
+        let provider = Provider::new(algorithm, rpm).with(|it| it.random = 0.02);
+        let history = run(&preset([500.0, 1e9]), provider, Workload::saturating(900, 1.0), 10, 0);
+        let most = history.sent.windows(501).map(|sent| sent[500].at - sent[0].at).reduce(f64::min);
+        assert!(most.unwrap() >= MINUTE, "{algorithm:?}: 501 requests in {most:?} s");
+    }
+}
+
+#[test]
+fn a_saturated_resource_grants_evenly_after_its_first_burst() {
+    let provider = Provider::new(Bucket(MINUTE), 600);
+    let history = run(&configured(&provider, 1.0), provider, Workload::saturating(900, 1.0), 10, 0);
+    let sent: Vec<_> = history.within(&(2..10)).collect();
+    let longest_gap = sent.windows(2).map(|sent| sent[1].at - sent[0].at).fold(0.0, f64::max);
+    assert!(longest_gap < 2.0, "{longest_gap} s without a grant");
+}

@@ -1,0 +1,154 @@
+//! Providers with the usual algorithms. They share no code with the limiter.
+
+use std::collections::VecDeque;
+
+/// A minute in seconds, the unit of all times here.
+pub const MINUTE: f64 = 60.0;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Algorithm {
+    /// A token bucket that holds this many seconds of its quota, and at least one request.
+    Bucket(f64),
+    Sliding,
+    /// A fixed minute that begins at this offset.
+    Fixed(f64),
+}
+
+/// The `Retry-After` of a 429.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Delay {
+    None,
+    /// The whole seconds until the request fits.
+    Exact,
+    Minute,
+}
+
+#[derive(Debug, Clone)]
+pub struct Provider {
+    pub algorithm: Algorithm,
+    /// Requests and tokens per minute.
+    pub quotas: [f64; 2],
+    pub delay: Delay,
+    pub has_headers: bool,
+    /// The share of requests that it rejects whatever the quota.
+    pub random: f64,
+    /// The time in which it rejects everything.
+    pub outage: std::ops::Range<f64>,
+    /// The time from which the quotas are multiplied by a factor.
+    pub change: (f64, f64),
+    counts: [Count; 2],
+}
+
+#[derive(Debug, Clone, Default)]
+struct Count {
+    used: f64,
+    at: f64,
+    charges: VecDeque<(f64, f64)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Response {
+    pub is_ok: bool,
+    pub retry_after: Option<f64>,
+    /// `limit` and `remaining` of requests and tokens.
+    pub headers: Option<[(f64, f64); 2]>,
+}
+
+impl Provider {
+    /// A provider without headers that limits only requests.
+    pub fn new(algorithm: Algorithm, rpm: u32) -> Self {
+        Self {
+            algorithm,
+            quotas: [rpm.into(), 1e11],
+            delay: Delay::None,
+            has_headers: false,
+            random: 0.0,
+            outage: 0.0..0.0,
+            change: (0.0, 1.0),
+            counts: Default::default(),
+        }
+    }
+
+    pub fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
+        change(&mut self);
+        self
+    }
+
+    pub fn quotas_at(&self, now: f64) -> [f64; 2] {
+        self.quotas.map(|quota| if now < self.change.0 { quota } else { quota * self.change.1 })
+    }
+
+    /// Answers a request. `dice` is uniform in 0 to 1.
+    pub fn request(&mut self, tokens: f64, now: f64, dice: f64) -> Response {
+        if self.outage.contains(&now) || dice < self.random {
+            return Response { is_ok: false, retry_after: None, headers: None };
+        }
+        let (quotas, costs, algorithm) = (self.quotas_at(now), [1.0, tokens], self.algorithm);
+        let capacities = [0, 1].map(|nth| match algorithm {
+            Algorithm::Bucket(seconds) => (quotas[nth] * seconds / MINUTE).max(costs[nth]),
+            Algorithm::Sliding | Algorithm::Fixed(_) => quotas[nth],
+        });
+        let waits = [0, 1].map(|nth| {
+            let count = &mut self.counts[nth];
+            count.advance(algorithm, quotas[nth], now);
+            count.wait(algorithm, quotas[nth], count.used + costs[nth] - capacities[nth], now)
+        });
+        let wait = waits[0].max(waits[1]);
+        for (count, cost) in self.counts.iter_mut().zip(costs).filter(|_| wait == 0.0) {
+            count.used += cost;
+            count.charges.extend((algorithm == Algorithm::Sliding).then_some((now, cost)));
+        }
+        let retry_after = match self.delay {
+            Delay::None => None,
+            Delay::Exact => Some(wait.ceil()),
+            Delay::Minute => Some(MINUTE),
+        };
+        let headers =
+            [0, 1].map(|nth| (quotas[nth], (capacities[nth] - self.counts[nth].used).max(0.0)));
+        Response {
+            is_ok: wait == 0.0,
+            retry_after: retry_after.filter(|_| wait > 0.0),
+            headers: self.has_headers.then_some(headers),
+        }
+    }
+}
+
+impl Count {
+    fn advance(&mut self, algorithm: Algorithm, quota: f64, now: f64) {
+        match algorithm {
+            Algorithm::Bucket(_) => {
+                self.used = (self.used - (now - self.at) * quota / MINUTE).max(0.0);
+            }
+            Algorithm::Sliding => {
+                while let Some((_, cost)) =
+                    self.charges.front().filter(|(at, _)| at + MINUTE <= now)
+                {
+                    self.used -= cost;
+                    self.charges.pop_front();
+                }
+            }
+            Algorithm::Fixed(offset) => {
+                if ((now + offset) / MINUTE).floor() > ((self.at + offset) / MINUTE).floor() {
+                    self.used = 0.0;
+                }
+            }
+        }
+        self.at = now;
+    }
+
+    /// The time until `excess` units have become free.
+    fn wait(&self, algorithm: Algorithm, quota: f64, mut excess: f64, now: f64) -> f64 {
+        match algorithm {
+            _ if excess <= 0.0 => 0.0,
+            Algorithm::Bucket(_) => excess * MINUTE / quota,
+            Algorithm::Sliding => {
+                let last = self.charges.iter().find(|(_, cost)| {
+                    excess -= cost;
+                    excess <= 0.0
+                });
+                last.map_or(MINUTE, |(at, _)| at + MINUTE - now)
+            }
+            Algorithm::Fixed(offset) => MINUTE - (now + offset) % MINUTE,
+        }
+    }
+}
