@@ -10,7 +10,8 @@ use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 use crate::args::OnUnavailable;
-use crate::local::{Decision, Slots};
+use crate::local::{Decision, Grant};
+use crate::provider::request::{Request, Tokens};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::state::Proxy;
@@ -21,13 +22,15 @@ const DENY_TIMING: (Duration, Duration) = (Duration::from_secs(5), Duration::fro
 const FALLBACK_TIMING: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 /// Once the fallback applies, it does so immediately for this long.
 const DOWN: Duration = Duration::from_secs(5);
+/// Acquires that are repeated with a smaller estimate.
+const CAPPED_RETRIES_MAX: usize = 3;
 
 /// The permission to send one request.
 #[derive(Debug)]
 pub enum Permit {
     Lease(Box<Held>),
-    /// Granted by the fallback.
-    Degraded(Slots),
+    /// Granted by the fallback: by the local limiter, or without any limit.
+    Degraded(Option<Grant>),
 }
 
 /// The part of the queue in which a request waits.
@@ -37,13 +40,44 @@ pub struct Place {
     pub lane: Option<String>,
 }
 
+/// Admits a request with its estimate, which it also returns. An estimate that the resource can
+/// never grant is lowered, so that the provider decides whether the request is too large.
 pub async fn admit(
+    proxy: &Proxy,
+    resource: &Resource,
+    request: &Request,
+    place: &Place,
+) -> Result<(Permit, Tokens), Rejection> {
+    let (began, mut estimate, mut retries) = (Instant::now(), resource.estimate(request), 0);
+    loop {
+        let rejection =
+            match admit_load(proxy, resource, &request.load(estimate), place, began).await {
+                Ok(permit) => return Ok((permit, estimate)),
+                Err(rejection) => rejection,
+            };
+        if !rejection.is_too_large() || retries == CAPPED_RETRIES_MAX {
+            return Err(rejection);
+        }
+        // The instance of a template does not exist before its first grant.
+        if !resource.reread(&proxy.client).await {
+            resource.estimates.lock().note_rejection(&rejection.message, estimate, Instant::now());
+        }
+        let capped = resource.estimate(request);
+        if capped.input >= estimate.input && capped.output >= estimate.output {
+            return Err(rejection);
+        }
+        (estimate, retries) = (capped, retries + 1);
+    }
+}
+
+async fn admit_load(
     proxy: &Proxy,
     resource: &Resource,
     load: &Load,
     place: &Place,
+    began: Instant,
 ) -> Result<Permit, Rejection> {
-    let (began, choice) = (Instant::now(), proxy.args.on_unavailable);
+    let choice = proxy.args.on_unavailable;
     loop {
         let known = resource.down_until.lock().filter(|until| Instant::now() < *until);
         let down_until = if let Some(until) = known {
@@ -65,11 +99,11 @@ pub async fn admit(
             }
         };
 
-        let OnUnavailable::Local(share) = choice else { return Ok(Permit::Degraded(Slots::new())) };
+        let OnUnavailable::Local(share) = choice else { return Ok(Permit::Degraded(None)) };
         let max_wait = resource.definition().queue.max_wait_ms.map(Duration::from_millis);
         let deadline = began + proxy.args.wait.min(max_wait.unwrap_or(Duration::MAX));
-        if let Some(slots) = wait_locally(resource, share, load, deadline, down_until).await? {
-            return Ok(Permit::Degraded(slots));
+        if let Some(grant) = wait_locally(resource, share, load, deadline, down_until).await? {
+            return Ok(Permit::Degraded(Some(grant)));
         }
     }
 }
@@ -140,17 +174,17 @@ async fn wait_locally(
     load: &Load,
     deadline: Instant,
     down_until: Instant,
-) -> Result<Option<Slots>, Rejection> {
+) -> Result<Option<Grant>, Rejection> {
     let explain = |why| format!("{}: the cluster is unavailable, and {why}", resource.name);
-    let definition = resource.definition();
-    if definition.limits.is_empty() {
+    let limits = resource.local_limits();
+    if limits.is_empty() {
         return Err(Rejection::unavailable(explain("no limits are known for the local fallback")));
     }
     loop {
         let now = Instant::now();
-        let decision = resource.local.lock().acquire(&definition.limits, share, load, now);
+        let decision = resource.local.lock().acquire(&limits, share, load, now);
         match decision {
-            Decision::Granted(slots) => return Ok(Some(slots)),
+            Decision::Granted(grant) => return Ok(Some(grant)),
             Decision::Never => {
                 return Err(Rejection::unavailable(explain("the load exceeds the local share")));
             }

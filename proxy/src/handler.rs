@@ -16,9 +16,9 @@ use tokio::time::timeout;
 use crate::admission::{Place, admit};
 use crate::exchange::{Exchange, Relay};
 use crate::metrics::Counted;
-use crate::provider::Provider;
-use crate::provider::feedback::header;
-use crate::provider::request::{Estimate, Inspection, decoded, inspect};
+use crate::provider::attempt::Attempt;
+use crate::provider::request::{self, Endpoint, decoded};
+use crate::provider::{Provider, header};
 use crate::rejection::Rejection;
 use crate::resources::{MODEL, is_valid_lane, is_valid_name};
 use crate::state::Proxy;
@@ -84,27 +84,26 @@ async fn forward(
     if header(&head.headers, "upgrade").eq_ignore_ascii_case("websocket") {
         return Err(Rejection::bad_request("WebSocket connections are not supported"));
     }
-    let Inspection { model, estimate } = inspect_body(proxy, provider, &head, &url, &body).await?;
+    let request = inspect_body(proxy, provider, &head, &url, &body).await?;
+    let is_metered = request.endpoint != Endpoint::Unmetered;
 
-    let mut exchange = Exchange::new(proxy, provider);
-    if model.is_some() || !proxy.args.resource.contains(MODEL) {
-        let name = proxy.args.resource.replace(MODEL, &model.unwrap_or_default());
+    let mut exchange = Exchange::new(proxy);
+    if request.model.is_some() || !proxy.args.resource.contains(MODEL) {
+        let name = proxy.args.resource.replace(MODEL, request.model.as_deref().unwrap_or_default());
         if !is_valid_name(&name) {
             return Err(Rejection::bad_request("the model does not form a valid resource name"));
         }
         let resource = proxy.resources.get(&name);
-        let load = estimate.load(*resource.average.lock());
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
-        let admission = proxy.stopping.run_until_cancelled(admit(proxy, &resource, &load, &place));
-        let permit = admission.await.ok_or_else(|| {
-            let status = StatusCode::SERVICE_UNAVAILABLE;
-            Rejection::new(status, "shutting-down", "the proxy is shutting down").retryable()
-        })??;
+        let admission = admit(proxy, &resource, &request, &place);
+        let (permit, load) =
+            proxy.stopping.run_until_cancelled(admission).await.ok_or_else(|| {
+                let status = StatusCode::SERVICE_UNAVAILABLE;
+                Rejection::new(status, "shutting-down", "the proxy is shutting down").retryable()
+            })??;
         proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
-        exchange.admit(resource, permit, estimate, load);
+        exchange.admit(provider, resource, permit, Attempt::new(request, load));
     }
-
-    let is_metered = matches!(estimate, Estimate::Tokens { .. });
     exchange.run(proxy.upstream.send(head, url, body, is_metered)).await
 }
 
@@ -133,18 +132,18 @@ async fn inspect_body(
     head: &Parts,
     url: &Url,
     body: &Bytes,
-) -> Result<Inspection, Rejection> {
+) -> Result<request::Request, Rejection> {
     let (is_post, encoding) =
         (head.method == Method::POST, header(&head.headers, "content-encoding"));
     if !is_post || (encoding.is_empty() && body.len() <= INLINE_BYTES_MAX) {
-        return Ok(inspect(provider, is_post, url.path(), body));
+        return Ok(request::Request::inspect(provider, is_post, url, body));
     }
-    let (path, encoding, body) = (url.path().to_owned(), encoding.to_owned(), body.clone());
+    let (url, encoding, body) = (url.clone(), encoding.to_owned(), body.clone());
     let bytes_max = proxy.args.max_body as usize;
     let turn = Arc::clone(&proxy.parsers).acquire_owned().await;
     let inspection = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        inspect(provider, true, &path, &decoded(&body, &encoding, bytes_max))
+        request::Request::inspect(provider, true, &url, &decoded(&body, &encoding, bytes_max))
     });
     inspection.await.map_err(|_| {
         Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "cannot parse the request")

@@ -1,14 +1,14 @@
 //! The in-process limiter of `--on-unavailable local=FRACTION`.
 //!
-//! Every rate is treated as a sliding window, which is stricter. Charges are not corrected, and the
-//! settings of lanes do not apply.
+//! Every rate is treated as a sliding window, which is stricter. The settings of lanes do not
+//! apply.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use ratequeue_api::lease::Load;
 
-use crate::provider::feedback::{Limit, Limits};
+use crate::provider::limits::{Limit, Limits};
 
 const CONCURRENCY_POLL: Duration = Duration::from_millis(50);
 
@@ -25,12 +25,17 @@ struct Window {
     charges: VecDeque<(Instant, u64)>,
 }
 
-/// The units held of each concurrency limit.
-pub type Slots = Vec<(String, u64)>;
+/// The charge of one request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Grant {
+    limits: Limits,
+    load: Load,
+    at: Instant,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Decision {
-    Granted(Slots),
+    Granted(Grant),
     Wait(Duration),
     /// The load exceeds this process's share of a limit.
     Never,
@@ -47,7 +52,7 @@ impl LocalLimiter {
             let Some(used_max) = quota.checked_sub(cost(limit, load)) else {
                 return Decision::Never;
             };
-            wait = wait.max(if limit.kind == "rate" {
+            wait = wait.max(if limit.is_rate() {
                 self.rates.entry(name.clone()).or_default().wait(used_max, now)
             } else {
                 self.held.get(name).filter(|held| **held > used_max).map(|_| CONCURRENCY_POLL)
@@ -57,28 +62,51 @@ impl LocalLimiter {
             return Decision::Wait(wait);
         }
 
-        let mut slots = Slots::new();
         for (name, limit) in limits {
-            let amount = cost(limit, load);
-            if limit.kind != "rate" {
-                *self.held.entry(name.clone()).or_default() += amount;
-                slots.push((name.clone(), amount));
-            } else if let Some(window) = self.rates.get_mut(name).filter(|_| amount > 0) {
-                window.used += amount;
-                window.charges.push_back((now + Duration::from_millis(limit.window_ms()), amount));
+            if limit.is_rate() {
+                self.rates.entry(name.clone()).or_default().charge(cost(limit, load), limit, now);
+            } else {
+                *self.held.entry(name.clone()).or_default() += cost(limit, load);
             }
         }
-        Decision::Granted(slots)
+        Decision::Granted(Grant { limits: limits.clone(), load: load.clone(), at: now })
     }
 
-    pub fn release(&mut self, slots: Slots) {
-        for (name, amount) in slots {
-            self.held.entry(name).and_modify(|held| *held -= amount);
+    /// Frees a grant's slots, and corrects its other charges to the usage, if that is known.
+    pub fn release(&mut self, grant: &Grant, used: Option<&Load>, now: Instant) {
+        for (name, limit) in &grant.limits {
+            let charged = cost(limit, &grant.load);
+            if !limit.is_rate() {
+                self.held.entry(name.clone()).and_modify(|held| *held -= charged);
+            } else if let (Some(window), Some(used)) = (self.rates.get_mut(name), used) {
+                let used = cost(limit, used);
+                window.charge(used.saturating_sub(charged).min(limit.quota), limit, now);
+                window.refund((leaves_at(limit, grant.at), charged), charged.saturating_sub(used));
+            }
         }
     }
 }
 
+fn leaves_at(limit: &Limit, charged_at: Instant) -> Instant {
+    charged_at + Duration::from_millis(limit.window_ms())
+}
+
 impl Window {
+    fn charge(&mut self, amount: u64, limit: &Limit, now: Instant) {
+        if amount > 0 {
+            self.used += amount;
+            self.charges.push_back((leaves_at(limit, now), amount));
+        }
+    }
+
+    /// Lowers a charge, unless it has left the window.
+    fn refund(&mut self, charge: (Instant, u64), amount: u64) {
+        if let Some((_, charged)) = self.charges.iter_mut().rfind(|each| **each == charge) {
+            *charged -= amount;
+            self.used -= amount;
+        }
+    }
+
     fn wait(&mut self, used_max: u64, now: Instant) -> Option<Duration> {
         while let Some(&(until, amount)) = self.charges.front() {
             if until > now {
@@ -122,10 +150,27 @@ mod tests {
         };
 
         assert_eq!(acquire(&mut limiter, 51, 0), Decision::Never);
-        let Decision::Granted(slots) = acquire(&mut limiter, 30, 0) else { panic!("it fits") };
+        let Decision::Granted(grant) = acquire(&mut limiter, 30, 0) else { panic!("it fits") };
         assert_eq!(acquire(&mut limiter, 1, 0), Decision::Wait(CONCURRENCY_POLL));
-        limiter.release(slots);
+        limiter.release(&grant, None, start);
         assert_eq!(acquire(&mut limiter, 21, 100), Decision::Wait(ms(800)));
         assert!(matches!(acquire(&mut limiter, 50, 900), Decision::Granted(_)));
+    }
+
+    #[test]
+    fn corrects_a_charge_to_the_usage() {
+        let limits = r#"{"t": {"kind": "rate", "cost": "load", "quota": 100, "window_ms": 900}}"#;
+        let (limits, now) = (serde_json::from_str(limits).unwrap(), Instant::now());
+        for used in [10, 80] {
+            let mut limiter = LocalLimiter::default();
+            let Decision::Granted(grant) = limiter.acquire(&limits, 1.0, &Load::One(50), now)
+            else {
+                panic!("it fits")
+            };
+            limiter.release(&grant, Some(&Load::One(used)), now);
+            let mut acquire = |load| limiter.acquire(&limits, 1.0, &Load::One(load), now);
+            assert_eq!(acquire(101 - used), Decision::Wait(Duration::from_millis(900)));
+            assert!(matches!(acquire(100 - used), Decision::Granted(_)));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use ratequeue_api::client::ClientError;
-use ratequeue_api::error::Problem;
+use ratequeue_api::error::{ErrorCode, Problem};
 
 use crate::provider::Provider;
 
@@ -39,6 +39,10 @@ impl Rejection {
 
     pub fn is_unavailable(&self) -> bool {
         self.code == UNAVAILABLE
+    }
+
+    pub fn is_too_large(&self) -> bool {
+        self.code == ErrorCode::LoadExceedsCapacity.as_str()
     }
 
     pub fn response(&self, provider: &Provider) -> Response<String> {

@@ -1,16 +1,17 @@
 //! Cached state per resource name.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use ratequeue_api::client::Client;
-use serde::Deserialize;
+use ratequeue_api::client::{Client, Report};
 
 use crate::local::LocalLimiter;
-use crate::provider::feedback::Limits;
-use crate::provider::request::OutputAverage;
+use crate::provider::attempt::Feedback;
+use crate::provider::estimate::Estimates;
+use crate::provider::limits::{Definition, Limit, Limits};
+use crate::provider::request::{Request, Tokens};
 
 /// The placeholder in a resource name.
 pub const MODEL: &str = "{model}";
@@ -19,6 +20,8 @@ const RESOURCES_MAX: usize = 1_024;
 const FRESH: Duration = Duration::from_secs(60);
 /// Time for one read of the limits, and until a failed read is repeated.
 const READ: Duration = Duration::from_secs(1);
+/// On an adaptive resource, a quota from this size on stands for one that is unknown.
+const OPEN_QUOTA: u64 = 1_000_000_000_000;
 
 pub fn is_valid_name(name: &str) -> bool {
     has_name_syntax(name, 256) && !matches!(name, "." | "..")
@@ -56,30 +59,20 @@ impl Resources {
     }
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Definition {
-    /// Empty until the resource has been read.
-    pub limits: Limits,
-    pub queue: Queue,
-}
-
-#[derive(Debug, Default, Deserialize)]
-pub struct Queue {
-    pub max_wait_ms: Option<u64>,
-}
-
 #[derive(Debug, Default)]
 pub struct Resource {
     pub name: String,
-    pub average: Mutex<OutputAverage>,
+    pub estimates: Mutex<Estimates>,
     pub local: Mutex<LocalLimiter>,
     /// Until then, the fallback applies without trying the cluster.
     pub down_until: Mutex<Option<Instant>>,
     definition: Mutex<Arc<Definition>>,
     fresh_until: Mutex<Option<Instant>>,
-    /// Held during a read, so that concurrent requests share it.
-    reading: tokio::sync::Mutex<()>,
+    /// Held during a read, so that concurrent requests share it. Has the start of the last read,
+    /// and whether it succeeded.
+    reading: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    /// The provider's own quotas as last reported, by the name of a limit.
+    provider_limits: Mutex<BTreeMap<String, u64>>,
     warned: Mutex<Vec<&'static str>>,
 }
 
@@ -87,6 +80,37 @@ impl Resource {
     /// Returns the last known definition.
     pub fn definition(&self) -> Arc<Definition> {
         Arc::clone(&self.definition.lock())
+    }
+
+    pub fn estimate(&self, request: &Request) -> Tokens {
+        self.estimates.lock().estimate(request, &self.definition(), Instant::now())
+    }
+
+    /// Converts feedback for the server, and keeps the provider's quotas for the local fallback.
+    pub fn report(&self, feedback: &Feedback) -> Report {
+        let (definition, mut known) = (self.definition(), self.provider_limits.lock());
+        known.retain(|name, _| definition.limits.contains_key(name));
+        let observations = feedback.observations(&definition.limits);
+        known.extend(observations.filter_map(|(name, each)| Some((name.clone(), each.limit?))));
+        drop(known);
+        if feedback.lacks_usage {
+            self.warn_once("a response has no usage", &"its load stays charged");
+        }
+        feedback.report(&definition.limits)
+    }
+
+    /// Returns the limits for the local fallback. An open quota limits nothing, so the provider's
+    /// own quota replaces it, and the limit is left out while that is unknown.
+    pub fn local_limits(&self) -> Limits {
+        let (definition, known) = (self.definition(), self.provider_limits.lock());
+        let resolve = |(name, limit): (&String, &Limit)| {
+            let mut limit = limit.clone();
+            if definition.feedback.adaptive && limit.quota >= OPEN_QUOTA {
+                limit.quota = *known.get(name)?;
+            }
+            Some((name.clone(), limit))
+        };
+        definition.limits.iter().filter_map(resolve).collect()
     }
 
     pub fn is_fresh(&self) -> bool {
@@ -99,22 +123,41 @@ impl Resource {
 
     /// Reads the definition unless it is fresh.
     pub async fn refresh(&self, client: &Client) {
-        let _reading = self.reading.lock().await;
-        if self.is_fresh() {
-            return;
+        let mut last = self.reading.lock().await;
+        if !self.is_fresh() {
+            *last = Some((Instant::now(), self.read(client).await));
         }
-        let fresh = match tokio::time::timeout(READ, client.resource_as(&self.name)).await {
+    }
+
+    /// Reads the definition even if it is fresh. Returns false if it cannot be read.
+    pub async fn reread(&self, client: &Client) -> bool {
+        let asked = Instant::now();
+        let mut last = self.reading.lock().await;
+        match *last {
+            Some((began, is_read)) if began > asked => is_read,
+            Some(_) | None => last.insert((Instant::now(), self.read(client).await)).1,
+        }
+    }
+
+    async fn read(&self, client: &Client) -> bool {
+        let is_read = match tokio::time::timeout(READ, client.resource_as(&self.name)).await {
             Ok(Ok(Some(definition))) => {
                 *self.definition.lock() = Arc::new(definition);
-                FRESH
+                true
             }
             Ok(Err(error)) => {
                 self.warn_once("cannot read the limits", &error);
-                READ
+                false
             }
-            Ok(Ok(None)) | Err(_) => READ,
+            // The next grant may create the resource from a template, and should then read it.
+            Ok(Ok(None)) => {
+                self.expire();
+                return false;
+            }
+            Err(_) => false,
         };
-        *self.fresh_until.lock() = Some(Instant::now() + fresh);
+        *self.fresh_until.lock() = Some(Instant::now() + if is_read { FRESH } else { READ });
+        is_read
     }
 
     /// Logs each kind of problem once per resource.

@@ -12,8 +12,8 @@ use reqwest::{Body, Certificate, Url};
 
 use crate::Error;
 use crate::args::Args;
-use crate::provider::feedback::header;
-use crate::provider::is_supported_encoding;
+use crate::provider::attempt::End;
+use crate::provider::{header, is_supported_encoding};
 use crate::rejection::Rejection;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,6 +30,13 @@ const HOP_BY_HOP: [&str; 8] = [
 ];
 /// Request headers that are addressed to the proxy.
 const CONSUMED: [&str; 4] = ["host", "expect", "ratequeue-priority", "ratequeue-lane"];
+
+/// A request that got no response.
+#[derive(Debug)]
+pub struct SendError {
+    pub rejection: Rejection,
+    pub end: End,
+}
 
 #[derive(Debug)]
 pub struct Upstream {
@@ -95,7 +102,7 @@ impl Upstream {
         url: Url,
         body: Bytes,
         is_metered: bool,
-    ) -> Result<Response<Body>, Rejection> {
+    ) -> Result<Response<Body>, SendError> {
         remove_hop_by_hop(&mut headers);
         for name in CONSUMED {
             headers.remove(name);
@@ -113,10 +120,11 @@ impl Upstream {
             } else {
                 (StatusCode::BAD_GATEWAY, "upstream-failed")
             };
+            let end = if error.is_connect() { End::Unsent } else { End::Failed };
             // The URL may contain a provider key.
             let cause = root_cause(&error.without_url());
-            Rejection::new(status, code, format!("the upstream request failed: {cause}"))
-                .retryable()
+            let message = format!("the upstream request failed: {cause}");
+            SendError { rejection: Rejection::new(status, code, message).retryable(), end }
         })?;
         let mut response = Response::from(response);
         remove_hop_by_hop(response.headers_mut());

@@ -1,8 +1,10 @@
 //! The provider's rate limits reach the server.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 
-use crate::setup::{RESOURCE, Setup, send};
+use crate::setup::{RESOURCE, Setup, USAGE, per_minute, send};
 
 #[tokio::test]
 async fn reports_rate_limit_headers_while_the_stream_is_open() {
@@ -35,6 +37,67 @@ async fn an_overloaded_event_in_a_stream_pauses_the_resource() {
     let headers = "content-type: text/event-stream\r\nretry-after: 50\r\n";
     setup.upstream.next().await.1.respond(200, headers, event).await;
     assert_eq!(response.await.unwrap().text().await.unwrap(), event);
+    assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"], "throttled");
+}
+
+#[tokio::test]
+async fn rejections_without_a_known_code_or_a_delay_pause_the_resource() {
+    let stream = "content-type: text/event-stream\r\n";
+    let failed = json!({"response": {"error": {"code": "rate_limit_exceeded"}}});
+    for (status, headers, body) in [
+        (429, "", "<html>Too Many Requests</html>".to_owned()),
+        (429, "retry-after-ms: 0\r\n", r#"[{"error": {"code": 429}}]"#.to_owned()),
+        (503, "", r#"{"error": {"code": "server_is_overloaded"}}"#.to_owned()),
+        (200, stream, format!("data: {failed}\n\n")),
+    ] {
+        let setup = Setup::start(&["--wait", "30s"]).await;
+        let began = Instant::now();
+        assert_eq!(setup.exchange(status, headers, &body).await.text().await.unwrap(), body);
+        assert_eq!(setup.tokens_used().await, 0, "{body}");
+        setup.exchange(200, "", USAGE).await;
+        assert!(began.elapsed() >= Duration::from_millis(500), "no pause after {body}");
+    }
+}
+
+#[tokio::test]
+async fn headers_are_applied_after_the_usage_and_only_within_their_window() {
+    let setup = Setup::start(&[]).await;
+    let rpd = json!({"kind": "rate", "quota": 5_000, "window_ms": 86_400_000, "cost": "one"});
+    let (rpm, tpm) = (per_minute("one", 100), per_minute("load", 9_000));
+    setup.define(json!({"limits": {"rpm": rpm, "rpd": rpd, "tpm": tpm}})).await;
+    let remaining = async |headers: &str| {
+        setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
+        let limits = &setup.stats_at("/held", 0).await["limits"];
+        json!(["rpm", "rpd", "tpm"].map(|name| &limits[name]["remaining"]))
+    };
+
+    let minute = "x-ratelimit-remaining-requests: 70\r\nx-ratelimit-remaining-tokens: 4000\r\n";
+    assert_eq!(remaining(minute).await, json!([70, 4_999, 4_000]));
+    let day = "x-ratelimit-limit-requests: 5000\r\nx-ratelimit-remaining-requests: 2500\r\n\
+               x-ratelimit-reset-requests: 12h0m0s\r\n";
+    assert_eq!(remaining(day).await, json!([69, 2_500, 3_958]));
+    let absurd = "x-ratelimit-remaining-requests: 1e3\r\nx-ratelimit-limit-tokens: 0\r\n\
+                  x-ratelimit-remaining-tokens: 99999\r\nx-ratelimit-reset-tokens: 9999999h\r\n";
+    assert_eq!(remaining(absurd).await, json!([68, 2_499, 3_916]));
+    assert!(!setup.proxy.log().contains("dropped"), "{}", setup.proxy.log());
+}
+
+#[tokio::test]
+async fn a_github_search_does_not_lower_the_core_quota() {
+    let setup = Setup::start(&["--provider", "github"]).await;
+    for (scope, remaining) in [("search", 9_999), ("core", 29)] {
+        let headers = format!("x-ratelimit-resource: {scope}\r\nx-ratelimit-remaining: 29\r\n");
+        setup.exchange(200, &headers, "{}").await;
+        assert_eq!(setup.stats_at("/held", 0).await["limits"]["tokens"]["remaining"], remaining);
+    }
+}
+
+#[tokio::test]
+async fn a_rejection_pauses_the_resource_after_an_observed_limit_was_removed() {
+    let setup = Setup::start(&[]).await;
+    setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
+    setup.define(json!({"limits": {"renamed": per_minute("one", 100)}})).await;
+    setup.exchange(429, "retry-after: 50\r\nx-ratelimit-remaining-requests: 0\r\n", "{}").await;
     assert_eq!(setup.stats_at("/held", 0).await["paused"]["cause"], "throttled");
 }
 

@@ -22,7 +22,7 @@ async fn forwards_messages_unchanged_and_charges_the_usage() {
     }
     assert!(!seen.contains("ratequeue"), "{seen}");
     let leases = setup.node.client.get("/v1/resources/llm%2Fm/leases").await.body;
-    assert_eq!(leases["items"][0]["load"], json!({"input": 10, "output": 500}));
+    assert_eq!(leases["items"][0]["load"], json!({"input": 10, "output": 200}));
     assert_eq!(leases["items"][0]["priority"], 2);
 
     peer.respond(200, "x-request-id: 7\r\n", USAGE).await;
@@ -47,7 +47,7 @@ async fn reads_usage_from_a_compressed_response_and_keeps_an_unknown_charge() {
         let response = setup.exchange(200, "content-encoding: gzip\r\n", "corrupt").await;
         assert_eq!(response.text().await.unwrap(), "corrupt");
     }
-    assert_eq!(setup.tokens_used().await, 15 + 2 * 510);
+    assert_eq!(setup.tokens_used().await, 3 * 15, "the estimate has followed the first response");
     assert_eq!(setup.proxy.log().matches("has no usage").count(), 1);
 }
 
@@ -77,7 +77,7 @@ async fn a_client_that_disconnects_gives_up_its_position_or_its_lease() {
     setup.stats_at("/queue_depth", 0).await;
     drop(response);
     peer.assert_closed().await;
-    assert_eq!(setup.tokens_used().await, 510);
+    assert_eq!(setup.tokens_used().await, 210);
     setup.proxy.has_metric("in_flight 0").await;
     setup.proxy.has_metric("buffered_bytes 0").await;
 }
@@ -101,7 +101,8 @@ async fn passes_upstream_failures_on_and_releases_their_leases() {
     let (_, (_, _kept_open)) = tokio::join!(silent, setup.upstream.next());
     let down = ProxyProcess::start(&setup.node.url(), NOWHERE, "llm/m", &[]).await;
     let body = rejected(down.get("/?key=provider-key"), 502, "upstream-failed", true).await;
-    assert_eq!(setup.tokens_used().await, 4 * 510 + 1);
+    // The error and the broken stream keep their input, and the timeout its whole load.
+    assert_eq!(setup.tokens_used().await, 2 * 10 + 210 + 1);
     let text = format!("{body}{}{}", down.log(), setup.proxy.log());
     assert!(
         text.contains("refused") && !text.contains("provider-key") && !text.contains("private")
@@ -116,7 +117,9 @@ async fn reports_its_own_rejections_in_the_providers_format() {
     rejected(with_model("a b\r\n"), 400, "bad-request", false).await;
     rejected(setup.proxy.chat().header("RateQueue-Priority", "10"), 400, "bad-request", false)
         .await;
-    let oversized = setup.proxy.chat().body(CHAT.replace("500", "50000"));
+    let ceiling = json!({"lanes": {"small": {"max": {"tokens": 100}}}});
+    setup.node.client.patch("/v1/resources/llm%2Fm", ceiling).await.is(200);
+    let oversized = setup.proxy.chat().header("RateQueue-Lane", "small");
     rejected(oversized, 400, "load-exceeds-capacity", false).await;
 
     let _holder = setup.stream("").await;

@@ -55,7 +55,7 @@ async fn a_stream_that_outlasts_the_drain_is_cut_and_released() {
     setup.proxy.terminate();
     setup.proxy.exits_cleanly().await;
     assert!(response.text().await.is_err());
-    assert_eq!(setup.tokens_used().await, 510);
+    assert_eq!(setup.tokens_used().await, 210);
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@
     missing_docs
 )]
 
+mod charges;
 mod feedback;
 mod forwarding;
 #[path = "../harness/mod.rs"]

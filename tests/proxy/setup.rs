@@ -16,7 +16,7 @@ use crate::harness::{Client, Node, Tree, bare_client, eventually, program, url_i
 
 /// A privileged port on which nothing listens.
 pub const NOWHERE: &str = "http://127.0.0.1:1";
-/// A request with 10 tokens of input and at most 500 of output.
+/// A request with 10 tokens of input and at most 500 of output. Its first estimate is 210.
 pub const CHAT: &str = r#"{"model": "m", "max_tokens": 500, "messages": [{"content": "a private prompt that is forty bytes big"}]}"#;
 pub const USAGE: &str = r#"{"usage": {"prompt_tokens": 12, "completion_tokens": 30}}"#;
 pub const STREAM_HEAD: &str =
@@ -183,6 +183,28 @@ impl Setup {
         Self { node, upstream, proxy }
     }
 
+    /// Replaces the resource.
+    pub async fn define(&self, resource: Value) {
+        self.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
+    }
+
+    /// Completes a request with the status 200, and returns the load of its lease.
+    pub async fn load_of(
+        &self,
+        model: &str,
+        request: RequestBuilder,
+        headers: &str,
+        body: &str,
+    ) -> Value {
+        let (resource, response) = (format!("llm%2F{model}"), send(request));
+        let (_, peer) = self.upstream.next().await;
+        let mut leases = self.node.client.leases(&resource, "held").await;
+        peer.respond(200, headers, body).await;
+        assert_eq!(response.await.unwrap().text().await.unwrap(), body);
+        stats_at(&self.node.client, &resource, "/held", 0).await;
+        leases[0]["load"].take()
+    }
+
     /// Sends a chat request, and answers it at the upstream.
     pub async fn exchange(&self, status: u16, headers: &str, body: impl AsRef<[u8]>) -> Response {
         let response = send(self.proxy.chat());
@@ -207,6 +229,10 @@ impl Setup {
     pub async fn tokens_used(&self) -> Value {
         self.stats_at("/held", 0).await["limits"]["tokens"]["used"].clone()
     }
+}
+
+pub fn per_minute(cost: &str, quota: u64) -> Value {
+    json!({"kind": "rate", "quota": quota, "window_ms": 60_000, "cost": cost})
 }
 
 pub async fn stats_at(node: &Client, resource: &str, pointer: &str, value: u64) -> Value {

@@ -136,9 +136,9 @@ impl Client {
 
     /// Releases a lease with usage and feedback.
     ///
-    /// A server before 0.3 gets observations without their `limit` and `reset_ms`. If the server
-    /// rejects the other feedback too, because it is older still or lacks an observed limit, the
-    /// client logs a warning and releases the lease with the usage alone.
+    /// A server before 0.3 gets observations without their `limit` and `reset_ms`. If the resource
+    /// lacks an observed limit, the client logs a warning and releases the lease without the
+    /// observations. If the server rejects the rest of the feedback too, it gets the usage alone.
     pub async fn release_with(
         &self,
         lease: &str,
@@ -154,18 +154,27 @@ impl Client {
         report: &Report,
     ) -> Result<Released, ClientError> {
         let deadline = Instant::now() + budget;
-        let usage = Report { used: report.used.clone(), ..Report::default() };
         let send =
             |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
-        if *report != usage {
-            match self.send_report(report, send).await {
-                Err(ClientError::Problem(problem)) if problem.code == ErrorCode::BadRequest => {
-                    self.warnings.emit(&format!("provider feedback was dropped: {problem}"));
+        let mut report = report.clone();
+        loop {
+            let usage = Report { used: report.used.clone(), ..Report::default() };
+            let problem = match self.send_report(&report, send).await {
+                Err(ClientError::Problem(problem))
+                    if problem.code == ErrorCode::BadRequest && report != usage =>
+                {
+                    problem
                 }
                 result => return result,
-            }
+            };
+            self.warnings.emit(&format!("provider feedback was dropped: {problem}"));
+            // Keep the outcome if possible, because a release without one counts as a success.
+            report = if problem.detail.contains("observed: ") && !report.observed.is_empty() {
+                Report { outcome: report.outcome, retry_after_ms: report.retry_after_ms, ..usage }
+            } else {
+                usage
+            };
         }
-        send(usage).await
     }
 
     /// Sends a report, and sends it again without its [`Details`] if the server rejects it.

@@ -1,39 +1,84 @@
 //! Runs the shared cases in `sdk/conformance/provider_cases.json`, and the proxy's own.
 
 use std::io::Write;
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use hyper::HeaderMap;
-use serde_json::{Value, json};
+use hyper::header::HeaderName;
+use reqwest::Url;
+use serde_json::{Value, from_value, json};
 
 use super::Provider;
-use super::feedback::Limits;
-use super::request::{Estimate, OutputAverage, decoded, inspect};
-use super::usage::{Meter, Reading};
+use super::attempt::{Attempt, End, Feedback};
+use super::caps::Caps;
+use super::estimate::Estimates;
+use super::limits::Definition;
+use super::request::{Request, Tokens, decoded};
+use super::usage::Usage;
 
-fn file() -> Value {
+static FILE: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../../sdk/conformance/provider_cases.json")).unwrap()
-}
+});
+const JSON: &str = "application/json";
+const STREAM: &str = "text/event-stream; charset=utf-8";
 
-fn cases(table: &str) -> Vec<Value> {
-    let cases = file()[table].as_array().unwrap().clone();
+fn cases(table: &str) -> &'static [Value] {
+    let cases = FILE[table].as_array().unwrap();
     assert!(!cases.is_empty());
     cases
 }
 
 fn text<'a>(case: &'a Value, field: &str) -> &'a str {
-    case[field].as_str().unwrap()
+    case[field].as_str().unwrap_or_default()
 }
 
-fn provider(case: &Value) -> &'static Provider {
-    Provider::named(text(case, "provider"))
+/// Returns a field with each `<N>` replaced by N times `x`.
+fn body(case: &Value, field: &str) -> Vec<u8> {
+    let expand = |part: &str| {
+        let sized = part.split_once('>').and_then(|(n, rest)| Some((n.parse().ok()?, rest)));
+        sized.map_or_else(|| format!("<{part}"), |(n, rest)| "x".repeat(n) + rest)
+    };
+    let mut parts = text(case, field).split('<');
+    let first = parts.next().unwrap().to_owned();
+    parts.map(expand).fold(first, |all, part| all + &part).into_bytes()
 }
 
-fn used(reading: &Reading) -> Value {
-    let dimensions = [("input", reading.input), ("output", reading.output)];
+fn request(case: &Value, body: &[u8]) -> Request {
+    let provider = Provider::named(text(case, "provider"));
+    let default = format!("/x{}", provider.format().map_or("", |format| &format.generate[0]));
+    let host = case["host"].as_str().unwrap_or("127.0.0.1");
+    let url = format!("http://{host}{}", case["path"].as_str().unwrap_or(&default));
+    let is_post = case["method"].as_str().is_none_or(|method| method == "POST");
+    Request::inspect(provider, is_post, &Url::parse(&url).unwrap(), body)
+}
+
+fn first_estimate(request: &Request) -> Tokens {
+    Estimates::default().estimate(request, &Definition::default(), Instant::now())
+}
+
+fn tokens(load: &Value) -> Tokens {
+    Tokens { input: load["input"].as_u64().unwrap(), output: load["output"].as_u64().unwrap() }
+}
+
+fn used(Usage { input, output }: Usage) -> Value {
+    let dimensions = [("input", input), ("output", output)];
     dimensions.into_iter().filter_map(|(name, n)| Some((name, n?))).collect()
+}
+
+/// Passes the status and the headers of a case to an attempt, on top of `defaults`.
+fn receive(attempt: &mut Attempt, case: &Value, defaults: [&str; 2], estimates: &mut Estimates) {
+    let own = case["headers"].as_object().into_iter().flatten();
+    let own = own.map(|(name, value)| (name.as_str(), value.as_str().unwrap()));
+    let mut headers = HeaderMap::new();
+    for (name, value) in ["content-type", "content-encoding"].into_iter().zip(defaults).chain(own) {
+        headers.insert(name.parse::<HeaderName>().unwrap(), value.parse().unwrap());
+    }
+    let status = case["status"].as_u64().unwrap_or(200).try_into().unwrap();
+    let now = UNIX_EPOCH + Duration::from_secs(FILE["now_unix"].as_u64().unwrap());
+    attempt.receive(status, &headers, case["resource"].as_str().unwrap_or("r"), estimates, now);
 }
 
 fn encode(encoding: &str, body: &[u8]) -> Vec<u8> {
@@ -57,21 +102,35 @@ fn encode(encoding: &str, body: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Reads a case's body in every encoding, whole and byte by byte.
-fn readings(case: &Value, is_stream: bool) -> Vec<Reading> {
+/// Returns the final feedback for a case's body in every encoding, whole and byte by byte.
+fn feedback(case: &Value, content_type: &str) -> Vec<Feedback> {
     let read = |encoding, chunk_bytes| {
-        let mut meter = Meter::new(provider(case), is_stream, encoding);
-        let body = encode(encoding, text(case, "body").as_bytes());
-        body.chunks(chunk_bytes).for_each(|chunk| meter.push(chunk));
-        meter.finish(case["eof"] != false)
+        let (request, mut estimates) = (request(case, b"{}"), Estimates::default());
+        let mut attempt = Attempt::new(request.clone(), first_estimate(&request));
+        receive(&mut attempt, case, [content_type, encoding], &mut estimates);
+        let body = encode(encoding, &body(case, "body"));
+        body.chunks(chunk_bytes).for_each(|chunk| attempt.push(chunk));
+        let end = if case["eof"] == false { End::Cancelled } else { End::Complete };
+        attempt.finish(end, &mut estimates, &Definition::default())
     };
     ["", "gzip", "deflate", "br"].into_iter().flat_map(|e| [read(e, 1), read(e, 1 << 20)]).collect()
 }
 
 #[test]
+fn every_table_has_a_test() {
+    let tables = FILE.as_object().unwrap().iter().filter(|(_, value)| value.is_array());
+    let mut tables: Vec<_> = tables.map(|(name, _)| name.as_str()).collect();
+    tables.sort_unstable();
+    assert_eq!(
+        tables.join(" "),
+        "caps detect exchanges requests responses streams too_large usage"
+    );
+}
+
+#[test]
 fn detection() {
     for case in cases("detect") {
-        let url = reqwest::Url::parse(text(&case, "url")).unwrap();
+        let url = Url::parse(text(case, "url")).unwrap();
         let detected = Provider::detect(url.host_str().unwrap(), url.path(), "");
         assert_eq!(detected, case["provider"], "{case}");
     }
@@ -81,9 +140,8 @@ fn detection() {
 #[test]
 fn requests() {
     for case in cases("requests") {
-        let (path, body) = (text(&case, "path"), text(&case, "body").as_bytes());
-        let seen = inspect(provider(&case), case["method"] == "POST", path, body);
-        let seen = json!([seen.estimate.load(OutputAverage::default()), seen.model]);
+        let request = request(case, &body(case, "body"));
+        let seen = json!([request.load(first_estimate(&request)), request.model]);
         assert_eq!(seen, json!([case["load"], case["model"]]), "{case}");
     }
 }
@@ -91,8 +149,8 @@ fn requests() {
 #[test]
 fn usage() {
     for case in cases("usage") {
-        for reading in readings(&case, false) {
-            assert_eq!(used(&reading), case["used"], "{case}");
+        for feedback in feedback(case, JSON) {
+            assert_eq!(used(feedback.used), case["used"], "{case}");
         }
     }
 }
@@ -100,36 +158,94 @@ fn usage() {
 #[test]
 fn streams() {
     for case in cases("streams") {
-        for reading in readings(&case, true) {
-            let outcome = reading.error.as_ref().map_or(json!("ok"), |error| {
-                let (headers, limits) = (HeaderMap::new(), Limits::new());
-                json!(provider(&case).classify(200, &headers, error, &limits, UNIX_EPOCH).outcome)
-            });
-            assert_eq!((&used(&reading), &outcome), (&case["used"], &case["outcome"]), "{case}");
+        for feedback in feedback(case, STREAM) {
+            assert_eq!(
+                json!([used(feedback.used), feedback.outcome, feedback.retry_after_ms]),
+                json!([case["used"], case["outcome"], case["retry_after_ms"]]),
+                "{case}"
+            );
         }
     }
 }
 
 #[test]
 fn responses() {
-    let limits: Limits = serde_json::from_value(file()["limits"].clone()).unwrap();
-    let now = UNIX_EPOCH + Duration::from_secs(file()["now_unix"].as_u64().unwrap());
+    let limits = from_value(FILE["limits"].clone()).unwrap();
     for case in cases("responses") {
-        let headers = case["headers"].as_object().unwrap().iter();
-        let headers: HeaderMap = headers
-            .map(|(name, value)| (name.parse().unwrap(), value.as_str().unwrap().parse().unwrap()))
-            .collect();
-        let body = readings(&case, false).remove(0).error.unwrap_or_default();
-        let report = match u16::try_from(case["status"].as_u64().unwrap()).unwrap() {
-            ..400 => provider(&case).observe(&headers, &limits),
-            status => provider(&case).classify(status, &headers, &body, &limits, now),
-        };
-        let outcome = report.outcome.map_or(json!("ok"), |outcome| json!(outcome));
-        assert_eq!(
-            json!([outcome, report.retry_after_ms, report.observed]),
-            json!([case["outcome"], case["retry_after_ms"], case["observed"]]),
-            "{case}"
-        );
+        for feedback in feedback(case, "") {
+            let report = json!(feedback.report(&limits));
+            let observed = report.get("observed").cloned().unwrap_or(json!({}));
+            assert_eq!(
+                json!([feedback.outcome, report["retry_after_ms"], observed]),
+                json!([case["outcome"], case["retry_after_ms"], case["observed"]]),
+                "{case}"
+            );
+        }
+    }
+}
+
+#[test]
+fn caps() {
+    for case in cases("caps") {
+        let caps = Caps::default().with_limits(&from_value(case["limits"].clone()).unwrap());
+        assert_eq!(caps.apply(tokens(&case["load"])), tokens(&case["capped"]), "{case}");
+    }
+}
+
+#[test]
+fn too_large() {
+    for case in cases("too_large") {
+        let (mut estimates, load) = (Estimates::default(), tokens(&case["load"]));
+        let start = Instant::now();
+        estimates.note_rejection(text(case, "detail"), load, start);
+        let after = |s| estimates.rejected_caps(start + Duration::from_secs(s)).apply(load);
+        assert_eq!((after(59), after(61)), (tokens(&case["capped"]), load), "{case}");
+    }
+}
+
+#[test]
+fn exchanges() {
+    for case in cases("exchanges") {
+        let resource = from_value::<Option<_>>(case["resource"].clone()).unwrap();
+        let (resource, mut estimates) = (resource.unwrap_or_default(), Estimates::default());
+        for step in case["steps"].as_array().unwrap() {
+            for _ in 0..step["times"].as_u64().unwrap_or(1) {
+                run_step(case, step, &resource, &mut estimates);
+            }
+        }
+    }
+}
+
+fn run_step(case: &Value, step: &Value, resource: &Definition, estimates: &mut Estimates) {
+    let path = step.get("path").unwrap_or(&case["path"]);
+    let target = json!({"provider": case["provider"], "host": case["host"], "path": path});
+    let request = request(&target, &body(step, "request"));
+    let load = estimates.estimate(&request, resource, Instant::now());
+    let mut seen = json!({"load": request.load(load)});
+
+    let mut attempt = Attempt::new(request, load);
+    let (end, has_response) = match text(step, "end") {
+        "" | "eof" => (End::Complete, true),
+        "closed" => (End::Cancelled, true),
+        "broken" => (End::Failed, true),
+        "no_response" => (End::Failed, false),
+        "unsent" => (End::Unsent, false),
+        other => panic!("unknown end: {other}"),
+    };
+    if has_response {
+        let is_stream = step.get("stream").is_some();
+        receive(&mut attempt, step, [if is_stream { STREAM } else { JSON }, ""], estimates);
+        attempt.push(&body(step, if is_stream { "stream" } else { "body" }));
+    }
+    let early = attempt.early().map(|early| early.used).filter(|used| *used != Usage::UNKNOWN);
+    let feedback = attempt.finish(end, estimates, resource);
+    seen["used"] = used(feedback.used);
+
+    let context = format!("{}: {step}", case["name"]);
+    assert_eq!(json!(early.map(used)), step["early"], "{context}");
+    assert_eq!(json!(feedback.outcome), step["outcome"].as_str().unwrap_or("ok"), "{context}");
+    for field in ["load", "used"] {
+        assert_eq!(&seen[field], step.get(field).unwrap_or(&seen[field]), "{context}");
     }
 }
 
@@ -138,31 +254,36 @@ fn an_unparsable_prompt_does_not_hide_the_model() {
     let nested = format!("{}{}", "[".repeat(1_000), "]".repeat(1_000));
     for prompt in [r#""cut off at \ud83d""#, &nested] {
         let body = format!(r#"{{"messages":{prompt},"mod\u0065l":"m","max_tokens":7}}"#);
-        let seen = inspect(Provider::named("openai"), true, "/v1/completions", body.as_bytes());
+        let request = request(&json!({"provider": "openai"}), body.as_bytes());
         let input = (prompt.len() as u64).div_ceil(4);
-        assert_eq!(seen.model.as_deref(), Some("m"));
-        assert_eq!(seen.estimate, Estimate::Tokens { input, output: Some(7) });
+        assert_eq!(request.model.as_deref(), Some("m"));
+        assert_eq!(first_estimate(&request), Tokens { input, output: 7 });
     }
 }
 
 #[test]
 fn a_form_or_a_compressed_request_has_a_model() {
-    let form = b"--x\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\nm\r\n--x--\r\n";
+    let field = "--x\r\nContent-Disposition: form-data; name=\"model\"\r\n";
+    let form = format!("{field}\r\nm\r\n--x--\r\n");
+    let typed = format!("{field}Content-Type: text/plain\r\n\r\nm\r\n--x--\r\n");
     let compressed = encode("gzip", br#"{"model":"m"}"#);
-    for body in [decoded(form, "", 100), decoded(&compressed, "gzip", 100)] {
-        let seen = inspect(Provider::named("openai"), true, "/v1/audio/transcriptions", &body);
-        assert_eq!(seen.model.as_deref(), Some("m"));
+    let case = json!({"provider": "openai", "path": "/v1/audio/transcriptions"});
+    for body in [form.as_bytes(), typed.as_bytes(), &decoded(&compressed, "gzip", 100)] {
+        assert_eq!(request(&case, body).model.as_deref(), Some("m"));
     }
     assert_eq!(*decoded(&compressed, "gzip", 5), *compressed, "the output is bounded");
 }
 
 #[test]
 fn usage_is_found_after_a_member_of_any_size() {
-    let mut meter = Meter::new(Provider::named("openai"), false, "");
-    meter.push(br#"{"data":["}\"","#);
-    meter.push(&b"0.123456,".repeat(600_000));
-    meter.push(br#"0],"usage":{"prompt_tokens":8,"total_tokens":8}}"#);
-    assert_eq!(used(&meter.finish(true)), json!({"input": 8, "output": 0}));
+    let (case, mut estimates) = (json!({"provider": "openai"}), Estimates::default());
+    let mut attempt = Attempt::new(request(&case, b"{}"), Tokens::default());
+    receive(&mut attempt, &case, [JSON, ""], &mut estimates);
+    attempt.push(br#"{"data":["}\"","#);
+    attempt.push(&b"0.123456,".repeat(600_000));
+    attempt.push(br#"0],"usage":{"prompt_tokens":8,"total_tokens":8}}"#);
+    let feedback = attempt.finish(End::Complete, &mut estimates, &Definition::default());
+    assert_eq!(used(feedback.used), json!({"input": 8, "output": 0}));
 }
 
 #[test]

@@ -1,56 +1,92 @@
 //! The entry point of the fuzz target `proxy_parsers`.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
+use ratequeue_api::ReleaseOptions;
+use reqwest::Url;
+use serde_json::{from_value, json};
 
-use super::Provider;
-use super::feedback::{Limit, Limits, header};
-use super::request::{OutputAverage, decoded, inspect};
-use super::usage::Meter;
+use super::attempt::{Attempt, End};
+use super::estimate::Estimates;
+use super::limits::Definition;
+use super::request::{Request, decoded};
+use super::{Provider, header};
 
 const DECODED_BYTES_MAX: usize = 1 << 20;
-const PATHS: [&str; 4] =
-    ["/v1/chat/completions", "/v1/embeddings", "/messages", ":generateContent"];
+const PATHS: [&str; 5] =
+    ["/v1/chat/completions", "/v1/embeddings", "/messages", ":generateContent", "/v2/chat"];
 
-/// Feeds every parser with `name: value` lines, an empty line and a body.
+/// Feeds every parser with `name: value` lines, an empty line and a body. The lines are the
+/// response's headers, and also give the `provider`, `host` and `path` of the request and the
+/// `detail` of a rejected load. The body is that of both the request and the response.
 ///
 /// # Panics
-/// If a parser does, or if its result depends on how the body is split into chunks.
+/// If a parser does, if its result depends on how the body is split into chunks, or if a server
+/// would reject the resulting report.
 pub fn fuzz(input: &[u8]) {
     let end = input.windows(2).position(|pair| pair == b"\n\n").map_or(0, |at| at + 2);
     let (head, body) = input.split_at(end);
-    let headers: HeaderMap = head.split(|byte| *byte == b'\n').filter_map(parse_header).collect();
-    let encoding = header(&headers, "content-encoding");
-    let path = header(&headers, "path");
-    let provider = Provider::named(Provider::detect(header(&headers, "host"), path, ""));
-    let limit = |cost: &str| {
-        (cost.to_owned(), Limit { kind: "rate".into(), cost: cost.into(), ..Limit::default() })
-    };
-    let limits = Limits::from(["one", "load", "input", "output"].map(limit));
+    let mut headers: HeaderMap =
+        head.split(|byte| *byte == b'\n').filter_map(parse_header).collect();
+    let [provider, host, path, detail, encoding] =
+        ["provider", "host", "path", "detail", "content-encoding"]
+            .map(|name| header(&headers, name).to_owned());
+    let provider = if provider.is_empty() { Provider::detect(&host, &path, "") } else { &provider };
+    let plain = decoded(body, &encoding, DECODED_BYTES_MAX);
+    let (resource, now) = (resource(), Instant::now());
 
-    let request = decoded(body, encoding, DECODED_BYTES_MAX);
-    for path in PATHS.into_iter().chain([path]) {
-        inspect(provider, true, path, &request).estimate.load(OutputAverage::default());
+    let inspect = |path: &str| {
+        let mut url = Url::parse("http://127.0.0.1").ok()?;
+        url.set_path(path);
+        let request = Request::inspect(Provider::named(provider), true, &url, &plain);
+        let mut estimates = Estimates::default();
+        let load = estimates.estimate(&request, &Definition::default(), now);
+        estimates.note_rejection(&detail, load, now);
+        let load = estimates.estimate(&request, &resource, now);
+        Some((request, load))
+    };
+    let requests = [path.as_str()].into_iter().chain(PATHS).filter_map(inspect).collect::<Vec<_>>();
+    let with_prompt = requests.iter().find(|(request, _)| request.prompt.is_some());
+    let Some((request, load)) = with_prompt.or(requests.first()) else { return };
+    // Skips bodies that would only spend the fuzzer's time on decompression.
+    if !encoding.is_empty() && *plain == *body {
+        return;
     }
-    for is_stream in [false, true] {
+
+    let (json, stream) = ("application/json", "text/event-stream");
+    for (status, content_type) in
+        [(200, json), (200, stream), (403, json), (429, json), (503, json)]
+    {
+        headers.insert("content-type", HeaderValue::from_static(content_type));
         let read = |chunk_bytes: usize| {
-            let mut meter = Meter::new(provider, is_stream, encoding);
-            body.chunks(chunk_bytes).for_each(|chunk| meter.push(chunk));
-            meter.finish(true)
+            let (mut attempt, mut estimates) =
+                (Attempt::new(request.clone(), *load), Estimates::default());
+            attempt.receive(status, &headers, "search", &mut estimates, UNIX_EPOCH);
+            body.chunks(chunk_bytes).for_each(|chunk| attempt.push(chunk));
+            let early = attempt.early().unwrap_or_default();
+            let last = attempt.finish(End::Complete, &mut estimates, &resource);
+            let reports = [early, last].map(|feedback| feedback.report(&resource.limits));
+            (reports, estimates.estimate(request, &resource, now))
         };
-        // Skips bodies that would only spend the fuzzer's time on decompression.
-        if !encoding.is_empty() && *request == *body {
-            return;
-        }
         let (whole, split) = (read(usize::MAX), read(3));
         assert!(!encoding.is_empty() || whole == split, "chunking changed the result");
-        let error = whole.error.unwrap_or_default();
-        for status in [200, 403, 429, 503] {
-            provider.classify(status, &headers, &error, &limits, UNIX_EPOCH);
+        for report in whole.0 {
+            assert!(from_value::<ReleaseOptions>(json!(report)).is_ok(), "invalid: {report:?}");
         }
     }
+}
+
+/// Returns a resource with a limit for every cost and common window.
+fn resource() -> Definition {
+    let limit = |cost: &str, period: &str| {
+        let limit = json!({"kind": "rate", "cost": cost, "period": period, "quota": 1_000_000});
+        (format!("{cost}_{period}"), from_value(limit).unwrap_or_default())
+    };
+    let costs = ["one", "load", "input", "output"].into_iter();
+    let limits = costs.flat_map(|cost| ["minute", "hour", "day"].map(|period| limit(cost, period)));
+    Definition { limits: limits.collect(), ..Definition::default() }
 }
 
 fn parse_header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {

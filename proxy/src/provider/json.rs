@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value};
 
+/// The largest count, and the largest sum of a load.
+pub const COUNT_MAX: u64 = (1 << 53) - 1;
 /// Bounds the size of a parsed tree, which can be many times that of its text.
 const NODES_MAX: usize = 200_000;
 
@@ -34,8 +36,11 @@ enum State {
 impl Members {
     /// Keeps the members at which `paths` start, unless they exceed `member_bytes_max`.
     pub fn new(paths: impl Iterator<Item = &'static str>, member_bytes_max: usize) -> Self {
+        let mut wanted: Vec<_> = paths.filter_map(|path| path.split('.').next()).collect();
+        wanted.sort_unstable();
+        wanted.dedup();
         Self {
-            wanted: paths.filter_map(|path| path.split('.').next()).collect(),
+            wanted,
             member_bytes_max,
             found: Map::new(),
             state: State::Start,
@@ -47,15 +52,18 @@ impl Members {
         }
     }
 
-    pub fn push(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            match self.state {
-                State::Complete | State::NotAnObject => return,
-                State::Start if byte == b'{' => self.state = State::Key,
-                State::Start if byte.is_ascii_whitespace() => {}
-                State::Start => self.state = State::NotAnObject,
-                State::Key | State::Keep(_) | State::Skip => self.step(byte),
+    /// Returns the bytes that follow the object, once it is complete.
+    pub fn push<'a>(&mut self, mut bytes: &'a [u8]) -> Option<&'a [u8]> {
+        loop {
+            match (self.state, bytes.first()) {
+                (State::Complete, _) => return Some(bytes),
+                (State::NotAnObject, _) | (_, None) => return None,
+                (State::Start, Some(b'{')) => self.state = State::Key,
+                (State::Start, Some(byte)) if byte.is_ascii_whitespace() => {}
+                (State::Start, Some(_)) => self.state = State::NotAnObject,
+                (State::Key | State::Keep(_) | State::Skip, Some(byte)) => self.step(*byte),
             }
+            bytes = bytes.get(1..)?;
         }
     }
 
@@ -109,7 +117,11 @@ impl Members {
     }
 }
 
+/// Returns the values at a path, without nulls.
 pub fn select<'a>(root: &'a Value, path: &str) -> Vec<&'a Value> {
+    if root.is_null() {
+        return Vec::new();
+    }
     if path.is_empty() {
         return vec![root];
     }
@@ -125,7 +137,26 @@ pub fn strings<'a>(root: &'a Value, path: &str) -> impl Iterator<Item = &'a str>
     select(root, path).into_iter().filter_map(Value::as_str)
 }
 
-/// Returns the integer from 0 to 2^53 - 1 at a path.
+/// Returns true if a string at one of `paths` contains one of `parts`.
+pub fn contains(root: &Value, paths: &[String], parts: &[String]) -> bool {
+    let mut texts = paths.iter().flat_map(|path| strings(root, path));
+    texts.any(|text| parts.iter().any(|part| text.contains(part)))
+}
+
+/// Returns the integer from 0 to [`COUNT_MAX`] at a path.
 pub fn count(root: &Value, path: &str) -> Option<u64> {
-    select(root, path).first()?.as_u64().filter(|n| *n < 1 << 53)
+    select(root, path).first()?.as_u64().filter(|n| *n <= COUNT_MAX)
+}
+
+pub fn counts(root: &Value, paths: &[String]) -> impl Iterator<Item = u64> {
+    paths.iter().filter_map(|path| count(root, path))
+}
+
+/// Parses a count in decimal digits.
+pub fn parse_count(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|n| is_digits(text) && *n <= COUNT_MAX)
+}
+
+pub fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }

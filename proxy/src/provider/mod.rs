@@ -1,19 +1,38 @@
 //! Provider behavior, interpreted from the data that all RateQueue clients share.
 //! `sdk/conformance/providers.md` defines the meaning of that data.
+//!
+//! ```text
+//!   request.rs   the model and the prompt of a request
+//!   estimate.rs  its load, learned per resource
+//!   caps.rs      the largest load that a resource can grant
+//!   attempt.rs   the feedback for one request and its response
+//!   meter.rs     the events of a response body
+//!   usage.rs     the token counts in an event
+//!   errors.rs    the outcome and the delay of an error
+//!   quota.rs     rate-limit headers, and the limits that they apply to
+//! ```
 
+pub mod attempt;
+mod caps;
 #[cfg(test)]
 mod cases;
 mod decode;
-pub mod feedback;
+mod errors;
+pub mod estimate;
 pub mod fuzz;
 mod json;
+pub mod limits;
+mod meter;
+mod quota;
 pub mod request;
-pub mod usage;
+mod time;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 pub use decode::is_supported_encoding;
+use hyper::HeaderMap;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -27,9 +46,14 @@ static DATA: LazyLock<Data> = LazyLock::new(|| {
 struct Data {
     detect: Vec<Detection>,
     estimate: EstimateRules,
-    usage: UsagePaths,
+    usage: usage::UsagePaths,
     formats: BTreeMap<String, Format>,
     plain_error: Value,
+    units: BTreeMap<String, quota::Unit>,
+    headers: BTreeMap<String, Vec<quota::Headers>>,
+    violations: quota::Violations,
+    errors: errors::ErrorPaths,
+    rejections: BTreeMap<String, Vec<errors::Rule>>,
     providers: BTreeMap<String, Provider>,
 }
 
@@ -46,19 +70,16 @@ struct EstimateRules {
     skip_keys: Vec<String>,
     binary_keys: Vec<String>,
     binary_bytes: u64,
-    initial_output: f64,
-    average_weight: f64,
+    cache_key: String,
+    size_classes: Vec<u64>,
+    samples: usize,
+    sample_max: u64,
+    initial_output: u64,
+    initial_permille: u64,
+    initial_cached_permille: u64,
+    early_input_excess: u64,
     model_after: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct UsagePaths {
-    roots: Vec<String>,
-    input_only_roots: Vec<String>,
-    input: Vec<Vec<String>>,
-    output: Vec<Vec<String>>,
-    total: Vec<Vec<String>>,
-    cached: Vec<Vec<String>>,
+    not_models: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -66,8 +87,11 @@ struct Format {
     generate: Vec<String>,
     embed: Vec<String>,
     input: Vec<String>,
+    schemas: Vec<String>,
+    hidden_input: Vec<String>,
     max_output: Vec<String>,
     choices: Vec<String>,
+    input_first: bool,
     stream_text: Vec<String>,
     error: Value,
 }
@@ -76,10 +100,20 @@ struct Format {
 pub struct Provider {
     format: Option<String>,
     counts_cached: bool,
-    headers: Vec<feedback::Header>,
-    rejections: Vec<feedback::Rule>,
-    retry_delay_path: Option<String>,
-    reset_header: Option<String>,
+    /// Names of lists in [`Data::headers`].
+    headers: Vec<String>,
+    /// Names of lists in [`Data::rejections`].
+    rejections: Vec<String>,
+    identity: Option<Identity>,
+    #[serde(default)]
+    reserves: Vec<estimate::Reservation>,
+}
+
+/// The marks that tell a provider from servers that are only compatible with it.
+#[derive(Debug, Deserialize)]
+struct Identity {
+    host: String,
+    header: String,
 }
 
 impl Provider {
@@ -95,11 +129,8 @@ impl Provider {
 
     /// Names the provider of a URL. The SDK decides where the URL does not, as for `/v1/models`.
     pub fn detect(host: &str, path: &str, user_agent: &str) -> &'static str {
-        let is_within = |domain: &str| {
-            host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-        };
         let by_url = DATA.detect.iter().find(|rule| {
-            rule.host.as_deref().is_some_and(is_within)
+            rule.host.as_deref().is_some_and(|domain| is_within(host, domain))
                 || rule.path.as_deref().is_some_and(|part| path.contains(part))
         });
         let sdk = user_agent.trim_start_matches("Async").trim_start_matches("Azure");
@@ -109,6 +140,11 @@ impl Provider {
             (None, Some("Anthropic")) => "anthropic",
             (None, _) => "http",
         }
+    }
+
+    /// Returns true if estimates or feedback depend on the resource's limits.
+    pub fn uses_limits(&self) -> bool {
+        self.format.is_some() || !self.headers.is_empty()
     }
 
     fn format(&self) -> Option<&'static Format> {
@@ -130,6 +166,15 @@ impl Provider {
         fill(&mut body, &fields);
         body.to_string()
     }
+}
+
+/// Returns a header's value, or an empty string if it is missing or not ASCII.
+pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+fn is_within(host: &str, domain: &str) -> bool {
+    host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 fn tokens(bytes: u64) -> u64 {

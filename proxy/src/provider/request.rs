@@ -1,65 +1,101 @@
-//! The model and the estimated load of a request.
+//! The model of a request, and the size of its prompt.
 
 use std::borrow::Cow;
 
+use percent_encoding::percent_decode_str;
 use ratequeue_api::lease::Load;
+use reqwest::Url;
 use serde_json::Value;
 
 use super::decode::Decoder;
-use super::json::{Members, count, select, strings};
-use super::{DATA, Format, Provider, tokens};
+use super::estimate::Reservation;
+use super::json::{COUNT_MAX, Members, counts, select, strings};
+use super::{DATA, Format, Provider, is_within, tokens};
 
-/// Keeps the sum of input and output within the largest load.
-pub const TOKENS_MAX: u64 = 1 << 52;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Estimate {
-    /// Plain HTTP.
-    One,
-    /// A request to a provider that generates nothing.
-    NoTokens,
-    /// Without an `output`, the running average applies.
-    Tokens { input: u64, output: Option<u64> },
+/// The load of a request with a prompt.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Tokens {
+    pub input: u64,
+    pub output: u64,
 }
 
-impl Estimate {
-    pub fn load(self, average: OutputAverage) -> Load {
-        match self {
-            Self::One => Load::One(1),
-            Self::NoTokens => Load::Map([].into()),
-            Self::Tokens { input, output } => {
-                let output = output.unwrap_or_else(|| average.get());
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Endpoint {
+    Generate,
+    Embed,
+    /// A POST without an estimate, whose response may still report usage.
+    Other,
+    /// The response is not searched for usage.
+    Unmetered,
+}
+
+/// The properties of a prompt that its estimate depends on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Prompt {
+    /// The tokens in the request's text.
+    pub measured: u64,
+    /// The most output tokens, over all choices.
+    pub maximum: Option<u64>,
+    pub is_cached: bool,
+    pub has_hidden_input: bool,
+}
+
+/// A request as its provider sees it.
+#[derive(Debug, Clone)]
+pub struct Request {
+    pub provider: &'static Provider,
+    pub model: Option<String>,
+    pub endpoint: Endpoint,
+    /// Present for [`Endpoint::Generate`] and [`Endpoint::Embed`].
+    pub(super) prompt: Option<Prompt>,
+    pub(super) reservation: Option<&'static Reservation>,
+    /// False if the host may be a server that is only compatible with the provider.
+    pub(super) is_identified: bool,
+}
+
+impl Request {
+    pub fn inspect(provider: &'static Provider, is_post: bool, url: &Url, body: &[u8]) -> Self {
+        let path = percent_decode_str(url.path()).decode_utf8_lossy();
+        let is_in = |ends: &[String]| ends.iter().any(|end| path.ends_with(end.as_str()));
+        let endpoint = match provider.format().filter(|_| is_post) {
+            Some(format) if is_in(&format.generate) => Endpoint::Generate,
+            Some(format) if is_in(&format.embed) => Endpoint::Embed,
+            Some(_) if !is_in(&DATA.usage.not_after) => Endpoint::Other,
+            Some(_) | None => Endpoint::Unmetered,
+        };
+        let has_prompt = matches!(endpoint, Endpoint::Generate | Endpoint::Embed);
+        let format = provider.format().filter(|_| has_prompt);
+        let json = is_post.then(|| parse(format, body)).flatten();
+
+        let prompt = format.map(|format| match &json {
+            Some(json) => measure(provider, format, json),
+            None => Prompt { measured: tokens(body.len() as u64), ..Prompt::default() },
+        });
+        let in_body =
+            || json.as_ref().map_or_else(|| form_model(body), |json| strings(json, "model").next());
+        let model = is_post.then(|| path_model(&path).or_else(in_body)).flatten();
+        let host = url.host_str().unwrap_or_default();
+        Self {
+            provider,
+            model: model.filter(|model| !model.is_empty()).map(str::to_owned),
+            endpoint,
+            prompt,
+            reservation: provider.reserves.iter().find(|each| path.ends_with(&each.path)),
+            is_identified: provider.identity.as_ref().is_none_or(|own| is_within(host, &own.host)),
+        }
+    }
+
+    /// Returns the load to acquire for an estimate.
+    pub fn load(&self, estimate: Tokens) -> Load {
+        match (self.provider.format(), self.prompt) {
+            (None, _) => Load::One(1),
+            (Some(_), None) => Load::Map([].into()),
+            (Some(_), Some(_)) => {
+                let Tokens { input, output } = estimate;
                 Load::Map([("input".to_owned(), input), ("output".to_owned(), output)].into())
             }
         }
     }
-}
-
-/// The expected output of requests that set no maximum.
-#[derive(Debug, Clone, Copy)]
-pub struct OutputAverage(f64);
-
-impl Default for OutputAverage {
-    fn default() -> Self {
-        Self(DATA.estimate.initial_output)
-    }
-}
-
-impl OutputAverage {
-    #[expect(clippy::cast_possible_truncation, reason = "an average of counts below 2^53")]
-    fn get(self) -> u64 {
-        self.0.ceil() as u64
-    }
-
-    pub fn add(&mut self, output: u64) {
-        self.0 += (output as f64 - self.0) * DATA.estimate.average_weight;
-    }
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub struct Inspection {
-    pub model: Option<String>,
-    pub estimate: Estimate,
 }
 
 /// Returns the decompressed body, or the body itself if that fails or exceeds `bytes_max`.
@@ -72,70 +108,100 @@ pub fn decoded<'a>(body: &'a [u8], encoding: &str, bytes_max: usize) -> Cow<'a, 
     if decoder.failed() { body.into() } else { std::mem::take(decoder.output()).into() }
 }
 
-pub fn inspect(provider: &Provider, is_post: bool, path: &str, body: &[u8]) -> Inspection {
-    let format = provider.format();
-    let unmetered = if format.is_some() { Estimate::NoTokens } else { Estimate::One };
-    if !is_post {
-        return Inspection { model: None, estimate: unmetered };
-    }
-
-    let is_in = |ends: &[String]| ends.iter().any(|end| path.ends_with(end.as_str()));
-    let format = format.filter(|format| is_in(&format.generate) || is_in(&format.embed));
-    let paths = format.into_iter().flat_map(|f| [&f.input, &f.max_output, &f.choices]).flatten();
+/// Parses the members of a body that matter, if it is a JSON object.
+fn parse(format: Option<&'static Format>, body: &[u8]) -> Option<Value> {
+    let lists = format.map(|f| [&f.input, &f.schemas, &f.hidden_input, &f.max_output, &f.choices]);
+    let paths = lists.into_iter().flatten().flatten().chain([&DATA.estimate.cache_key]);
     let mut members = Members::new(paths.map(String::as_str).chain(["model"]), usize::MAX);
     members.push(body);
-    let json = members.take();
-
-    let estimate = format.map_or(unmetered, |format| {
-        let input = json.as_ref().map_or(body.len() as u64, |json| {
-            format.input.iter().flat_map(|path| select(json, path)).map(|v| size("", v)).sum()
-        });
-        let output = || json.as_ref().and_then(|json| max_output(format, json));
-        let output = if is_in(&format.generate) { output() } else { Some(0) };
-        Estimate::Tokens { input: tokens(input), output }
-    });
-    let in_body = || json.as_ref().map_or_else(|| form_model(body), |j| strings(j, "model").next());
-    let model = path_model(path).or_else(in_body).filter(|model| !model.is_empty());
-    Inspection { model: model.map(str::to_owned), estimate }
+    members.take()
 }
 
-fn max_output(format: &Format, json: &Value) -> Option<u64> {
-    let positive = |paths: &[String]| paths.iter().filter_map(|p| count(json, p)).find(|n| *n > 0);
+fn measure(provider: &Provider, format: &Format, json: &Value) -> Prompt {
+    let at =
+        |paths: &[String]| paths.iter().flat_map(|path| select(json, path)).collect::<Vec<_>>();
+    let mut size = Size { bytes: 0, has_cache_key: has_cache_key(json) };
+    at(&format.input).into_iter().for_each(|value| size.add(value, Part::Text));
+    at(&format.schemas).into_iter().for_each(|value| size.add(value, Part::Schema));
+
+    let positive = |paths: &[String]| counts(json, paths).find(|n| *n > 0);
     let choices = positive(&format.choices).unwrap_or(1);
-    Some(positive(&format.max_output)?.saturating_mul(choices).min(TOKENS_MAX))
+    Prompt {
+        measured: tokens(size.bytes),
+        maximum: positive(&format.max_output).map(|n| n.saturating_mul(choices).min(COUNT_MAX)),
+        is_cached: size.has_cache_key && !provider.counts_cached,
+        has_hidden_input: !at(&format.hidden_input).is_empty(),
+    }
 }
 
-/// Sums the text in a value. The parser has bounded its depth.
-fn size(key: &str, value: &Value) -> u64 {
-    let rules = &DATA.estimate;
-    match value {
-        Value::String(text) => {
-            let is_binary = text.starts_with("data:") || rules.binary_keys.iter().any(|k| k == key);
-            (text.len() as u64).min(if is_binary { rules.binary_bytes } else { u64::MAX })
+fn has_cache_key(object: &Value) -> bool {
+    object.get(&DATA.estimate.cache_key).is_some_and(|value| !value.is_null())
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Text,
+    /// Encoded media, which is not billed by its length.
+    Binary,
+    /// A schema, all of which the model sees, including its keys.
+    Schema,
+}
+
+struct Size {
+    bytes: u64,
+    has_cache_key: bool,
+}
+
+impl Size {
+    /// Adds the text in a value. The parser has bounded its depth.
+    fn add(&mut self, value: &Value, part: Part) {
+        let rules = &DATA.estimate;
+        match value {
+            Value::String(text) => {
+                let is_binary =
+                    part == Part::Binary || (part == Part::Text && text.starts_with("data:"));
+                let bytes_max = if is_binary { rules.binary_bytes } else { u64::MAX };
+                self.bytes += (text.len() as u64).min(bytes_max);
+            }
+            Value::Array(items) => {
+                let token_ids = items.iter().filter(|item| item.is_number()).count();
+                self.bytes += token_ids as u64 * rules.bytes_per_token;
+                let part = if part == Part::Schema { part } else { Part::Text };
+                items.iter().for_each(|item| self.add(item, part));
+            }
+            Value::Object(members) => {
+                self.has_cache_key |= has_cache_key(value);
+                let is_text = members.get("type").is_some_and(|kind| kind == "text");
+                for (key, member) in members {
+                    if part == Part::Schema {
+                        self.bytes += key.len() as u64;
+                        self.add(member, part);
+                    } else if !rules.skip_keys.contains(key) {
+                        let is_binary = !is_text && rules.binary_keys.contains(key);
+                        self.add(member, if is_binary { Part::Binary } else { Part::Text });
+                    }
+                }
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
-        Value::Array(items) => items
-            .iter()
-            .map(|item| if item.is_number() { rules.bytes_per_token } else { size("", item) })
-            .sum(),
-        Value::Object(members) => members
-            .iter()
-            .filter(|(key, _)| !rules.skip_keys.contains(key))
-            .map(|(key, member)| size(key, member))
-            .sum(),
-        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
     }
 }
 
 fn path_model(path: &str) -> Option<&str> {
-    DATA.estimate.model_after.iter().find_map(|marker| {
-        path.split_once(marker.as_str())?.1.split(['/', ':']).next().filter(|m| !m.is_empty())
+    let rules = &DATA.estimate;
+    rules.model_after.iter().find_map(|marker| {
+        let word = path.split_once(marker.as_str())?.1.split(['/', ':']).next()?;
+        let is_endpoint = marker == "/models/" && rules.not_models.iter().any(|each| each == word);
+        (!word.is_empty() && !is_endpoint).then_some(word)
     })
 }
 
 /// Finds the `model` field of a multipart form, as in an audio transcription.
 fn form_model(body: &[u8]) -> Option<&str> {
-    const FIELD: &[u8] = b"form-data; name=\"model\"\r\n\r\n";
-    let start = body.strip_prefix(b"--")?.windows(FIELD.len()).position(|part| part == FIELD)?;
-    let value = body.get(start + 2 + FIELD.len()..)?.split(|byte| *byte == b'\r').next()?;
+    fn after<'a>(bytes: &'a [u8], marker: &[u8]) -> Option<&'a [u8]> {
+        bytes.get(bytes.windows(marker.len()).position(|part| part == marker)? + marker.len()..)
+    }
+    let part = after(body.strip_prefix(b"--")?, b"form-data; name=\"model\"")?;
+    let value = after(part, b"\r\n\r\n")?.split(|byte| *byte == b'\r').next()?;
     str::from_utf8(value).ok()
 }

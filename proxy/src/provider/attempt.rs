@@ -1,0 +1,239 @@
+//! Turns one request and its response into the feedback for their lease.
+
+use std::time::SystemTime;
+
+use hyper::HeaderMap;
+use ratequeue_api::client::{Outcome, Report};
+use ratequeue_api::feedback::Observation;
+use ratequeue_api::lease::Load;
+use serde_json::Value;
+
+use super::caps::Caps;
+use super::estimate::Estimates;
+use super::limits::{Definition, Limits};
+use super::meter::{Meter, Reading};
+use super::quota::{self, Context, Quota};
+use super::request::{Endpoint, Request, Tokens};
+use super::usage::Usage;
+use super::{DATA, errors, header, time};
+
+/// The way in which an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    Complete,
+    /// The client disconnected.
+    Cancelled,
+    /// The upstream failed, and may have received the request.
+    Failed,
+    /// No connection to the upstream was made.
+    Unsent,
+}
+
+/// The content of one report to the server.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Feedback {
+    pub used: Usage,
+    pub outcome: Outcome,
+    pub retry_after_ms: Option<u64>,
+    /// True if a complete response to a prompt had no usage in a known format.
+    pub lacks_usage: bool,
+    quotas: Vec<Quota>,
+    /// The estimate that was acquired.
+    load: Tokens,
+}
+
+impl Feedback {
+    /// Maps the provider's quotas to the resource's limits.
+    pub fn observations<'a>(
+        &'a self,
+        limits: &'a Limits,
+    ) -> impl Iterator<Item = (&'a String, Observation)> {
+        limits.iter().filter_map(|(name, limit)| Some((name, quota::observe(&self.quotas, limit)?)))
+    }
+
+    pub fn report(&self, limits: &Limits) -> Report {
+        let mut report = Report::default();
+        if self.used != Usage::UNKNOWN {
+            // Unknown dimensions repeat their load, because a 0.1 server would refund them.
+            let input = self.used.input.unwrap_or(self.load.input);
+            let output = self.used.output.unwrap_or(self.load.output);
+            let Tokens { input, output } = Caps::default().apply(Tokens { input, output });
+            let used = [("input".to_owned(), input), ("output".to_owned(), output)];
+            report.used = Some(Load::Map(used.into()));
+        }
+        report.outcome = Some(self.outcome).filter(|outcome| *outcome != Outcome::Ok);
+        report.retry_after_ms = self.retry_after_ms;
+        self.observations(limits)
+            .fold(report, |report, (name, each)| report.observation(name, each))
+    }
+}
+
+/// One request that was admitted with the estimate `load`.
+pub struct Attempt {
+    request: Request,
+    load: Tokens,
+    response: Option<Response>,
+}
+
+struct Response {
+    status: u16,
+    headers: HeaderMap,
+    /// The provider's time when it responded.
+    now_ms: u64,
+    /// The quotas in the headers, until they have been reported.
+    quotas: Vec<Quota>,
+    /// Present if the body is read.
+    meter: Option<Meter>,
+    is_stream: bool,
+    is_reported_early: bool,
+}
+
+impl Attempt {
+    pub fn new(request: Request, load: Tokens) -> Self {
+        Self { request, load, response: None }
+    }
+
+    /// Reads the head of the response.
+    pub fn receive(
+        &mut self,
+        status: u16,
+        headers: &HeaderMap,
+        resource: &str,
+        estimates: &mut Estimates,
+        now: SystemTime,
+    ) {
+        let (request, is_success) = (&self.request, (200..300).contains(&status));
+        let now_ms = time::http_date(header(headers, "date")).unwrap_or(time::unix_ms(now));
+        let is_identified = estimates.identify(request, headers);
+        let context = Context { resource, is_identified, now_ms };
+        let quotas = quota::in_headers(request.provider, headers, context);
+        if is_success {
+            estimates.check_reservation(request, &quotas);
+        }
+
+        let content_type = header(headers, "content-type").to_ascii_lowercase();
+        let has_events = content_type.contains("text/event-stream");
+        let has_usage = is_success
+            && match request.endpoint {
+                Endpoint::Generate | Endpoint::Embed => true,
+                Endpoint::Other => has_events || content_type.contains("json"),
+                Endpoint::Unmetered => false,
+            };
+        let (is_stream, encoding) = (has_usage && has_events, header(headers, "content-encoding"));
+        self.response = Some(Response {
+            status,
+            headers: headers.clone(),
+            now_ms,
+            quotas,
+            meter: (has_usage || status >= 400)
+                .then(|| Meter::new(request, status, is_stream, encoding)),
+            is_stream,
+            is_reported_early: false,
+        });
+    }
+
+    /// Reads the next part of the body.
+    pub fn push(&mut self, bytes: &[u8]) {
+        if let Some(Response { meter: Some(meter), .. }) = &mut self.response {
+            meter.push(bytes);
+        }
+    }
+
+    /// Returns, at most once, the feedback that should not wait for the release.
+    pub fn early(&mut self) -> Option<Feedback> {
+        let response = self.response.as_mut().filter(|response| !response.is_reported_early)?;
+        let mut used = Usage::UNKNOWN;
+        if let Some(meter) = &mut response.meter {
+            // The server applies the headers after the usage only if both are in one request.
+            if !response.is_stream {
+                return None;
+            }
+            if self.request.provider.format().is_some_and(|format| format.input_first) {
+                let input = Some(meter.reading()).filter(|reading| reading.is_started)?.usage.input;
+                if input > Some(self.load.input + DATA.estimate.early_input_excess) {
+                    used = Usage { input, output: Some(0) };
+                }
+            }
+        }
+        response.is_reported_early = true;
+        let quotas = std::mem::take(&mut response.quotas);
+        (used != Usage::UNKNOWN || !quotas.is_empty()).then(|| Feedback {
+            used,
+            quotas,
+            ..Feedback::default()
+        })
+    }
+
+    /// Returns the feedback for the release, and learns from the usage.
+    pub fn finish(
+        mut self,
+        end: End,
+        estimates: &mut Estimates,
+        resource: &Definition,
+    ) -> Feedback {
+        let mut feedback = Feedback { load: self.load, ..Feedback::default() };
+        let Some(mut response) = self.response.take() else {
+            let is_free = end == End::Unsent && self.request.prompt.is_some();
+            let used = if is_free { Usage::ZERO } else { Usage::UNKNOWN };
+            return Feedback { used, outcome: Outcome::Failed, ..feedback };
+        };
+
+        let meter = response.meter.take();
+        let reading = meter.map(|meter| meter.finish(end == End::Complete)).unwrap_or_default();
+        let status = match &reading.error {
+            Some(error) if response.status < 400 => errors::status_of(error),
+            Some(_) | None => response.status,
+        };
+        let error = reading.error.as_ref().unwrap_or(&Value::Null);
+        if status >= 400 {
+            let (provider, headers) = (self.request.provider, &response.headers);
+            (feedback.outcome, feedback.retry_after_ms) =
+                errors::classify(provider, status, headers, error, response.now_ms);
+        } else if end == End::Failed {
+            feedback.outcome = Outcome::Failed;
+        } else {
+            estimates.learn(&self.request, reading.final_usage());
+        }
+
+        let on_arrival = estimates.arrival_charge(&self.request, resource);
+        let used = self.charge(&response, &reading, feedback.outcome, on_arrival);
+        if self.request.prompt.is_some() {
+            feedback.used = used;
+            feedback.lacks_usage = end == End::Complete && used == Usage::UNKNOWN;
+        } else if used.input.max(used.output) > Some(0) {
+            feedback.used = used;
+        }
+        if status == 429 {
+            feedback.quotas = quota::in_error(error);
+        }
+        feedback.quotas.append(&mut response.quotas);
+        feedback
+    }
+
+    /// Returns the tokens that the provider has counted.
+    fn charge(
+        &self,
+        response: &Response,
+        reading: &Reading,
+        outcome: Outcome,
+        on_arrival: Option<Tokens>,
+    ) -> Usage {
+        let Usage { input, output } = reading.usage;
+        let produced = output.unwrap_or(0) + reading.text();
+        let is_turned_away = outcome == Outcome::Throttled && input.is_none() && produced == 0;
+        if (300..500).contains(&response.status) || is_turned_away {
+            Usage::ZERO
+        } else if response.status >= 500 || reading.error.is_some() {
+            Usage { input, output: Some(produced) }
+        } else if let Some(Tokens { input, output }) = on_arrival {
+            Usage { input: Some(input), output: Some(output) }
+        } else if response.is_stream && !reading.is_finished {
+            // The provider may have generated more than has passed, such as reasoning.
+            let is_known =
+                output.is_some() || outcome == Outcome::Failed || produced > self.load.output;
+            Usage { input, output: is_known.then_some(produced) }
+        } else {
+            reading.final_usage()
+        }
+    }
+}

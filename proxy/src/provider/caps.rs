@@ -1,0 +1,59 @@
+//! Lowers an estimate to what a resource can ever grant, so that the provider decides whether a
+//! request is too large.
+
+use super::json::{COUNT_MAX, parse_count};
+use super::limits::Limits;
+use super::request::Tokens;
+
+/// The largest input, output and sum of both.
+#[derive(Debug, Clone, Copy)]
+pub struct Caps {
+    input: u64,
+    output: u64,
+    sum: u64,
+}
+
+impl Default for Caps {
+    fn default() -> Self {
+        Self { input: COUNT_MAX, output: COUNT_MAX, sum: COUNT_MAX }
+    }
+}
+
+impl Caps {
+    /// Adds the capacity of every limit that counts tokens.
+    pub fn with_limits(mut self, limits: &Limits) -> Self {
+        for limit in limits.values() {
+            let cap = match limit.cost.as_str() {
+                "input" | "input_tokens" => &mut self.input,
+                "output" | "output_tokens" => &mut self.output,
+                "load" => &mut self.sum,
+                _ => continue,
+            };
+            *cap = limit.capacity().min(*cap);
+        }
+        self
+    }
+
+    /// Adds the capacity that the server named when it rejected `load` as too large.
+    pub fn with_rejection(self, detail: &str, load: Tokens) -> Self {
+        match cost_and_capacity(detail) {
+            Some((cost, input)) if cost == load.input => Self { input, ..self },
+            Some((cost, output)) if cost == load.output => Self { output, ..self },
+            Some((cost, sum)) if cost == load.input + load.output => Self { sum, ..self },
+            Some(_) | None => self,
+        }
+    }
+
+    pub fn apply(self, load: Tokens) -> Tokens {
+        let input = load.input.min(self.input).min(self.sum);
+        Tokens { input, output: load.output.min(self.output).min(self.sum - input) }
+    }
+}
+
+/// Finds `COST of at most CAPACITY`.
+fn cost_and_capacity(detail: &str) -> Option<(u64, u64)> {
+    let (before, after) = detail.split_once(" of at most ")?;
+    let is_other = |each: char| !each.is_ascii_digit();
+    let (cost, capacity) = (before.rsplit(is_other).next()?, after.split(is_other).next()?);
+    Some((parse_count(cost)?, parse_count(capacity)?))
+}

@@ -1,0 +1,184 @@
+//! Estimates of what a provider will count, which learn from the responses of one resource.
+//!
+//! Requests are grouped into classes by size, caching and hidden input, so that one kind of
+//! workload does not distort the estimates of another. The estimates err low: usage and headers
+//! correct an underestimate, but an overestimate keeps other requests waiting for as long as its
+//! own request runs.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use hyper::HeaderMap;
+use serde::Deserialize;
+
+use super::DATA;
+use super::caps::Caps;
+use super::limits::Definition;
+use super::quota::Quota;
+use super::request::{Endpoint, Prompt, Request, Tokens};
+use super::usage::Usage;
+
+/// How long the capacity from a rejection applies.
+const REJECTION_KEPT: Duration = Duration::from_secs(60);
+
+/// The way in which a provider charges the maximum output at one endpoint.
+#[derive(Debug, Deserialize)]
+pub(super) struct Reservation {
+    pub path: String,
+    rule: Rule,
+    /// The provider never corrects the charge.
+    on_arrival: bool,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Rule {
+    /// The input plus the maximum.
+    Sum,
+    /// The larger of the two.
+    Larger,
+}
+
+impl Reservation {
+    fn output(&self, prompt: Prompt) -> u64 {
+        let maximum = prompt.maximum.unwrap_or(0);
+        match self.rule {
+            Rule::Sum => maximum,
+            Rule::Larger => maximum.saturating_sub(prompt.measured),
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Class {
+    generates: bool,
+    is_cached: bool,
+    has_hidden_input: bool,
+    size: usize,
+}
+
+#[derive(Debug)]
+struct History {
+    /// Counted input per thousand measured tokens.
+    input_permille: Series,
+    output: Series,
+}
+
+/// The latest samples of one quantity.
+#[derive(Debug)]
+struct Series(VecDeque<u64>);
+
+impl Series {
+    fn add(&mut self, sample: u64) {
+        if self.0.len() >= DATA.estimate.samples {
+            self.0.pop_front();
+        }
+        self.0.push_back(sample);
+    }
+
+    /// Returns the mean without the largest sample, so that a single outlier has no effect.
+    fn level(&self) -> u64 {
+        let (sum, largest) = (self.0.iter().sum::<u64>(), self.0.iter().max().unwrap_or(&0));
+        (sum - largest).checked_div(self.0.len() as u64 - 1).unwrap_or(sum)
+    }
+}
+
+/// The knowledge that responses have given about one resource.
+#[derive(Debug, Default)]
+pub struct Estimates {
+    classes: BTreeMap<Class, History>,
+    /// A response has shown that the server is the provider itself.
+    is_identified: bool,
+    /// A response has shown that the provider does not reserve the maximum output.
+    is_refuted: bool,
+    /// The capacities that rejections have named, and until when they apply.
+    rejected: Option<(Caps, Instant)>,
+}
+
+impl Estimates {
+    /// Returns the estimate for a request, which is zero if it has no prompt.
+    pub fn estimate(&mut self, request: &Request, resource: &Definition, now: Instant) -> Tokens {
+        let Some(prompt) = request.prompt else { return Tokens::default() };
+        let load = self.arrival_charge(request, resource).unwrap_or_else(|| {
+            let reserved = self.reservation(request).map_or(0, |rule| rule.output(prompt));
+            let history = self.history(request, prompt);
+            let input = prompt.measured.saturating_mul(history.input_permille.level());
+            let expected = history.output.level().min(prompt.maximum.unwrap_or(u64::MAX));
+            let expected = if request.endpoint == Endpoint::Generate { expected } else { 0 };
+            Tokens { input: input.div_ceil(1_000), output: expected.max(reserved) }
+        });
+        self.rejected_caps(now).with_limits(&resource.limits).apply(load)
+    }
+
+    /// Keeps the capacity that a rejection names, for a resource that cannot be read.
+    pub fn note_rejection(&mut self, detail: &str, load: Tokens, now: Instant) {
+        let caps = self.rejected_caps(now).with_rejection(detail, load);
+        self.rejected = Some((caps, now + REJECTION_KEPT));
+    }
+
+    pub(super) fn rejected_caps(&self, now: Instant) -> Caps {
+        self.rejected.filter(|(_, until)| now < *until).map(|(caps, _)| caps).unwrap_or_default()
+    }
+
+    /// Returns what the provider charges on arrival and never corrects, unless the resource needs
+    /// the real usage.
+    pub(super) fn arrival_charge(
+        &self,
+        request: &Request,
+        resource: &Definition,
+    ) -> Option<Tokens> {
+        let (rule, prompt) = (self.reservation(request)?, request.prompt?);
+        let charge = Tokens { input: prompt.measured, output: rule.output(prompt) };
+        (rule.on_arrival && resource.only_mirrors_provider())
+            .then(|| Caps::default().with_limits(&resource.limits).apply(charge))
+    }
+
+    pub(super) fn learn(&mut self, request: &Request, usage: Usage) {
+        let Some(prompt) = request.prompt else { return };
+        let (history, sample_max) = (self.history(request, prompt), DATA.estimate.sample_max);
+        let permille = |input: u64| (1_000 * input.min(sample_max)).checked_div(prompt.measured);
+        if let Some(permille) = usage.input.and_then(permille) {
+            history.input_permille.add(permille);
+        }
+        if let Some(output) = usage.output {
+            history.output.add(output.min(sample_max));
+        }
+    }
+
+    /// Returns true if the server is the provider itself, and not merely compatible with it.
+    pub(super) fn identify(&mut self, request: &Request, headers: &HeaderMap) -> bool {
+        let identity = request.provider.identity.as_ref();
+        self.is_identified |= identity.is_some_and(|own| headers.contains_key(&own.header));
+        self.is_identified || request.is_identified
+    }
+
+    /// Stops reserving once a success shows that the provider charged far less than the maximum.
+    pub(super) fn check_reservation(&mut self, request: &Request, quotas: &[Quota]) {
+        let maximum = request.reservation.and(request.prompt).and_then(|prompt| prompt.maximum);
+        if let Some(maximum) = maximum.filter(|maximum| *maximum > DATA.estimate.initial_output) {
+            let mut spent = quotas.iter().filter_map(Quota::tokens_spent);
+            self.is_refuted |= spent.any(|spent| 2 * spent < maximum);
+        }
+    }
+
+    fn reservation(&self, request: &Request) -> Option<&'static Reservation> {
+        let applies = !self.is_refuted && (self.is_identified || request.is_identified);
+        request.reservation.filter(|_| applies)
+    }
+
+    fn history(&mut self, request: &Request, prompt: Prompt) -> &mut History {
+        let rules = &DATA.estimate;
+        let class = Class {
+            generates: request.endpoint == Endpoint::Generate,
+            is_cached: prompt.is_cached,
+            has_hidden_input: prompt.has_hidden_input,
+            size: rules.size_classes.partition_point(|size| *size <= prompt.measured),
+        };
+        let permille =
+            if prompt.is_cached { rules.initial_cached_permille } else { rules.initial_permille };
+        self.classes.entry(class).or_insert_with(|| History {
+            input_permille: Series([permille].into()),
+            output: Series([rules.initial_output].into()),
+        })
+    }
+}

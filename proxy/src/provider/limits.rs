@@ -1,0 +1,75 @@
+//! The parts of a resource's definition that the proxy uses. Unknown fields and values are
+//! tolerated.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::time::{DAY_MS, HOUR_MS, MINUTE_MS};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Definition {
+    /// Empty until the resource has been read.
+    pub limits: Limits,
+    pub queue: Queue,
+    pub feedback: FeedbackSettings,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub struct Queue {
+    pub max_wait_ms: Option<u64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct FeedbackSettings {
+    pub adaptive: bool,
+}
+
+pub type Limits = BTreeMap<String, Limit>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct Limit {
+    pub kind: String,
+    pub cost: String,
+    pub quota: u64,
+    burst: Option<u64>,
+    overdraft: bool,
+    window_ms: u64,
+    period: String,
+}
+
+impl Definition {
+    /// Returns false for a resource that may hold a budget of real tokens.
+    pub(super) fn only_mirrors_provider(&self) -> bool {
+        let mirrors =
+            |limit: &Limit| matches!(&*limit.cost, "one" | "load") && limit.window_ms() <= DAY_MS;
+        self.feedback.adaptive && self.limits.values().filter(|limit| limit.is_rate()).all(mirrors)
+    }
+}
+
+impl Limit {
+    pub fn is_rate(&self) -> bool {
+        self.kind == "rate"
+    }
+
+    /// Returns the window of a rate limit, or the nominal length of its calendar period.
+    pub fn window_ms(&self) -> u64 {
+        match self.period.as_str() {
+            "minute" => MINUTE_MS,
+            "hour" => HOUR_MS,
+            "day" => DAY_MS,
+            "week" => 7 * DAY_MS,
+            "month" => 31 * DAY_MS,
+            _ => self.window_ms,
+        }
+    }
+
+    /// Returns the largest cost that the limit can ever grant.
+    pub(super) fn capacity(&self) -> u64 {
+        let burst = self.burst.unwrap_or(self.quota);
+        if self.overdraft { burst.max(self.quota) } else { burst }
+    }
+}

@@ -1,0 +1,198 @@
+//! Reads the usage, the text and the error in a response body as it passes through.
+
+use std::io::{self, Write};
+
+use serde_json::Value;
+
+use super::decode::Decoder;
+use super::json::{Members, strings};
+use super::request::{Endpoint, Request};
+use super::usage::Usage;
+use super::{DATA, errors, tokens};
+
+/// The largest top-level member that is parsed. An event of the Responses API has its usage inside
+/// a member that repeats the whole output.
+const MEMBER_BYTES_MAX: usize = 4 << 20;
+/// Decompressed bytes after which a response is no longer read.
+const DECODED_BYTES_MAX: usize = 256 << 20;
+const DATA_FIELD: &[u8] = b"data:";
+/// Enough of a line to recognize `data: [DONE]`.
+const LINE_START_BYTES: usize = 16;
+
+/// The result of reading a body.
+#[derive(Debug, Default)]
+pub struct Reading {
+    pub usage: Usage,
+    /// The first error.
+    pub error: Option<Value>,
+    /// True after the first event.
+    pub is_started: bool,
+    /// True at the end of the body, or after `data: [DONE]`.
+    pub is_finished: bool,
+    text_bytes: u64,
+}
+
+impl Reading {
+    /// Returns the tokens of text that have passed since the stream last reported its output.
+    pub fn text(&self) -> u64 {
+        tokens(self.text_bytes)
+    }
+
+    /// Returns the reported usage. A finished stream that reported no output has that of its text.
+    pub fn final_usage(&self) -> Usage {
+        let text = Some(self.text()).filter(|text| self.is_finished && *text > 0);
+        Usage { output: self.usage.output.or(text), ..self.usage }
+    }
+}
+
+/// Consumes a JSON body or a stream of server-sent events, in any supported encoding.
+pub struct Meter(Decoder<Parser>);
+
+impl Meter {
+    pub fn new(request: &Request, status: u16, is_stream: bool, encoding: &str) -> Self {
+        let format = request.provider.format().filter(|_| is_stream);
+        let text_paths = format.map_or(&[][..], |format| &format.stream_text);
+        let paths = [&DATA.usage.roots[..], &DATA.usage.input_only_roots, text_paths];
+        let paths = paths.into_iter().flatten().map(String::as_str).chain(errors::paths());
+        let parser = Parser {
+            generates: request.endpoint == Endpoint::Generate,
+            counts_cached: request.provider.counts_cached,
+            status,
+            framing: if is_stream { Framing::Lines } else { Framing::Unknown },
+            text_paths,
+            members: Members::new(paths, MEMBER_BYTES_MAX),
+            line_start: Vec::new(),
+            reading: Reading::default(),
+        };
+        Self(Decoder::new(encoding, DECODED_BYTES_MAX, parser))
+    }
+
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.0.push(bytes);
+    }
+
+    /// Returns the result so far.
+    pub fn reading(&mut self) -> &Reading {
+        &self.0.output().reading
+    }
+
+    /// `is_complete` is false if the body was cancelled or failed.
+    pub fn finish(mut self, is_complete: bool) -> Reading {
+        let is_complete = is_complete && !self.0.failed();
+        let parser = self.0.output();
+        parser.end_line();
+        parser.reading.is_finished |= is_complete;
+        std::mem::take(&mut parser.reading)
+    }
+}
+
+/// The way in which a body is divided into events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Framing {
+    /// Server-sent events.
+    Lines,
+    /// JSON that has not begun.
+    Unknown,
+    Object,
+    /// An array of objects, and the position between two of them.
+    Array,
+    /// An array of objects, and the position inside one.
+    Element,
+}
+
+struct Parser {
+    generates: bool,
+    counts_cached: bool,
+    status: u16,
+    framing: Framing,
+    text_paths: &'static [String],
+    members: Members,
+    line_start: Vec<u8>,
+    reading: Reading,
+}
+
+impl Write for Parser {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut rest = bytes;
+        while !rest.is_empty() {
+            rest = self.consume(rest);
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Parser {
+    /// Consumes bytes up to the next boundary of an event, and returns the rest.
+    fn consume<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        match self.framing {
+            Framing::Lines => {
+                let mut parts = bytes.splitn(2, |byte| matches!(byte, b'\r' | b'\n'));
+                self.continue_line(parts.next().unwrap_or_default());
+                parts.next().inspect(|_| self.end_line()).unwrap_or_default()
+            }
+            Framing::Unknown | Framing::Array => match (self.framing, bytes.trim_ascii_start()) {
+                (_, []) => &[],
+                (Framing::Unknown, [b'[', rest @ ..]) | (Framing::Array, [b',', rest @ ..]) => {
+                    self.framing = Framing::Array;
+                    rest
+                }
+                (framing, rest) => {
+                    let is_array = framing == Framing::Array;
+                    self.framing = if is_array { Framing::Element } else { Framing::Object };
+                    rest
+                }
+            },
+            Framing::Object => {
+                self.members.push(bytes);
+                &[]
+            }
+            Framing::Element => {
+                let Some(rest) = self.members.push(bytes) else { return &[] };
+                self.end_event();
+                self.framing = Framing::Array;
+                rest
+            }
+        }
+    }
+
+    fn continue_line(&mut self, part: &[u8]) {
+        let seen = self.line_start.len();
+        self.line_start.extend(part.iter().take(LINE_START_BYTES - seen));
+        if self.line_start.starts_with(DATA_FIELD) {
+            let data = part.get(DATA_FIELD.len().saturating_sub(seen)..);
+            self.members.push(data.unwrap_or_default());
+        }
+    }
+
+    fn end_line(&mut self) {
+        let data = self.line_start.strip_prefix(DATA_FIELD).unwrap_or_default();
+        self.reading.is_finished |= data.trim_ascii() == b"[DONE]";
+        self.line_start.clear();
+        self.end_event();
+    }
+
+    fn end_event(&mut self) {
+        let Some(event) = self.members.take() else { return };
+        let reading = &mut self.reading;
+        reading.is_started = true;
+        if reading.error.is_none() {
+            reading.error = errors::error_in(&event, self.status).cloned();
+        }
+        if self.status >= 400 {
+            return;
+        }
+
+        let usage = Usage::read(&event, self.generates, self.counts_cached);
+        reading.usage.input = usage.input.or(reading.usage.input);
+        if usage.output.is_some() {
+            (reading.usage.output, reading.text_bytes) = (usage.output, 0);
+        } else {
+            let texts = self.text_paths.iter().flat_map(|path| strings(&event, path));
+            reading.text_bytes += texts.map(|text| text.len() as u64).sum::<u64>();
+        }
+    }
+}
