@@ -27,6 +27,7 @@ PAGES = {
     "docs/quickstart.md": 0,
     "docs/concepts.md": 0,
     "docs/sharing.md": 0,
+    "docs/pace.md": 0,
     "docs/recipes.md": 10,
     "docs/reference/input.md": 0,
 }
