@@ -108,11 +108,12 @@ async function clusterOf(nodes: Node[], data: string): Promise<Cluster> {
   };
 }
 
-/** One node by itself. */
-export async function oneNode(): Promise<Cluster> {
+/** A single node, optionally held at a feature level. */
+export async function oneNode(level?: number): Promise<Cluster> {
   const data = await mkdtemp(join(tmpdir(), "ratequeue-e2e-"));
-  const node = new Node(["dev", "--http", "127.0.0.1:0", "--data", data]);
-  node.url = (await node.says(/listens on (http:\/\/\S+?),/))[1] ?? "";
+  const held = `node --cluster ../cluster-configs/one-node.toml --id 1 --peer 127.0.0.1:0 --feature-level-max ${level}`;
+  const node = new Node([...(level ? held.split(" ") : ["dev"]), "--http", "127.0.0.1:0", "--data", data]);
+  node.url = (await node.says(/listens on (http:\/\/[\d.]+:\d+)[,.]/))[1] ?? "";
   await until(async () => (await fetch(`${node.url}/readyz`)).ok);
   return clusterOf([node], data);
 }

@@ -41,6 +41,12 @@ export interface Pause {
   cause: string;
 }
 
+export interface Feedback {
+  max_pause_ms?: number;
+  headroom_percent?: number;
+  adaptive?: boolean;
+}
+
 export interface Resource {
   name: string;
   placement: string;
@@ -49,6 +55,7 @@ export interface Resource {
   limits: Record<string, Limit>;
   queue: { max_waiting: number; max_wait_ms: number; claim_ms: number };
   lease: { default_ttl_ms: number; max_ttl_ms: number };
+  feedback?: Feedback;
   version: number;
   effective_index: number;
   paused?: Pause | null;
@@ -71,6 +78,16 @@ export interface LimitStats {
   remaining: number;
   utilization: number;
   capacity?: number | undefined;
+  /** The quota is only a ceiling that stands for "unknown". */
+  open?: boolean;
+  /** The units per window that are admitted now. Absent at the quota. */
+  pace?: number;
+  pace_cause?: string;
+  provider_limit?: number;
+  /** The units that reports of the provider's remaining quota have debited. */
+  debited?: number;
+  /** A likely mistake in the quota. The command that corrects it stands in backticks. */
+  warning?: string;
 }
 
 export interface Head {
@@ -178,6 +195,7 @@ export type EventKind =
   | "resumed"
   | "throttled"
   | "usage_warning"
+  | "paced"
   | "leader_changed";
 
 export interface LogEvent {
@@ -202,6 +220,9 @@ export interface LogEvent {
   reason?: string;
   used?: number;
   paused?: Pause;
+  limit?: string;
+  pace?: number;
+  cause?: string;
   version?: number;
   leader?: number | null;
   term?: number;

@@ -3,6 +3,7 @@
 import type { Head, Lease, Limit, LimitStats, Pause, Resource, ResourceStats } from "../api/types.ts";
 import { count, countdown, plural } from "./format.ts";
 import { reserved } from "./lanes.ts";
+import { isUnknown } from "./pace.ts";
 
 /** A piece of a sentence; `code` is a name of the user's. */
 export type Piece = string | { code: string };
@@ -19,6 +20,11 @@ const CEILING = "lane:";
 
 function limitOf(violated: string): string {
   return violated.startsWith(CEILING) ? violated.slice(CEILING.length) : violated;
+}
+
+/** Splits a text of the server at its backticks. */
+export function pieces(text: string): Sentence {
+  return text.split("`").map((piece, i) => (i % 2 === 1 ? code(piece) : piece));
 }
 
 function names(limits: string[]): Sentence {
@@ -40,6 +46,10 @@ export function capacity(stats: LimitStats, limit: Limit | undefined): number {
 function rateSentence(name: string, head: Head, stats: LimitStats, most: number): Sentence {
   const need = head.needs[name] ?? 0;
   const said = `: ${count(stats.used)} of ${count(most)} used, ${count(need)} needed next`;
+  // The headroom and the even spacing of grants can keep a part of the window unavailable.
+  if (stats.remaining < most - stats.used - (stats.reserved ?? 0)) {
+    return [code(name), " is at its pace", `${said}, ${count(stats.remaining)} free now`];
+  }
   return [code(name), " is full", said];
 }
 
@@ -87,7 +97,7 @@ export function blocking(
       return ["The first request's lane has reached its maximum of ", code(limitOf(name))];
     const limit = limits[name];
     const now = stats.limits[name];
-    if (!now) return [code(name), " blocks the first request"];
+    if (!now || isUnknown(now)) return [code(name), " blocks the first request"];
     const most = capacity(now, limit);
     const sentence = (limit?.kind === "concurrency" ? concurrencySentence : rateSentence)(
       name,
@@ -127,7 +137,9 @@ export function alerts({ recent, skipped }: ResourceStats): string[] {
 /** The state of a resource whose queue is empty. */
 export function idle(stats: ResourceStats, limits: Record<string, Limit>): Sentence {
   const full = Object.entries(stats.limits)
-    .filter(([name, now]) => now.used >= capacity(now, limits[name]))
+    .filter(
+      ([name, now]) => now.used >= capacity(now, limits[name]) || (now.remaining === 0 && !now.reserved),
+    )
     .map(([name]) => name);
   if (full.length === 0) return ["No limit is full: the next request is granted immediately"];
   return [...names(full), full.length === 1 ? " is full" : " are full", ": the next request will wait"];

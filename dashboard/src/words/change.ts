@@ -6,7 +6,8 @@ import { capacity } from "./blocks.ts";
 import { count } from "./format.ts";
 import { grantsOf } from "./grants.ts";
 import { exactDuration, parseAmount, parseDuration } from "./input.ts";
-import { costOf, costWords, limitWords } from "./limits.ts";
+import { costOf, costWords, isOpen, limitWords } from "./limits.ts";
+import { OPEN_QUOTA } from "./presets.ts";
 
 export interface LimitDraft {
   quota: string;
@@ -23,6 +24,7 @@ export interface Edits {
   limits: Map<string, Partial<LimitDraft>>;
   maxWait?: string;
   grants?: Grants;
+  adaptive?: boolean;
 }
 
 export type DraftErrors = Partial<Record<keyof LimitDraft, string | undefined>>;
@@ -32,19 +34,25 @@ export interface Change {
     limits?: Record<string, Record<string, unknown>>;
     queue?: { max_wait_ms: number };
     grants?: Grants;
+    feedback?: { adaptive: boolean };
   };
   lines: string[];
   errors: Map<string, DraftErrors>;
   maxWaitError?: string;
 }
 
-export function draftOf(limit: Limit, edits?: Partial<LimitDraft>): LimitDraft {
+export function isAdaptive(resource: Resource): boolean {
+  return resource.feedback?.adaptive === true;
+}
+
+/** An open quota, and a burst that equals the quota, are empty fields. */
+export function draftOf(limit: Limit, adaptive: boolean, edits?: Partial<LimitDraft>): LimitDraft {
   return {
-    quota: String(limit.quota),
+    quota: isOpen(limit, adaptive) ? "" : String(limit.quota),
     cost: costOf(limit),
     algorithm: limit.algorithm ?? "sliding_window",
     window: limit.window_ms == null ? "" : exactDuration(limit.window_ms),
-    burst: limit.burst == null ? "" : String(limit.burst),
+    burst: limit.burst == null || limit.burst === limit.quota ? "" : String(limit.burst),
     period: limit.period ?? "day",
     timeZone: limit.time_zone ?? "UTC",
     ...edits,
@@ -52,8 +60,9 @@ export function draftOf(limit: Limit, edits?: Partial<LimitDraft>): LimitDraft {
 }
 
 /** Returns the limit that a draft describes. The fields of other algorithms become null. */
-function limitOf(limit: Limit, draft: LimitDraft): { next: Limit; errors: DraftErrors } {
-  const quota = parseAmount(draft.quota);
+function limitOf(limit: Limit, draft: LimitDraft, adaptive: boolean): { next: Limit; errors: DraftErrors } {
+  const open = adaptive && limit.kind === "rate" && draft.quota.trim() === "";
+  const quota = parseAmount(open ? String(Math.max(limit.quota, OPEN_QUOTA)) : draft.quota);
   const cost = draft.cost.trim();
   const next: Limit = { ...limit, quota: quota.value ?? limit.quota };
   const errors: DraftErrors = { quota: quota.error };
@@ -77,6 +86,8 @@ function limitOf(limit: Limit, draft: LimitDraft): { next: Limit; errors: DraftE
     const burst = parseAmount(draft.burst);
     next.burst = burst.value ?? null;
     errors.burst = burst.error;
+  } else if (limit.burst === limit.quota) {
+    next.burst = next.quota;
   }
   return { next, errors };
 }
@@ -91,7 +102,8 @@ function difference(limit: Limit, next: Limit): Record<string, unknown> {
 /** Describes the free capacity under a new quota or burst. */
 function effect(name: string, next: Limit, stats: ResourceStats | null): string {
   const now = stats?.limits[name];
-  if (!now) return "";
+  // The pace may stay below the new quota.
+  if (!now || now.pace !== undefined || next.quota >= OPEN_QUOTA) return "";
   const free = capacity({ ...now, capacity: undefined }, next) - now.used;
   if (free < 0) {
     if (next.period) return ` ${count(now.used)} are used: nothing is granted until the reset.`;
@@ -104,10 +116,15 @@ function effect(name: string, next: Limit, stats: ResourceStats | null): string 
   return `${room}; the first request needs ${count(need)} and ${need <= free ? "would fit" : "would still wait"}.`;
 }
 
-function previewLine(name: string, limit: Limit, next: Limit, stats: ResourceStats | null): string {
+function previewLine(
+  name: string,
+  [limit, next]: [Limit, Limit],
+  [wasAdaptive, adaptive]: [boolean, boolean],
+  stats: ResourceStats | null,
+): string {
   const patch = difference(limit, next);
-  const words = (of: Limit) => ("cost" in patch ? `${limitWords(of)}, ${costWords(of)}` : limitWords(of));
-  const line = `${name}: ${words(limit)} → ${words(next)}.`;
+  const cost = (of: Limit) => ("cost" in patch ? `, ${costWords(of)}` : "");
+  const line = `${name}: ${limitWords(limit, wasAdaptive)}${cost(limit)} → ${limitWords(next, adaptive)}${cost(next)}.`;
   if ("overdraft" in patch) return `${line} Its overdraft is removed.`;
   if (["cost", "algorithm", "period", "time_zone"].some((key) => key in patch)) return line;
   const dropped = "window_ms" in patch ? " Usage outside the new window no longer counts." : "";
@@ -117,17 +134,20 @@ function previewLine(name: string, limit: Limit, next: Limit, stats: ResourceSta
 /** Returns the patch for these edits, its description, and the errors by field. */
 export function preview(resource: Resource, edits: Edits, stats: ResourceStats | null): Change {
   const change: Change = { patch: {}, lines: [], errors: new Map() };
+  const wasAdaptive = isAdaptive(resource);
+  const adaptive = edits.adaptive ?? wasAdaptive;
 
   for (const [name, limit] of Object.entries(resource.limits)) {
     const edited = edits.limits.get(name);
-    if (!edited) continue;
-    const { next, errors } = limitOf(limit, draftOf(limit, edited));
+    // An open limit needs a quota once the resource is no longer adaptive.
+    if (!edited && (adaptive || !isOpen(limit, wasAdaptive))) continue;
+    const { next, errors } = limitOf(limit, draftOf(limit, wasAdaptive, edited), adaptive);
     const patch = difference(limit, next);
     if (Object.values(errors).some(Boolean)) {
       change.errors.set(name, errors);
     } else if (Object.keys(patch).length > 0) {
       change.patch.limits = { ...change.patch.limits, [name]: patch };
-      change.lines.push(previewLine(name, limit, next, stats));
+      change.lines.push(previewLine(name, [limit, next], [wasAdaptive, adaptive], stats));
     }
   }
 
@@ -143,6 +163,15 @@ export function preview(resource: Resource, edits: Edits, stats: ResourceStats |
   if (edits.grants && edits.grants !== grantsOf(resource)) {
     change.patch.grants = edits.grants;
     change.lines.push(`Grants: ${grantsOf(resource)} → ${edits.grants}.`);
+  }
+
+  if (adaptive !== wasAdaptive) {
+    change.patch.feedback = { adaptive };
+    change.lines.push(
+      adaptive
+        ? "Adaptive: off → on."
+        : "Adaptive: on → off. A token bucket then admits its burst on top of its quota.",
+    );
   }
   return change;
 }

@@ -3,6 +3,7 @@
 import type { EventKind, LogEvent } from "../api/types.ts";
 import { pauseWords } from "./blocks.ts";
 import { count, duration, load } from "./format.ts";
+import { pacedEventWords } from "./pace.ts";
 
 export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
   switch (kind) {
@@ -18,6 +19,7 @@ export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
       return "bad";
     case "queued":
     case "paused":
+    case "paced":
       return "warm";
     default:
       return "plain";
@@ -47,6 +49,8 @@ export function decisionWords(event: LogEvent): string {
       return event.leader == null ? "no leader" : `node ${event.leader} leads, term ${count(event.term)}`;
     case "paused":
       return event.paused ? pauseWords(event.paused, 0) : "";
+    case "paced":
+      return pacedEventWords(event);
     case "throttled":
       return "the provider rejected the request";
     case "usage_warning":

@@ -2,6 +2,7 @@
 
 import type { Limit, Period, Resource } from "../api/types.ts";
 import { count, duration, plural, window } from "./format.ts";
+import { OPEN_QUOTA } from "./presets.ts";
 
 /** The start of each period. */
 export const PERIODS: Record<Period, string> = {
@@ -12,16 +13,26 @@ export const PERIODS: Record<Period, string> = {
   month: "on the 1st",
 };
 
+/** Returns true if the quota only stands for "unknown". */
+export function isOpen(limit: Limit, adaptive: boolean | undefined): boolean {
+  return adaptive === true && limit.kind === "rate" && limit.quota >= OPEN_QUOTA;
+}
+
+/** `a minute`, `in 10 s`. */
+export function periodWords(limit: Limit): string {
+  if (!limit.period) return window(limit.window_ms ?? 1_000);
+  return `${limit.period === "hour" ? "an" : "a"} ${limit.period}`;
+}
+
 /** `90,000 a minute, bursts of 30,000`, `20 at once`, `1,000 a day, reset at midnight (UTC)`. */
-export function limitWords(limit: Limit): string {
+export function limitWords(limit: Limit, adaptive?: boolean): string {
   if (limit.kind === "concurrency") return `${count(limit.quota)} at once`;
-  if (limit.period) {
-    const period = `${limit.period === "hour" ? "an" : "a"} ${limit.period}`;
-    return `${count(limit.quota)} ${period}, reset ${PERIODS[limit.period]} (${limit.time_zone ?? "UTC"})`;
-  }
-  const base = `${count(limit.quota)} ${window(limit.window_ms ?? 1_000)}`;
-  if (limit.algorithm !== "token_bucket") return base;
-  return `${base}, bursts of ${count(limit.burst ?? limit.quota)}`;
+  const open = isOpen(limit, adaptive);
+  const base = `${open ? "as many as the provider allows" : count(limit.quota)} ${periodWords(limit)}`;
+  if (limit.period) return `${base}, reset ${PERIODS[limit.period]} (${limit.time_zone ?? "UTC"})`;
+  const burst = limit.burst ?? limit.quota;
+  if (limit.algorithm !== "token_bucket" || (open && burst >= OPEN_QUOTA)) return base;
+  return `${base}, bursts of ${count(burst)}`;
 }
 
 export function costOf(limit: Limit): string {

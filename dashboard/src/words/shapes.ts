@@ -1,9 +1,9 @@
 // The common shapes of a resource, and what a form makes of them. Everything here is pure.
 
-import type { Grants, Limit } from "../api/types.ts";
+import type { Feedback, Grants, Limit } from "../api/types.ts";
 import { parseAmount, parseDuration } from "./input.ts";
 import { PERIODS } from "./limits.ts";
-import { PRESETS, type Preset, presetLimits } from "./presets.ts";
+import { PRESETS, type Preset, presetFallback, presetLimits } from "./presets.ts";
 
 export interface ShapeField {
   key: string;
@@ -105,6 +105,8 @@ export interface Draft {
   values: Record<string, string>;
   maxWait: string;
   grants?: Grants;
+  /** Defaults to on for a preset, and otherwise to off. */
+  adaptive?: boolean | undefined;
 }
 
 export const EMPTY_DRAFT: Draft = {
@@ -120,8 +122,15 @@ export interface Made {
     grants?: Grants;
     limits: Record<string, Limit>;
     queue?: { max_wait_ms: number };
+    feedback?: Feedback;
   };
   errors: Record<string, string>;
+}
+
+/** Returns null if the shape has no rate limit, and so nothing to adapt. */
+export function adaptiveOf(shape: Shape, draft: Draft): boolean | null {
+  if (!Object.values(shape.limits({})).some((limit) => limit.kind === "rate")) return null;
+  return draft.adaptive ?? shape.settings !== undefined;
 }
 
 /** What a form asks the server for, and which of its fields are wrong. */
@@ -139,8 +148,15 @@ export function make(shape: Shape, draft: Draft): Made {
     else values[field.key] = amount.value;
   }
 
-  const body: Made["body"] = { limits: shape.limits(values), ...shape.settings };
-  if (Object.keys(values).length === 0) errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
+  let body: Made["body"] = { limits: shape.limits(values), ...shape.settings };
+  if (adaptiveOf(shape, draft)) {
+    body.feedback = { ...body.feedback, adaptive: true };
+  } else {
+    // The bursts of a preset are safe only under a pace.
+    const fallback = presetFallback(body);
+    if (fallback === "needs_upgrade") errors[shape.fields[0]?.key ?? ""] ??= "Set at least one quota.";
+    else body = fallback ?? body;
+  }
   if (draft.placement) body.placement = draft.placement;
   // A cluster below the feature level of fast grants may reject the field, so the default is left out.
   if (draft.grants === "fast") body.grants = draft.grants;

@@ -1,6 +1,7 @@
 import { cluster } from "../../live/cluster.ts";
 import { Field } from "../../ui/field.tsx";
-import { type Draft, SHAPES, type Shape } from "../../words/shapes.ts";
+import { adaptiveOf, type Draft, SHAPES, type Shape } from "../../words/shapes.ts";
+import { AdaptiveField } from "../resource/adaptive-field.tsx";
 import { GrantsField } from "../resource/grants-field.tsx";
 
 interface Props {
@@ -41,6 +42,7 @@ function Placement({ draft, onDraft }: Pick<Props, "draft" | "onDraft">) {
 }
 
 export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSubmit }: Props) {
+  const adaptive = adaptiveOf(shape, draft);
   return (
     <form class="card list" onSubmit={onSubmit} noValidate>
       <fieldset class="shapes">
@@ -74,6 +76,14 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
           />
         ))}
       </div>
+      {shape.settings && adaptive && (
+        <p class="note">
+          If you do not know the quotas, leave them all empty: the resource learns them from the provider.
+        </p>
+      )}
+      {adaptive !== null && (
+        <AdaptiveField value={adaptive} onChange={(adaptive) => onDraft({ ...draft, adaptive })} />
+      )}
       <Field
         label="Maximum wait in the queue"
         value={draft.maxWait}

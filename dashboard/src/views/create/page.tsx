@@ -1,8 +1,7 @@
 // A new resource from one of the common shapes, with the lines that create and use it.
 
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, call, failureWords, idempotencyKey, NODE_URL, resourcePath } from "../../api/client.ts";
-import type { Resource } from "../../api/types.ts";
+import { ApiError, failureWords, NODE_URL } from "../../api/client.ts";
 import { cluster, readCluster } from "../../live/cluster.ts";
 import { resourceHref } from "../../router.ts";
 import { Code, Problem } from "../../ui/parts.tsx";
@@ -12,11 +11,7 @@ import { type Draft, EMPTY_DRAFT, FIRST_SHAPE, make, type Shape } from "../../wo
 import { curlPut } from "../../words/snippets.ts";
 import { Snippets } from "../resource/use-it.tsx";
 import { CreateForm } from "./form.tsx";
-
-interface Created {
-  name: string;
-  index: string | null;
-}
+import { type Created, createResource } from "./send.ts";
 
 export function CreatePage() {
   const [shape, setShape] = useState<Shape>(FIRST_SHAPE);
@@ -32,7 +27,7 @@ export function CreatePage() {
   const made = make(shape, draft);
   const choose = (next: Shape) => {
     setShape(next);
-    setDraft({ ...draft, values: {} });
+    setDraft({ ...draft, values: {}, adaptive: undefined });
   };
 
   const submit = async (event: Event) => {
@@ -42,12 +37,7 @@ export function CreatePage() {
     setBusy(true);
     setError("");
     try {
-      const answer = await call<Resource>(resourcePath(draft.name), {
-        method: "PUT",
-        body: made.body,
-        headers: { "If-None-Match": "*", "Idempotency-Key": idempotencyKey() },
-      });
-      setCreated({ name: answer.body.name, index: answer.logIndex });
+      setCreated(await createResource(draft.name, made.body));
       setDraft(EMPTY_DRAFT);
       setTried(false);
     } catch (failure) {
@@ -74,6 +64,7 @@ export function CreatePage() {
           now.
         </p>
       )}
+      {created?.warning && <Problem text={created.warning} />}
       {error && <Problem text={error} />}
       <div class="create">
         <CreateForm
@@ -90,7 +81,7 @@ export function CreatePage() {
           <ul class="meaning">
             {Object.entries(made.body.limits).map(([key, limit]) => (
               <li key={key}>
-                <code>{key}</code> {limitWords(limit)}
+                <code>{key}</code> {limitWords(limit, made.body.feedback?.adaptive)}
                 {limit.kind === "rate" && <span class="muted">, {costWords(limit)}</span>}
               </li>
             ))}

@@ -6,10 +6,11 @@ import type { Resource, ResourceStats } from "../../api/types.ts";
 import { Dialog } from "../../ui/dialog.tsx";
 import { Field } from "../../ui/field.tsx";
 import { Problem } from "../../ui/parts.tsx";
-import { draftOf, type Edits, type LimitDraft, preview } from "../../words/change.ts";
+import { draftOf, type Edits, isAdaptive, type LimitDraft, preview } from "../../words/change.ts";
 import { count } from "../../words/format.ts";
 import { grantsOf } from "../../words/grants.ts";
 import { exactDuration } from "../../words/input.ts";
+import { AdaptiveField } from "./adaptive-field.tsx";
 import { GrantsField } from "./grants-field.tsx";
 import { LimitFields } from "./limit-fields.tsx";
 
@@ -74,7 +75,8 @@ export function EditLimits({ path, resource, stats, note, onClose, onDone }: Pro
             key={name}
             name={name}
             limit={limit}
-            draft={draftOf(limit, edits.limits.get(name))}
+            adaptive={isAdaptive(base)}
+            draft={draftOf(limit, isAdaptive(base), edits.limits.get(name))}
             errors={change.errors.get(name)}
             onEdit={(fields) => edit(name, fields)}
           />
@@ -86,6 +88,12 @@ export function EditLimits({ path, resource, stats, note, onClose, onDone }: Pro
           error={change.maxWaitError}
           onInput={(maxWait) => setEdits((old) => ({ ...old, maxWait }))}
         />
+        {Object.values(base.limits).some((limit) => limit.kind === "rate") && (
+          <AdaptiveField
+            value={edits.adaptive ?? isAdaptive(base)}
+            onChange={(adaptive) => setEdits((old) => ({ ...old, adaptive }))}
+          />
+        )}
         <GrantsField
           value={edits.grants ?? grantsOf(base)}
           onChange={(grants) => setEdits((old) => ({ ...old, grants }))}

@@ -17,12 +17,13 @@ const COSTS = ["one", "load", "input", "output"];
 interface Props {
   name: string;
   limit: Limit;
+  adaptive: boolean;
   draft: LimitDraft;
   errors: DraftErrors | undefined;
   onEdit: (edit: Partial<LimitDraft>) => void;
 }
 
-export function LimitFields({ name, limit, draft, errors, onEdit }: Props) {
+export function LimitFields({ name, limit, adaptive, draft, errors, onEdit }: Props) {
   const bind = (key: keyof LimitDraft) => ({
     value: draft[key],
     error: errors?.[key],
@@ -32,9 +33,14 @@ export function LimitFields({ name, limit, draft, errors, onEdit }: Props) {
   return (
     <fieldset class="limit-edit">
       <legend>
-        <code>{name}</code> <span class="muted">{limitWords(limit)}</span>
+        <code>{name}</code> <span class="muted">{limitWords(limit, adaptive)}</span>
       </legend>
-      <Field label={algorithm ? "Quota" : "At once"} numeric {...bind("quota")} />
+      <Field
+        label={algorithm ? "Quota" : "At once"}
+        placeholder={algorithm && adaptive ? "the provider's" : ""}
+        numeric
+        {...bind("quota")}
+      />
       {algorithm === "fixed_window" && (
         <>
           <SelectField

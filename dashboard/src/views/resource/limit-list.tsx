@@ -1,13 +1,23 @@
 import type { Limit, LimitStats, Resource } from "../../api/types.ts";
 import type { Snapshot } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
-import { Meter } from "../../ui/parts.tsx";
-import { capacity } from "../../words/blocks.ts";
+import { Meter, Words } from "../../ui/parts.tsx";
+import { capacity, pieces } from "../../words/blocks.ts";
 import { count, duration, moment } from "../../words/format.ts";
 import { fastWords } from "../../words/grants.ts";
-import { costWords, limitWords, queueWords } from "../../words/limits.ts";
+import { costWords, isOpen, limitWords, queueWords } from "../../words/limits.ts";
+import { debitWords, isUnknown, paceWords } from "../../words/pace.ts";
 
-function Usage({ limit, now }: { limit: Limit; now: LimitStats | undefined }) {
+function Usage({ limit, open, now }: { limit: Limit; open: boolean; now: LimitStats | undefined }) {
+  if (now ? isUnknown(now) : open) {
+    return (
+      <div class="limit-use">
+        <span>
+          <b class="num">{count(now?.used)}</b> used
+        </span>
+      </div>
+    );
+  }
   const most = now ? capacity(now, limit) : (limit.burst ?? limit.quota);
   const reserved = now?.reserved ?? 0;
   return (
@@ -25,6 +35,20 @@ function Usage({ limit, now }: { limit: Limit; now: LimitStats | undefined }) {
   );
 }
 
+function ProviderNotes({ limit, now }: { limit: Limit; now: LimitStats }) {
+  const notes = [paceWords(limit, now), debitWords(now)].filter(Boolean).join(" ");
+  return (
+    <>
+      {notes && <p class="why">{notes}</p>}
+      {now.warning && (
+        <p class="why warn-text break">
+          <Words of={pieces(now.warning)} />
+        </p>
+      )}
+    </>
+  );
+}
+
 function NextReset({ at }: { at: number }) {
   tick.value;
   // Periods start on a whole minute, so rounding removes the delay of the response.
@@ -38,6 +62,7 @@ function NextReset({ at }: { at: number }) {
 
 /** The limits of a resource with their usage. A template has no `snapshot`, not even a null one. */
 export function LimitList({ resource, snapshot }: { resource: Resource; snapshot?: Snapshot | null }) {
+  const adaptive = resource.feedback?.adaptive;
   const fast = snapshot && fastWords(resource, snapshot.stats);
   return (
     <section class="card limits" aria-label="Limits">
@@ -51,10 +76,11 @@ export function LimitList({ resource, snapshot }: { resource: Resource; snapshot
               <div class="limit-head">
                 <code>{name}</code>
                 <span class="limit-words" title={costWords(limit)}>
-                  {limitWords(limit)}
+                  {limitWords(limit, adaptive)}
                 </span>
               </div>
-              {snapshot !== undefined && <Usage limit={limit} now={now} />}
+              {snapshot !== undefined && <Usage limit={limit} open={isOpen(limit, adaptive)} now={now} />}
+              {now && <ProviderNotes limit={limit} now={now} />}
               {snapshot && resetsIn != null && <NextReset at={snapshot.readAt + resetsIn} />}
             </li>
           );

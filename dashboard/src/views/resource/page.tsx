@@ -87,6 +87,7 @@ export function ResourcePage({ name }: { name: string }) {
         <h1 class="break">{resource.name}</h1>
         <p class="facts break">
           {resource.placement}
+          {resource.feedback?.adaptive && " · adaptive"}
           {resource.grants === "fast" && " · fast grants"} · version {resource.version}
           {changedAt?.index === resource.effective_index && `, since ${moment(changedAt.atMs)}`}
           {resource.template && (

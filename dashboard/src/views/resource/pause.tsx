@@ -5,6 +5,7 @@ import { failureWords } from "../../api/client.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { Confirm } from "../../ui/dialog.tsx";
 import { Problem } from "../../ui/parts.tsx";
+import { resumeWords } from "../../words/pace.ts";
 
 const DURATIONS = [
   { label: "Until resumed", ms: "" },
@@ -41,7 +42,9 @@ function PauseDialog({ model, onClose }: { model: ResourceModel; onClose: () => 
 export function PauseButton({ model }: { model: ResourceModel }) {
   const [asking, setAsking] = useState(false);
   const [error, setError] = useState("");
-  const paused = model.snapshot.value?.stats.paused;
+  const stats = model.snapshot.value?.stats;
+  const paused = stats?.paused;
+  const clears = stats ? resumeWords(stats) : "";
   const resume = () => {
     setError("");
     model.resume().catch((failure: unknown) => setError(failureWords(failure)));
@@ -50,8 +53,8 @@ export function PauseButton({ model }: { model: ResourceModel }) {
   return (
     <>
       {error && <Problem text={error} />}
-      {paused && (
-        <button type="button" class="button primary" onClick={resume}>
+      {(paused || clears) && (
+        <button type="button" class={paused ? "button primary" : "button"} title={clears} onClick={resume}>
           Resume
         </button>
       )}

@@ -30,7 +30,9 @@ function NoTemplates() {
 }
 
 function TemplateRow({ template }: { template: Template }) {
-  const limits = Object.entries(template.limits).map(([name, limit]) => `${name} ${limitWords(limit)}`);
+  const limits = Object.entries(template.limits).map(
+    ([name, limit]) => `${name} ${limitWords(limit, template.feedback?.adaptive)}`,
+  );
   if (template.grants === "fast") limits.push("fast grants");
   return (
     <tr data-template={template.name}>
