@@ -102,6 +102,26 @@ extends! {
     LimitStatsDetail: LimitStats {
         /// Units that blocks of fast grants have reserved. They are neither `used` nor `remaining`.
         pub reserved: (u64),
+        /// The quota is open: the adaptive resource treats it as unknown.
+        #[serde(skip_serializing_if = "is_default")]
+        pub open: (bool),
+        /// The units per window that an adaptive resource admits now, before its headroom. Absent
+        /// at the quota, and while an open quota is still unknown.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub pace: (Option<u64>),
+        /// The reason for `pace`: `provider_limit`, `throttled` or `starting`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub pace_cause: (Option<String>),
+        /// The last `limit` that a client reported from the provider.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub provider_limit: (Option<u64>),
+        /// Units that an observed `remaining` has debited, and that a resume would clear.
+        #[serde(skip_serializing_if = "is_default")]
+        pub debited: (u64),
+        /// Present if `provider_limit` differs from the quota by more than 10 %. It includes the
+        /// command that corrects the quota.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub warning: (Option<String>),
     }
 }
 
@@ -353,6 +373,15 @@ pub struct EventDetail {
     /// `paused`: the pause that is now in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,
+    /// `paced`: the name of the limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// `paced`: the new pace. Absent if the limit is back at its quota.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pace: Option<u64>,
+    /// `paced`: the reason for `pace`, as in `pace_cause` of the statistics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
     /// `limit_changed`: the new version of the resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,

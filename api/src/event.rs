@@ -97,6 +97,8 @@ event_kinds! {
         Throttled => "throttled";
         /// A `load` or `used` map matched no limit.
         UsageWarning => "usage_warning";
+        /// The pace of a limit of an adaptive resource changed.
+        Paced => "paced";
     }
 }
 

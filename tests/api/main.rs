@@ -29,6 +29,7 @@ mod lanes;
 mod leases;
 mod limits_change;
 mod metrics;
+mod pace_stats;
 mod pools;
 mod resources;
 mod series;

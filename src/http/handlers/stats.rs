@@ -22,6 +22,8 @@ use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
 
 /// Maximum number of buckets in a response over all resources, which is several MiB of JSON.
 const BUCKETS_MAX: usize = 250_000;
+/// A quota may differ from the provider's limit by a tenth of it without a warning.
+const QUOTA_TOLERANCE_DIVISOR: u64 = 10;
 
 /// Get the statistics of a resource
 ///
@@ -40,22 +42,13 @@ pub async fn stats(
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let routed = service.resource_status(&name, &request.into_context()).await?;
-    Ok(respond(routed, stats_response))
+    Ok(respond(routed, |status, group| stats_response(&name, status, group)))
 }
 
-fn stats_response(status: ResourceStatus, group: &str) -> Response {
-    let ResourceStatus { usage, head, recent, lanes } = status;
-    let limits = usage.limits.iter().map(|limit| {
-        let mut stats = LimitStatsDetail::from(LimitStats {
-            quota: limit.quota,
-            capacity: limit.capacity,
-            used: limit.used,
-            remaining: limit.remaining,
-            utilization: ratio(limit.used, limit.capacity),
-        });
-        stats.reserved = limit.reserved;
-        (limit.name.to_string(), stats)
-    });
+fn stats_response(name: &core::ResourceName, status: ResourceStatus, group: &str) -> Response {
+    let ResourceStatus { usage, is_adaptive, head, recent, lanes } = status;
+    let limits = usage.limits.iter();
+    let limits = limits.map(|limit| (limit.name.to_string(), wire_limit(name, limit, is_adaptive)));
 
     let mut stats = StatsDetail::default();
     stats.queue_depth = usage.queue_depth;
@@ -74,6 +67,44 @@ fn stats_response(status: ResourceStatus, group: &str) -> Response {
     let reset = |limit: &core::LimitUsage| Some((limit.name.to_string(), limit.resets_in_ms?));
     stats.resets_in_ms = usage.limits.iter().filter_map(reset).collect();
     json_response(&stats)
+}
+
+fn wire_limit(
+    resource: &core::ResourceName,
+    limit: &core::LimitUsage,
+    is_adaptive: bool,
+) -> LimitStatsDetail {
+    let mut stats = LimitStatsDetail::from(LimitStats {
+        quota: limit.quota,
+        capacity: limit.capacity,
+        used: limit.used,
+        remaining: limit.remaining,
+        utilization: ratio(limit.used, limit.capacity),
+    });
+    let is_rate = limit.window_ms.is_some() || limit.resets_in_ms.is_some();
+    stats.open = is_adaptive && is_rate && limit.quota >= core::caps::OPEN_QUOTA;
+    (stats.reserved, stats.debited) = (limit.reserved, limit.debited);
+    (stats.pace, stats.provider_limit) = (limit.pace, limit.provider_limit);
+    stats.pace_cause = limit.pace_cause.map(|cause| cause.as_str().to_owned());
+    if !stats.open {
+        stats.warning = quota_warning(resource, limit);
+    }
+    stats
+}
+
+/// Returns a warning if the provider reports a limit that differs much from the quota.
+fn quota_warning(resource: &core::ResourceName, limit: &core::LimitUsage) -> Option<String> {
+    let (name, quota, reported) = (&limit.name, limit.quota, limit.provider_limit?);
+    if quota.abs_diff(reported) <= reported / QUOTA_TOLERANCE_DIVISOR {
+        return None;
+    }
+    // A name cannot contain a quote, but a shell expands these characters.
+    let quote = if resource.as_str().contains(['[', '~']) { "'" } else { "" };
+    let advice = if quota < reported { "Unless it is meant as a share" } else { "To correct it" };
+    Some(format!(
+        "The quota of {name} is {quota}, but the provider reports {reported}. {advice}, run \
+`ratequeue resource set {quote}{resource}{quote} limits.{name}.quota={reported}`."
+    ))
 }
 
 fn wire_head(head: &core::QueueHead, group: &str) -> QueueHead {

@@ -110,11 +110,11 @@ fn public_kind(kind: &EventKind) -> Option<EventType> {
         EventKind::Resumed => EventType::Resumed,
         EventKind::Reported { outcome: WorkOutcome::Throttled, .. } => EventType::Throttled,
         EventKind::UsageWarning => EventType::UsageWarning,
+        EventKind::Paced { .. } => EventType::Paced,
         EventKind::Reported { .. }
         | EventKind::Refunded { .. }
         | EventKind::Debited { .. }
         | EventKind::Observed { .. }
-        | EventKind::Paced { .. }
         | EventKind::Deferred { .. }
         | EventKind::Block(_)
         | EventKind::Withdrawn { .. }
@@ -182,6 +182,9 @@ fn describe(mut detail: EventDetail, event: &Event) -> EventDetail {
         detail.version = Some(*version);
     } else if let EventKind::Paused(pause) = kind {
         detail.paused = Some(wire_pause(pause));
+    } else if let EventKind::Paced { limit, pace, cause } = kind {
+        (detail.limit, detail.pace) = (Some(limit.to_string()), *pace);
+        detail.cause = cause.map(|cause| cause.as_str().to_owned());
     }
     detail
 }

@@ -285,6 +285,12 @@ fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
     for limit in &usage.limits {
         let labels = [name, limit.name.as_str()];
         out.count(&table::QUOTA, &labels, limit.quota);
+        if let Some(pace) = limit.pace {
+            out.count(&table::PACE, &labels, pace);
+        }
+        if let Some(provider_limit) = limit.provider_limit {
+            out.count(&table::PROVIDER_LIMIT, &labels, provider_limit);
+        }
         out.count(&table::REMAINING, &labels, limit.remaining);
         out.set(&table::UTILIZATION, &labels, ratio(limit.used, limit.capacity));
     }

@@ -68,10 +68,14 @@ table! {
         "Held leases. Leader only.";
     QUOTA: Gauge "ratequeue_limit_quota", "units", ["resource", "limit"],
         "Quota of the limit. Leader only.";
+    PACE: Gauge "ratequeue_limit_pace", "units", ["resource", "limit"],
+        "Units per window that an adaptive limit admits, while that is below its quota. Leader only.";
+    PROVIDER_LIMIT: Gauge "ratequeue_limit_provider_limit", "units", ["resource", "limit"],
+        "The provider's own quota, as last reported by a client. Leader only.";
     REMAINING: Gauge "ratequeue_limit_remaining", "units", ["resource", "limit"],
         "Free units of the limit, rounded down. Leader only.";
     UTILIZATION: Gauge "ratequeue_utilization_ratio", "ratio", ["resource", "limit"],
-        "Fraction of the limit's capacity in use; above 1 while it is in debt. Leader only.";
+        "Fraction of the limit's capacity in use, relative to its pace if it has one; above 1 while it is in debt. Leader only.";
 
     LANE_GRANTED: Counter "ratequeue_lane_granted_total", "leases", ["resource", "lane"],
         "Leases granted in each lane that has settings. The other lanes are summed as (other).";

@@ -1,0 +1,129 @@
+//! How statistics, events and metrics show the pace of an adaptive resource.
+
+use std::time::Duration;
+
+use ratequeue_api::client::{self, EventsRequest, StreamMessage};
+use ratequeue_api::event::EventType;
+use ratequeue_limiter::caps::OPEN_QUOTA;
+use serde_json::{Value, json};
+
+use crate::harness::{Client, NodeInside, bare_client, eventually};
+use crate::metrics::samples;
+
+async fn put(client: &Client, name: &str, quota: u64, adaptive: bool) {
+    let tpm =
+        json!({"kind": "rate", "algorithm": "token_bucket", "quota": quota, "window_ms": 60_000});
+    let body = json!({"limits": {"tpm": tpm}, "feedback": {"adaptive": adaptive}});
+    client.put(&format!("/v1/resources/{name}"), body).await.is(201);
+}
+
+/// Uses `load` and reports the provider's headers. Returns the statistics of the limit.
+async fn observe(client: &Client, name: &str, load: u64, remaining: u64, limit: u64) -> Value {
+    let lease = client.granted(name, json!({"load": load, "wait_ms": 10_000})).await;
+    let report = json!({"observed": {"tpm": {"remaining": remaining, "limit": limit}}});
+    client.post(&format!("/v1/leases/{}/release", lease.id()), report).await.is(200);
+    tpm(client, name).await
+}
+
+async fn tpm(client: &Client, name: &str) -> Value {
+    client.stats(name).await["limits"]["tpm"].take()
+}
+
+#[tokio::test]
+async fn utilization_is_relative_to_the_pace() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    put(client, "r", 90_000, true).await;
+    let fields: Vec<String> = tpm(client, "r").await.as_object().unwrap().keys().cloned().collect();
+    assert_eq!(fields.len(), 6, "an idle limit has only the fields of 0.2.0: {fields:?}");
+
+    let mut stats = observe(client, "r", 15_000, 30_000, 30_000).await;
+    assert!(stats.as_object_mut().unwrap().remove("warning").is_some());
+    let expected = json!({"quota": 90_000, "capacity": 30_000, "used": 15_000, "reserved": 0,
+        "remaining": 15_000, "utilization": 0.5, "pace": 30_000, "pace_cause": "provider_limit",
+        "provider_limit": 30_000});
+    assert_eq!(stats, expected);
+
+    eventually("the series follows the pace", async || {
+        let series = client.get("/v1/stats?range=1m&resource=r").await.body;
+        let row = series["resources"]["r"]["utilization"]["tpm"].as_array()?;
+        (*row.last()? == 0.5).then_some(())
+    })
+    .await;
+    let scrape = bare_client().get(format!("{}/metrics", node.url())).send().await.unwrap();
+    let text = scrape.text().await.unwrap();
+    for (metric, value) in [
+        ("ratequeue_limit_quota", 90_000.0),
+        ("ratequeue_limit_pace", 30_000.0),
+        ("ratequeue_limit_provider_limit", 30_000.0),
+        ("ratequeue_utilization_ratio", 0.5),
+    ] {
+        assert_eq!(samples(&text, metric), [(r#"{resource="r",limit="tpm"}"#, value)], "{metric}");
+    }
+}
+
+#[tokio::test]
+async fn a_quota_that_differs_by_more_than_a_tenth_is_a_warning() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    for (quota, advice) in [
+        (899, Some("Unless it is meant as a share")),
+        (900, None),
+        (1100, None),
+        (1101, Some("To correct it")),
+        (OPEN_QUOTA - 1, Some("To correct it")),
+        (OPEN_QUOTA, None),
+    ] {
+        let name = format!("r[{quota}]");
+        put(client, &name, quota, true).await;
+        let expected = advice.map(|advice| {
+            format!(
+                "The quota of tpm is {quota}, but the provider reports 1000. {advice}, run \
+`ratequeue resource set '{name}' limits.tpm.quota=1000`."
+            )
+        });
+        assert_eq!(observe(client, &name, 0, 1000, 1000).await["warning"], json!(expected));
+    }
+}
+
+#[tokio::test]
+async fn a_quota_is_open_only_on_an_adaptive_resource() {
+    let node = NodeInside::start().await;
+    for (name, adaptive, open) in [("adaptive", true, json!(true)), ("plain", false, Value::Null)] {
+        put(&node.client, name, OPEN_QUOTA, adaptive).await;
+        let stats = tpm(&node.client, name).await;
+        assert_eq!((&stats["open"], &stats["pace"]), (&open, &Value::Null), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_debit_shows_until_a_resume() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.create("r", crate::harness::rate(1000, 3_600_000)).await;
+    assert_eq!(observe(client, "r", 100, 300, 1000).await["debited"], 600);
+    client.post("/v1/resources/r/resume", json!({})).await.is(200);
+    let stats = tpm(client, "r").await;
+    assert_eq!((&stats["debited"], &stats["used"]), (&Value::Null, &json!(100)));
+}
+
+#[tokio::test]
+async fn a_paced_event_reports_each_change() {
+    let node = NodeInside::start().await;
+    put(&node.client, "r", 90_000, true).await;
+    let patience = Duration::from_secs(10);
+    let reader = client::Client::new(&node.url(), None, patience).unwrap();
+    let mut events = reader.events_of_kinds(&EventsRequest::default(), &[EventType::Paced]);
+    assert!(matches!(events.next_detail().await.unwrap(), StreamMessage::Ready(_)));
+
+    for limit in [30_000, 30_000, 120_000] {
+        observe(&node.client, "r", 0, limit, limit).await;
+    }
+    for (pace, cause) in [(Some(30_000), Some("provider_limit")), (None, None)] {
+        let message = tokio::time::timeout(patience, events.next_detail()).await.unwrap().unwrap();
+        let StreamMessage::Event(event) = message else { panic!("{message:?} is no event") };
+        assert_eq!((event.kind.as_str(), event.pace), ("paced", pace));
+        let names = [&event.resource, &event.limit, &event.cause].map(Option::as_deref);
+        assert_eq!(names, [Some("r"), Some("tpm"), cause]);
+    }
+}
