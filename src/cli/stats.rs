@@ -10,6 +10,7 @@ use ratequeue_api::lane::LaneStats;
 
 use super::completions::resource_names;
 use super::output::{Failures, NONE, cell, json, notes, print, table};
+use super::resource::pace;
 use super::{Server, duration, failed, resource, resource_name};
 use crate::exit::{Exit, Failed};
 
@@ -21,7 +22,8 @@ const RESOURCES_MAX: usize = 1_000;
 /// Show holders, queues and usage of resources
 ///
 /// Prints one row per limit. Rates and wait times cover the last 10 s, as seen by the connected
-/// node. Lanes, pauses, fast grants, provider 429s and calendar resets are listed below the table.
+/// node. Lanes, pauses, paces, fast grants, provider 429s and calendar resets are listed below the
+/// table. The quota `open` is one that an adaptive resource learns from its provider.
 #[derive(Debug, Args)]
 pub struct Stats {
     /// Resources to show [default: all]
@@ -132,6 +134,7 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     ]
     .into_iter()
     .flatten()
+    .chain(pace::notes(stats).into_iter().map(|(label, text)| format!("{label}: {text}")))
     .chain(
         stats
             .resets_in_ms
@@ -159,9 +162,9 @@ fn row(
         stats.queue_depth.to_string(),
         oldest,
         limit.clone(),
-        usage.quota.to_string(),
+        pace::quota_cell(usage),
         usage.used.to_string(),
-        usage.remaining.to_string(),
+        pace::remaining_cell(usage),
         format!("{:.1}", rates.granted_per_s),
         format!("{:.1}", rates.released_per_s),
         format!("{:.1}", rates.rejected_per_s),

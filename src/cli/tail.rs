@@ -7,7 +7,7 @@ use ratequeue_api::event::EventType;
 
 use super::completions::resource_names;
 use super::output::{json_line, print_line, printable};
-use super::resource::describe_pause;
+use super::resource::{describe_pause, pace};
 use super::{DEFAULT_LANE, Server, duration, failed, lane_name, resource_name};
 use crate::exit::{Exit, Failed};
 
@@ -121,6 +121,9 @@ fn line(event: &EventDetail) -> String {
     }
     if let Some(pause) = &event.paused {
         append(describe_pause(pause));
+    }
+    if let Some(limit) = &event.limit {
+        append(pace::describe(limit, event.pace, event.cause.as_deref()));
     }
     if let Some(version) = event.version {
         append(format!("version {version}"));

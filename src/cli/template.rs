@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::template::TemplateDetail;
-use ratequeue_api::{ErrorCode, TemplateConfig};
+use ratequeue_api::{ErrorCode, ResourceConfig, TemplateConfig};
 
 use super::completions::template_names;
 use super::messages::failed_or_unsupported;
 use super::output::{Failures, json, print, table};
 use super::resource::definition::Definition;
+use super::resource::fallback::Fallback;
 use super::resource::settings::{Settings, complete};
 use super::resource::view::{self, LIMIT_TITLES, limit_cells};
 use super::resource::{diff, incomplete, print_changes, print_update};
@@ -22,7 +23,8 @@ const PAGE_ITEMS: u64 = 500;
 const EXAMPLES: &str = "\
 Examples:
   ratequeue template create users --match 'user:*' --rate 60/1m --calendar 1000/day
-  ratequeue acquire user:42 -- ./job";
+  ratequeue acquire user:42 -- ./job
+  ratequeue template create openai --match 'openai/*' --preset openai";
 
 #[derive(Debug, Subcommand)]
 pub enum Template {
@@ -138,9 +140,13 @@ async fn fetch(client: &Client, name: &str) -> Result<TemplateDetail, Failed> {
 impl Create {
     async fn run(self) -> Result<Exit, Failed> {
         let (name, config) = (&self.name, self.definition.config()?);
-        let config = TemplateConfig::new(&self.pattern, config);
-        let created = self.server.client()?.create_template(name, &config).await;
-        let created = created.map_err(|error| {
+        let client = self.server.client()?;
+        let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
+        let create = async |config: &ResourceConfig| {
+            let config = TemplateConfig::new(&self.pattern, config.clone());
+            Ok((client.create_template(name, &config).await?, diff::created(&config)))
+        };
+        let (created, fields) = fallback.send(name, &config, create).await.map_err(|error| {
             if error.code() != Some(ErrorCode::VersionConflict) {
                 return failed(error);
             }
@@ -153,7 +159,7 @@ impl Create {
         if self.json {
             print(&json(&created));
         } else {
-            print_changes(name, "created", &diff::created(&config));
+            print_changes(name, "created", &fields);
         }
         Ok(Exit::Done)
     }
@@ -194,7 +200,8 @@ fn describe(template: &TemplateDetail) -> String {
         ("max waiting", template.queue.max_waiting.to_string()),
     ];
     fields.extend(view::timing(template));
-    let limits = template.limits.iter().map(|(name, limit)| limit_cells(name, limit).to_vec());
+    let limits =
+        template.limits.iter().map(|(name, limit)| limit_cells(template, name, limit).to_vec());
     let limits = table(&LIMIT_TITLES, &limits.collect::<Vec<_>>());
     view::fields(&fields) + "\n" + &limits + &view::lanes(&template.lanes, None)
 }
@@ -232,7 +239,7 @@ fn rows(templates: &[TemplateDetail]) -> String {
                 template.placement.clone(),
                 template.instances.to_string(),
             ];
-            row.extend(limit_cells(name, limit));
+            row.extend(limit_cells(template, name, limit));
             rows.push(row);
         }
     }

@@ -8,6 +8,7 @@
 )]
 
 mod acquire;
+mod adaptive;
 mod audit;
 mod bench;
 mod cert;
@@ -15,6 +16,7 @@ mod errors;
 mod fast;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod held;
 mod input;
 mod inspect;
 mod interrupted;

@@ -5,7 +5,8 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::harness::{Client, Node, Start, concurrency, eventually, program, run, url_in};
+use super::harness::{Client, Node, concurrency, eventually, program, run};
+use super::held::HeldNode;
 use super::{against, ended, fed, node, said, text};
 
 const FILE: &str = "
@@ -130,19 +131,9 @@ async fn a_dry_run_rejects_what_the_real_run_rejects() {
 
 #[tokio::test]
 async fn a_dry_run_knows_the_feature_level() {
-    let start = Start::with(&["node", "--form", "--id", "1", "--feature-level-max", "3"]);
-    let nodes = "nodes = [{id = 1, http = '127.0.0.1:1', peer = '127.0.0.1:2'}]";
-    let file = start.tree().file("cluster.toml", &format!("name = 'a'\n[regions.eu]\n{nodes}"));
-    let start = start.env("RATEQUEUE_CLUSTER", file.to_str().unwrap());
-    // `Start::run` would wait for the highest level.
-    let start = start.env("RATEQUEUE_PEER", "127.0.0.1:0");
-    let mut node = start.process();
-    let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
-    let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
-    let is_ready = async || client.get("/readyz").await.is_success().then_some(());
-    eventually("the node is ready", is_ready).await;
-
-    let output = fed(&client, &["resource", "apply", "-", "--dry-run"], FILE).await;
+    let node = HeldNode::start(3).await;
+    let client = &node.client;
+    let output = fed(client, &["resource", "apply", "-", "--dry-run"], FILE).await;
     said(&output, 1, &["feature level", "2 of 2"]);
 }
 

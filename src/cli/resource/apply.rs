@@ -13,6 +13,7 @@ use ratequeue_limiter::{FeedbackSpec, ResourceName};
 use serde::Deserialize;
 
 use super::check::{Checker, prefix, rejection};
+use super::fallback::Fallback;
 use super::{diff, files, print_changes};
 use crate::cli::output::Failures;
 use crate::cli::progress::Progress;
@@ -67,13 +68,21 @@ impl Apply {
         };
         let checker =
             if self.dry_run { Some(Checker::fetch(&client).await.map_err(failed)?) } else { None };
-        let applier = Applier { client, checker };
+        let of_templates: Vec<_> = templates.values().map(|it| it.clone().into_parts().1).collect();
+        let fallback = Fallback::prepare(&client, resources.values().chain(&of_templates)).await;
+        let (applier, fallback) = (Applier { client, checker }, fallback.map_err(failed)?);
         let mut report = Report::new(total, self.dry_run);
 
         // Templates come first, because they decide the placement of the names that they match.
         for round in rounds(&templates) {
             let outcomes = stream::iter(round).map(async |(name, wanted)| {
-                (format!("template {name}"), applier.template(name, wanted).await)
+                let label = format!("template {name}");
+                let (pattern, config) = wanted.clone().into_parts();
+                let apply = async |config: &ResourceConfig| {
+                    applier.template(name, &TemplateConfig::new(&pattern, config.clone())).await
+                };
+                let outcome = fallback.send(&label, &config, apply).await;
+                (label, outcome)
             });
             report.print(outcomes.buffered(CONCURRENCY)).await?;
         }
@@ -81,7 +90,10 @@ impl Apply {
         // A dry run has no write that would reveal an outdated list.
         let new = if self.dry_run { BTreeSet::new() } else { applier.unlisted(&resources).await };
         let outcomes = stream::iter(&resources).map(async |(name, wanted)| {
-            (name.clone(), applier.resource(name, wanted, new.contains(name.as_str())).await)
+            let is_new = new.contains(name.as_str());
+            let apply =
+                async |config: &ResourceConfig| applier.resource(name, config, is_new).await;
+            (name.clone(), fallback.send(name, wanted, apply).await)
         });
         report.print(outcomes.buffered(CONCURRENCY)).await?;
         report.finish()
@@ -173,6 +185,9 @@ impl Applier {
 
     async fn template(&self, name: &str, wanted: &TemplateConfig) -> Result<Outcome, ClientError> {
         ResourceName::new(name).map_err(bad_name)?;
+        // A server of version 0.2 rejects the field even at its default.
+        let wanted = &mut wanted.clone();
+        wanted.feedback.adaptive.take_if(|adaptive| !*adaptive);
         let current = self.client.template(name).await.map_err(|error| {
             if error.code() != Some(ErrorCode::NotFound) {
                 return error;
@@ -206,6 +221,7 @@ fn without_newer_defaults(config: &ResourceConfig) -> ResourceConfig {
     config.queue.claim_ms.take_if(|ms| *ms == Queue::default().claim_ms);
     config.feedback.max_pause_ms.take_if(|ms| *ms == feedback.max_pause_ms);
     config.feedback.headroom_percent.take_if(|percent| *percent == feedback.headroom_percent);
+    config.feedback.adaptive.take_if(|adaptive| !*adaptive);
     for limit in config.limits.values_mut() {
         limit.overdraft.take_if(|overdraft| !*overdraft);
     }
@@ -293,7 +309,7 @@ mod tests {
         let printed = json!({
             "limits": {"slots": {"kind": "concurrency", "quota": 1, "overdraft": false}},
             "queue": {"max_waiting": 10_000, "claim_ms": 5_000},
-            "feedback": {"max_pause_ms": 60_000, "headroom_percent": 0},
+            "feedback": {"max_pause_ms": 60_000, "headroom_percent": 0, "adaptive": false},
         });
         let sent = json!(without_newer_defaults(&from_value(printed).unwrap()));
         assert_eq!(sent, json!({"limits": {"slots": slots}, "queue": {"max_waiting": 10_000}}));

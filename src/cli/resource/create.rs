@@ -1,9 +1,10 @@
 //! `ratequeue resource create`.
 
 use clap::Args;
-use ratequeue_api::{ErrorCode, ResourceDetail};
+use ratequeue_api::{ErrorCode, ResourceConfig, ResourceDetail};
 
 use super::definition::Definition;
+use super::fallback::Fallback;
 use super::{diff, print_changes};
 use crate::cli::output::{json, print};
 use crate::cli::{Server, failed, resource_name};
@@ -12,6 +13,7 @@ use crate::exit::{Exit, Failed};
 const EXAMPLES: &str = "\
 Examples:
   ratequeue resource create openai/gpt-4o --preset openai --rpm 500 --tpm 90000
+  ratequeue resource create openai/o3 --preset openai
   ratequeue resource create claude --preset anthropic --rpm 500 --itpm 60000 --otpm 30000
   ratequeue resource create partner-api --rate 100/1m --concurrency 8
   ratequeue resource create search --calendar 1000/day --time-zone Europe/Berlin
@@ -19,8 +21,8 @@ Examples:
 
 /// Create a resource from a provider preset or from simple limits
 ///
-/// A preset paces requests, corrects estimates with the reported usage, and reacts to the
-/// provider's 429s. Fails if the resource exists; use `resource set` to change it.
+/// A preset corrects estimates with the reported usage, and adapts its pace to the provider's
+/// headers and 429s. Fails if the resource exists; use `resource set` to change it.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Create {
@@ -39,8 +41,13 @@ pub struct Create {
 impl Create {
     pub async fn run(self) -> Result<Exit, Failed> {
         let (name, config) = (&self.name, self.definition.config()?);
-        let created = self.server.client()?.create_resource(name, &config).await;
-        let created: ResourceDetail = created.map_err(|error| {
+        let client = self.server.client()?;
+        let fallback = Fallback::prepare(&client, [&config]).await.map_err(failed)?;
+        let create = async |config: &ResourceConfig| {
+            let created: ResourceDetail = client.create_resource(name, config).await?;
+            Ok((created, diff::created(config)))
+        };
+        let (created, fields) = fallback.send(name, &config, create).await.map_err(|error| {
             if error.code() != Some(ErrorCode::VersionConflict) {
                 return failed(error);
             }
@@ -53,7 +60,7 @@ impl Create {
         if self.json {
             print(&json(&created));
         } else {
-            print_changes(name, "created", &diff::created(&config));
+            print_changes(name, "created", &fields);
         }
         Ok(Exit::Done)
     }

@@ -23,7 +23,7 @@ use crate::exit::{Exit, Failed};
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
 pub struct Definition {
-    /// Provider preset; needs at least one quota, such as --rpm
+    /// Provider preset; without a quota such as --rpm, it learns them from the provider
     #[arg(long, group = "limits", value_parser = preset_names())]
     preset: Option<String>,
     /// Requests per minute
@@ -63,6 +63,10 @@ pub struct Definition {
     /// without settings of its own.
     #[arg(long, value_parser = parse_lane, value_name = "NAME,KEY=N,...")]
     lane: Vec<(String, LaneConfig)>,
+    /// Pace rate limits by the provider's headers and 429s, never above their quotas [default: on
+    /// for a preset]
+    #[arg(long)]
+    adaptive: bool,
     /// Maximum time that a request may wait in the queue
     #[arg(long, value_parser = duration::parse, value_name = "TIME")]
     max_wait: Option<Duration>,
@@ -209,6 +213,7 @@ impl Definition {
             }
             calendars.for_each(|limit| limit.time_zone.clone_from(&self.time_zone));
         }
+        config.feedback.adaptive = self.adaptive.then_some(true).or(config.feedback.adaptive);
         config.placement.clone_from(&self.placement);
         config.grants = self.grants.map(Grants::from);
         config.queue.max_wait_ms = self.max_wait.map(duration::ms).or(config.queue.max_wait_ms);

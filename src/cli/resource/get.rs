@@ -5,7 +5,7 @@ use ratequeue_api::ResourceDetail;
 use ratequeue_api::detail::StatsDetail;
 
 use super::view::{self, LIMIT_TITLES, limit_cells};
-use super::{describe_blocks, describe_pause, fetch};
+use super::{describe_blocks, describe_pause, fetch, pace};
 use crate::cli::completions::resource_names;
 use crate::cli::duration;
 use crate::cli::output::{cell, json, print, table};
@@ -51,6 +51,7 @@ fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     ]);
     fields.extend(view::timing(resource));
     fields.extend(resource.paused.as_ref().map(|pause| ("paused", describe_pause(pause))));
+    fields.extend(pace::notes(stats));
     fields.extend(describe_blocks(stats).map(|blocks| ("reservations", blocks)));
     let resets = stats.resets_in_ms.iter();
     fields
@@ -61,8 +62,8 @@ fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
 fn limits(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     let rows = resource.limits.iter().map(|(name, limit)| {
         let usage = stats.limits.get(name);
-        let mut row = limit_cells(name, limit).to_vec();
-        row.extend([cell(usage.map(|usage| usage.used)), cell(usage.map(|usage| usage.remaining))]);
+        let mut row = limit_cells(resource, name, limit).to_vec();
+        row.extend([cell(usage.map(|usage| usage.used)), cell(usage.map(pace::remaining_cell))]);
         row
     });
     table(&[&LIMIT_TITLES[..], &["USED", "REMAINING"]].concat(), &rows.collect::<Vec<_>>())

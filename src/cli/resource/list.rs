@@ -90,7 +90,7 @@ fn rows(views: &[ResourceDetail]) -> String {
     for view in views {
         for (name, limit) in &view.limits {
             let mut row = vec![view.name.clone(), view.placement.clone(), view.version.to_string()];
-            row.extend(limit_cells(name, limit));
+            row.extend(limit_cells(view, name, limit));
             row.extend(has_instances.then(|| cell(view.template.as_ref())));
             rows.push(row);
         }

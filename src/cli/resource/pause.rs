@@ -28,6 +28,8 @@ pub struct Pause {
 }
 
 /// Resume granting leases on a paused resource
+///
+/// Also resets the pace of an adaptive resource, and clears the debits from a provider's headers.
 #[derive(Debug, Args)]
 pub struct Resume {
     #[command(flatten)]

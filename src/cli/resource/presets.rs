@@ -1,10 +1,12 @@
-//! Provider presets, shared with the SDKs and the dashboard.
+//! Provider presets, shared with the SDKs and the dashboard. `sdk/conformance/presets.md`
+//! specifies their expansion and their fallback.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use ratequeue_api::ResourceConfig;
 use ratequeue_api::detail::LimitDetail;
+use ratequeue_api::{LimitConfig, ResourceConfig};
+use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -18,6 +20,22 @@ pub struct Preset {
     pub description: String,
     limits: BTreeMap<String, Shape>,
     settings: Map<String, Value>,
+    fallback: Differences,
+}
+
+/// The values in which the definition of 0.2.0 differs, apart from not being adaptive.
+#[derive(Debug, Deserialize)]
+struct Differences {
+    burst_ms: BTreeMap<String, u64>,
+    headroom_percent: u64,
+}
+
+/// The form of an adaptive preset that 0.2.0 accepts.
+#[derive(Debug)]
+pub enum Older {
+    Definition(Box<ResourceConfig>),
+    /// The preset has no numbers, and so no such form.
+    NeedsUpgrade,
 }
 
 /// A limit without its quota.
@@ -41,54 +59,111 @@ pub static PRESETS: LazyLock<BTreeMap<String, Preset>> =
 pub enum InvalidPreset {
     #[error("unknown preset {0:?}")]
     Unknown(String),
-    #[error("the {preset} preset needs at least one of {flags}")]
-    NoQuota { preset: String, flags: String },
     #[error("the {preset} preset does not take --{limit}: it takes {flags}")]
     Limit { preset: String, limit: String, flags: String },
     #[error(transparent)]
     Quota(#[from] serde_json::Error),
 }
 
-/// Builds a resource from a preset and quotas by limit name.
+/// Builds a resource from a preset and quotas by limit name. Without any, every limit is open.
 pub fn build(name: &str, quotas: &BTreeMap<&str, u64>) -> Result<ResourceConfig, InvalidPreset> {
     let preset = PRESETS.get(name).ok_or_else(|| InvalidPreset::Unknown(name.to_owned()))?;
-    let flags: Vec<String> = preset.limits.keys().map(|limit| format!("--{limit}")).collect();
-    let (name, flags) = (name.to_owned(), flags.join(", "));
-    if quotas.is_empty() {
-        return Err(InvalidPreset::NoQuota { preset: name, flags });
-    }
+    let open = preset.limits.keys().map(|limit| (limit.as_str(), OPEN_QUOTA)).collect();
 
     let mut limits = Map::new();
-    for (&limit, &quota) in quotas {
+    for (&limit, &quota) in if quotas.is_empty() { &open } else { quotas } {
         let Some(shape) = preset.limits.get(limit) else {
-            return Err(InvalidPreset::Limit { preset: name, limit: limit.to_owned(), flags });
+            let flags: Vec<_> = preset.limits.keys().map(|limit| format!("--{limit}")).collect();
+            let (preset, limit) = (name.to_owned(), limit.to_owned());
+            return Err(InvalidPreset::Limit { preset, limit, flags: flags.join(", ") });
         };
-        let mut fields = shape.other.clone();
-        let (window_ms, burst) = (shape.window_ms, shape.burst(quota));
-        let numbers = [("quota", Some(quota)), ("window_ms", window_ms), ("burst", burst)];
-        fields.extend(
-            numbers.into_iter().filter_map(|(field, n)| Some((field.to_owned(), json!(n?)))),
-        );
-        limits.insert(limit.to_owned(), fields.into());
+        limits.insert(limit.to_owned(), shape.expand(quota).into());
     }
     let mut resource = preset.settings.clone();
     resource.insert("limits".to_owned(), limits.into());
     Ok(serde_json::from_value(resource.into())?)
 }
 
-/// Returns the burst for a new quota, if the limit still has the burst that a preset gave it.
-pub fn rescaled_burst(name: &str, limit: &LimitDetail, quota: u64) -> Option<u64> {
-    let mut shapes = PRESETS.values().filter_map(|preset| preset.limits.get(name));
-    let shape = shapes.find(|shape| {
-        limit.window_ms == shape.window_ms && limit.burst == shape.burst(limit.quota)
-    })?;
-    shape.burst(quota)
+/// Returns the older form of a definition, or `None` if it is not an adaptive preset.
+pub fn older(config: &ResourceConfig) -> Option<Older> {
+    if config.feedback.adaptive != Some(true) {
+        return None;
+    }
+    let (preset, matching) = PRESETS
+        .values()
+        .map(|preset| (preset, preset.matching(config)))
+        .filter(|(_, matching)| !matching.is_empty())
+        .max_by_key(|(preset, matching)| (matching.len(), preset.fallback.headroom_percent))?;
+    if matching.iter().all(|(_, limit)| limit.quota >= OPEN_QUOTA) {
+        return Some(Older::NeedsUpgrade);
+    }
+
+    let mut older = config.clone();
+    older.feedback.adaptive = None;
+    for (name, limit) in matching {
+        let burst = preset.burst(name, limit.quota, false).or(limit.burst);
+        older.limits.entry(name.clone()).and_modify(|limit| limit.burst = burst);
+    }
+    let headroom = preset.settings.get("feedback")?.get("headroom_percent")?.as_u64();
+    if older.feedback.headroom_percent == headroom {
+        older.feedback.headroom_percent = Some(preset.fallback.headroom_percent);
+    }
+    Some(Older::Definition(Box::new(older)))
+}
+
+/// Returns the burst for a new quota or a new `feedback.adaptive`, if the limit still has the burst
+/// that a preset gave it. `adaptive` is that setting before and after the change.
+pub fn rescaled_burst(
+    name: &str,
+    limit: &LimitDetail,
+    quota: u64,
+    (was_adaptive, adaptive): (bool, bool),
+) -> Option<u64> {
+    PRESETS.values().find_map(|preset| {
+        preset.limits.get(name).filter(|shape| shape.window_ms == limit.window_ms)?;
+        let has_burst = |adaptive| limit.burst == preset.burst(name, limit.quota, adaptive);
+        if was_adaptive && has_burst(true) {
+            preset.burst(name, quota, adaptive)
+        } else if has_burst(false) {
+            preset.burst(name, quota, adaptive && !was_adaptive)
+        } else {
+            None
+        }
+    })
+}
+
+impl Preset {
+    /// Returns the burst of a token bucket in the adaptive definition, or in that of 0.2.0.
+    fn burst(&self, limit: &str, quota: u64, adaptive: bool) -> Option<u64> {
+        let shape = self.limits.get(limit)?;
+        let older = self.fallback.burst_ms.get(limit).copied();
+        shape.burst(quota, if adaptive { shape.burst_ms } else { older })
+    }
+
+    /// Returns the limits of a definition that have the fields that this preset gives them.
+    fn matching<'a>(&self, config: &'a ResourceConfig) -> Vec<(&'a String, &'a LimitConfig)> {
+        let matches = |(name, limit): &(&String, &LimitConfig)| {
+            self.limits.get(*name).is_some_and(|shape| {
+                let actual = json!(limit);
+                let expected = shape.expand(limit.quota);
+                expected.iter().all(|(field, value)| actual.get(field) == Some(value))
+            })
+        };
+        config.limits.iter().filter(matches).collect()
+    }
 }
 
 impl Shape {
-    fn burst(&self, quota: u64) -> Option<u64> {
-        let burst =
-            u128::from(quota) * u128::from(self.burst_ms?) / u128::from(self.window_ms?.max(1));
+    fn expand(&self, quota: u64) -> Map<String, Value> {
+        let burst = self.burst(quota, self.burst_ms);
+        let numbers = [("quota", Some(quota)), ("window_ms", self.window_ms), ("burst", burst)];
+        let numbers =
+            numbers.into_iter().filter_map(|(field, n)| Some((field.to_owned(), json!(n?))));
+        self.other.clone().into_iter().chain(numbers).collect()
+    }
+
+    fn burst(&self, quota: u64, burst_ms: Option<u64>) -> Option<u64> {
+        let burst = u128::from(quota) * u128::from(burst_ms?) / u128::from(self.window_ms?.max(1));
         Some(u64::try_from(burst).unwrap_or(u64::MAX).max(1))
     }
 }
@@ -100,11 +175,25 @@ mod tests {
     #[test]
     fn matches_the_shared_cases() {
         let file: Value = serde_json::from_str(SOURCE).unwrap();
+        assert_eq!(file["open_quota"], OPEN_QUOTA);
         assert_eq!(PRESETS.len(), file["presets"].as_object().unwrap().len());
         for case in file["cases"].as_array().unwrap() {
             let quotas = BTreeMap::deserialize(&case["quotas"]).unwrap();
             let built = build(case["preset"].as_str().unwrap(), &quotas);
             assert_eq!(json!(built.ok()), case["resource"], "{case}");
+        }
+    }
+
+    #[test]
+    fn matches_the_shared_fallback_cases() {
+        let file: Value = serde_json::from_str(SOURCE).unwrap();
+        for case in file["fallback_cases"].as_array().unwrap() {
+            let config = ResourceConfig::deserialize(&case["resource"]).unwrap();
+            let fallback = older(&config).map(|older| match older {
+                Older::Definition(config) => json!(config),
+                Older::NeedsUpgrade => json!("needs_upgrade"),
+            });
+            assert_eq!(json!(fallback), case["fallback"], "{}", case["name"]);
         }
     }
 }

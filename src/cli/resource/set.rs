@@ -16,6 +16,7 @@ const EXAMPLES: &str = "\
 Examples:
   ratequeue resource set openai/gpt-4o tpm.quota=120000
   ratequeue resource set openai/gpt-4o queue.max_wait_ms=5m feedback.max_pause_ms=30s
+  ratequeue resource set openai/gpt-4o feedback.adaptive=true
   ratequeue resource set openai/gpt-4o slots.kind=concurrency slots.quota=20
   ratequeue resource set openai/gpt-4o slots=null
   ratequeue resource set openai/gpt-4o lanes.chat.weight=4 lanes.batch.max.tpm=45000
@@ -25,7 +26,8 @@ Examples:
 /// Change individual settings of a resource
 ///
 /// All changes take effect together. Changing the quota of a limit that a preset created also
-/// scales its burst, unless you set the burst too.
+/// scales its burst, unless you set the burst too. Changing feedback.adaptive switches such bursts
+/// between the whole quota and a small part of it.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Set {

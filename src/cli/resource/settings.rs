@@ -8,7 +8,7 @@ use ratequeue_input::number;
 use serde_json::{Map, Value, json};
 
 use super::definition::GrantMode;
-use super::presets;
+use super::{presets, view};
 use crate::document::relaxed::{self, Rules};
 use crate::exit::{Exit, Failed};
 
@@ -119,20 +119,11 @@ impl Settings {
     }
 }
 
-/// Rejects misspelled names, and keeps a preset's burst in proportion to a new quota.
+/// Rejects misspelled names, and fills in the fields that follow from the changes.
 pub fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Result<(), Failed> {
     for (name, change) in &mut update.limits {
         match (resource.limits.get(name), change) {
-            (Some(limit), Some(change)) => {
-                switch_window(change, limit);
-                let keeps_shape = change.burst.is_none()
-                    && change.window_ms.is_none()
-                    && change.algorithm.is_none()
-                    && change.kind.is_none();
-                if let Some(Some(quota)) = change.quota.filter(|_| keeps_shape) {
-                    change.burst = presets::rescaled_burst(name, limit, quota).map(Some);
-                }
-            }
+            (Some(limit), Some(change)) => switch_window(change, limit),
             (Some(_), None) => {}
             (None, Some(change)) if change.kind.is_some() => {}
             (None, _) => {
@@ -146,6 +137,7 @@ pub fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Resul
             }
         }
     }
+    rescale_bursts(update, resource);
 
     let mut lanes = update.lanes.iter().flatten().flatten();
     match lanes.find(|(name, change)| change.is_none() && !resource.lanes.contains_key(*name)) {
@@ -154,6 +146,29 @@ pub fn complete(update: &mut ResourceUpdate, resource: &ResourceDetail) -> Resul
             Err(Failed::new(Exit::Refused, text))
         }
         None => Ok(()),
+    }
+}
+
+/// Keeps a preset's bursts in proportion to new quotas. It also switches them with
+/// `feedback.adaptive`, because the large bursts of an adaptive preset are safe only under a pace.
+fn rescale_bursts(update: &mut ResourceUpdate, resource: &ResourceDetail) {
+    let was_adaptive = view::is_adaptive(resource);
+    let set = update.feedback.and_then(|patch| patch.map_or(Some(None), |patch| patch.adaptive));
+    let adaptive = set.map_or(was_adaptive, Option::unwrap_or_default);
+
+    for (name, limit) in &resource.limits {
+        let change = update.limits.get(name).cloned();
+        let Some(mut change) = change.unwrap_or(Some(LimitUpdate::default())) else { continue };
+        let keeps_shape = change.burst.is_none()
+            && change.window_ms.is_none()
+            && change.algorithm.is_none()
+            && change.kind.is_none();
+        let quota = change.quota.flatten().unwrap_or(limit.quota);
+        let burst = presets::rescaled_burst(name, limit, quota, (was_adaptive, adaptive));
+        if keeps_shape && burst.is_some() && burst != limit.burst {
+            change.burst = Some(burst);
+            update.limits.insert(name.clone(), Some(change));
+        }
     }
 }
 

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ratequeue_api::ResourceDetail;
 use ratequeue_api::detail::LimitDetail;
 use ratequeue_api::lane::{LaneDetail, LaneStats};
+use ratequeue_limiter::caps::OPEN_QUOTA;
 
+use super::pace::OPEN;
 use crate::cli::duration::show;
 use crate::cli::output::{cell, pairs, printable, table};
 
@@ -13,16 +15,27 @@ use crate::cli::output::{cell, pairs, printable, table};
 pub const LIMIT_TITLES: [&str; 8] =
     ["LIMIT", "KIND", "ALGORITHM", "QUOTA", "WINDOW", "BURST", "COST", "TRUE-UP"];
 
-pub fn limit_cells(name: &str, limit: &LimitDetail) -> [String; 8] {
+pub fn is_adaptive(resource: &ResourceDetail) -> bool {
+    resource.feedback.is_some_and(|feedback| feedback.adaptive)
+}
+
+/// Returns true if a limit's quota only stands for "unknown".
+pub fn is_open(resource: &ResourceDetail, limit: &LimitDetail) -> bool {
+    is_adaptive(resource) && limit.kind == "rate" && limit.quota >= OPEN_QUOTA
+}
+
+pub fn limit_cells(resource: &ResourceDetail, name: &str, limit: &LimitDetail) -> [String; 8] {
+    let is_open = is_open(resource, limit);
+    let amount = |n: u64| if is_open && n >= OPEN_QUOTA { OPEN.to_owned() } else { n.to_string() };
     let zone = limit.time_zone.as_deref().unwrap_or("UTC");
     let period = limit.period.as_ref().map(|period| format!("{period}@{zone}"));
     [
         name.to_owned(),
         limit.kind.clone(),
         cell(limit.algorithm.as_ref()),
-        limit.quota.to_string(),
+        amount(limit.quota),
         cell(period.or(limit.window_ms.map(show))),
-        cell(limit.burst) + if limit.overdraft { "+overdraft" } else { "" },
+        cell(limit.burst.map(amount)) + if limit.overdraft { "+overdraft" } else { "" },
         cell(limit.cost.as_ref()),
         cell(limit.true_up.as_ref()),
     ]
@@ -43,7 +56,8 @@ pub fn timing(resource: &ResourceDetail) -> Vec<(&'static str, String)> {
     ];
     fields.extend(feedback.map(|feedback| {
         let (pause, headroom) = (show(feedback.max_pause_ms), feedback.headroom_percent);
-        ("feedback", format!("max pause {pause}, headroom {headroom}%"))
+        let adaptive = if feedback.adaptive { ", adaptive" } else { "" };
+        ("feedback", format!("max pause {pause}, headroom {headroom}%{adaptive}"))
     }));
     fields.extend(resource.grants.clone().map(|grants| ("grants", grants)));
     fields

@@ -14,6 +14,7 @@ use super::parts::{split_line, status, trend, viewpoint};
 use super::poll::Detail;
 use super::state::{DetailState, State};
 use crate::cli::output::{NONE, cell, pairs};
+use crate::cli::resource::pace;
 
 /// Minimum height of the explanation, so that the tables below it rarely move.
 const EXPLANATION_HEIGHT_MIN: usize = 2;
@@ -69,10 +70,14 @@ fn limits(detail: &Detail, most: usize) -> (Table<'_>, usize) {
     limits.sort_by_key(|(name, _)| *name);
 
     let rows = limits.into_iter().map(|(name, usage)| {
+        let rule = cell(detail.resource.limits.get(name).map(|limit| rule(limit, usage.open)));
+        if pace::is_unknown(usage) {
+            return Row::new([name.as_str().into(), rule.into(), right(compact(usage.used))]);
+        }
         let bar = Line::from(bar(usage.used, usage.capacity, usize::from(BAR_WIDTH)));
         Row::new([
             Line::from(name.as_str()),
-            Line::from(cell(detail.resource.limits.get(name).map(rule))),
+            Line::from(rule),
             right(format!("{} of {}", compact(usage.used), compact(usage.capacity))),
             right(percent(usage.utilization)),
             if usage.used >= usage.capacity { bar.yellow() } else { bar.cyan() },

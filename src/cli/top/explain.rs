@@ -6,32 +6,41 @@ use ratequeue_api::detail::{LimitDetail, StatsDetail};
 use ratequeue_api::watch::QueueHead;
 
 use super::format::{count, duration};
-use crate::cli::resource::{describe_blocks, describe_pause};
+use crate::cli::output::printable;
+use crate::cli::resource::{describe_blocks, describe_pause, pace};
 
 type Limits = BTreeMap<String, LimitDetail>;
 
-/// Describes a limit: `90,000 per minute, burst 30,000`, `20 concurrent`.
-pub fn rule(limit: &LimitDetail) -> String {
-    let window = match limit.window_ms {
-        None => return format!("{} concurrent", count(limit.quota)),
-        Some(1_000) => "second".to_owned(),
-        Some(60_000) => "minute".to_owned(),
-        Some(3_600_000) => "hour".to_owned(),
-        Some(86_400_000) => "day".to_owned(),
-        Some(ms) => duration(ms),
+/// Describes a limit: `90,000 per minute, burst 30,000`, `20 concurrent`, `open, per day`.
+pub fn rule(limit: &LimitDetail, is_open: bool) -> String {
+    let window = match (limit.window_ms, &limit.period) {
+        (None, None) => return format!("{} concurrent", count(limit.quota)),
+        (None, Some(period)) => format!("calendar {}", printable(period)),
+        (Some(1_000), _) => "second".to_owned(),
+        (Some(60_000), _) => "minute".to_owned(),
+        (Some(3_600_000), _) => "hour".to_owned(),
+        (Some(86_400_000), _) => "day".to_owned(),
+        (Some(ms), _) => duration(ms),
     };
+    if is_open {
+        return format!("{}, per {window}", pace::OPEN);
+    }
     let is_bucket = limit.algorithm.as_deref() == Some("token_bucket");
     let burst = is_bucket.then(|| format!(", burst {}", count(limit.burst.unwrap_or(limit.quota))));
     format!("{} per {window}{}", count(limit.quota), burst.unwrap_or_default())
 }
 
-/// Explains what blocks the resource now, and mentions reservations and recent provider 429s.
+/// Explains what blocks the resource now, and mentions paces, reservations and recent provider 429s.
 pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
     let mut sentences = match (&stats.paused, &stats.head) {
         (Some(pause), _) => vec![format!("Paused {}", describe_pause(pause))],
         (None, None) => vec![idle(stats)],
         (None, Some(head)) => full_limits(head, stats, limits),
     };
+    sentences.extend(pace::notes(stats).into_iter().map(|(label, text)| {
+        let (first, rest) = label.split_at(1);
+        format!("{}{rest}: {text}", first.to_uppercase())
+    }));
     sentences.extend(describe_blocks(stats).map(|blocks| format!("Fast grants: {blocks}")));
     let throttled = stats.recent.throttled;
     if throttled > 0 {
@@ -46,7 +55,8 @@ fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<St
         |name: &String| limits.get(name).is_some_and(|limit| limit.kind == "concurrency");
     let needs = |name: &String| head.needs.get(name).copied().unwrap_or_default();
     let sentence = |name: &String| {
-        let Some(usage) = stats.limits.get(name) else { return format!("{name} is full") };
+        let usage = stats.limits.get(name).filter(|usage| !pace::is_unknown(usage));
+        let Some(usage) = usage else { return format!("{name} is full") };
         let verb = if is_concurrency(name) { "held" } else { "used" };
         let needed =
             (needs(name) > 1).then(|| format!(", next waiter needs {}", count(needs(name))));
@@ -54,6 +64,15 @@ fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<St
         let reserved =
             (usage.reserved > 0).then(|| format!(", {} reserved", count(usage.reserved)));
         let details = reserved.unwrap_or_default() + &needed.unwrap_or_default();
+        // The headroom and the even spacing of grants can keep a part of the window unavailable.
+        if usage.remaining
+            < usage.capacity.saturating_sub(usage.used).saturating_sub(usage.reserved)
+        {
+            let free = count(usage.remaining);
+            return format!(
+                "{name} is at its pace: {used} of {capacity} {verb}, {free} free now{details}"
+            );
+        }
         format!("{name} is full: {used} of {capacity} {verb}{details}")
     };
 
@@ -75,7 +94,9 @@ fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<St
 
 /// Describes a resource with an empty queue.
 fn idle(stats: &StatsDetail) -> String {
-    let full = stats.limits.iter().filter(|(_, usage)| usage.used >= usage.capacity);
+    let full = stats.limits.iter().filter(|(_, usage)| {
+        usage.remaining == 0 && usage.reserved == 0 || usage.used >= usage.capacity
+    });
     let full: Vec<&str> = full.map(|(name, _)| name.as_str()).collect();
     match full.as_slice() {
         [] => "Not blocked: the next acquire is granted immediately".to_owned(),
@@ -166,6 +187,22 @@ mod tests {
     }
 
     #[test]
+    fn a_pace_explains_a_limit_that_is_not_used_up() {
+        let head = json!({
+            "id": "eu.1", "load": 1, "priority": 5, "waited_ms": 0, "violated": ["rpm"],
+            "needs": {"rpm": 1}, "fits_in_ms": 120, "fits_at_release": false
+        });
+        let mut stats = stats(head, [("tpm", 0), ("rpm", 200), ("slots", 0)]);
+        stats.limits.get_mut("rpm").unwrap().remaining = 0;
+        assert_eq!(
+            blockers(&stats, &limits()),
+            ["rpm is at its pace: 200 of 500 used, 0 free now; next grant in 120 ms"]
+        );
+        stats.head = None;
+        assert_eq!(blockers(&stats, &limits()), ["rpm is full: the next acquire will wait"]);
+    }
+
+    #[test]
     fn that_nothing_blocks_is_said_too() {
         let free = [("tpm", 0), ("rpm", 0), ("slots", 0)];
         assert_eq!(
@@ -185,10 +222,14 @@ mod tests {
         let bucket = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 25,
             "window_ms": 10_000, "burst": 100});
         let bucket: LimitDetail = serde_json::from_value(bucket).unwrap();
-        let said: Vec<String> = limits().values().chain([&bucket]).map(rule).collect();
+        let said: Vec<String> =
+            limits().values().chain([&bucket]).map(|limit| rule(limit, false)).collect();
         assert_eq!(
             said,
             ["500 per minute", "20 concurrent", "90,000 per minute", "25 per 10 s, burst 100"]
         );
+        assert_eq!(rule(&bucket, true), "open, per 10 s");
+        let daily = json!({"kind": "rate", "quota": 1000, "period": "day"});
+        assert_eq!(rule(&serde_json::from_value(daily).unwrap(), false), "1,000 per calendar day");
     }
 }

@@ -1,0 +1,170 @@
+//! Adaptive resources: defining them, the preset fallback, and how commands show the pace.
+
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::time::timeout;
+
+use super::harness::{Client, Node, Terminal, program, program_in_session};
+use super::held::HeldNode;
+use super::{against, ended, fed, said};
+
+async fn cli(client: &Client, line: &str) -> Output {
+    against(client, &line.split(' ').collect::<Vec<_>>()).await
+}
+
+async fn resource(client: &Client, name: &str) -> Value {
+    client.get(&format!("/v1/resources/{name}")).await.is(200).body.clone()
+}
+
+/// Reports the provider's limit for `tpm`, with all of it remaining.
+async fn observe(client: &Client, name: &str, limit: u64) {
+    let lease = client.granted(name, json!({"load": 0, "wait_ms": 10_000})).await;
+    let report = json!({"observed": {"tpm": {"remaining": limit, "limit": limit}}});
+    client.post(&format!("/v1/leases/{}/release", lease.id()), report).await.is(200);
+}
+
+fn fallback_case(name: &str) -> Value {
+    let file: Value =
+        serde_json::from_str(include_str!("../../sdk/conformance/presets.json")).unwrap();
+    let mut cases = file["fallback_cases"].as_array().unwrap().iter();
+    cases.find(|case| case["name"] == name).unwrap().clone()
+}
+
+#[tokio::test]
+async fn flags_settings_and_files_switch_adaptive() {
+    let node = Node::start().await;
+    let client = &node.client;
+    ended(&cli(client, "resource create r --rate 100/1m --adaptive").await, 0);
+    assert!(ended(&cli(client, "resource get r").await, 0).contains("headroom 0%, adaptive\n"));
+    assert_eq!(
+        ended(&cli(client, "resource set r feedback.adaptive=false").await, 0),
+        "r: changed\n  feedback.adaptive: true -> -\n"
+    );
+    said(&cli(client, "resource set r feedback.adaptive=maybe").await, 2, &["feedback.adaptive"]);
+
+    let limits = "limits.rate = {kind = 'rate', quota = 100, window = '1m', cost = 'one'}";
+    let apply = async |adaptive: bool| {
+        let fields = format!("{limits}\nfeedback.adaptive = {adaptive}\n");
+        let file = format!("[resources.r]\n{fields}[templates.t]\nmatch = 't:*'\n{fields}");
+        ended(&fed(client, &["resource", "apply", "-"], &file).await, 0)
+    };
+    assert!(apply(false).await.ends_with("r: unchanged\n"));
+    let unchanged = "template t: unchanged\nr: unchanged\n";
+    assert_eq!(apply(false).await, unchanged);
+    assert_eq!(apply(true).await.matches("changed\n  feedback.adaptive: - -> true\n").count(), 2);
+    assert_eq!(apply(true).await, unchanged);
+}
+
+#[tokio::test]
+async fn set_rescales_the_bursts_of_both_preset_forms() {
+    let node = Node::start().await;
+    let client = &node.client;
+    client.put("/v1/resources/r", fallback_case("openai")["fallback"].take()).await.is(201);
+    for (settings, rpm, tpm) in [
+        ("tpm.quota=180000", 8, 7200),
+        ("feedback.adaptive=true", 500, 180_000),
+        ("tpm.quota=50000", 500, 50_000),
+        ("feedback.adaptive=null rpm.quota=600", 10, 2000),
+        ("tpm.burst=50000", 10, 50_000),
+        // The resource is not adaptive, so this burst is the user's.
+        ("tpm.quota=60000", 10, 50_000),
+        ("feedback.adaptive=true", 600, 50_000),
+    ] {
+        ended(&cli(client, &format!("resource set r {settings}")).await, 0);
+        let limits = resource(client, "r").await["limits"].take();
+        assert_eq!([&limits["rpm"]["burst"], &limits["tpm"]["burst"]], [rpm, tpm], "{settings}");
+    }
+}
+
+#[tokio::test]
+async fn a_template_without_numbers_shows_the_pace_and_never_its_ceiling() {
+    let node = Node::start().await;
+    let client = &node.client;
+    ended(&cli(client, "template create t --match m:* --preset openai").await, 0);
+    observe(client, "m:a", 30_000).await;
+
+    let paced = "tpm at 30000 (the provider reports this limit)";
+    for (line, words) in [
+        ("stats m:a", &[paced, "(starting: rises with each success)", " open "][..]),
+        ("resource get m:a", &[paced, " open "]),
+        ("resource list --template t", &[" open "]),
+        ("template get t", &[" open ", "adaptive"]),
+        ("template list", &[" open "]),
+    ] {
+        let shown = ended(&cli(client, line).await, 0);
+        assert!(words.iter().all(|word| shown.contains(word)), "{line}: {shown}");
+        let longest_number = shown.split(|c: char| !c.is_ascii_digit()).map(str::len).max();
+        assert!(longest_number < Some(7) && !shown.contains("warning"), "{line}: {shown}");
+    }
+
+    let mut command = program_in_session();
+    command.arg("top").env("RATEQUEUE_URL", client.url());
+    let mut terminal = Terminal::run(command, 100, 30);
+    terminal.shows(">m:a").await;
+    terminal.press("\r");
+    terminal.shows(&format!("Paced: {paced}")).await;
+    terminal.shows("tpm open, per minute 0 of 30,000 0%").await;
+    let screen = terminal.lines().join("\n");
+    assert!(!screen.contains("000,000") && !screen.contains("1.0T"), "{screen}");
+}
+
+#[tokio::test]
+async fn the_command_in_a_warning_corrects_the_quota() {
+    let node = Node::start().await;
+    let client = &node.client;
+    ended(&cli(client, "resource create r --preset openai --tpm 90000").await, 0);
+    let mut tail = program();
+    let tail = tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped());
+    let mut tail = tail.spawn().unwrap();
+    let mut lines = BufReader::new(tail.stdout.take().unwrap()).lines();
+    // Cause events until one arrives, which shows that the stream is open.
+    while timeout(Duration::from_millis(200), lines.next_line()).await.is_err() {
+        client.granted("r", json!({"load": 0})).await;
+    }
+
+    observe(client, "r", 30_000).await;
+    let line = "r  paced tpm at 30000 (the provider reports this limit)";
+    let paced = async { while !lines.next_line().await.unwrap().unwrap().contains(line) {} };
+    timeout(Duration::from_secs(10), paced).await.expect("tail shows the pace");
+
+    let shown = ended(&cli(client, "stats").await, 0);
+    let command = shown.split('`').nth(1).unwrap().strip_prefix("ratequeue ").unwrap();
+    ended(&cli(client, command).await, 0);
+    let tpm = resource(client, "r").await["limits"]["tpm"].take();
+    assert_eq!([&tpm["quota"], &tpm["burst"]], [30_000, 30_000]);
+    let shown = ended(&cli(client, "stats").await, 0);
+    assert!(!shown.contains("warning") && !shown.contains("paced"), "{shown}");
+}
+
+#[tokio::test]
+async fn a_preset_falls_back_at_feature_level_4() {
+    let node = HeldNode::start(4).await;
+    let client = &node.client;
+    let warning = ["warning: ", "is not adaptive", "0.3.0"];
+    let created = cli(client, "resource create r --preset openai --rpm 600").await;
+    said(&created, 0, &warning);
+    assert!(ended(&created, 0).contains("limits.rpm.burst: 10\n"));
+    assert_eq!(resource(client, "r").await["limits"]["rpm"]["burst"], 10);
+    said(&cli(client, "template create t --match t:* --preset groq --rpm 5").await, 0, &warning);
+    for line in ["resource create s --preset openai", "template create u --match u:* --preset groq"]
+    {
+        said(&cli(client, line).await, 1, &["without quotas", "0.3.0", "--rpm"]);
+    }
+
+    let mut case = fallback_case("anthropic");
+    let mut template = case["resource"].clone();
+    template["match"] = json!("a:*");
+    let file = json!({"resources": {"a": case["resource"].take()}, "templates": {"a": template}});
+    for (flags, outcome) in
+        [(&["--dry-run"][..], "a: would be created"), (&[], "a: created"), (&[], "a: unchanged")]
+    {
+        let args = [&["resource", "apply", "-"], flags].concat();
+        let applied = fed(client, &args, &file.to_string()).await;
+        said(&applied, 0, &warning);
+        assert_eq!(ended(&applied, 0).matches(outcome).count(), 2, "{outcome}");
+    }
+    assert_eq!(resource(client, "a").await["limits"]["itpm"], case["fallback"]["limits"]["itpm"]);
+}

@@ -1,0 +1,34 @@
+//! A node that is held at an older feature level.
+
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Child;
+
+use super::harness::{Client, Start, eventually, url_in};
+
+pub struct HeldNode {
+    pub client: Client,
+    _process: Child,
+    _files: Start,
+}
+
+impl HeldNode {
+    pub async fn start(level: u32) -> Self {
+        let max = level.to_string();
+        let start = Start::with(&["node", "--form", "--id", "1", "--feature-level-max", &max]);
+        let nodes = "nodes = [{id = 1, http = '127.0.0.1:1', peer = '127.0.0.1:2'}]";
+        let file = start.tree().file("cluster.toml", &format!("name = 'a'\n[regions.eu]\n{nodes}"));
+        let start = start.env("RATEQUEUE_CLUSTER", file.to_str().unwrap());
+        // `Start::run` would wait for the highest level.
+        let start = start.env("RATEQUEUE_PEER", "127.0.0.1:0");
+        let mut process = start.process();
+        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        let client = Client::new(url_in(&lines.next_line().await.unwrap().unwrap()).unwrap());
+        let is_ready = async || {
+            let is_ready = client.get("/readyz").await.is_success();
+            let groups = client.get("/v1/cluster").await.body["groups"].take();
+            (is_ready && groups["eu"]["feature_level"] == level).then_some(())
+        };
+        eventually("the node is ready", is_ready).await;
+        Self { client, _process: process, _files: start }
+    }
+}
