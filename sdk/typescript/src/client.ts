@@ -7,6 +7,7 @@ import { type Fetch, type FetchOptions, limitedFetch } from "./fetch.js";
 import { Holder, holders } from "./holder.js";
 import { Lease } from "./lease.js";
 import { BackgroundReleases } from "./releases.js";
+import { Reports } from "./reports.js";
 import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { Settings } from "./settings.js";
@@ -32,6 +33,7 @@ export class RateQueue implements AsyncDisposable {
   readonly #cluster: Cluster;
   readonly #cache: ResourceCache;
   readonly #fallback: Fallback;
+  readonly #reports: Reports;
   readonly #releases: BackgroundReleases;
   readonly #polls = new LongPolls();
   readonly #pending = new Map<AbortController, Promise<unknown>>();
@@ -41,6 +43,7 @@ export class RateQueue implements AsyncDisposable {
     this.#cluster = new Cluster(new Settings(options));
     this.#cache = new ResourceCache(this.#cluster);
     this.#fallback = new Fallback(this.#cache, (message) => this.#cluster.warn(message));
+    this.#reports = new Reports(this.#cluster);
     this.#releases = new BackgroundReleases(this.#cluster);
     this.resources = new Resources(this.#cluster, this.#cache);
     this.templates = new Templates(this.#cluster);
@@ -128,7 +131,7 @@ export class RateQueue implements AsyncDisposable {
       const grant = await (choice === "deny"
         ? acquisition.run(patienceMs, HOLD_MS.max)
         : this.#fallback.acquire(acquisition, choice, patienceMs));
-      return new Lease(new Holder(this.#cluster, this.#releases, grant, acquisition.ttlMs));
+      return new Lease(new Holder(this.#cluster, this.#reports, this.#releases, grant, acquisition.ttlMs));
     } catch (error) {
       acquisition.abandon();
       throw error;

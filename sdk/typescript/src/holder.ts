@@ -2,9 +2,10 @@
 
 import process from "node:process";
 import { type Grant, validUntil } from "./acquire.js";
-import { type Cluster, leaseCall } from "./cluster.js";
+import type { Cluster } from "./cluster.js";
 import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
 import type { BackgroundReleases } from "./releases.js";
+import type { Report, Reports } from "./reports.js";
 import { after, now } from "./time.js";
 import type { Load } from "./types.js";
 import { isObject } from "./validate.js";
@@ -25,7 +26,7 @@ export class Holder {
   validUntil: number;
   used: Load | undefined;
   /** Feedback fields that are sent with the release. */
-  feedback: Record<string, unknown> = {};
+  feedback: Report = {};
   releasing: Promise<void> | undefined;
   /** Extensions run one at a time, so that the last response has the deadline that counts. */
   #extensions: Promise<unknown> = Promise.resolve();
@@ -35,6 +36,7 @@ export class Holder {
 
   constructor(
     readonly cluster: Cluster,
+    readonly reports: Reports,
     private readonly releases: BackgroundReleases,
     readonly grant: Grant,
     private ttlMs: number | undefined,
@@ -94,17 +96,17 @@ export class Holder {
   }
 
   /** Sends usage and feedback now. An extend that has only these fields keeps its deadline. */
-  async report(fields: Record<string, unknown>): Promise<void> {
+  async report(fields: Report): Promise<void> {
     this.check();
     if (!this.grant.releaseLocal) await this.#send(fields);
   }
 
-  async #send(fields: object, signal?: AbortSignal) {
+  async #send(fields: Report, signal?: AbortSignal) {
     // Each attempt gets a third of the time, so that two of three nodes may hang.
     const budgetMs = Math.min(this.validUntil - now(), this.cluster.settings.patienceMs);
-    const call = leaseCall(this.grant.view.id, "extend", fields);
+    const options = { budgetMs, share: 1 / 3, signal };
     try {
-      const reply = await this.cluster.call(call, { budgetMs, share: 1 / 3, signal });
+      const reply = await this.reports.send(this.grant.view.id, "extend", fields, options);
       validUntil(reply);
       return reply;
     } catch (error) {
@@ -193,9 +195,10 @@ export class Holder {
   }
 
   async #sendRelease(budgetMs: number, detached: boolean): Promise<void> {
-    const call = leaseCall(this.grant.view.id, "release", { used: this.used, ...this.feedback });
+    const report = { used: this.used, ...this.feedback };
+    const options = { budgetMs, until: now() + budgetMs, detached };
     try {
-      const { body } = await this.cluster.call(call, { budgetMs, until: now() + budgetMs, detached });
+      const { body } = await this.reports.send(this.grant.view.id, "release", report, options);
       const state = isObject(body) && typeof body.state === "string" ? body.state : "released";
       if (state !== "released" && state !== "cancelled") {
         this.#lose(new LeaseLost(`The ${this.name} ended before its release.`, { state }));

@@ -1,7 +1,7 @@
 import type { Holder } from "./holder.js";
 import { now } from "./time.js";
 import type { Duration, Feedback, Load } from "./types.js";
-import { checkDuration, checkLoad, feedbackFields } from "./validate.js";
+import { checkDuration, checkLoad } from "./validate.js";
 
 const dropped = new FinalizationRegistry<Holder>((holder) => {
   if (holder.releasing) return;
@@ -81,7 +81,7 @@ export class Lease implements AsyncDisposable {
 
   /** Sends feedback about the provider's response now. The lease keeps its deadline. */
   async feedback(feedback: Feedback): Promise<void> {
-    const fields = feedbackFields(feedback);
+    const fields = this.#holder.reports.fields(feedback);
     if (fields.outcome || fields.observed) await this.#holder.report(fields);
   }
 
@@ -96,7 +96,7 @@ export class Lease implements AsyncDisposable {
    * continues in the background.
    */
   async release(feedback: Feedback = {}): Promise<void> {
-    const fields = feedbackFields(feedback);
+    const fields = this.#holder.reports.fields(feedback);
     if (!this.released) this.#holder.feedback = fields;
     dropped.unregister(this);
     await this.#holder.release();

@@ -63,14 +63,24 @@ export interface AcquireOptions extends TryAcquireOptions {
   onWait?: ((status: { position: number; retryAfterMs: number }) => void) | undefined;
 }
 
+/** The state of one rate limit, as reported by the provider. */
+export interface Observation {
+  /** The units that the provider has left. */
+  remaining: number;
+  /** The provider's own quota for the same cost and window. The pace of an adaptive resource follows it. */
+  limit?: number | undefined;
+  /** The time until the provider resets this quota. `remaining` has no effect after that. */
+  reset_ms?: number | undefined;
+}
+
 /** A report about the provider's response. */
 export interface Feedback {
-  /** `throttled` pauses the resource for all clients. */
+  /** `throttled` slows down or pauses all clients of the resource. Default: `ok`, a success. */
   outcome?: "ok" | "failed" | "throttled" | undefined;
   /** The delay that the provider asked for. */
   retryAfterMs?: number | undefined;
-  /** The units that the provider has left, by limit name. */
-  observed?: Readonly<Record<string, { remaining: number }>> | undefined;
+  /** The provider's rate-limit headers, by limit name. */
+  observed?: Readonly<Record<string, Observation>> | undefined;
 }
 
 /** Known values of a string field, to which a newer server may add. */
@@ -109,7 +119,12 @@ export interface Resource {
   grants?: Open<"committed" | "fast">;
   queue?: { max_waiting?: number; max_wait_ms?: number; claim_ms?: number };
   lease?: { default_ttl_ms?: number; max_ttl_ms?: number };
-  feedback?: { max_pause_ms?: number; headroom_percent?: number };
+  feedback?: {
+    max_pause_ms?: number;
+    headroom_percent?: number;
+    /** Gives each rate limit a pace that follows the provider, up to its quota. Default: false. */
+    adaptive?: boolean;
+  };
   /** Settings by lane name. `*` applies to each other lane. */
   lanes?: Record<string, Lane>;
 }
@@ -163,6 +178,12 @@ export interface Stats {
       reserved?: number;
       remaining: number;
       utilization: number;
+      /** The units per window that an adaptive limit admits now. Present only while below the quota. */
+      pace?: number;
+      /** The reason for the pace. */
+      pace_cause?: Open<"provider_limit" | "throttled" | "starting">;
+      /** The last `limit` that a client observed. */
+      provider_limit?: number;
     }
   >;
   /** The number of blocks that nodes have reserved for fast grants. */

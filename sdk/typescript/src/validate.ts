@@ -3,10 +3,10 @@
 import { inspect } from "node:util";
 import { parseDuration, windowOf } from "./durations.js";
 import { ConfigurationError } from "./errors.js";
-import type { Duration, Feedback, Load, OnUnavailable, Target } from "./types.js";
+import type { Duration, Load, OnUnavailable, Target } from "./types.js";
 
 export const DURATION_MS_MAX = 31 * 24 * 3600 * 1000;
-const LOAD_MAX = 2 ** 53;
+export const LOAD_MAX = 2 ** 53;
 const PAIRS_MAX = 16;
 const POOL_MAX = 16;
 const LANE = /^[A-Za-z0-9._:@/+=~[\]-]{1,128}$/;
@@ -104,28 +104,4 @@ export function checkOnUnavailable(choice: OnUnavailable): OnUnavailable {
     if (limit.kind !== "concurrency") checkInteger(`limits.${name}.window_ms`, windowOf(limit), 1);
   }
   return choice;
-}
-
-/** Returns the request fields for a report, without those that are unset. */
-export function feedbackFields(feedback: Feedback): Record<string, unknown> {
-  checkOptions(feedback, ["outcome", "retryAfterMs", "observed"]);
-  const { outcome, retryAfterMs, observed } = feedback;
-  const fields: Record<string, unknown> = {};
-  if (outcome !== undefined) {
-    if (!["ok", "failed", "throttled"].includes(outcome)) {
-      throw invalid("outcome", outcome, "ok, failed or throttled");
-    }
-    fields.outcome = outcome;
-  }
-  if (retryAfterMs !== undefined) fields.retry_after_ms = checkDuration("retryAfterMs", retryAfterMs, 0);
-  if (observed !== undefined) {
-    if (!isObject(observed)) throw invalid("observed", observed, "{ limit: { remaining } }");
-    fields.observed = Object.fromEntries(
-      Object.entries(observed).map(([name, each]) => [
-        name,
-        { remaining: checkInteger(`observed.${name}.remaining`, each?.remaining) },
-      ]),
-    );
-  }
-  return fields;
 }
