@@ -11,6 +11,7 @@ const constants = {
   VERSION: read("package.json").version,
   PROVIDERS: read("../conformance/providers.json"),
   PRESETS: read("../conformance/presets.json").presets,
+  OPEN_QUOTA: read("../conformance/presets.json").open_quota,
 };
 const lines = Object.entries(constants).map(
   ([name, value]) => `export const ${name} = ${JSON.stringify(value)};`,

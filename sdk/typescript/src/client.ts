@@ -42,7 +42,7 @@ export class RateQueue implements AsyncDisposable {
   constructor(options: ClientOptions = {}) {
     this.#cluster = new Cluster(new Settings(options));
     this.#cache = new ResourceCache(this.#cluster);
-    this.#fallback = new Fallback(this.#cache, (message) => this.#cluster.warn(message));
+    this.#fallback = new Fallback(this.#cluster, this.#cache);
     this.#reports = new Reports(this.#cluster);
     this.#releases = new BackgroundReleases(this.#cluster);
     this.resources = new Resources(this.#cluster, this.#cache);

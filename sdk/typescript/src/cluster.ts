@@ -10,7 +10,7 @@ import { randomUUID } from "node:crypto";
 import { messageOf, type RateQueueError, Unavailable } from "./errors.js";
 import { Nodes } from "./nodes.js";
 import { Recent } from "./recent.js";
-import { errorOf, OVERLOADED, retryAfterOf } from "./replies.js";
+import { errorOf, NOT_ENABLED, OVERLOADED, retryAfterOf } from "./replies.js";
 import type { Settings } from "./settings.js";
 import { now, sleep } from "./time.js";
 import { type Call, type NoReply, type Reply, Transport } from "./transport.js";
@@ -25,6 +25,8 @@ const HUNG_MS = 500;
 export interface RetryOptions {
   /** Time for all attempts, not counting the long poll. Default: the client's patience. */
   budgetMs?: number;
+  /** A shorter budget that starts when a node responds with `feature-not-enabled`. */
+  featureBudgetMs?: number;
   /** Absolute deadline. */
   until?: number;
   /** One attempt gets at most this fraction of the remaining time, so that other nodes get a turn. */
@@ -103,6 +105,7 @@ export class Cluster {
       const backoffMs = failures.add(url, error, rushed);
       const requiredMs = error.code === OVERLOADED && "status" in reply ? (retryAfterOf(reply) ?? 0) : 0;
 
+      if (error.code === NOT_ENABLED) left = Math.min(left, options.featureBudgetMs ?? left);
       deadline = Math.min(deadline, now() + left);
       const spare = deadline - now() - ATTEMPT_MS.min;
       if (spare <= requiredMs) throw failures.toError(call);

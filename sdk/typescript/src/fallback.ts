@@ -1,12 +1,14 @@
 /** `onUnavailable`: granting leases in this process while no node responds. Lane settings do not apply. */
 
 import { type Acquisition, type Grant, HOLD_MS } from "./acquire.js";
+import type { Cluster } from "./cluster.js";
+import { OPEN_QUOTA } from "./data.generated.js";
 import { windowOf } from "./durations.js";
 import { Rejected, Unavailable, WaitTimeout } from "./errors.js";
 import { Recent } from "./recent.js";
-import type { ResourceCache } from "./resource-cache.js";
+import { ResourceCache } from "./resource-cache.js";
 import { now, sleep } from "./time.js";
-import type { Limit, Load, OnUnavailable } from "./types.js";
+import type { Limit, Load, OnUnavailable, Resource, Stats } from "./types.js";
 import { total } from "./validate.js";
 
 /** The fallback applies after this long without a response. */
@@ -21,11 +23,14 @@ type Local = Exclude<Choice, "allow">;
 export class Fallback {
   readonly #outages = new Recent<{ until: number; error: Unavailable }>();
   readonly #usage = new Recent<Map<string, Usage>>();
+  readonly #stats: ResourceCache<Stats>;
 
   constructor(
+    private readonly cluster: Cluster,
     private readonly cache: ResourceCache,
-    private readonly warn: (message: string) => void,
-  ) {}
+  ) {
+    this.#stats = new ResourceCache(cluster, "/stats");
+  }
 
   async acquire(acquisition: Acquisition, choice: Choice, patienceMs: number): Promise<Grant> {
     const { name } = acquisition;
@@ -35,13 +40,13 @@ export class Fallback {
         try {
           // Short polls notice a hung node sooner.
           const grant = await acquisition.run(Math.min(patienceMs, FALLBACK_AFTER_MS), HOLD_MS.min);
-          if (choice !== "allow") for (const each of acquisition.resources) void this.cache.refresh(each);
+          if (choice !== "allow") for (const each of acquisition.resources) void this.#refresh(each);
           return grant;
         } catch (error) {
           if (!(error instanceof Unavailable)) throw error;
           if (now() >= (this.#outages.get(name)?.until ?? 0)) {
             const mode = choice === "allow" ? "without limits" : "with local limits";
-            this.warn(`the cluster is unavailable, so ${name} continues ${mode}: ${error.message}`);
+            this.cluster.warn(`the cluster is unavailable, so ${name} continues ${mode}: ${error.message}`);
           }
           outage = { until: now() + DOWN_MS, error };
           this.#outages.set(name, outage);
@@ -60,6 +65,31 @@ export class Fallback {
         return { view, validUntil: Infinity, releaseLocal };
       }
     }
+  }
+
+  async #refresh(resource: string): Promise<void> {
+    await this.cache.refresh(resource);
+    const view = this.cache.known(resource);
+    const hasOpenQuota = view && Object.values(view.limits).some((limit) => isOpen(view, limit));
+    if (hasOpenQuota) await this.#stats.refresh(resource);
+  }
+
+  /**
+   * Returns the limits to share. An open quota would limit nothing, so the last known pace takes
+   * its place, and otherwise the limit of that name that the application gave.
+   */
+  #limits(resource: string, { limits: given }: Local): Local["limits"] {
+    const view = this.cache.known(resource);
+    if (!view) return given;
+    const limits: Record<string, Limit> = {};
+    let hasUnknown = false;
+    for (const [name, limit] of Object.entries(view.limits)) {
+      const quota = isOpen(view, limit) ? this.#stats.known(resource)?.limits[name]?.pace : limit.quota;
+      const known = quota === undefined ? given?.[name] : { ...limit, quota };
+      if (known) limits[name] = known;
+      else hasUnknown = true;
+    }
+    return hasUnknown && !Object.values(limits).some((limit) => limit.kind === "rate") ? given : limits;
   }
 
   /** Waits for the local limits of any resource. Returns undefined when it is time to try the cluster again. */
@@ -97,7 +127,7 @@ export class Fallback {
   /** Returns the charges of a load on this process's share of a resource, if its limits are known. */
   #share(resource: string, choice: Local, load: Load) {
     const view = this.cache.known(resource);
-    const limits = view?.limits ?? choice.limits;
+    const limits = this.#limits(resource, choice);
     if (!limits) return undefined;
     const usages = this.#usage.get(resource) ?? new Map<string, Usage>();
     this.#usage.set(resource, usages);
@@ -140,6 +170,11 @@ class Usage {
       if (windowMs === undefined) this.#used -= amount;
     };
   }
+}
+
+/** Returns true if the quota stands for one that the resource learns from the provider. */
+function isOpen({ feedback }: Resource, { kind, quota }: Limit): boolean {
+  return feedback?.adaptive === true && kind === "rate" && quota >= OPEN_QUOTA;
 }
 
 function cost(limit: Limit, load: Load): number {

@@ -5,6 +5,7 @@ import { type Grant, validUntil } from "./acquire.js";
 import type { Cluster } from "./cluster.js";
 import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
 import type { BackgroundReleases } from "./releases.js";
+import { NOT_ENABLED } from "./replies.js";
 import type { Report, Reports } from "./reports.js";
 import { after, now } from "./time.js";
 import type { Load } from "./types.js";
@@ -208,7 +209,7 @@ export class Holder {
         if (error.code !== "lease-not-found") this.#lose(error);
         return;
       }
-      if (error instanceof Unavailable && error.code !== "feature-not-enabled") throw error;
+      if (error instanceof Unavailable && error.code !== NOT_ENABLED) throw error;
       // A rejected report must not keep the lease held. Drop the feedback first, then the usage.
       const isRejection = error instanceof RateQueueError && error.status !== undefined;
       if (!isRejection || !this.#dropReport(error)) throw error;

@@ -1,16 +1,52 @@
-/** Conditions and paging, which the management of resources and of templates share. */
+/** Puts, conditions and paging, which the management of resources and of templates share. */
 
 import type { Cluster } from "./cluster.js";
-import { foreign, objectOf } from "./replies.js";
-import type { Call } from "./transport.js";
+import { ConfigurationError, Unavailable } from "./errors.js";
+import { fallbackOf } from "./presets.js";
+import { foreign, isUnknownField, NOT_ENABLED, objectOf } from "./replies.js";
+import type { Call, Reply } from "./transport.js";
+import type { Resource } from "./types.js";
 import { checkInteger, checkOptions } from "./validate.js";
 
 const PAGE_SIZE = 1000;
+/** Time that a preset waits for feature level 5, which a cluster that has just started may lack. */
+const LEVEL_WAIT_MS = 3000;
+const ADAPTIVE_NEEDS = "RateQueue 0.3.0 at feature level 5";
 
-/** Returns the headers for the options of a `put`. */
-export function condition(options: { ifVersion?: number; createOnly?: boolean }): Record<string, string> {
+/** Puts a definition. A cluster without adaptive resources gets the 0.2.0 form of a preset. */
+export async function put<T extends Resource>(
+  cluster: Cluster,
+  name: string,
+  definition: T,
+  options: { ifVersion?: number; createOnly?: boolean },
+  callFor: (method: string, name: string, suffix: string, body: T) => Call,
+): Promise<Reply> {
   checkOptions(options, ["ifVersion", "createOnly"]);
-  return options.createOnly ? { "if-none-match": "*" } : ifMatch(options.ifVersion);
+  const condition = options.createOnly ? { "if-none-match": "*" } : ifMatch(options.ifVersion);
+  const call = (body: T) => withHeaders(callFor("PUT", name, "", body), condition);
+  const fallback = fallbackOf(definition);
+  if (!fallback) return cluster.call(call(definition));
+  try {
+    return await cluster.call(call(definition), { featureBudgetMs: LEVEL_WAIT_MS });
+  } catch (error) {
+    const isBelowLevel = error instanceof Unavailable && error.code === NOT_ENABLED;
+    if (!isBelowLevel && !isUnknownField(error, "adaptive")) throw error;
+  }
+  if (fallback === "needs_upgrade") {
+    throw new ConfigurationError(
+      `${name}: a preset without quotas needs ${ADAPTIVE_NEEDS}. Upgrade the cluster, or pass the quotas.`,
+    );
+  }
+  const reply = await cluster.call(call(fallback));
+  cluster.warnOnce(
+    `${name} has the 0.2.0 form of its preset, because adaptive resources need ${ADAPTIVE_NEEDS}. ` +
+      "Put it again after the upgrade.",
+  );
+  return reply;
+}
+
+export function withHeaders(call: Call, headers: Record<string, string>): Call {
+  return { ...call, headers: { ...call.headers, ...headers } };
 }
 
 export function ifMatch(version: number | undefined): Record<string, string> {

@@ -1,38 +1,86 @@
-import { PRESETS } from "./data.generated.js";
+/** Resource definitions for providers. `sdk/conformance/presets.md` defines the data and the rules. */
+
+import { OPEN_QUOTA, PRESETS } from "./data.generated.js";
 import type { Limit, Resource } from "./types.js";
-import { checkInteger, checkOptions, invalid } from "./validate.js";
+import { checkInteger, checkOptions, isObject } from "./validate.js";
 
 type Quotas<Name extends string> = { [K in Name]?: number | undefined };
+type Entry = Omit<Limit, "quota"> & { burst_ms?: number };
 
 interface Preset {
-  limits: Record<string, Omit<Limit, "quota"> & { burst_ms?: number }>;
+  limits: Record<string, Entry>;
   settings: Omit<Resource, "limits">;
+  fallback: { burst_ms: Record<string, number>; headroom_percent: number };
 }
 
-function expand({ limits: templates, settings }: Preset, quotas: Quotas<string>): Resource {
-  checkOptions(quotas, Object.keys(templates));
+function expand({ limits: entries, settings }: Preset, quotas: Quotas<string> = {}): Resource {
+  checkOptions(quotas, Object.keys(entries));
+  const isOpen = Object.values(quotas).every((quota) => quota === undefined);
   const limits: Record<string, Limit> = {};
-  for (const [name, { burst_ms, ...template }] of Object.entries(templates)) {
-    if (quotas[name] === undefined) continue;
-    const quota = checkInteger(name, quotas[name], 1);
-    const burst = burst_ms && Number((BigInt(quota) * BigInt(burst_ms)) / BigInt(template.window_ms ?? 1));
-    limits[name] = { ...template, quota, ...(burst === undefined ? {} : { burst: Math.max(burst, 1) }) };
-  }
-  if (Object.keys(limits).length === 0) {
-    throw invalid("quotas", quotas, `at least one of ${Object.keys(templates).join(", ")}`);
+  for (const [name, entry] of Object.entries(entries)) {
+    const quota = isOpen ? OPEN_QUOTA : quotas[name];
+    if (quota !== undefined) limits[name] = limitOf(entry, checkInteger(name, quota, 1));
   }
   return { limits, ...structuredClone(settings) };
 }
 
+function limitOf({ burst_ms, ...fields }: Entry, quota: number): Limit {
+  if (burst_ms === undefined) return { ...fields, quota };
+  const burst = Number((BigInt(quota) * BigInt(burst_ms)) / BigInt(fields.window_ms ?? 1));
+  return { ...fields, quota, burst: Math.max(burst, 1) };
+}
+
 /**
- * Resource definitions for `rq.resources.put`, built from a provider's quotas: requests (`r`),
- * tokens (`t`), input tokens (`it`) or output tokens (`ot`), per minute (`pm`) or per day (`pd`).
- * Gemini's `rpd` resets at midnight Pacific time.
+ * Adaptive resource definitions for `rq.resources.put` and `rq.templates.put`, built from a
+ * provider's quotas: requests (`r`), tokens (`t`), input tokens (`it`) or output tokens (`ot`), per
+ * minute (`pm`) or per day (`pd`). Gemini's `rpd` resets at midnight Pacific time.
+ *
+ * Without any quota, the resource learns the quotas from the provider's responses.
  */
 export const presets = {
-  openai: (quotas: Quotas<"rpm" | "tpm" | "rpd" | "tpd">): Resource => expand(PRESETS.openai, quotas),
-  azure: (quotas: Quotas<"rpm" | "tpm">): Resource => expand(PRESETS.azure, quotas),
-  anthropic: (quotas: Quotas<"rpm" | "itpm" | "otpm">): Resource => expand(PRESETS.anthropic, quotas),
-  gemini: (quotas: Quotas<"rpm" | "tpm" | "rpd">): Resource => expand(PRESETS.gemini, quotas),
-  groq: (quotas: Quotas<"rpm" | "tpm" | "rpd" | "tpd">): Resource => expand(PRESETS.groq, quotas),
+  openai: (quotas?: Quotas<"rpm" | "tpm" | "rpd" | "tpd">): Resource => expand(PRESETS.openai, quotas),
+  azure: (quotas?: Quotas<"rpm" | "tpm">): Resource => expand(PRESETS.azure, quotas),
+  anthropic: (quotas?: Quotas<"rpm" | "itpm" | "otpm">): Resource => expand(PRESETS.anthropic, quotas),
+  gemini: (quotas?: Quotas<"rpm" | "tpm" | "rpd">): Resource => expand(PRESETS.gemini, quotas),
+  groq: (quotas?: Quotas<"rpm" | "tpm" | "rpd" | "tpd">): Resource => expand(PRESETS.groq, quotas),
 };
+
+/**
+ * Returns the 0.2.0 form of a definition that came from a preset, `needs_upgrade` if that preset
+ * has no numbers, and undefined for any other definition.
+ * @internal
+ */
+export function fallbackOf<T extends Resource>(definition: T): T | "needs_upgrade" | undefined {
+  if (definition?.feedback?.adaptive !== true || !isObject(definition.limits)) return undefined;
+  const [best] = Object.values<Preset>(PRESETS)
+    .map((preset) => ({ preset, matches: matching(preset, definition) }))
+    .sort(
+      (a, b) =>
+        b.matches.length - a.matches.length ||
+        b.preset.fallback.headroom_percent - a.preset.fallback.headroom_percent,
+    );
+  if (!best || best.matches.length === 0) return undefined;
+  if (best.matches.every(([, limit]) => limit.quota >= OPEN_QUOTA)) return "needs_upgrade";
+
+  const { settings, fallback } = best.preset;
+  const limits = { ...definition.limits };
+  for (const [name, limit] of best.matches) {
+    const burst_ms = fallback.burst_ms[name];
+    if (burst_ms !== undefined) limits[name] = limitOf({ ...limit, burst_ms }, limit.quota);
+  }
+  const { adaptive: _, ...feedback } = definition.feedback;
+  if (feedback.headroom_percent === settings.feedback?.headroom_percent) {
+    feedback.headroom_percent = fallback.headroom_percent;
+  }
+  return { ...definition, limits, feedback };
+}
+
+/** Returns the limits of a definition that are still as the preset made them. */
+function matching(preset: Preset, { limits }: Resource): [string, Limit][] {
+  return Object.entries(preset.limits).flatMap(([name, entry]): [string, Limit][] => {
+    const limit = limits[name];
+    if (!limit || !Number.isInteger(limit.quota)) return [];
+    const expected = Object.entries(limitOf(entry, limit.quota));
+    return expected.every(([field, value]) => limit[field as keyof Limit] === value) ? [[name, limit]] : [];
+  });
+}

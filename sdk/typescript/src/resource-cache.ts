@@ -9,25 +9,28 @@ const FRESH_MS = 60_000;
 /** Time for one read, and until a failed read is repeated. */
 const READ_MS = 1000;
 
-interface Entry {
-  view?: ResourceView | undefined;
+interface Entry<View> {
+  view?: View | undefined;
   freshUntil: number;
   reading?: Promise<void> | undefined;
 }
 
-/** The last known definitions of resources, for the local fallback and for `fetch`. */
-export class ResourceCache {
-  readonly #entries = new Recent<Entry>();
+/** The last known definitions of resources, or their stats, for the local fallback and for `fetch`. */
+export class ResourceCache<View = ResourceView> {
+  readonly #entries = new Recent<Entry<View>>();
 
-  constructor(private readonly cluster: Cluster) {}
+  constructor(
+    private readonly cluster: Cluster,
+    private readonly suffix: "" | "/stats" = "",
+  ) {}
 
-  known(name: string): ResourceView | undefined {
+  known(name: string): View | undefined {
     return this.#entries.get(name)?.view;
   }
 
   store(name: string, view: unknown): void {
     if (!isObject(view) || !isObject(view.limits) || !Object.values(view.limits).every(isObject)) return;
-    this.#entries.set(name, { view: view as unknown as ResourceView, freshUntil: now() + FRESH_MS });
+    this.#entries.set(name, { view: view as View, freshUntil: now() + FRESH_MS });
   }
 
   /** Marks a definition as outdated, so that the next `refresh` reads it. */
@@ -45,10 +48,10 @@ export class ResourceCache {
     await entry.reading;
   }
 
-  async #read(name: string, entry: Entry): Promise<void> {
+  async #read(name: string, entry: Entry<View>): Promise<void> {
     let retryMs = READ_MS;
     try {
-      const reply = await this.cluster.call(resourceCall("GET", name), { budgetMs: READ_MS });
+      const reply = await this.cluster.call(resourceCall("GET", name, this.suffix), { budgetMs: READ_MS });
       this.store(name, reply.body);
     } catch (error) {
       if (error instanceof AuthError) {

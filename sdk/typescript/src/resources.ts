@@ -1,8 +1,8 @@
 import { type Cluster, resourceCall } from "./cluster.js";
-import { condition, ifMatch, listPath, pages } from "./management.js";
+import { ifMatch, listPath, pages, put, withHeaders } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { ResourceCache } from "./resource-cache.js";
-import type { Call } from "./transport.js";
+import type { Call, Reply } from "./transport.js";
 import type { Duration, LeaseView, Patch, Resource, ResourceView, Stats } from "./types.js";
 import { checkDuration, checkOptions, invalid } from "./validate.js";
 
@@ -23,7 +23,7 @@ export class Resources {
     resource: Resource,
     options: { ifVersion?: number; createOnly?: boolean } = {},
   ): Promise<ResourceView> {
-    return this.#view(name, resourceCall("PUT", name, "", resource), condition(options));
+    return this.#store(name, await put(this.#cluster, name, resource, options, resourceCall));
   }
 
   /** Applies a JSON merge patch. */
@@ -75,7 +75,11 @@ export class Resources {
   }
 
   async #view(name: string, call: Call, headers: Record<string, string> = {}): Promise<ResourceView> {
-    const view = objectOf(await this.#cluster.call({ ...call, headers: { ...call.headers, ...headers } }));
+    return this.#store(name, await this.#cluster.call(withHeaders(call, headers)));
+  }
+
+  #store(name: string, reply: Reply): ResourceView {
+    const view = objectOf(reply);
     this.#cache.store(name, view);
     return structuredClone(view) as unknown as ResourceView;
   }

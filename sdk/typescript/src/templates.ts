@@ -1,5 +1,5 @@
 import { type Cluster, templateCall } from "./cluster.js";
-import { condition, ifMatch, listPath, pages } from "./management.js";
+import { ifMatch, listPath, pages, put, withHeaders } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { Call } from "./transport.js";
 import type { Patch, Resource, Template, TemplateView } from "./types.js";
@@ -20,7 +20,8 @@ export class Templates {
     template: Template,
     options: { ifVersion?: number; createOnly?: boolean } = {},
   ): Promise<TemplateView> {
-    return this.#view(templateCall("PUT", name, "", template), condition(options));
+    const reply = await put(this.#cluster, name, template, options, templateCall);
+    return objectOf(reply) as unknown as TemplateView;
   }
 
   /** Applies a JSON merge patch. `match` and `placement` cannot change. */
@@ -50,7 +51,6 @@ export class Templates {
   }
 
   async #view(call: Call, headers: Record<string, string> = {}): Promise<TemplateView> {
-    const reply = await this.#cluster.call({ ...call, headers: { ...call.headers, ...headers } });
-    return objectOf(reply) as unknown as TemplateView;
+    return objectOf(await this.#cluster.call(withHeaders(call, headers))) as unknown as TemplateView;
   }
 }

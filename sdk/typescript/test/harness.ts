@@ -4,6 +4,8 @@ import assert from "node:assert/strict";
 import { type ChildProcess, execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer, type RequestListener } from "node:http";
+import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { after, type TestContext } from "node:test";
@@ -70,15 +72,22 @@ function start(command: string, args: string[]): { child: ChildProcess; output: 
 
 const URL_PATTERN = /https?:\/\/127\.0\.0\.1:\d+(?=\D)/;
 
-export async function startNode(...args: string[]) {
+export function startNode(...args: string[]) {
+  return startNodeOf(BINARY, ...args);
+}
+
+export async function startNodeOf(binary: string, ...args: string[]) {
   const data = mkdtempSync(join(scratch, "node-"));
-  const node = start(BINARY, ["dev", "--http", "127.0.0.1:0", "--data", data, ...args]);
+  const node = start(binary, ["dev", "--http", "127.0.0.1:0", "--data", data, ...args]);
   const url = await until(() => URL_PATTERN.exec(node.output())?.[0]);
   return { ...node, url };
 }
 
 /** Nodes by region, on a loopback address of their own, so that fixed ports are free. */
-export async function startCluster(regions: Record<string, number[]> = { eu: [1, 2, 3] }) {
+export async function startCluster(
+  regions: Record<string, number[]> = { eu: [1, 2, 3] },
+  args: string[] = [],
+) {
   const host = `127.77.${(process.pid >> 8) & 255}.${process.pid & 255}`;
   const file = join(scratch, "cluster.toml");
   const ids = Object.values(regions).flat();
@@ -89,7 +98,16 @@ export async function startCluster(regions: Record<string, number[]> = { eu: [1,
   writeFileSync(file, `name = "test"\n${tables.join("")}`);
   const nodes = ids.map((id) => ({
     url: `http://${host}:1100${id}`,
-    ...start(BINARY, ["node", "--cluster", file, "--id", `${id}`, "--data", join(scratch, `data-${id}`)]),
+    ...start(BINARY, [
+      "node",
+      "--cluster",
+      file,
+      "--id",
+      `${id}`,
+      "--data",
+      join(scratch, `data-${id}`),
+      ...args,
+    ]),
   }));
   await until(() => spawnSync(BINARY, ["cluster", "init", "--cluster", file]).status === 0);
   return nodes;
@@ -105,6 +123,14 @@ export function connect(t: TestContext, url: string | string[], options: ClientO
   const rq = new RateQueue({ url, logger: { warn: (text) => warnings.push(text) }, ...options });
   t.after(() => rq.close());
   return { rq, warnings };
+}
+
+/** Serves HTTP on loopback until the test ends, and returns the URL. */
+export async function serve(t: TestContext, listener: RequestListener): Promise<string> {
+  const server = createServer(listener);
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
 interface Counts {

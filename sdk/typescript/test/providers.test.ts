@@ -1,8 +1,7 @@
-/** Runs the shared provider and preset cases. */
+/** Runs the shared provider cases. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ConfigurationError, presets } from "../src/index.js";
 import { classify, type Limits, observe } from "../src/providers/feedback.js";
 import { detect, providerNamed } from "../src/providers/profile.js";
 import { estimate, kindOf, modelOf, OutputAverage } from "../src/providers/request.js";
@@ -80,15 +79,5 @@ test("responses", () => {
       [each.outcome, each.retry_after_ms, each.observed],
       `${each.provider}: ${name}`,
     );
-  }
-});
-
-test("presets", () => {
-  type PresetCase = { preset: keyof typeof presets; quotas: object; resource: object | null };
-  const file = conformance<{ presets: object; cases: PresetCase[] }>("presets.json");
-  assert.deepEqual(Object.keys(presets), Object.keys(file.presets));
-  for (const { preset, quotas, resource } of file.cases) {
-    if (resource) assert.deepEqual(presets[preset](quotas), resource);
-    else assert.throws(() => presets[preset](quotas), ConfigurationError);
   }
 });

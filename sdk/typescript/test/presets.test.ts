@@ -1,0 +1,38 @@
+/** Runs the shared preset cases. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ConfigurationError, presets, type Resource } from "../src/index.js";
+import { fallbackOf } from "../src/presets.js";
+import { conformance } from "./harness.js";
+
+const file = conformance<{
+  presets: object;
+  cases: { preset: keyof typeof presets; quotas: object; resource: object | null }[];
+  fallback_cases: { name: string; resource: Resource; fallback: unknown }[];
+}>("presets.json");
+
+test("expansion", () => {
+  assert.deepEqual(Object.keys(presets), Object.keys(file.presets));
+  for (const { preset, quotas, resource } of file.cases) {
+    if (resource) assert.deepEqual(presets[preset](quotas), resource);
+    else assert.throws(() => presets[preset](quotas), ConfigurationError);
+  }
+  assert.deepEqual(presets.openai(), presets.openai({}));
+});
+
+test("the fallback, which leaves its argument unchanged", () => {
+  for (const { name, resource, fallback } of file.fallback_cases) {
+    const before = structuredClone(resource);
+    assert.deepEqual(fallbackOf(resource) ?? null, fallback, name);
+    assert.deepEqual(resource, before, name);
+  }
+});
+
+test("a malformed definition has no fallback, so the server reports what is wrong", () => {
+  const feedback = { adaptive: true };
+  const limits = [undefined, null, { rpm: null }, { rpm: { quota: 1.5 } }, { rpm: { quota: "5" } }];
+  for (const definition of [undefined, ...limits.map((each) => ({ limits: each, feedback }))]) {
+    assert.equal(fallbackOf(definition as unknown as Resource), undefined);
+  }
+});
