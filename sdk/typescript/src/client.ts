@@ -2,6 +2,7 @@ import { Acquisition, HOLD_MS, LongPolls } from "./acquire.js";
 import { Cluster } from "./cluster.js";
 import type { Deployment } from "./deployments.js";
 import { Blocked, ConfigurationError } from "./errors.js";
+import { Estimator } from "./estimator.js";
 import { Fallback } from "./fallback.js";
 import { type Fetch, type FetchOptions, limitedFetch } from "./fetch.js";
 import { Holder, holders } from "./holder.js";
@@ -33,6 +34,7 @@ export class RateQueue implements AsyncDisposable {
   readonly #cluster: Cluster;
   readonly #cache: ResourceCache;
   readonly #fallback: Fallback;
+  readonly #estimator: Estimator;
   readonly #reports: Reports;
   readonly #releases: BackgroundReleases;
   readonly #polls = new LongPolls();
@@ -42,8 +44,9 @@ export class RateQueue implements AsyncDisposable {
   constructor(options: ClientOptions = {}) {
     this.#cluster = new Cluster(new Settings(options));
     this.#cache = new ResourceCache(this.#cluster);
-    this.#fallback = new Fallback(this.#cluster, this.#cache);
     this.#reports = new Reports(this.#cluster);
+    this.#fallback = new Fallback(this.#cluster, this.#cache);
+    this.#estimator = new Estimator(this.#cache);
     this.#releases = new BackgroundReleases(this.#cluster);
     this.resources = new Resources(this.#cluster, this.#cache);
     this.templates = new Templates(this.#cluster);
@@ -91,7 +94,8 @@ export class RateQueue implements AsyncDisposable {
    */
   fetch(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions = {}): Fetch {
     const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
-    return limitedFetch({ acquire, cluster: this.#cluster, cache: this.#cache }, resource, options);
+    const context = { acquire, cluster: this.#cluster, cache: this.#cache, estimator: this.#estimator };
+    return limitedFetch(context, resource, options);
   }
 
   /** Cancels waiting acquires, releases held leases and closes the connections. */

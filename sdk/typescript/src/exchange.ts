@@ -1,72 +1,61 @@
-/** One request to a provider under a lease: feedback from its headers, usage from its body. */
+/** One request to a provider under a lease: sends it, watches the response pass, and reports to the server. */
 
+import type { Cluster } from "./cluster.js";
 import { LeaseLost, messageOf } from "./errors.js";
-import type { Context } from "./fetch.js";
 import type { Lease } from "./lease.js";
-import { classify, type Limits, observe } from "./providers/feedback.js";
-import type { Provider } from "./providers/profile.js";
-import type { OutputAverage } from "./providers/request.js";
-import { Meter, type Used } from "./providers/usage.js";
+import { Attempt, type Ending, type Plan } from "./providers/attempt.js";
+import type { Used } from "./providers/usage.js";
+import type { ResourceCache } from "./resource-cache.js";
 import { after } from "./time.js";
-import type { Feedback, Load } from "./types.js";
-import { total } from "./validate.js";
+import type { Load } from "./types.js";
+import { isUnsent } from "./unsent.js";
 
 /** Bytes read ahead of the application, so that a short body that it ignores still ends the lease. */
 const READ_AHEAD_BYTES = 64 << 10;
 /** The longest that an error response waits for its report, which must precede the SDK's retry. */
 const ERROR_REPORT_MS = 1000;
 
-export interface Plan {
-  provider: Provider;
-  load: Load;
-  /** True if the response has usage. */
-  metered: boolean;
-  /** Set if the load was taken from this average. */
-  average: OutputAverage | undefined;
-}
-
-type End = "complete" | "cancelled" | "failed";
-
 export class Exchange {
-  /** Settles when the limits are known and the headers have been reported. */
+  readonly #attempt: Attempt;
+  /** Settles when the limits are known and any early report has been sent. */
   #ready: Promise<void> = Promise.resolve();
   #ended = false;
+  #onReleased = () => {};
 
   constructor(
-    private readonly context: Context,
+    private readonly context: { cluster: Cluster; cache: ResourceCache },
     private readonly lease: Lease,
     private readonly plan: Plan,
-  ) {}
+  ) {
+    this.#attempt = new Attempt(plan);
+  }
 
-  async run(send: () => Promise<Response>): Promise<Response> {
-    const { provider, metered } = this.plan;
-    const usesLimits = provider.headers.length > 0 || provider.rejections.some((rule) => rule.exhausts);
+  /** `signal` is the request's own. A body that it aborts was closed by the application, and is no failure. */
+  async run(send: () => Promise<Response>, signal: AbortSignal | undefined): Promise<Response> {
+    const { format, provider } = this.plan.endpoint;
+    const usesLimits = format !== undefined || provider.headers.length > 0;
     if (usesLimits && !this.lease.degraded) this.#ready = this.context.cache.refresh(this.lease.resource);
 
     let response: Response;
     try {
       response = await send();
     } catch (error) {
-      void this.lease.release({ outcome: "failed" });
+      this.#end(isUnsent(error) ? "unsent" : "broken");
       throw error;
     }
 
-    const failed = response.status >= 400;
-    if (!failed) this.#ready = this.#ready.then(() => this.#reportHeaders(response));
-    const stream = !failed && /^text\/event-stream/i.test(response.headers.get("content-type") ?? "");
-    const meter = failed || (metered && response.ok) ? new Meter(provider, stream) : undefined;
-
-    let onReleased = () => {};
-    const finish = (end: End) => {
-      if (this.#ended) return;
-      this.#ended = true;
-      this.context.cluster.background(this.#release(response, meter, end).finally(() => onReleased()));
+    this.#attempt.receive(response.status, response.headers);
+    this.#reportEarly();
+    const onChunk = (chunk: Uint8Array) => {
+      this.#attempt.meter?.push(chunk);
+      this.#reportEarly();
     };
-    const result = passThrough(response, (chunk) => meter?.push(chunk), finish);
-    if (failed) {
+    const onEnd = (ending: Ending) => this.#end(ending === "broken" && signal?.aborted ? "closed" : ending);
+    const result = passThrough(response, onChunk, onEnd);
+    if (response.status >= 400) {
       await new Promise<void>((resolve) => {
         const cancel = after(ERROR_REPORT_MS, resolve);
-        onReleased = () => {
+        this.#onReleased = () => {
           cancel();
           resolve();
         };
@@ -75,15 +64,21 @@ export class Exchange {
     return result;
   }
 
-  get #limits(): Limits {
-    return this.context.cache.known(this.lease.resource)?.limits ?? {};
+  get #view() {
+    return this.context.cache.known(this.lease.resource);
   }
 
-  async #reportHeaders({ headers }: Response): Promise<void> {
-    const observed = observe(this.plan.provider, headers, this.#limits);
-    if (Object.keys(observed).length === 0) return;
+  #reportEarly(): void {
+    if (!this.#ended && this.#attempt.takeEarlyTurn())
+      this.#ready = this.#ready.then(() => this.#sendEarly());
+  }
+
+  async #sendEarly(): Promise<void> {
+    // The release is next, and carries the same facts.
+    if (this.#ended) return;
+    const { used, feedback } = this.#attempt.earlyReport(this.#view);
     try {
-      await this.lease.feedback({ observed });
+      await this.lease.reportNow(this.#inFormOfLoad(used), feedback);
     } catch (error) {
       if (error instanceof LeaseLost) return;
       // A limit may have been renamed or removed.
@@ -93,41 +88,45 @@ export class Exchange {
     }
   }
 
-  async #release(response: Response, meter: Meter | undefined, end: End): Promise<void> {
-    const { provider } = this.plan;
-    meter?.finish(end === "complete");
-    // Recorded first, so that `close` sends the usage too.
-    if (meter && response.ok) this.#reportUsage(meter.used, end === "complete");
-    await this.#ready;
-
-    let feedback: Feedback = end === "failed" && !meter?.done ? { outcome: "failed" } : {};
-    if (response.status >= 400) {
-      feedback = classify(provider, response, meter?.json, this.#limits);
-      const observed = { ...observe(provider, response.headers, this.#limits), ...feedback.observed };
-      feedback.observed = Object.keys(observed).length > 0 ? observed : undefined;
-    } else if (meter?.stream && meter.json !== undefined) {
-      feedback = classify(provider, { status: 200, headers: response.headers }, meter.json, this.#limits);
-    }
-    if (Object.keys(feedback).length === 0) await this.lease[Symbol.asyncDispose]();
-    else await this.lease.release(feedback);
+  #end(ending: Ending): void {
+    if (this.#ended) return;
+    this.#ended = true;
+    this.context.cluster.background(this.#release(ending).finally(() => this.#onReleased()));
   }
 
-  #reportUsage(used: Used, complete: boolean): void {
-    const { load, average } = this.plan;
-    if (used.output !== undefined) average?.add(used.output);
-    if (this.lease.released) return;
+  async #release(ending: Ending): Promise<void> {
+    const { lease, context } = this;
+    const record = () => {
+      const { used, feedback } = this.#attempt.finalReport(this.#view);
+      lease.reportAtRelease(this.#inFormOfLoad(used), feedback);
+    };
+    this.#attempt.finish(ending);
+    if (this.#attempt.lacksUsage) {
+      context.cluster.warnOnce(`a response for ${lease.resource} has no usage; its load stays charged.`);
+    }
+    // Recorded at once for `close`, and again when the limits are known.
+    record();
+    await this.#ready;
+    record();
+    await lease[Symbol.asyncDispose]();
+    // A limit may have been renamed or removed.
+    if (lease.reportWasRejected) context.cache.expire(lease.resource);
+  }
+
+  /** Returns the usage to report for the load, or undefined if all of the load stays charged. */
+  #inFormOfLoad({ input, output }: Used): Load | undefined {
+    const { load, isEstimate } = this.plan;
     if (typeof load === "number") {
-      if (used.input !== undefined && used.output !== undefined) this.lease.report(total(used));
-    } else {
-      const known = Object.entries(used).filter(([name]) => name in load);
-      // Unknown dimensions repeat their load, because a 0.1 server would refund them.
-      if (known.length > 0) this.lease.report({ ...load, ...Object.fromEntries(known) });
+      const known = (input ?? 0) + (output ?? 0);
+      return (input !== undefined && output !== undefined) || known > load ? known : undefined;
     }
-    if (complete && Object.keys(used).length === 0) {
-      this.context.cluster.warnOnce(
-        `a response for ${this.lease.resource} has no usage; its load stays charged.`,
-      );
-    }
+    const known = Object.entries({ input, output }).filter(
+      ([name, amount]) => amount !== undefined && (isEstimate || name in load),
+    );
+    // Unknown dimensions repeat their load, because a 0.1 server would refund them.
+    return known.length > 0
+      ? { ...load, ...(Object.fromEntries(known) as Record<string, number>) }
+      : undefined;
   }
 }
 
@@ -135,23 +134,23 @@ export class Exchange {
 function passThrough(
   response: Response,
   onChunk: (chunk: Uint8Array) => void,
-  onEnd: (end: End) => void,
+  onEnd: (ending: Ending) => void,
 ): Response {
   const empty = [101, 204, 205, 304].includes(response.status);
   if (empty || typeof response.body?.getReader !== "function") {
-    onEnd("complete");
+    onEnd("eof");
     return response;
   }
 
   const reader = response.body.getReader();
   // Covers a failure while the application is not reading.
-  reader.closed.catch(() => onEnd("failed"));
+  reader.closed.catch(() => onEnd("broken"));
   const body = new ReadableStream<Uint8Array>(
     {
       async pull(controller) {
         const { done, value } = await reader.read();
         if (done) {
-          onEnd("complete");
+          onEnd("eof");
           controller.close();
         } else {
           onChunk(value);
@@ -159,7 +158,7 @@ function passThrough(
         }
       },
       cancel(reason) {
-        onEnd("cancelled");
+        onEnd("closed");
         return reader.cancel(reason);
       },
     },

@@ -28,6 +28,7 @@ export class Holder {
   used: Load | undefined;
   /** Feedback fields that are sent with the release. */
   feedback: Report = {};
+  reportWasRejected = false;
   releasing: Promise<void> | undefined;
   /** Extensions run one at a time, so that the last response has the deadline that counts. */
   #extensions: Promise<unknown> = Promise.resolve();
@@ -156,10 +157,11 @@ export class Holder {
     return this.#end(() => this.#release(false));
   }
 
-  /** Releases the lease at the end of its scope. The release of a fast lease is not awaited. */
+  /** Releases the lease at the end of its scope. The plain release of a fast lease is not awaited. */
   async dispose(): Promise<void> {
     const { id, fast } = this.grant.view;
-    if (fast !== true || this.releasing || this.lost.signal.aborted || !this.releases.accepts(id)) {
+    const isBatchable = fast === true && Object.keys(this.feedback).length === 0;
+    if (!isBatchable || this.releasing || this.lost.signal.aborted || !this.releases.accepts(id)) {
       return this.release();
     }
     void this.#end(() => this.releases.add({ id, used: this.used }, () => this.#release(true)));
@@ -210,17 +212,20 @@ export class Holder {
         return;
       }
       if (error instanceof Unavailable && error.code !== NOT_ENABLED) throw error;
-      // A rejected report must not keep the lease held. Drop the feedback first, then the usage.
+      // A rejected report must not keep the lease held.
       const isRejection = error instanceof RateQueueError && error.status !== undefined;
       if (!isRejection || !this.#dropReport(error)) throw error;
       await this.#sendRelease(budgetMs, detached);
     }
   }
 
+  /** Drops the observations, which may name a removed limit, or else the outcome, or else the usage. */
   #dropReport(error: RateQueueError): boolean {
+    const { observed, ...rest } = this.feedback;
     const what = Object.keys(this.feedback).length > 0 ? "feedback" : this.used !== undefined ? "usage" : "";
-    if (what === "feedback") this.feedback = {};
+    if (what === "feedback") this.feedback = observed ? rest : {};
     else this.used = undefined;
+    this.reportWasRejected = true;
     const message = `the server rejected the ${what} for ${this.grant.view.resource}`;
     if (what) this.cluster.warnOnce(`${message}: ${error.message}`, message);
     return what !== "";

@@ -81,8 +81,35 @@ export class Lease implements AsyncDisposable {
 
   /** Sends feedback about the provider's response now. The lease keeps its deadline. */
   async feedback(feedback: Feedback): Promise<void> {
+    await this.reportNow(undefined, feedback);
+  }
+
+  /**
+   * Like `feedback`, with the usage so far in the same request.
+   * @internal
+   */
+  async reportNow(used: Load | undefined, feedback: Feedback): Promise<void> {
     const fields = this.#holder.reports.fields(feedback);
-    if (fields.outcome || fields.observed) await this.#holder.report(fields);
+    if (used !== undefined || fields.outcome || fields.observed)
+      await this.#holder.report({ used, ...fields });
+  }
+
+  /**
+   * Sets the usage and the feedback of the release, whichever way it happens.
+   * @internal
+   */
+  reportAtRelease(used: Load | undefined, feedback: Feedback): void {
+    if (this.released) return;
+    this.#holder.used = used;
+    this.#holder.feedback = this.#holder.reports.fields(feedback);
+  }
+
+  /**
+   * True if the server rejected a part of the release's report.
+   * @internal
+   */
+  get reportWasRejected(): boolean {
+    return this.#holder.reportWasRejected;
   }
 
   /** Extends the lease now. A given `ttlMs` also applies to later heartbeats. */

@@ -29,8 +29,12 @@ export function checkOptions(options: unknown, known: readonly string[]): void {
   if (unknown !== undefined) throw invalid("option", unknown, `one of ${known.join(", ")}`);
 }
 
+export function isResourceName(name: unknown): boolean {
+  return typeof name === "string" && RESOURCE.test(name);
+}
+
 export function checkResource(name: string, kind = "resource"): string {
-  if (typeof name === "string" && RESOURCE.test(name)) return name;
+  if (isResourceName(name)) return name;
   throw invalid(`${kind} name`, name, "1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]");
 }
 

@@ -1,74 +1,24 @@
 /** `rq.fetch` with the real SDK packages, a real node and the mock provider. */
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { createServer, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
+import type { ServerResponse } from "node:http";
 import { describe, type TestContext, test } from "node:test";
-import { createAnthropic } from "@ai-sdk/anthropic";
-import { createOpenAI } from "@ai-sdk/openai";
-import Anthropic from "@anthropic-ai/sdk";
-import * as ai6 from "ai";
-import * as ai7 from "ai-current";
-import { createOpenAI as createOpenAI7 } from "ai-current-openai";
-import OpenAI6 from "openai";
 import OpenAI from "openai-current";
-import { type Fetch, presets, type Resource, Unavailable } from "../src/index.js";
+import { presets, type Resource, Unavailable } from "../src/index.js";
 import {
   connect,
   NOWHERE,
   ONE_SLOT,
+  serve,
   startNode,
   startProvider,
   TOKENS,
   until,
   usedWhenIdle,
 } from "./harness.js";
+import { apiKey, chat, SDKS, text } from "./sdks.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
-const apiKey = "test";
-/** The prompt is 10 tokens, and the mock responds with 20. */
-const prompt = "abcd".repeat(10);
-const chat = { model: "m", max_tokens: 500, messages: [{ role: "user" as const, content: prompt }] };
-const text = "abc ".repeat(20);
-
-async function join<T>(stream: AsyncIterable<T>, textOf: (chunk: T) => string | null | undefined) {
-  let all = "";
-  for await (const chunk of stream) all += textOf(chunk) ?? "";
-  return all;
-}
-
-type Generate = (fetch: Fetch, baseURL: string, stream: boolean) => Promise<string | null | undefined>;
-
-const openai =
-  (Client: typeof OpenAI): Generate =>
-  async (fetch, base, stream) => {
-    const { completions } = new Client({ apiKey, fetch, baseURL: `${base}/v1` }).chat;
-    if (!stream) return (await completions.create(chat)).choices[0]?.message.content;
-    return join(await completions.create({ ...chat, stream }), (chunk) => chunk.choices[0]?.delta.content);
-  };
-
-const vercel =
-  (sdk: typeof ai6, model: (fetch: Fetch, baseURL: string) => unknown): Generate =>
-  async (fetch, base, stream) => {
-    const options = { model: model(fetch, `${base}/v1`) as ai6.LanguageModel, prompt, maxOutputTokens: 500 };
-    return stream ? join(sdk.streamText(options).textStream, String) : (await sdk.generateText(options)).text;
-  };
-
-const SDKS: Record<string, Generate> = {
-  openai7: openai(OpenAI),
-  openai6: openai(OpenAI6 as unknown as typeof OpenAI),
-  anthropic: async (fetch, baseURL, stream) => {
-    const { messages } = new Anthropic({ apiKey, fetch, baseURL });
-    const [block] = (await (stream ? messages.stream(chat).finalMessage() : messages.create(chat))).content;
-    return block?.type === "text" ? block.text : undefined;
-  },
-  ai7: vercel(ai7 as unknown as typeof ai6, (fetch, baseURL) =>
-    createOpenAI7({ apiKey, fetch, baseURL }).chat("m"),
-  ),
-  ai6: vercel(ai6, (fetch, baseURL) => createOpenAI({ apiKey, fetch, baseURL }).chat("m")),
-  ai6anthropic: vercel(ai6, (fetch, baseURL) => createAnthropic({ apiKey, fetch, baseURL })("m")),
-};
 
 async function setUp(t: TestContext, name: string, settings: object = {}, resource: Resource = TOKENS) {
   const client = connect(t, url);
@@ -90,8 +40,8 @@ describe("fetch", { concurrency: 4 }, () => {
       const fetch = rq.fetch(`${sdk}/{model}`);
       assert.equal(await generate(fetch, provider.url, false), text);
       assert.equal(await generate(fetch, provider.url, true), text);
-      // The failed attempt keeps its reservation of 500.
-      assert.deepEqual(await usedWhenIdle(rq, `${sdk}/m`), { rpm: 3, input: 30, output: 540 });
+      // The failed attempt keeps its input, but no output.
+      assert.deepEqual(await usedWhenIdle(rq, `${sdk}/m`), { rpm: 3, input: 30, output: 40 });
       assert.equal((await provider.counts()).requests, 3);
     });
 
@@ -136,7 +86,7 @@ describe("fetch", { concurrency: 4 }, () => {
     await (await fetch(new Request(target, { method: "POST", body }))).json();
     await usedWhenIdle(rq, "average");
     await (await fetch(target, { method: "POST", body: new Blob([body]).stream() })).json();
-    assert.deepEqual(reserved, [400, 362]);
+    assert.deepEqual(reserved, [200, 20]);
     assert.equal((await provider.counts()).last.body, body);
   });
 
@@ -161,13 +111,10 @@ describe("fetch", { concurrency: 4 }, () => {
   test("a stream is unbuffered, and its lease ends on cancel, abort or failure", async (t) => {
     const { rq } = await setUp(t, "stream", {}, ONE_SLOT);
     let upstream: ServerResponse | undefined;
-    const server = createServer((_, response) => {
+    const target = await serve(t, (_, response) => {
       upstream = response;
       response.write("first");
     });
-    await once(server.listen(0, "127.0.0.1"), "listening");
-    t.after(() => server.close().closeAllConnections());
-    const target = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 
     for (const end of ["cancel", "abort", "failure"]) {
       const cancel = new AbortController();
@@ -194,7 +141,7 @@ describe("fetch", { concurrency: 4 }, () => {
         "<html>",
       );
     }
-    assert.deepEqual(await usedWhenIdle(rq, "shape"), { rpm: 2, input: 20, output: 1000 });
+    assert.deepEqual(await usedWhenIdle(rq, "shape"), { rpm: 2, input: 20, output: 400 });
     assert.equal(warnings.length, 1);
   });
 });

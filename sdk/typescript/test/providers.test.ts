@@ -2,21 +2,87 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { classify, type Limits, observe } from "../src/providers/feedback.js";
-import { detect, providerNamed } from "../src/providers/profile.js";
-import { estimate, kindOf, modelOf, OutputAverage } from "../src/providers/request.js";
-import { Meter } from "../src/providers/usage.js";
-import { parseJson } from "../src/transport.js";
+import type { Limit, Load, Resource } from "../src/index.js";
+import { Attempt, type AttemptReport, type Ending } from "../src/providers/attempt.js";
+import { bodyOf } from "../src/providers/body.js";
+import { capped, capsOfLimits, type Tokens } from "../src/providers/caps.js";
+import { Estimates } from "../src/providers/estimates.js";
+import { detect, formatOf, providerNamed } from "../src/providers/profile.js";
+import { Endpoint } from "../src/providers/request.js";
 import { conformance } from "./harness.js";
 
-type Case = Record<"name" | "provider" | "url" | "method" | "path" | "body", string> &
-  Record<"load" | "model" | "used" | "outcome" | "retry_after_ms" | "observed", unknown> & {
-    eof: boolean;
-    status: number;
-    headers: Record<string, string>;
+type Limits = Record<string, Limit>;
+type Address = { name?: string; provider: string; method?: string; host?: string; path?: string };
+type Reply = { status?: number; headers?: Record<string, string>; body?: string };
+type Expected = Partial<
+  Record<"load" | "used" | "outcome" | "retry_after_ms" | "observed" | "early", unknown>
+>;
+type Step = Reply &
+  Expected & {
+    request: string;
+    times?: number;
+    path?: string;
+    stream?: string;
+    end?: Ending | "no_response";
   };
-type Tables = Record<"detect" | "requests" | "usage" | "streams" | "responses", Case[]>;
-const cases = conformance<Tables & { limits: Limits; now_unix: number }>("provider_cases.json");
+
+const cases = conformance<{
+  now_unix: number;
+  limits: Limits;
+  detect: { url: string; provider: string }[];
+  requests: (Address & Expected & { body: string; model: string | null; model_optional?: boolean })[];
+  usage: (Address & Reply & Expected)[];
+  streams: (Address & Reply & Expected & { eof: boolean })[];
+  responses: (Address & Reply & Expected & { resource?: string })[];
+  caps: { name: string; limits: Limits; load: Tokens; capped: Tokens }[];
+  too_large: { name: string; detail: string; load: Tokens; capped: Tokens }[];
+  exchanges: (Address & { resource?: Resource; steps: Step[] })[];
+}>("provider_cases.json");
+
+const JSON_TYPE = { "content-type": "application/json" };
+const STREAM_TYPE = { "content-type": "text/event-stream; charset=utf-8" };
+
+const expanded = (body = "") => body.replace(/<(\d+)>/g, (_, length) => "x".repeat(Number(length)));
+const label = ({ provider, name }: Address) => `${provider}: ${name}`;
+/** Removes undefined members. */
+const plain = (value: object) => JSON.parse(JSON.stringify(value));
+
+function attemptOf(
+  each: Address,
+  body: string,
+  estimates = new Estimates(),
+  view?: Resource,
+  resource = "r",
+) {
+  const provider = providerNamed(each.provider);
+  const { method = "POST", host = "127.0.0.1", path = `/x${formatOf(provider)?.generate[0] ?? ""}` } = each;
+  const endpoint = new Endpoint(provider, method, new URL(`http://${host}${path}`));
+  const prompt = endpoint.prompt(bodyOf(expanded(body)));
+  const load: Load = prompt ? estimates.load(endpoint, prompt, view) : endpoint.format ? {} : 1;
+  return new Attempt({ resource, endpoint, prompt, estimates, load, isEstimate: true });
+}
+
+/** Returns all that is reported about a response, early or not. */
+function reportOf(
+  each: Address & Reply & { resource?: string },
+  chunks: Uint8Array[],
+  ending: Ending = "eof",
+) {
+  const view = { limits: cases.limits };
+  const attempt = attemptOf(each, "{}", undefined, undefined, each.resource);
+  attempt.receive(each.status ?? 200, new Headers(each.headers), cases.now_unix * 1000);
+  const early = attempt.takeEarlyTurn() ? attempt.earlyReport(view) : undefined;
+  for (const chunk of chunks) attempt.meter?.push(chunk);
+  attempt.finish(ending);
+  const { used, feedback } = attempt.finalReport(view);
+  const { outcome = "ok", retryAfterMs = null, observed = {} } = { ...early?.feedback, ...feedback };
+  return { used: plain(used), outcome, retryAfterMs, observed };
+}
+
+test("every table has a runner", () => {
+  const tables = "caps detect exchanges limits now_unix requests responses streams too_large usage";
+  assert.equal(Object.keys(cases).sort().join(" "), tables);
+});
 
 test("detection", () => {
   for (const each of cases.detect) assert.equal(detect(new URL(each.url)), each.provider, each.url);
@@ -24,60 +90,105 @@ test("detection", () => {
 });
 
 test("requests", () => {
-  for (const { name, method, path, body, ...each } of cases.requests) {
-    const provider = providerNamed(each.provider);
-    const parsed = { json: parseJson(body), bytes: Buffer.byteLength(body) };
-    const { load } = estimate(provider, kindOf(provider, method, path), parsed, new OutputAverage());
-    assert.deepEqual([load, modelOf(method, path, parsed.json) ?? null], [each.load, each.model], name);
+  for (const each of cases.requests) {
+    const { load, endpoint } = attemptOf(each, each.body).plan;
+    const { name = null, optional = false } = endpoint.model(bodyOf(expanded(each.body))) ?? {};
+    assert.deepEqual(
+      [load, name, optional],
+      [each.load, each.model, each.model_optional ?? false],
+      label(each),
+    );
   }
 });
 
 test("a deeply nested request is estimated", () => {
-  const json = JSON.parse(`{"input":${"[".repeat(100_000)}"four"${"]".repeat(100_000)}}`);
-  const { load } = estimate(providerNamed("openai"), "embed", { json, bytes: 0 }, new OutputAverage());
+  const body = `{"input":${"[".repeat(100_000)}"four"${"]".repeat(100_000)}}`;
+  const { load } = attemptOf({ provider: "openai", path: "/embeddings" }, body).plan;
   assert.deepEqual(load, { input: 1, output: 0 });
 });
 
 test("usage", () => {
   for (const each of cases.usage) {
-    const meter = new Meter(providerNamed(each.provider), false);
-    meter.push(Buffer.from(each.body));
-    meter.finish(true);
-    assert.deepEqual(meter.used, each.used, each.name);
+    const { used } = reportOf({ ...each, headers: JSON_TYPE }, [Buffer.from(expanded(each.body))]);
+    assert.deepEqual(used, each.used, label(each));
   }
 });
 
 test("streams, whole and byte by byte", () => {
   for (const each of cases.streams) {
-    const bytes = Buffer.from(each.body);
+    const bytes = Buffer.from(expanded(each.body));
     for (const chunks of [[bytes], [...bytes].map((byte) => Uint8Array.of(byte))]) {
-      const provider = providerNamed(each.provider);
-      const meter = new Meter(provider, true);
-      for (const chunk of chunks) meter.push(chunk);
-      meter.finish(each.eof);
-      const response = { status: 200, headers: new Headers() };
-      const outcome = meter.json ? classify(provider, response, meter.json, {}).outcome : "ok";
-      assert.deepEqual([meter.used, outcome], [each.used, each.outcome], each.name);
+      const report = reportOf({ ...each, headers: STREAM_TYPE }, chunks, each.eof ? "eof" : "closed");
+      assert.deepEqual(
+        [report.used, report.outcome, report.retryAfterMs],
+        [each.used, each.outcome, each.retry_after_ms ?? null],
+        label(each),
+      );
     }
   }
 });
 
 test("responses", () => {
-  for (const { name, status, ...each } of cases.responses) {
-    const [provider, headers] = [providerNamed(each.provider), new Headers(each.headers)];
-    const feedback =
-      status < 400
-        ? {}
-        : classify(provider, { status, headers }, parseJson(each.body), cases.limits, cases.now_unix * 1000);
-    const observed = Object.entries({ ...observe(provider, headers, cases.limits), ...feedback.observed });
+  for (const each of cases.responses) {
+    const { outcome, retryAfterMs, observed } = reportOf(each, [Buffer.from(expanded(each.body))]);
     assert.deepEqual(
-      [
-        feedback.outcome ?? "ok",
-        feedback.retryAfterMs ?? null,
-        Object.fromEntries(observed.map(([limit, { remaining }]) => [limit, remaining])),
-      ],
+      [outcome, retryAfterMs, observed],
       [each.outcome, each.retry_after_ms, each.observed],
-      `${each.provider}: ${name}`,
+      label(each),
     );
+  }
+});
+
+test("limits cap an estimate", () => {
+  for (const each of cases.caps)
+    assert.deepEqual(capped(each.load, capsOfLimits(each.limits)), each.capped, each.name);
+});
+
+test("a rejection caps an estimate for a minute", (t) => {
+  let skippedMs = 0;
+  const real = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => real() + skippedMs);
+  for (const each of cases.too_large) {
+    const estimates = new Estimates();
+    estimates.noteRejection(each.detail, each.load);
+    skippedMs += 50_000;
+    assert.deepEqual(capped(each.load, estimates.rejectedCaps), each.capped, each.name);
+    skippedMs += 10_000;
+    assert.deepEqual(capped(each.load, estimates.rejectedCaps), each.load, each.name);
+  }
+});
+
+function play(attempt: Attempt, step: Step, view: Resource | undefined) {
+  const { end = "eof" } = step;
+  if (end !== "unsent" && end !== "no_response") {
+    const headers = new Headers({
+      ...(step.stream === undefined ? JSON_TYPE : STREAM_TYPE),
+      ...step.headers,
+    });
+    attempt.receive(step.status ?? 200, headers, cases.now_unix * 1000);
+    attempt.meter?.push(Buffer.from(expanded(step.stream ?? step.body)));
+  }
+  const early: AttemptReport | undefined = attempt.takeEarlyTurn() ? attempt.earlyReport(view) : undefined;
+  attempt.finish(end === "no_response" ? "broken" : end);
+  const { used, feedback } = attempt.finalReport(view);
+  return {
+    load: attempt.plan.load,
+    used: plain(used),
+    outcome: feedback.outcome ?? "ok",
+    early: early?.used ?? {},
+  };
+}
+
+test("sequences of exchanges", () => {
+  for (const each of cases.exchanges) {
+    const estimates = new Estimates();
+    for (const [n, step] of each.steps.entries()) {
+      for (let time = 0; time < (step.times ?? 1); time++) {
+        const attempt = attemptOf({ ...each, ...step }, step.request, estimates, each.resource);
+        const seen = play(attempt, step, each.resource);
+        const { load = seen.load, used = seen.used, outcome = "ok", early = {} } = step;
+        assert.deepEqual(seen, { load, used, outcome, early }, `${label(each)}, step ${n}`);
+      }
+    }
   }
 });

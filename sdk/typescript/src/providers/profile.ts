@@ -7,37 +7,33 @@ export interface Format {
   generate: string[];
   embed: string[];
   input: string[];
+  schemas: string[];
+  hidden_input: string[];
   max_output: string[];
   choices: string[];
+  input_first: boolean;
   stream_text: string[];
   error: unknown;
 }
 
-export interface LimitFilter {
-  costs: string[];
-  window_ms: number;
-}
-
-export interface Rule {
-  status: number[];
-  header?: string;
-  equals?: string;
-  path?: string;
-  contains?: string[];
-  outcome: string;
-  exhausts?: LimitFilter;
+export interface Reservation {
+  path: string;
+  rule: string;
+  on_arrival: boolean;
 }
 
 export interface Provider {
   format: string | null;
   counts_cached: boolean;
-  headers: (LimitFilter & { name: string })[];
-  rejections: Rule[];
-  retry_delay_path?: string;
-  reset_header?: string;
+  /** Names of lists of headers. */
+  headers: string[];
+  /** Names of lists of rules. */
+  rejections: string[];
+  identity?: { host: string; header: string };
+  reserves?: Reservation[];
 }
 
-export const { estimate: ESTIMATE, usage: USAGE } = PROVIDERS;
+export const { estimate: ESTIMATE, usage: USAGE, errors: ERRORS } = PROVIDERS;
 const providers = new Map<string, Provider>(Object.entries(PROVIDERS.providers));
 const formats = new Map<string | null, Format>(Object.entries(PROVIDERS.formats));
 const detection: { host?: string; path?: string; provider: string }[] = PROVIDERS.detect;
@@ -55,31 +51,44 @@ export function formatOf(provider: Provider): Format | undefined {
 /** Names the provider of a URL. The SDK decides where the URL does not, as for `/v1/models`. */
 export function detect({ hostname, pathname }: URL, userAgent = ""): string {
   const match = detection.find(({ host, path }) =>
-    host === undefined ? pathname.includes(path ?? "") : hostname === host || hostname.endsWith(`.${host}`),
+    host === undefined ? pathname.includes(path ?? "") : isWithin(hostname, host),
   );
   const sdk = /(?:^|^Azure|ai-sdk[/-])(openai|anthropic)\//i.exec(userAgent)?.[1];
   return match?.provider ?? sdk?.toLowerCase() ?? "http";
 }
 
-/** Returns the values at a path such as `choices.*.text`. */
-export function select(root: unknown, path: string): unknown[] {
-  let values = [root];
-  for (const step of path.split(".")) {
-    values = values.flatMap((value) => {
-      if (step === "*") return Array.isArray(value) ? value : [];
-      return isObject(value) && Object.hasOwn(value, step) ? [value[step]] : [];
-    });
-  }
-  return values;
+/** Returns true for a domain and its subdomains. */
+export function isWithin(hostname: string, domain: string): boolean {
+  return `.${hostname}`.endsWith(`.${domain}`);
 }
 
-export function strings(root: unknown, path: string): string[] {
-  return select(root, path).filter((value) => typeof value === "string");
+/** Returns the values at paths such as `choices.*.text`, without nulls. */
+export function select(root: unknown, ...paths: string[]): unknown[] {
+  return paths.flatMap((path) => {
+    let values = [root];
+    for (const step of path.split(".")) {
+      values = values.flatMap((value) => {
+        if (step === "*") return Array.isArray(value) ? value : [];
+        return isObject(value) && Object.hasOwn(value, step) ? [value[step]] : [];
+      });
+    }
+    return values.filter((value) => value !== null);
+  });
 }
 
-export function count(root: unknown, path: string): number | undefined {
-  const [value] = select(root, path);
-  return typeof value === "number" && Number.isSafeInteger(value) && value >= 0 ? value : undefined;
+export function strings(root: unknown, ...paths: string[]): string[] {
+  return select(root, ...paths).filter((value) => typeof value === "string");
+}
+
+export function counts(root: unknown, ...paths: string[]): number[] {
+  return select(root, ...paths).filter(
+    (value): value is number => Number.isSafeInteger(value) && Number(value) >= 0,
+  );
+}
+
+/** Returns true if a string at one of the paths contains one of the parts. */
+export function contains(root: unknown, paths: string[], parts: string[]): boolean {
+  return strings(root, ...paths).some((text) => parts.some((part) => text.includes(part)));
 }
 
 export function tokens(bytes: number): number {

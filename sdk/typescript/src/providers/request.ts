@@ -1,81 +1,131 @@
-/** The model and the estimated load of a request. */
+/** A request as its provider sees it: its endpoint, its model and the size of its prompt. */
 
 import { Buffer } from "node:buffer";
-import type { Load } from "../types.js";
 import { isObject } from "../validate.js";
-import { count, ESTIMATE, formatOf, type Provider, select, strings, tokens } from "./profile.js";
+import type { Body } from "./body.js";
+import {
+  counts,
+  ESTIMATE,
+  type Format,
+  formatOf,
+  type Provider,
+  type Reservation,
+  select,
+  strings,
+  tokens,
+  USAGE,
+} from "./profile.js";
 
-/** Keeps the sum of input and output within the largest load. */
-const OUTPUT_MAX = 2 ** 52;
-
-export type Kind = "generate" | "embed" | undefined;
-
-export interface Body {
-  json: unknown;
-  bytes: number;
-  text?: string;
+export interface Model {
+  name: string;
+  /** True if the request is sent without a lease when the model has no resource. */
+  optional: boolean;
 }
 
-export function kindOf(provider: Provider, method: string, path: string): Kind {
-  const format = method === "POST" ? formatOf(provider) : undefined;
-  return (["generate", "embed"] as const).find((kind) => format?.[kind].some((end) => path.endsWith(end)));
+/** The properties of a request that its estimate depends on. */
+export interface Prompt {
+  /** The tokens in the request's text. */
+  measured: number;
+  /** The most output tokens, over all choices. */
+  maximum: number | undefined;
+  cached: boolean;
+  hiddenInput: boolean;
 }
 
-export function modelOf(method: string, path: string, json: unknown): string | undefined {
-  if (method !== "POST") return undefined;
-  const inPath = ESTIMATE.model_after.map((marker) => path.split(marker)[1]?.split(/[/:]/)[0]);
-  return inPath.find(Boolean) ?? (strings(json, "model")[0] || undefined);
-}
+export class Endpoint {
+  readonly format: Format | undefined;
+  readonly kind: "generate" | "embed" | undefined;
+  readonly mayHaveUsage: boolean;
+  /** The profile's rule for reserving the maximum output. */
+  readonly reservation: Reservation | undefined;
+  readonly #path: string;
 
-/** The expected output of requests that set no maximum. */
-export class OutputAverage {
-  #value = ESTIMATE.initial_output;
-
-  get value(): number {
-    return Math.ceil(this.#value);
+  constructor(
+    readonly provider: Provider,
+    readonly method: string,
+    readonly url: URL,
+  ) {
+    this.#path = decoded(url.pathname);
+    const is = (ends: string[] = []) => method === "POST" && ends.some((end) => this.#path.endsWith(end));
+    this.format = formatOf(provider);
+    this.kind = (["generate", "embed"] as const).find((kind) => is(this.format?.[kind]));
+    this.mayHaveUsage = method === "POST" && this.format !== undefined && !is(USAGE.not_after);
+    this.reservation = provider.reserves?.find(({ path }) => is([path]));
   }
 
-  add(output: number): void {
-    this.#value += (Math.min(output, OUTPUT_MAX) - this.#value) * ESTIMATE.average_weight;
+  model({ json, formModel }: Body): Model | undefined {
+    if (this.method !== "POST") return undefined;
+    let skipped = false;
+    for (const marker of ESTIMATE.model_after) {
+      const name = this.#path.split(marker)[1]?.split(/[/:]/)[0];
+      if (!name) continue;
+      skipped = marker === "/models/" && ESTIMATE.not_models.includes(name);
+      if (!skipped) return { name, optional: false };
+    }
+    const [name] = strings(json, "model");
+    if (name) return { name, optional: skipped };
+    return formModel ? { name: formModel, optional: true } : undefined;
+  }
+
+  /** Measures a request that generates or embeds. */
+  prompt({ json, bytes }: Body): Prompt | undefined {
+    const { format, kind, provider } = this;
+    if (!format || !kind) return undefined;
+    if (!isObject(json))
+      return { measured: tokens(bytes), maximum: undefined, cached: false, hiddenInput: false };
+
+    const text = measure(select(json, ...format.input), false);
+    const schemas = measure(select(json, ...format.schemas), true);
+    const positive = (paths: string[]) => counts(json, ...paths).find(Boolean);
+    const maximum = positive(format.max_output);
+    return {
+      measured: tokens(text.bytes + schemas.bytes),
+      maximum: maximum && Math.min(maximum * (positive(format.choices) ?? 1), Number.MAX_SAFE_INTEGER),
+      cached: !provider.counts_cached && (text.marked || schemas.marked || hasCacheMarker(json)),
+      hiddenInput: select(json, ...format.hidden_input).length > 0,
+    };
   }
 }
 
-/** Returns the load, and whether its output is the running average. */
-export function estimate(
-  provider: Provider,
-  kind: Kind,
-  { json, bytes }: Body,
-  average: OutputAverage,
-): { load: Load; averaged: boolean } {
-  const format = formatOf(provider);
-  if (!format || !kind) return { load: format ? {} : 1, averaged: false };
-
-  const input = tokens(isObject(json) ? size(format.input.flatMap((path) => select(json, path))) : bytes);
-  if (kind === "embed") return { load: { input, output: 0 }, averaged: false };
-  const positive = (paths: string[]) => paths.map((path) => count(json, path)).find(Boolean);
-  const max = positive(format.max_output);
-  const output = max ? Math.min(max * (positive(format.choices) ?? 1), OUTPUT_MAX) : average.value;
-  return { load: { input, output }, averaged: !max };
+function decoded(path: string): string {
+  try {
+    return decodeURIComponent(path);
+  } catch {
+    return path;
+  }
 }
 
-/** Sums the text in JSON values. It is iterative because the input may be deeply nested. */
-function size(roots: unknown[]): number {
+function hasCacheMarker(object: Record<string, unknown>): boolean {
+  return object[ESTIMATE.cache_key] != null;
+}
+
+/**
+ * Returns the bytes of prompt in JSON values, and whether they have a cache marker. Encoded media
+ * is capped, because it is not billed by its length. The model sees all of a schema, including its
+ * keys. The loop is iterative because the input may be deeply nested.
+ */
+function measure(roots: unknown[], isSchema: boolean): { bytes: number; marked: boolean } {
   let bytes = 0;
-  // The key is null for an element of an array.
-  const stack = roots.map((value): [string | null, unknown] => ["", value]);
+  let marked = false;
+  const stack = roots.map((value): [value: unknown, isBinary: boolean] => [value, false]);
   for (let next = stack.pop(); next; next = stack.pop()) {
-    const [key, value] = next;
+    const [value, isBinary] = next;
     if (typeof value === "string") {
-      const binary = value.startsWith("data:") || ESTIMATE.binary_keys.includes(key ?? "");
-      bytes += Math.min(Buffer.byteLength(value), binary ? ESTIMATE.binary_bytes : Infinity);
-    } else if (typeof value === "number" && key === null) {
-      bytes += ESTIMATE.bytes_per_token;
+      const isCapped = !isSchema && (isBinary || value.startsWith("data:"));
+      bytes += Math.min(Buffer.byteLength(value), isCapped ? ESTIMATE.binary_bytes : Infinity);
     } else if (Array.isArray(value)) {
-      for (const element of value) stack.push([null, element]);
+      for (const element of value) {
+        if (typeof element === "number") bytes += ESTIMATE.bytes_per_token;
+        else stack.push([element, false]);
+      }
     } else if (isObject(value)) {
-      for (const member of Object.entries(value))
-        if (!ESTIMATE.skip_keys.includes(member[0])) stack.push(member);
+      marked ||= hasCacheMarker(value);
+      for (const [key, member] of Object.entries(value)) {
+        if (isSchema) bytes += Buffer.byteLength(key);
+        else if (ESTIMATE.skip_keys.includes(key)) continue;
+        stack.push([member, value.type !== "text" && ESTIMATE.binary_keys.includes(key)]);
+      }
     }
   }
-  return bytes;
+  return { bytes, marked };
 }

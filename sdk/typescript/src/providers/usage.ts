@@ -1,55 +1,56 @@
-/** Reading of usage and errors from a response body as it passes through. */
+/** Reading of the usage, the text and the error in a response body as it passes through. */
 
 import { Buffer } from "node:buffer";
 import { parseJson } from "../transport.js";
 import { isObject } from "../validate.js";
-import { count, formatOf, type Provider, select, strings, tokens, USAGE } from "./profile.js";
+import { counts, select, strings, tokens, USAGE } from "./profile.js";
+import { errorIn } from "./rejections.js";
+import type { Endpoint } from "./request.js";
 
 /** The largest JSON body or stream line that is parsed, in UTF-16 units. Larger ones keep the charge. */
 const TEXT_MAX = 32 << 20;
+/** Keeps the sum of input and output within the largest load. */
 const COUNT_MAX = 2 ** 52;
 
-export type Used = { input?: number; output?: number };
-
-export function usageOf(provider: Provider, json: unknown): Used {
-  const find = (paths: string[]) => paths.flatMap((path) => select(json, path)).find(isObject);
-  const complete = find(USAGE.roots);
-  const usage = complete ?? find(USAGE.input_only_roots);
-  const read = (alternatives: string[][]) =>
-    alternatives
-      .find(([first = ""]) => count(usage, first) !== undefined)
-      ?.reduce((sum, path) => sum + (count(usage, path) ?? 0), 0);
-
-  const used: Used = {};
-  const [input, total] = [read(USAGE.input), read(USAGE.total)];
-  const rest = input !== undefined && total !== undefined && total >= input ? total - input : undefined;
-  const output = read(USAGE.output) ?? rest;
-  const cached = provider.counts_cached ? 0 : (read(USAGE.cached) ?? 0);
-  if (input !== undefined) used.input = Math.min(Math.max(input - cached, 0), COUNT_MAX);
-  if (complete && output !== undefined) used.output = Math.min(output, COUNT_MAX);
-  return used;
-}
+/** Tokens by dimension. An unknown dimension keeps its charge. */
+export type Used = { input?: number | undefined; output?: number | undefined };
 
 /** Consumes a JSON body or a stream of server-sent events. */
 export class Meter {
-  used: Used = {};
-  /** The parsed body, or in a stream the first event with an error. */
-  json: unknown;
-  /** True after `data: [DONE]`. */
-  done = false;
+  /** The latest counts that the response has reported. */
+  readonly reported: Used = {};
+  /** The first error. */
+  error: object | undefined;
+  /** True after the first event. */
+  started = false;
+  /** True after the end of the body, or `data: [DONE]`. */
+  finished = false;
   readonly #decoder = new TextDecoder();
   /** The body or the current line. Undefined while an oversized one is skipped. */
-  #text: string | undefined = "";
+  #buffer: string | undefined = "";
+  /** The text that has passed since the stream last reported its output. */
   #textBytes = 0;
 
   constructor(
-    private readonly provider: Provider,
-    readonly stream: boolean,
+    private readonly endpoint: Endpoint,
+    private readonly status: number,
+    readonly isStream: boolean,
   ) {}
+
+  /** The output that is certain: the last report and the text since then. */
+  get produced(): number {
+    return Math.min((this.reported.output ?? 0) + tokens(this.#textBytes), COUNT_MAX);
+  }
+
+  /** The reported usage, in which the text of a finished stream replaces a missing output. */
+  get usage(): Used {
+    const { input, output } = this.reported;
+    return { input, output: output ?? ((this.finished && this.produced) || undefined) };
+  }
 
   push(chunk: Uint8Array): void {
     const text = this.#decoder.decode(chunk, { stream: true });
-    const [first = "", ...lines] = this.stream ? text.split(/[\r\n]/) : [text];
+    const [first = "", ...lines] = this.isStream ? text.split(/[\r\n]/) : [text];
     this.#append(first);
     for (const line of lines) {
       this.#endLine();
@@ -57,35 +58,77 @@ export class Meter {
     }
   }
 
-  /** Call once. `complete` is false if the body was cancelled or failed. */
-  finish(complete: boolean): void {
-    if (!this.stream) {
-      this.json = parseJson(this.#text ?? "");
-      this.used = usageOf(this.provider, this.json);
-      return;
-    }
-    if (complete) this.#endLine();
-    if ((complete || this.done) && this.json === undefined && this.#textBytes > 0) {
-      this.used.output ??= tokens(this.#textBytes);
-    }
+  /** Call once. `isComplete` is false if the body was closed early or broke off. */
+  finish(isComplete: boolean): void {
+    if (this.isStream) this.#endLine();
+    else for (const event of [parseJson(this.#buffer ?? "")].flat()) this.#read(event);
+    this.#buffer = "";
+    this.finished ||= isComplete;
   }
 
   #append(text: string): void {
-    if (this.#text !== undefined) this.#text = this.#text.length > TEXT_MAX ? undefined : this.#text + text;
+    if (this.#buffer === undefined) return;
+    this.#buffer = this.#buffer.length > TEXT_MAX ? undefined : this.#buffer + text;
   }
 
   #endLine(): void {
-    const line = this.#text;
-    this.#text = "";
+    const line = this.#buffer;
+    this.#buffer = "";
     if (!line?.startsWith("data:")) return;
     const data = line.slice("data:".length).trim();
-    if (data === "[DONE]") this.done = true;
-    const event = data.startsWith("{") ? parseJson(data) : undefined;
+    if (data === "[DONE]") this.finished = true;
+    else if (data.startsWith("{")) this.#read(parseJson(data));
+  }
+
+  #read(event: unknown): void {
     if (!isObject(event)) return;
-    if (isObject(event.error)) this.json ??= event;
-    Object.assign(this.used, usageOf(this.provider, event));
-    for (const path of formatOf(this.provider)?.stream_text ?? []) {
-      for (const text of strings(event, path)) this.#textBytes += Buffer.byteLength(text);
+    this.started = true;
+    this.error ??= errorIn(event, this.status);
+    if (this.status >= 400) return;
+    const { input, output } = usageOf(this.endpoint, event);
+    this.reported.input = input ?? this.reported.input;
+    if (output !== undefined) {
+      this.reported.output = output;
+      this.#textBytes = 0;
+    } else if (this.isStream) {
+      const texts = strings(event, ...(this.endpoint.format?.stream_text ?? []));
+      for (const text of texts) this.#textBytes += Buffer.byteLength(text);
     }
   }
+}
+
+function usageOf(endpoint: Endpoint, event: unknown): Used {
+  const first = (roots: string[]) =>
+    select(event, ...roots).flatMap((usage) => read(endpoint, usage) ?? [])[0];
+  return first(USAGE.roots) ?? { input: first(USAGE.input_only_roots)?.input };
+}
+
+/** Reads a usage object. Returns undefined if it has no count. */
+function read({ kind, provider }: Endpoint, usage: unknown): Used | undefined {
+  const parts = select(usage, `${USAGE.parts}.*`);
+  const withParts = (alternatives: string[][]) => {
+    const own = sum(usage, alternatives);
+    const summed = parts.reduce<number>((total, part) => total + (sum(part, alternatives) ?? 0), 0);
+    return summed > (own ?? 0) ? summed : own;
+  };
+  let [input, output] = [withParts(USAGE.input), withParts(USAGE.output)];
+  const total = sum(usage, USAGE.total);
+  if (input === undefined && output === undefined) {
+    if (total === undefined) return undefined;
+    if (kind !== "generate") input = total;
+  }
+  // Some providers count reasoning or audio only in the total.
+  if (input !== undefined && total !== undefined && total >= input)
+    output = Math.max(output ?? 0, total - input);
+  const free = provider.counts_cached ? 0 : (sum(usage, USAGE.cached) ?? 0);
+  return {
+    input: input && Math.min(Math.max(input - free, 0), COUNT_MAX),
+    output: output && Math.min(output, COUNT_MAX),
+  };
+}
+
+/** Adds up the first alternative whose first path has a count. */
+function sum(usage: unknown, alternatives: string[][]): number | undefined {
+  const paths = alternatives.find(([first = ""]) => counts(usage, first).length > 0);
+  return paths && counts(usage, ...paths).reduce((total, count) => total + count);
 }

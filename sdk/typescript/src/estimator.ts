@@ -1,0 +1,55 @@
+/** The estimated loads of a client's requests, from what it knows about each resource. */
+
+import type { LoadTooLarge } from "./errors.js";
+import type { Tokens } from "./providers/caps.js";
+import { Estimates } from "./providers/estimates.js";
+import type { Endpoint, Prompt } from "./providers/request.js";
+import { Recent } from "./recent.js";
+import type { ResourceCache } from "./resource-cache.js";
+import type { Load } from "./types.js";
+import { total } from "./validate.js";
+
+/** A request to the deployment behind one resource. */
+export interface Candidate {
+  resource: string;
+  endpoint: Endpoint;
+  prompt: Prompt | undefined;
+}
+
+export class Estimator {
+  readonly #estimates = new Recent<Estimates>();
+
+  constructor(private readonly cache: ResourceCache) {}
+
+  of(resource: string): Estimates {
+    const estimates = this.#estimates.get(resource) ?? new Estimates();
+    this.#estimates.set(resource, estimates);
+    return estimates;
+  }
+
+  /** Returns the largest of the candidates' loads, because any of them may grant the lease. */
+  load(candidates: readonly Candidate[]): Load {
+    const loads = candidates.map(({ resource, endpoint, prompt }): Load => {
+      if (prompt) return this.of(resource).load(endpoint, prompt, this.cache.known(resource));
+      return endpoint.format ? {} : 1;
+    });
+    return loads.reduce((largest, load) => (total(load) > total(largest) ? load : largest));
+  }
+
+  /** Finds the capacity that a load exceeded. Returns the new load if that is smaller. */
+  async lower(candidates: readonly Candidate[], load: Load, error: LoadTooLarge): Promise<Load | undefined> {
+    if (!isTokens(load)) return undefined;
+    const reads = candidates.map(async ({ resource }) => {
+      this.cache.expire(resource);
+      await this.cache.refresh(resource);
+      if (!this.cache.known(resource)) this.of(resource).noteRejection(error.message, load);
+    });
+    await Promise.all(reads);
+    const lower = this.load(candidates);
+    return isTokens(lower) && (lower.input < load.input || lower.output < load.output) ? lower : undefined;
+  }
+}
+
+function isTokens(load: Load): load is Tokens {
+  return typeof load === "object" && "input" in load && "output" in load;
+}

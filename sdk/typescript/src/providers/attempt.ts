@@ -1,0 +1,150 @@
+/** One HTTP attempt, without any I/O: turns a request and its response into the reports for their lease. */
+
+import type { Feedback, Load, Resource } from "../types.js";
+import type { Estimates } from "./estimates.js";
+import { ESTIMATE } from "./profile.js";
+import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
+import { classify, rulesFor, statusOf } from "./rejections.js";
+import type { Endpoint, Prompt } from "./request.js";
+import { httpDate } from "./times.js";
+import { Meter, type Used } from "./usage.js";
+
+/**
+ * `eof`: the body was read to its end. `closed`: the application stopped reading. `broken`: the
+ * transport failed. `unsent`: it failed before it sent anything.
+ */
+export type Ending = "eof" | "closed" | "broken" | "unsent";
+
+export interface Plan {
+  resource: string;
+  endpoint: Endpoint;
+  /** Undefined unless the request generates or embeds. */
+  prompt: Prompt | undefined;
+  estimates: Estimates;
+  load: Load;
+  /** False if the application gave the load. */
+  isEstimate: boolean;
+}
+
+export interface AttemptReport {
+  used: Used;
+  feedback: Feedback;
+}
+
+const NOTHING: Used = { input: 0, output: 0 };
+
+export class Attempt {
+  /** Set if the body is of interest. */
+  meter: Meter | undefined;
+  readonly #countsTokens: boolean;
+  #response: (Head & { status: number }) | undefined;
+  /** The quotas that have not been reported yet. */
+  #quotas: Quota[] = [];
+  #reportedEarly = false;
+  #ending: Ending | undefined;
+  #result: Feedback = {};
+
+  constructor(readonly plan: Plan) {
+    this.#countsTokens = plan.endpoint.mayHaveUsage && (plan.prompt !== undefined || plan.isEstimate);
+  }
+
+  /** Reads the head of the response. */
+  receive(status: number, headers: Headers, clockMs = Date.now()): void {
+    const { resource, endpoint, prompt, estimates, isEstimate } = this.plan;
+    const identified = estimates.identify(endpoint, headers);
+    this.#response = {
+      status,
+      headers,
+      resource,
+      identified,
+      nowMs: httpDate(headers.get("date")) || clockMs,
+    };
+    this.#quotas = quotasInHeaders(endpoint.provider, this.#response);
+
+    if (status >= 200 && status < 300) {
+      if (isEstimate && prompt) estimates.checkReservation(endpoint, prompt, this.#quotas);
+      const type = headers.get("content-type")?.toLowerCase() ?? "";
+      const isStream = type.includes("text/event-stream");
+      const isReadable = prompt !== undefined || isStream || type.includes("json");
+      if (this.#countsTokens && isReadable) this.meter = new Meter(endpoint, status, isStream);
+    } else if (rulesFor(endpoint.provider, status).some((rule) => rule.paths)) {
+      this.meter = new Meter(endpoint, status, false);
+    }
+  }
+
+  /**
+   * Returns true, once, when it is time for `earlyReport`. Headers wait for a correction of the
+   * load that is about to follow, because the server orders the two only within one request.
+   */
+  takeEarlyTurn(): boolean {
+    const { meter } = this;
+    if (this.#reportedEarly || !this.#response || this.#response.status >= 300) return false;
+    const waits = meter && (!meter.isStream || (this.plan.endpoint.format?.input_first && !meter.started));
+    this.#reportedEarly = !waits;
+    return this.#reportedEarly;
+  }
+
+  /** Returns the headers, and an input that is far above the load's. `view` is the resource, if it is known. */
+  earlyReport(view: Resource | undefined): AttemptReport {
+    const { endpoint, load } = this.plan;
+    const input = (endpoint.format?.input_first && this.meter?.reported.input) || 0;
+    const excess = input - (typeof load === "number" ? load : (load.input ?? Infinity));
+    const used = excess > ESTIMATE.early_input_excess ? { input, output: 0 } : {};
+    return { used, feedback: observations(this.#quotas.splice(0), view) };
+  }
+
+  /** Classifies the response and learns from its usage. Call once. */
+  finish(ending: Ending): void {
+    const { endpoint, prompt, estimates, isEstimate } = this.plan;
+    const { meter } = this;
+    const response = this.#response;
+    meter?.finish(ending === "eof");
+    // A stream that breaks off after its last event has lost nothing.
+    this.#ending = meter?.finished ? "eof" : ending;
+    const error = meter?.error;
+    const status = error && response && response.status < 400 ? statusOf(error) : (response?.status ?? 0);
+
+    if (response && status >= 400) this.#result = classify(endpoint.provider, status, response, error);
+    else if (!response || this.#ending === "broken") this.#result = { outcome: "failed" };
+    else if (meter && prompt && isEstimate) estimates.learn(endpoint, prompt, meter.usage);
+    if (status === 429) this.#quotas = [...quotasInError(error), ...this.#quotas];
+  }
+
+  /** Returns the report for the release. The outcome `ok` is the default, and is left out. */
+  finalReport(view: Resource | undefined): AttemptReport {
+    const used = this.#countsTokens ? this.#used(view) : {};
+    const isEmpty = !this.plan.prompt && !used.input && !used.output;
+    return { used: isEmpty ? {} : used, feedback: { ...this.#result, ...observations(this.#quotas, view) } };
+  }
+
+  /** True if a complete, successful response should have had usage. */
+  get lacksUsage(): boolean {
+    const { meter, plan } = this;
+    if (!plan.prompt || !meter?.finished || this.#result.outcome) return false;
+    return meter.usage.input === undefined && meter.usage.output === undefined;
+  }
+
+  /** Returns the tokens that the provider has counted, by the table "Used" in `providers.md`. */
+  #used(view: Resource | undefined): Used {
+    const { endpoint, prompt, estimates, load, isEstimate } = this.plan;
+    if (!this.#response) return this.#ending === "unsent" ? NOTHING : {};
+    const { meter } = this;
+    const [{ status }, input, produced] = [this.#response, meter?.reported.input, meter?.produced ?? 0];
+    const isTurnedAway = this.#result.outcome === "throttled" && input === undefined && produced === 0;
+    if ((status >= 300 && status < 500) || isTurnedAway) return NOTHING;
+    if (status >= 500 || meter?.error) return { input, output: produced };
+
+    const charge = isEstimate && prompt && estimates.arrivalCharge(endpoint, prompt, view);
+    if (charge) return charge;
+    if (!meter?.isStream || meter.finished) return meter?.usage ?? {};
+    // The provider may have generated more than has passed, such as reasoning.
+    const charged = typeof load === "number" ? 0 : (load.output ?? 0);
+    const isKnown = meter.reported.output !== undefined || this.#ending === "broken" || produced > charged;
+    return { input, output: isKnown ? produced : undefined };
+  }
+}
+
+function observations(quotas: Quota[], view: Resource | undefined): Feedback {
+  const observed = observe(quotas, view?.limits ?? {});
+  return Object.keys(observed).length > 0 ? { observed } : {};
+}

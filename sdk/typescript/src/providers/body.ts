@@ -1,0 +1,75 @@
+/** Reading of a request's body without consuming it. */
+
+import { Buffer } from "node:buffer";
+import { Readable } from "node:stream";
+import { parseJson } from "../transport.js";
+
+/** Bytes of an encoded form that are searched for its model, and so held in memory. */
+const FORM_BYTES_MAX = 32 << 20;
+const FORM_MODEL = /form-data; name="model"\r\n(?:[^\r\n]{1,256}\r\n){0,4}\r\n([^\r\n]{1,256})\r\n/;
+/** More than the longest match of `FORM_MODEL`. */
+const FORM_OVERLAP = 2048;
+
+export interface Body {
+  json: unknown;
+  bytes: number;
+  text?: string;
+  /** The field `model` of a multipart form. */
+  formModel?: string | undefined;
+}
+
+export const NO_BODY: Body = { json: undefined, bytes: 0 };
+
+export function bodyOf(text: string): Body {
+  const formModel = text.startsWith("--") ? FORM_MODEL.exec(text)?.[1] : undefined;
+  return { json: parseJson(text), bytes: Buffer.byteLength(text), text, formModel };
+}
+
+/** Reads a body. A stream in `init` is replaced by its bytes if `mayBuffer`, and is otherwise left unread. */
+export async function readBody(
+  request: Request | undefined,
+  init: RequestInit,
+  mayBuffer: boolean,
+): Promise<Body> {
+  const { body } = init;
+  if (body instanceof FormData) {
+    const model = body.get("model");
+    return { ...NO_BODY, formModel: typeof model === "string" ? model : undefined };
+  }
+  if (typeof body === "string") return bodyOf(body);
+  if (!mayBuffer) return NO_BODY;
+  if (!body) return bodyOf((await request?.clone().text()) ?? "");
+  const bytes = new Uint8Array(await new Response(body).arrayBuffer());
+  if (isStream(body)) init.body = bytes;
+  return bodyOf(new TextDecoder().decode(bytes));
+}
+
+/** Reads an encoded multipart form up to its model. A stream in `init` is replaced by an equal one. */
+export async function readForm(request: Request | undefined, init: RequestInit): Promise<Body> {
+  let stream = init.body ? new Response(init.body).body : request?.clone().body;
+  if (!stream) return NO_BODY;
+  if (init.body && isStream(init.body)) {
+    const [searched, sent] = stream.tee();
+    stream = searched;
+    // A `fetch` that was given a Node.js stream may not accept a web stream.
+    init.body = init.body instanceof ReadableStream ? sent : (Readable.from(sent) as unknown as BodyInit);
+  }
+
+  const reader = stream.getReader();
+  let formModel: string | undefined;
+  for (let bytes = 0, text = ""; formModel === undefined && bytes < FORM_BYTES_MAX; ) {
+    const { done, value } = await reader.read();
+    if (done) break;
+    const chunk = value.subarray(0, FORM_BYTES_MAX - bytes);
+    bytes += chunk.byteLength;
+    text = text.slice(-FORM_OVERLAP) + Buffer.from(chunk).toString("latin1");
+    formModel = FORM_MODEL.exec(text)?.[1];
+  }
+  // Not awaited: cancelling one branch of a tee settles only when the other one ends.
+  reader.cancel().catch(() => {});
+  return { ...NO_BODY, formModel };
+}
+
+function isStream(body: BodyInit): boolean {
+  return body instanceof ReadableStream || (typeof body === "object" && Symbol.asyncIterator in body);
+}

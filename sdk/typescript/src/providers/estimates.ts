@@ -1,0 +1,131 @@
+/**
+ * Estimates of what a provider will count, which learn from the responses of one resource.
+ *
+ * Requests are grouped into classes by size, caching and hidden input, so that one kind of workload
+ * does not distort the estimates of another. The estimates err low: usage and headers correct an
+ * underestimate, but an overestimate keeps other requests waiting for as long as its own runs.
+ */
+
+import { windowOf } from "../durations.js";
+import { now } from "../time.js";
+import type { Limit, Resource } from "../types.js";
+import { type Caps, capped, capsOfLimits, capsOfRejection, type Tokens } from "./caps.js";
+import { ESTIMATE, isWithin, type Reservation } from "./profile.js";
+import type { Quota } from "./quotas.js";
+import type { Endpoint, Prompt } from "./request.js";
+import { DAY_MS } from "./times.js";
+import type { Used } from "./usage.js";
+
+/** Time for which the capacity from a rejection applies. */
+const REJECTION_MS = 60_000;
+
+/** The latest samples of one quantity. */
+class Series {
+  readonly #values: number[];
+
+  constructor(first: number) {
+    this.#values = [first];
+  }
+
+  add(value: number): void {
+    if (this.#values.push(value) > ESTIMATE.samples) this.#values.shift();
+  }
+
+  /** The mean without the largest sample, so that a single outlier has no effect. */
+  get level(): number {
+    const [largest, others] = [Math.max(...this.#values), this.#values.length - 1];
+    const sum = this.#values.reduce((total, value) => total + value);
+    return others === 0 ? largest : Math.floor((sum - largest) / others);
+  }
+}
+
+export class Estimates {
+  /** For each class, the counted input per thousand measured tokens, and the output. */
+  readonly #classes = new Map<string, { permille: Series; output: Series }>();
+  #identified = false;
+  #refuted = false;
+  #rejection: { until: number; caps: Caps } = { until: -Infinity, caps: {} };
+
+  /** Returns the capped load of a request. `view` is the resource, if it is known. */
+  load(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens {
+    const charge = this.arrivalCharge(endpoint, prompt, view);
+    if (charge) return charge;
+    const { permille, output } = this.#classOf(endpoint, prompt);
+    const expected = endpoint.kind === "generate" ? Math.min(output.level, prompt.maximum ?? Infinity) : 0;
+    const load = {
+      input: Math.ceil((prompt.measured * permille.level) / 1000),
+      output: Math.max(expected, this.#reserved(endpoint, prompt)),
+    };
+    return capped(load, view ? capsOfLimits(view.limits) : this.rejectedCaps);
+  }
+
+  /** Returns what the provider charges on arrival and never corrects, unless the resource needs the real usage. */
+  arrivalCharge(endpoint: Endpoint, prompt: Prompt, view: Resource | undefined): Tokens | undefined {
+    if (!view || !this.#reservation(endpoint)?.on_arrival || !mirrorsProvider(view)) return undefined;
+    const charge = { input: prompt.measured, output: this.#reserved(endpoint, prompt) };
+    return capped(charge, capsOfLimits(view.limits));
+  }
+
+  learn(endpoint: Endpoint, prompt: Prompt, { input, output }: Used): void {
+    const series = this.#classOf(endpoint, prompt);
+    if (input !== undefined && prompt.measured > 0) {
+      series.permille.add(Math.floor((1000 * Math.min(input, ESTIMATE.sample_max)) / prompt.measured));
+    }
+    if (output !== undefined) series.output.add(Math.min(output, ESTIMATE.sample_max));
+  }
+
+  /** Returns true if the server is the profile's own provider, and not merely compatible with it. */
+  identify({ provider: { identity }, url }: Endpoint, headers?: Headers): boolean {
+    if (!identity || isWithin(url.hostname, identity.host)) return true;
+    this.#identified ||= headers?.has(identity.header) ?? false;
+    return this.#identified;
+  }
+
+  /** Stops reserving once a successful response shows that the provider charged far less than the maximum. */
+  checkReservation({ reservation }: Endpoint, { maximum = 0 }: Prompt, quotas: Quota[]): void {
+    if (!reservation || maximum <= ESTIMATE.initial_output) return;
+    this.#refuted ||= quotas.some(
+      ({ unit, limit, remaining }) =>
+        unit === "tokens" && limit !== undefined && 2 * (limit - remaining) < maximum,
+    );
+  }
+
+  /** Keeps the capacity that a rejection names, for use while the resource cannot be read. */
+  noteRejection(detail: string, load: Tokens): void {
+    const caps = { ...this.rejectedCaps, ...capsOfRejection(detail, load) };
+    this.#rejection = { until: now() + REJECTION_MS, caps };
+  }
+
+  get rejectedCaps(): Caps {
+    return now() < this.#rejection.until ? this.#rejection.caps : {};
+  }
+
+  #classOf({ kind }: Endpoint, { measured, cached, hiddenInput }: Prompt) {
+    const size = ESTIMATE.size_classes.filter((bound) => bound <= measured).length;
+    const key = [kind, cached, hiddenInput, size].join();
+    const series = this.#classes.get(key) ?? {
+      permille: new Series(cached ? ESTIMATE.initial_cached_permille : ESTIMATE.initial_permille),
+      output: new Series(ESTIMATE.initial_output),
+    };
+    this.#classes.set(key, series);
+    return series;
+  }
+
+  #reservation(endpoint: Endpoint): Reservation | undefined {
+    return !this.#refuted && this.identify(endpoint) ? endpoint.reservation : undefined;
+  }
+
+  #reserved(endpoint: Endpoint, { measured, maximum = 0 }: Prompt): number {
+    const rule = this.#reservation(endpoint)?.rule;
+    if (rule === "sum") return maximum;
+    return rule === "larger" ? Math.max(maximum - measured, 0) : 0;
+  }
+}
+
+/** Returns false for a resource that may hold a budget of real tokens. */
+function mirrorsProvider({ feedback, limits }: Resource): boolean {
+  const isMirror = (limit: Limit) =>
+    limit.kind !== "rate" ||
+    (["one", "load"].includes(limit.cost ?? "load") && (windowOf(limit) ?? 0) <= DAY_MS);
+  return feedback?.adaptive === true && Object.values(limits).every(isMirror);
+}
