@@ -24,6 +24,16 @@ assert.ok((await waiter) > token);
 const body = JSON.stringify({ model: "m", stream: true, max_tokens: 500, messages: [{ content: "four" }] });
 const response = await rq.fetch(name)(`${provider}/v1/chat/completions`, { method: "POST", body });
 assert.match(await response.text(), /\[DONE]/);
+// Neither a refused connection nor a form uses tokens, and the form's model names the resource.
+await assert.rejects(rq.fetch(name)("http://127.0.0.1:2/v1/chat/completions", { method: "POST", body }));
+const form = new FormData();
+form.set("model", name);
+const upload = new Request(`${provider}/v1/files`, { method: "POST", body: form });
+const send = async (request) => {
+  assert.equal((await rq.resources.stats(name)).held, 1);
+  return new Response((await request.formData()).get("model"));
+};
+assert.equal(await (await rq.fetch("{model}", { provider: "openai", fetch: send })(upload)).text(), name);
 await rq.acquire(name, { load: 0 }, () => {});
 assert.equal((await rq.resources.stats(name)).limits.tokens.used, 21);
 
