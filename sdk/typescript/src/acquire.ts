@@ -26,8 +26,8 @@ export interface Grant {
   view: LeaseView;
   /** The client's time until which the lease is certainly valid. */
   validUntil: number;
-  /** Set on a lease that `onUnavailable` granted. Frees its share of the local limits. */
-  releaseLocal?: () => void;
+  /** Set on a lease that `onUnavailable` granted. Frees its share of the local limits, and debits its usage. */
+  releaseLocal?: (used: Load | undefined) => void;
 }
 
 /**

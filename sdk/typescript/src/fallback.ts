@@ -19,6 +19,7 @@ const CONCURRENCY_POLL_MS = 50;
 
 type Choice = Exclude<OnUnavailable, "deny">;
 type Local = Exclude<Choice, "allow">;
+type Release = (used: Load | undefined) => void;
 
 export class Fallback {
   readonly #outages = new Recent<{ until: number; error: Unavailable }>();
@@ -89,7 +90,8 @@ export class Fallback {
       if (known) limits[name] = known;
       else hasUnknown = true;
     }
-    return hasUnknown && !Object.values(limits).some((limit) => limit.kind === "rate") ? given : limits;
+    const lacksRates = hasUnknown && !Object.values(limits).some((limit) => limit.kind === "rate");
+    return lacksRates ? given && { ...limits, ...given } : limits;
   }
 
   /** Waits for the local limits of any resource. Returns undefined when it is time to try the cluster again. */
@@ -97,7 +99,7 @@ export class Fallback {
     { name, resources, load, began, timeoutMs, signal }: Acquisition,
     choice: Local,
     outage: { until: number; error: Unavailable },
-  ): Promise<{ resource: string; releaseLocal: () => void } | undefined> {
+  ): Promise<{ resource: string; releaseLocal: Release } | undefined> {
     const deny = (why: string) => new Unavailable(`${name}: ${why}. ${outage.error.message}`, outage.error);
     const known = resources.flatMap((resource) => this.#share(resource, choice, load) ?? []);
     if (known.length === 0) throw deny("no limits are known for the local fallback");
@@ -111,8 +113,8 @@ export class Fallback {
         retryAfterMs = Math.min(retryAfterMs, Math.max(...charges.map((each) => each.usage.waitMs(each))));
         if (retryAfterMs > 0) continue;
         const releases = charges.map((charge) => charge.usage.charge(charge));
-        const releaseLocal = () => {
-          for (const release of releases) release();
+        const releaseLocal: Release = (used) => {
+          for (const release of releases) release(used);
         };
         return { resource, releaseLocal };
       }
@@ -137,13 +139,14 @@ export class Fallback {
       // The epsilon makes 1/49 of 49 equal 1.
       const quota = Math.floor(limit.quota * choice.local + 1e-9);
       const windowMs = limit.kind === "concurrency" ? undefined : windowOf(limit);
-      return { usage, quota, windowMs, amount: cost(limit, load) };
+      return { usage, limit, quota, windowMs, amount: cost(limit, load) };
     });
     return { resource, charges, waitMsMax: view?.queue?.max_wait_ms ?? Infinity };
   }
 }
 
 interface Charge {
+  limit: Limit;
   amount: number;
   quota: number;
   /** Undefined for a concurrency limit. */
@@ -162,12 +165,16 @@ class Usage {
     return this.#log[0] && this.#used + amount > quota ? this.#log[0].at - start : 0;
   }
 
-  /** Charges the amount and returns the function to call on release. */
-  charge({ amount, windowMs }: Charge): () => void {
-    this.#used += amount;
-    if (windowMs !== undefined && amount > 0) this.#log.push({ at: now(), amount });
-    return () => {
+  /** Charges the amount. On release, a rate is debited the usage above it, because estimates err low. */
+  charge({ limit, amount, windowMs }: Charge): Release {
+    const add = (units: number) => {
+      this.#used += units;
+      if (windowMs !== undefined && units > 0) this.#log.push({ at: now(), amount: units });
+    };
+    add(amount);
+    return (used) => {
       if (windowMs === undefined) this.#used -= amount;
+      else if (used !== undefined && limit.true_up !== "none") add(Math.max(cost(limit, used) - amount, 0));
     };
   }
 }

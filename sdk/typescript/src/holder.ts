@@ -172,7 +172,7 @@ export class Holder {
       holders.delete(this);
       this.#stopTimers();
       this.#ended.abort(new LeaseLost(`The ${this.name} was released.`, { state: "released" }));
-      this.grant.releaseLocal?.();
+      this.grant.releaseLocal?.(this.used);
       this.releasing = this.grant.releaseLocal ? Promise.resolve() : send();
       this.cluster.background(this.releasing);
     }

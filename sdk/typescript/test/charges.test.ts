@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { text as readText } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import Anthropic from "@anthropic-ai/sdk";
 import OpenAI, { toStreamingFile } from "openai-current";
 import { type Fetch, type Limit, presets, type RateQueue, type Resource } from "../src/index.js";
@@ -204,6 +205,16 @@ describe("charges", { concurrency: 4 }, () => {
     // A stored response repeats usage that has been counted.
     await client.responses.retrieve("resp_1").asResponse();
     assert.deepEqual(await usedWhenIdle(rq, "images"), { calls: 2, input: 50, output: 4000 });
+  });
+
+  test("the local fallback debits the usage above an estimate", async (t) => {
+    const limits = { output: daily("output", 1000) };
+    const { rq } = connect(t, NOWHERE, { patienceMs: 100, onUnavailable: { local: 1, limits } });
+    const provider = await account("local", { output: 450 });
+    await openai(rq.fetch("local"), provider.url).chat.completions.create(chat);
+    await setImmediate();
+    assert.equal(await rq.tryAcquire("local", { load: { output: 551 } }), null);
+    await rq.acquire("local", { load: { output: 550 }, timeoutMs: 0 }, () => {});
   });
 
   test("close sends the usage of a response that has just ended", async (t) => {

@@ -4,7 +4,7 @@ import type { Feedback, Load, Resource } from "../types.js";
 import type { Estimates } from "./estimates.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
-import { classify, rulesFor, statusOf } from "./rejections.js";
+import { classify, statusOf } from "./rejections.js";
 import type { Endpoint, Prompt } from "./request.js";
 import { httpDate } from "./times.js";
 import { Meter, type Used } from "./usage.js";
@@ -67,7 +67,7 @@ export class Attempt {
       const isStream = type.includes("text/event-stream");
       const isReadable = prompt !== undefined || isStream || type.includes("json");
       if (this.#countsTokens && isReadable) this.meter = new Meter(endpoint, status, isStream);
-    } else if (rulesFor(endpoint.provider, status).some((rule) => rule.paths)) {
+    } else if (status >= 400) {
       this.meter = new Meter(endpoint, status, false);
     }
   }

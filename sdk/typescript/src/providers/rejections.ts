@@ -20,7 +20,7 @@ interface Rule {
 
 const RULES: Record<string, Rule[]> = PROVIDERS.rejections;
 
-export function rulesFor(provider: Provider, status: number): Rule[] {
+function rulesFor(provider: Provider, status: number): Rule[] {
   return provider.rejections
     .flatMap((list) => RULES[list] ?? [])
     .filter((rule) => rule.status.includes(status));
