@@ -6,8 +6,10 @@ import type { ResourceView } from "./types.js";
 import { isObject } from "./validate.js";
 
 const FRESH_MS = 60_000;
-/** Time for one read, and until a failed read is repeated. */
-const READ_MS = 1000;
+/** Time for one read. It allows for a busy process at its start, when the first headers matter most. */
+const READ_MS = 3000;
+/** Time until a failed read is repeated. */
+const RETRY_MS = 1000;
 
 interface Entry<View> {
   view?: View | undefined;
@@ -49,9 +51,12 @@ export class ResourceCache<View = ResourceView> {
   }
 
   async #read(name: string, entry: Entry<View>): Promise<void> {
-    let retryMs = READ_MS;
+    let retryMs = RETRY_MS;
     try {
-      const reply = await this.cluster.call(resourceCall("GET", name, this.suffix), { budgetMs: READ_MS });
+      const reply = await this.cluster.call(resourceCall("GET", name, this.suffix), {
+        budgetMs: READ_MS,
+        share: 1 / 3,
+      });
       this.store(name, reply.body);
     } catch (error) {
       if (error instanceof AuthError) {

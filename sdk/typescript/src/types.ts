@@ -178,12 +178,18 @@ export interface Stats {
       reserved?: number;
       remaining: number;
       utilization: number;
+      /** True for the quota of a preset without numbers, which stands for an unknown one. */
+      open?: boolean;
       /** The units per window that an adaptive limit admits now. Present only while below the quota. */
       pace?: number;
       /** The reason for the pace. */
       pace_cause?: Open<"provider_limit" | "throttled" | "starting">;
       /** The last `limit` that a client observed. */
       provider_limit?: number;
+      /** The units that an observed `remaining` has debited, and that `resume` would clear. */
+      debited?: number;
+      /** Present if `provider_limit` differs much from the quota. It has the command that corrects it. */
+      warning?: string;
     }
   >;
   /** The number of blocks that nodes have reserved for fast grants. */
