@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import re
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,28 +14,51 @@ from langchain_core.messages import AIMessage
 
 import ratequeue
 from ratequeue import _usage
-from ratequeue._providers import profiles, response
+from ratequeue._core.feedback import Feedback
+from ratequeue._providers import caps, profiles, response
+from ratequeue._providers.estimates import Estimates
+from ratequeue._providers.exchange import Ending, Exchange
 from ratequeue._providers.request import ProviderRequest
-from ratequeue._providers.response import ProviderResponse
 
 SHARED = Path(__file__).parents[2] / "conformance"
 CASES = json.loads((SHARED / "provider_cases.json").read_text(encoding="utf-8"))
-GENERATE = {"gemini": "/models/m:generateContent", "anthropic": "/v1/messages"}
+JSON = {"content-type": "application/json"}
 STREAM = {"content-type": "text/event-stream; charset=utf-8"}
 
 
 def cases(table: str) -> pytest.MarkDecorator:
-    return pytest.mark.parametrize("case", CASES[table], ids=lambda case: f"{case['provider']}: {case.get('name', '')}")
+    return pytest.mark.parametrize(
+        "case", CASES[table], ids=lambda case: f"{case.get('provider', table)}: {case.get('name', '')}"
+    )
 
 
-def reader(provider: str, status: int, headers: dict[str, str]) -> ProviderResponse:
-    request = ProviderRequest(profiles.named(provider), "POST", GENERATE.get(provider, "/chat/completions"), b"{}")
-    return ProviderResponse(request, status, headers)
+def expanded(body: str) -> bytes:
+    return re.sub("<([0-9]+)>", lambda found: "x" * int(found[1]), body).encode()
 
 
-def used(read: ProviderResponse) -> dict[str, int]:
-    amounts = {"input": read.usage.input, "output": read.usage.output}
-    return {name: amount for name, amount in amounts.items() if amount is not None}
+def request_of(case: Any, body: bytes = b"{}") -> ProviderRequest:
+    profile = profiles.named(case["provider"])
+    default = profiles.data()["formats"][profile["format"]]["generate"][0] if profile["format"] else ""
+    url = f"http://{case.get('host', '127.0.0.1')}{case.get('path', '/x' + default)}"
+    return ProviderRequest(profile, case.get("method", "POST"), url, body)
+
+
+def load_of(request: ProviderRequest, estimates: Estimates, view: Any = None) -> Any:
+    if not request.has_prompt:
+        return {} if request.format else 1
+    return estimates.capped(estimates.load(request, view), view, 0)
+
+
+def feedback_of(case: Any, headers: dict[str, str], chunks: list[bytes], ending: Ending = "eof") -> Feedback:
+    """Returns all the feedback for a response, early or not."""
+    request, estimates = request_of(case), Estimates()
+    exchange = Exchange(request, case.get("resource", "r"), load_of(request, estimates), estimates, estimated=True)
+    reader = exchange.receive(case.get("status", 200), headers, CASES["now_unix"])
+    exchange.view = {"limits": CASES["limits"]}
+    early = exchange.early() or Feedback()
+    for chunk in chunks:
+        reader.feed(chunk)
+    return early.merged(exchange.finish(ending))
 
 
 @pytest.mark.parametrize("name", ["providers.json", "presets.json"])
@@ -49,38 +73,65 @@ def test_detection(case: Any) -> None:
 
 @cases("requests")
 def test_load_and_model(case: Any) -> None:
-    request = ProviderRequest(profiles.named(case["provider"]), case["method"], case["path"], case["body"].encode())
-    assert (request.load(400), request.model()) == (case["load"], case["model"])
+    request = request_of(case, expanded(case["body"]))
+    assert load_of(request, Estimates()) == case["load"]
+    assert (request.model or (None, False)) == (case["model"], case.get("model_optional", False))
 
 
 @cases("usage")
 def test_usage_in_a_body(case: Any) -> None:
-    read = reader(case["provider"], 200, {})
-    read.feed(case["body"].encode())
-    read.finish(eof=True)
-    assert used(read) == case["used"]
+    assert (feedback_of(case, JSON, [expanded(case["body"])]).used or {}) == case["used"]
 
 
 @cases("streams")
 def test_usage_in_a_stream(case: Any) -> None:
-    body = case["body"].encode()
+    body = expanded(case["body"])
     for size in (len(body), 1):
-        read = reader(case["provider"], 200, STREAM)
-        for start in range(0, len(body), size):
-            read.feed(body[start : start + size])
-        read.finish(case["eof"])
-        assert (used(read), read.outcome) == (case["used"], case["outcome"])
+        chunks = [body[start : start + size] for start in range(0, len(body), size)]
+        feedback = feedback_of(case, STREAM, chunks, "eof" if case["eof"] else "closed")
+        assert (feedback.used or {}, feedback.outcome) == (case["used"], case["outcome"])
+        assert feedback.retry_after_ms == case.get("retry_after_ms")
 
 
 @cases("responses")
 def test_feedback(case: Any) -> None:
-    read = reader(case["provider"], case["status"], case["headers"])
-    read.feed(case["body"].encode())
-    read.finish(eof=True)
-    delay = read.retry_after(CASES["now_unix"])
-    assert read.outcome == case["outcome"]
-    assert (None if delay is None else delay * 1000) == case["retry_after_ms"]
-    assert {**read.observed(CASES["limits"]), **read.exhausted(CASES["limits"])} == case["observed"]
+    feedback = feedback_of(case, case["headers"], [expanded(case["body"])])
+    assert (feedback.outcome, feedback.retry_after_ms) == (case["outcome"], case["retry_after_ms"])
+    assert feedback.observed == case["observed"]
+
+
+@cases("caps")
+def test_limits_cap_an_estimate(case: Any) -> None:
+    assert caps.apply(caps.of_limits(case["limits"]), case["load"]) == case["capped"]
+
+
+@cases("too_large")
+def test_a_rejection_caps_an_estimate_for_a_minute(case: Any) -> None:
+    estimates = Estimates()
+    estimates.note_rejection(case["detail"], case["load"], now=0)
+    assert estimates.capped(case["load"], None, now=59) == case["capped"]
+    assert estimates.capped(case["load"], None, now=61) == case["load"]
+
+
+@cases("exchanges")
+def test_a_sequence_of_exchanges(case: Any) -> None:
+    estimates, view = Estimates(), case.get("resource")
+    for step in (each for each in case["steps"] for _ in range(each.get("times", 1))):
+        request = request_of({**case, **step}, expanded(step["request"]))
+        load = load_of(request, estimates, view)
+        assert load == step.get("load", load), step
+
+        exchange = Exchange(request, "r", load, estimates, estimated=True)
+        ending = step.get("end", "eof")
+        if ending not in ("unsent", "no_response"):
+            headers = {**(STREAM if "stream" in step else JSON), **step.get("headers", {})}
+            reader = exchange.receive(step.get("status", 200), headers, CASES["now_unix"])
+            exchange.view = view
+            reader.feed(expanded(step.get("stream", step.get("body", ""))))
+        assert (exchange.early() or Feedback()).used == step.get("early"), step
+        feedback = exchange.finish("broken" if ending == "no_response" else ending)
+        assert feedback.outcome == step.get("outcome", "ok"), step
+        assert "used" not in step or (feedback.used or {}) == step["used"], step
 
 
 @pytest.mark.parametrize("case", profiles.data("presets.json")["cases"])
@@ -101,9 +152,8 @@ def test_every_preset_takes_all_of_its_limits() -> None:
 
 @pytest.mark.parametrize("body", [b"[" * 100_000, b'{"messages": "\\ud800", "max_tokens": 1e400}', b"\xff\xfe\x00"])
 def test_a_hostile_request_body_has_a_valid_load(body: bytes) -> None:
-    load = ProviderRequest(profiles.named("openai"), "POST", "/chat/completions", body).load(400)
-    assert isinstance(load, dict)
-    assert load["output"] == 400
+    load = load_of(request_of({"provider": "openai"}, body), Estimates())
+    assert load["output"] == 200
     assert 0 < load["input"] <= len(body)
 
 
@@ -113,11 +163,8 @@ def test_buffering_is_bounded(
 ) -> None:
     monkeypatch.setattr(response, "BUFFER_MAX", 100)
     caplog.set_level(logging.DEBUG, "ratequeue")
-    read = reader("openai", 200, headers)
-    read.feed(b" " * 101)
-    read.feed(b'\ndata: {"usage": {"prompt_tokens": 1, "completion_tokens": 1}}\n')
-    read.finish(eof=True)
-    assert used(read) == {}
+    chunks = [b" " * 101, b'\ndata: {"usage": {"prompt_tokens": 1, "completion_tokens": 1}}\n']
+    assert feedback_of({"provider": "openai"}, headers, chunks).used is None
     assert "larger than 100 bytes" in caplog.text
 
 

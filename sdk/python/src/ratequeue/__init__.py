@@ -16,6 +16,7 @@ import atexit
 
 from . import presets
 from ._core.durations import Duration
+from ._core.feedback import Observation
 from ._core.local import Local, local
 from ._core.resource import (
     FeedbackSettings,
@@ -72,6 +73,7 @@ __all__ = [
     "LoadTooLarge",
     "Local",
     "NotFound",
+    "Observation",
     "Paused",
     "QueueFull",
     "QueueSettings",

@@ -11,6 +11,7 @@ import threading
 import warnings
 import weakref
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any, Generic, Optional, Protocol, TypeVar
 
@@ -18,7 +19,7 @@ from . import _usage
 from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import Flow, MakeFlow
-from ._core.feedback import Feedback, Outcome, checked
+from ._core.feedback import Feedback, Observed, Outcome, checked
 from ._core.flows import Core, Grant, Release
 from ._core.log import log, warn_once
 from ._core.wire import AcquireRequest, Load
@@ -145,6 +146,12 @@ class LeaseState(Generic[E]):
         except RuntimeError as error:
             log.debug("feedback for lease %s is left to its release: %s", self.id, error)
             self._in_flight = None
+
+    def add_final_feedback(self, feedback: Feedback) -> None:
+        """Defers feedback to the release. Its ``observed`` does not make the caller wait for the release of a fast lease."""
+        self.add_feedback(replace(feedback, observed={}), defer=True)
+        with self._lock:
+            self._queued = self._queued.merged(Feedback(observed=feedback.observed))
 
     def _send_feedback(self) -> Flow[None]:
         """Sends queued feedback, one request at a time. Feedback that fails is queued again."""
@@ -295,15 +302,15 @@ class BaseLease(Generic[E]):
         *,
         outcome: Optional[Outcome] = None,
         retry_after: Optional[float] = None,
-        observed: Optional[Mapping[str, int]] = None,
+        observed: Optional[Observed] = None,
         used: Optional[Load] = None,
         defer: bool = False,
     ) -> None:
         """Reports how the provider responded. Returns at once, and may be called from any thread.
 
         ``outcome``: ``"throttled"`` pauses the resource for all clients, for ``retry_after`` seconds if given; ``"failed"`` is
-        only counted. ``observed``: the units that the provider has left, by limit name. ``used``: the usage so far; any excess
-        over the load is debited.
+        only counted. ``observed``: the units that the provider has left, by limit name, as a number or as an
+        :class:`~ratequeue.Observation`. ``used``: the usage so far; any excess over the load is debited.
 
         The report is sent in the background. With ``defer`` it is sent with the release instead, and ``used`` is the final
         usage, as in :meth:`report`. Has no effect on a released or degraded lease. Raises only

@@ -17,9 +17,10 @@ _LANGCHAIN_COUNTS_CACHED = ("openai", "azure_openai", "google_genai", "google_ve
 class Tally:
     """The usage of one response, collected from its body or from the events of its stream. None means unknown."""
 
-    def __init__(self) -> None:
-        self.input: Optional[int] = None
-        self.output: Optional[int] = None
+    def __init__(self, input: Optional[int] = None, output: Optional[int] = None) -> None:
+        self.input = input
+        self.output = output
+        self.output_reports = 0
         self._total: Optional[int] = None
 
     def add(self, response: Any, provider: Optional[str] = None) -> bool:
@@ -27,25 +28,24 @@ class Tally:
         response = _unwrap(response)
         return self.read(response, _counts_cached(response) if provider is None else named(provider)["counts_cached"])
 
-    def read(self, body: Any, counts_cached: bool) -> bool:
+    def read(self, body: Any, counts_cached: bool, generates: bool = True) -> bool:
         """Reads a body or an event. Returns True if it has usage."""
         shapes = data()["usage"]
-        usage = next(select(body, *shapes["roots"]), None)
-        input_only = usage is None
-        if input_only and (usage := next(select(body, *shapes["input_only_roots"]), None)) is None:
-            return False
-
-        prompt, output, total, cached = (_sum(usage, shapes[part]) for part in ("input", "output", "total", "cached"))
-        if output is None and prompt is not None and total is not None and total >= prompt:
-            output = total - prompt
-        free = 0 if counts_cached else cached or 0
-        if prompt is not None:
-            self.input = max(0, prompt - free)
-        if output is not None and not input_only:
-            self.output = output
-        if total is not None:
-            self._total = max(0, total - free)
-        return (prompt, output, total) != (None, None, None)
+        for roots in ("roots", "input_only_roots"):
+            for usage in select(body, *shapes[roots]):
+                prompt, output, total = _counts(usage, generates)
+                if (prompt, output, total) == (None, None, None):
+                    continue
+                free = 0 if counts_cached else _sum(usage, shapes["cached"]) or 0
+                if prompt is not None:
+                    self.input = max(0, prompt - free)
+                if output is not None and roots == "roots":
+                    self.output = output
+                    self.output_reports += 1
+                if total is not None:
+                    self._total = max(0, total - free)
+                return True
+        return False
 
     def used(self, load: Load) -> Optional[Load]:
         """Returns the usage in the form of ``load``, or None if nothing is known. Unknown parts keep their load."""
@@ -68,10 +68,28 @@ def used(response: Any, load: Load, provider: Optional[str] = None) -> Optional[
     return tally.used(load)
 
 
+def _counts(usage: Any, generates: bool) -> tuple[Optional[int], Optional[int], Optional[int]]:
+    """Returns the input, the output and the total of a usage object."""
+    shapes = data()["usage"]
+    parts = list(select(usage, shapes["parts"] + ".*"))
+
+    def with_parts(alternatives: list[list[str]]) -> Optional[int]:
+        own, summed = _sum(usage, alternatives), sum(_sum(part, alternatives) or 0 for part in parts)
+        return min(summed, COUNT_MAX) if summed > (own or 0) else own
+
+    prompt, output, total = with_parts(shapes["input"]), with_parts(shapes["output"]), _sum(usage, shapes["total"])
+    if not generates and prompt is None and output is None:
+        prompt = total
+    if prompt is not None and total is not None and total >= prompt:
+        # Some providers count reasoning or audio only in the total.
+        output = max(output or 0, total - prompt)
+    return prompt, output, total
+
+
 def _sum(usage: Any, alternatives: list[list[str]]) -> Optional[int]:
     for first, *others in alternatives:
         if (amount := count(usage, first)) is not None:
-            return amount + sum(count(usage, path) or 0 for path in others)
+            return min(amount + sum(count(usage, path) or 0 for path in others), COUNT_MAX)
     return None
 
 

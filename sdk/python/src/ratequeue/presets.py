@@ -2,8 +2,11 @@
 
     client.resources.put("openai/gpt-4o", ratequeue.presets.openai(rpm=500, tpm=90_000))
 
-Pass the provider's own numbers, at least one. Each argument becomes the limit of the same name: ``rpm`` and ``rpd`` are
-requests per minute and day, ``tpm`` and ``tpd`` tokens, ``itpm`` and ``otpm`` input and output tokens per minute.
+Each argument becomes the limit of the same name: ``rpm`` and ``rpd`` are requests per minute and day, ``tpm`` and ``tpd``
+tokens, ``itpm`` and ``otpm`` input and output tokens per minute. A number is a ceiling, below which the resource follows the
+provider. Without any, the resource has all the limits and finds their quotas, which needs RateQueue 0.3.0:
+
+    client.templates.put("openai", ratequeue.presets.openai(), match="openai/*")
 """
 
 from __future__ import annotations
@@ -11,8 +14,9 @@ from __future__ import annotations
 import copy
 from typing import Optional, cast
 
-from ._core.resource import ResourceSettings
+from ._core.resource import OPEN_QUOTA, ResourceSettings
 from ._core.wire import LOAD_MAX, is_integer
+from ._definitions import expand_limit
 from ._providers.profiles import data
 from .errors import ConfigurationError
 
@@ -50,15 +54,10 @@ def groq(
 
 def _expand(name: str, **quotas: Optional[int]) -> ResourceSettings:
     preset = copy.deepcopy(data("presets.json")["presets"][name])
+    given = {limit: quota for limit, quota in quotas.items() if quota is not None}
     limits = {}
-    for limit, quota in quotas.items():
-        if quota is None:
-            continue
+    for limit, quota in (given or dict.fromkeys(preset["limits"], OPEN_QUOTA)).items():
         if not is_integer(quota, 1, LOAD_MAX):
             raise ConfigurationError(f"{limit} is {quota!r}: expected an integer from 1 to 2**53")
-        settings = limits[limit] = {**preset["limits"][limit], "quota": int(quota)}
-        if "burst_ms" in settings:
-            settings["burst"] = max(1, settings["quota"] * settings.pop("burst_ms") // settings["window_ms"])
-    if not limits:
-        raise ConfigurationError(f"the preset {name} needs at least one of {', '.join(quotas)}")
+        limits[limit] = expand_limit(preset["limits"][limit], int(quota))
     return cast(ResourceSettings, {"limits": limits, **preset["settings"]})

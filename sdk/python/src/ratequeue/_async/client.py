@@ -7,7 +7,7 @@ import functools
 from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional
 
-from .. import _limited, _twins
+from .. import _definitions, _limited, _twins
 from .._acquire import reraise, return_none
 from .._core import admin, responses
 from .._core.admin import Resource
@@ -46,8 +46,9 @@ class Resources:
 
         ``if_version`` requires that version, and ``create_only`` requires that the resource does not exist. Raises
         :class:`Conflict` if the condition fails or the resource is in another region, and :class:`ConfigurationError`.
+        A cluster older than 0.3.0 gets a preset in its 0.2.0 form, with a warning.
         """
-        return await self._client._read(admin.RESOURCES.put(name, resource, if_version, create_only))
+        return self._client._cached(await self._client._put(admin.RESOURCES, name, resource, if_version, create_only))
 
     async def get(self, name: str) -> Resource:
         """Returns a resource. Raises :class:`NotFound`."""
@@ -72,7 +73,7 @@ class Resources:
         return await self._client._read(admin.pause(name, duration, reason))
 
     async def resume(self, name: str) -> Resource:
-        """Ends a pause, and returns the resource. Raises :class:`NotFound`."""
+        """Ends a pause, resets the pace and the debits from ``observed``, and returns the resource. Raises :class:`NotFound`."""
         return await self._client._read(admin.resume(name))
 
     def list(self, *, prefix: Optional[str] = None, template: Optional[str] = None) -> AsyncIterator[Resource]:
@@ -107,7 +108,7 @@ class Templates:
         errors are those of :meth:`Resources.put`.
         """
         body = template if match is None else {**template, "match": match}
-        return await self._view(admin.TEMPLATES.put(name, body, if_version, create_only))
+        return responses.view(await self._client._put(admin.TEMPLATES, name, body, if_version, create_only))
 
     async def get(self, name: str) -> Resource:
         """Returns a template, with the number of its ``instances``. Raises :class:`NotFound`."""
@@ -264,8 +265,8 @@ class AsyncClient:
         Works with an acquire-only key. The result is cached and refreshed in the background about once a minute, so only the
         first call waits for the server, for at most a second.
         """
-        runner = await self._runners.current()
-        return await runner.run(self._core.limits(check_name(resource)))
+        view = await self._resource(check_name(resource))
+        return None if view is None else view["limits"]
 
     def leases(
         self, resource: str, state: Optional[Literal["held", "waiting"]] = None
@@ -313,8 +314,22 @@ class AsyncClient:
         self._runners = AsyncRunners(self._core)
         self._twin = None
 
+    async def _resource(self, name: str, fresh: bool = False) -> Optional[Mapping[str, Any]]:
+        runner = await self._runners.current()
+        return await runner.run(self._core.resource(name, fresh))
+
+    async def _put(
+        self, kind: admin.Collection, name: str, body: Mapping[str, Any], if_version: Optional[int], create_only: bool
+    ) -> Response:
+        build = functools.partial(kind.put, name, if_version=if_version, create_only=create_only)
+        runner = await self._runners.current()
+        return await runner.run(_definitions.put(self._core, name, body, build))
+
     async def _read(self, request: Request) -> dict[str, Any]:
-        view = responses.view(await self._send(request))
+        return self._cached(await self._send(request))
+
+    def _cached(self, response: Response) -> dict[str, Any]:
+        view = responses.view(response)
         self._core.known.store(copy.deepcopy(view))
         return view
 

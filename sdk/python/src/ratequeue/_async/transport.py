@@ -10,9 +10,11 @@ import httpx
 
 from .. import _limited
 from .._core.wire import Load
+from .._providers.exchange import Ending
 from .._wrap import context, httpx_like
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import ConfigurationError, RateQueueError
+from . import attempts
 from .client import AsyncClient
 from .functions import shared
 from .lease import Lease
@@ -39,11 +41,12 @@ class _LeasedStream:
         try:
             async for part in self._stream:
                 self._tee.feed(part)
+                self._attempt.report_early(self._lease)
                 yield part
         except Exception:
-            await self._release(failed=True)
+            await self._release("broken")
             raise
-        await self._release(eof=True)
+        await self._release("eof")
 
     async def aclose(self) -> None:
         try:
@@ -52,11 +55,11 @@ class _LeasedStream:
             finally:
                 await self._stream.aclose()
         finally:
-            await self._release()
+            await self._release("closed")
 
     async def _read_discarded_error(self) -> None:
         """Reads an error that an SDK closes unread before a retry: only its body shows whether to pause."""
-        response = self._attempt.response
+        response = self._attempt.exchange.response
         if not (self._unread and response is not None and response.needs_error_body):
             return
         self._unread = False
@@ -68,8 +71,8 @@ class _LeasedStream:
                 if size > ERROR_BODY_MAX:
                     break
 
-    async def _release(self, *, eof: bool = False, failed: bool = False) -> None:
-        self._attempt.finish(self._lease, eof=eof, failed=failed)
+    async def _release(self, ending: Ending) -> None:
+        self._attempt.finish(self._lease, ending)
         await self._lease._release(wait=False)
 
 
@@ -79,14 +82,13 @@ async def _send(policy: Policy, transport: Any, request: Any) -> Any:
         return await _exchange(policy.client(AsyncClient, shared), planned, granted, transport, request)
     try:
         attempt = httpx_like.attempt(policy, request)
-        if attempt is None:
-            return await transport.handle_async_request(request)
-        client: AsyncClient = policy.client(AsyncClient, shared)
-        lease = await client.acquire(attempt.resource, attempt.load, **attempt.options).open()
+        lease = None if attempt is None else await attempts.acquire(policy.client(AsyncClient, shared), attempt)
     except RateQueueError as error:
         httpx_like.prevent_sdk_retry(error, policy, request)
         raise
-    return await _exchange(client, attempt, lease, transport, request)
+    if attempt is None or lease is None:
+        return await transport.handle_async_request(request)
+    return await _exchange(policy.client(AsyncClient, shared), attempt, lease, transport, request)
 
 
 async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
@@ -94,9 +96,7 @@ async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, transpo
     response = None
     try:
         response = await transport.handle_async_request(request)
-        reader = attempt.receive(response.status_code, response.headers)
-        if reader.remaining or reader.needs_error_body:
-            attempt.observe(lease, await client.limits(attempt.resource))
+        reader = await attempts.receive(client, attempt, lease, response.status_code, response.headers)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).AsyncByteStream)
             response.stream = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
@@ -104,12 +104,12 @@ async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, transpo
         # The transport has already read the body, as caches and mock transports do.
         reader.feed(response.content)
     except BaseException as error:
-        attempt.finish(lease, failed=isinstance(error, Exception))
+        attempt.finish(lease, httpx_like.ending(error, request))
         await lease._release(wait=False)
         if response is not None:
             await response.aclose()
         raise
-    attempt.finish(lease, eof=True)
+    attempt.finish(lease, "eof")
     await lease._release(wait=False)
     return response
 

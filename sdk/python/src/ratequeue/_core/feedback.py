@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal, Optional
+from typing import Any, Literal, Optional, TypedDict, Union
 
 from ..errors import ConfigurationError
 from . import wire
@@ -14,6 +14,23 @@ Outcome = Literal["ok", "failed", "throttled"]
 _BY_SEVERITY: tuple[Outcome, ...] = ("ok", "failed", "throttled")
 
 
+class _Remaining(TypedDict):
+    remaining: int
+    """The units that the provider has left."""
+
+
+class Observation(_Remaining, total=False):
+    """A provider's report about one of its quotas. Servers older than 0.3.0 get only ``remaining``."""
+
+    limit: int
+    """The provider's own quota, for the same window as the limit. An adaptive resource follows it."""
+    reset_ms: int
+    """Milliseconds until the provider's quota is restored, which ends the debit."""
+
+
+Observed = Mapping[str, Union[int, Observation]]
+
+
 @dataclass(frozen=True)
 class Feedback:
     """A validated report about the work done under a lease. An empty report is falsy."""
@@ -21,7 +38,7 @@ class Feedback:
     used: Optional[Load] = None
     outcome: Outcome = "ok"
     retry_after_ms: Optional[int] = None
-    observed: Mapping[str, int] = field(default_factory=dict)
+    observed: Mapping[str, Observation] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         return bool(self.fields())
@@ -32,7 +49,7 @@ class Feedback:
             "used": self.used,
             "outcome": None if self.outcome == "ok" else self.outcome,
             "retry_after_ms": self.retry_after_ms,
-            "observed": {name: {"remaining": left} for name, left in self.observed.items()} or None,
+            "observed": dict(self.observed) or None,
         }
         return {name: value for name, value in fields.items() if value is not None}
 
@@ -44,6 +61,10 @@ class Feedback:
         delays = [ms for ms in (self.retry_after_ms, newer.retry_after_ms) if ms is not None]
         outcome = max(self.outcome, newer.outcome, key=_BY_SEVERITY.index)
         return Feedback(used, outcome, max(delays, default=None), {**self.observed, **newer.observed})
+
+    def only_remaining(self) -> Feedback:
+        """Drops the fields of ``observed`` that a server older than 0.3.0 rejects."""
+        return replace(self, observed={name: {"remaining": seen["remaining"]} for name, seen in self.observed.items()})
 
     def reduced(self) -> Feedback:
         """Drops the part that a server most likely rejected: ``observed``, then the outcome, then the usage."""
@@ -63,7 +84,7 @@ def checked(
     used: Optional[Load],
     outcome: Optional[Outcome],
     retry_after: Optional[float],
-    observed: Optional[Mapping[str, int]],
+    observed: Optional[Observed],
 ) -> Feedback:
     """Validates the arguments of :meth:`ratequeue.Lease.feedback`. Raises :class:`ConfigurationError`."""
     if outcome is not None and outcome not in _BY_SEVERITY:
@@ -76,5 +97,22 @@ def checked(
         None if used is None else wire.check_load("used", used),
         outcome or "ok",
         None if retry_after is None else wire.milliseconds("retry_after", retry_after, 0),
-        {name: wire.check_amount(f"observed[{name!r}]", left) for name, left in (observed or {}).items()},
+        {name: _observation(f"observed[{name!r}]", seen) for name, seen in (observed or {}).items()},
     )
+
+
+def _observation(where: str, seen: Any) -> Observation:
+    if not isinstance(seen, Mapping):
+        return {"remaining": wire.check_amount(where, seen)}
+    if "remaining" not in seen or not seen.keys() <= {"remaining", "limit", "reset_ms"}:
+        raise ConfigurationError(f"{where} is {seen!r}: expected remaining, and optionally limit and reset_ms")
+    observation: Observation = {"remaining": wire.check_amount(f"{where}['remaining']", seen["remaining"])}
+    if (limit := seen.get("limit")) is not None:
+        if not wire.is_integer(limit, 1, wire.LOAD_MAX):
+            raise ConfigurationError(f"{where}['limit'] is {limit!r}: expected an integer from 1 to 2**53")
+        observation["limit"] = int(limit)
+    if (reset_ms := seen.get("reset_ms")) is not None:
+        if not wire.is_integer(reset_ms, 0, wire.DURATION_MS_MAX):
+            raise ConfigurationError(f"{where}['reset_ms'] is {reset_ms!r}: expected an integer from 0 to 31 days")
+        observation["reset_ms"] = int(reset_ms)
+    return observation

@@ -6,20 +6,21 @@ import functools
 import json
 import logging
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Callable, Optional
+from typing import Any, Callable, Optional, TypeVar
 
-from ..errors import AuthError, LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout
+from ..errors import AuthError, LeaseLost, NotFound, RateQueueError, Rejected, Unavailable, WaitTimeout
 from . import admin, polls, responses, retry, wire
 from .clock import now
 from .effects import Background, Flow, Park, Progress, Sleep
 from .feedback import Feedback
-from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache
-from .local import Local, LocalLimiter, supported
+from .limits import FRESH_FOR, RESOURCES_MAX, RETRY_AFTER, LimitsCache, View
+from .local import Local, LocalLimiter, enforced
 from .log import log, warn_once
 from .lru import LruMap
 from .nodes import Nodes
+from .resource import open_limits
 from .responses import LeaseView
 from .retry import PollInterrupted
 from .settings import OnUnavailable, Settings
@@ -44,6 +45,10 @@ PARK_MAX = 4.0
 """Range of the seconds between the polls of a parked waiter. The maximum is below a long poll's duration."""
 PARKED_MANY = 32
 """Number of parked waiters beyond which all use the longer interval, so that polling costs about as much as long polls."""
+OLDER_SERVER_FOR = 600.0
+"""Seconds for which ``observed`` has only ``remaining``, after a server has rejected its other fields."""
+
+T = TypeVar("T")
 
 _NOT_RELEASED = "lease %s could not be released and will expire: %s"
 
@@ -103,6 +108,10 @@ class Core:
         self.nodes = Nodes(settings.urls)
         self.clock = clock
         self.known = LimitsCache(clock)
+        self._stats = LimitsCache(clock)
+        """The stats of resources with open quotas, whose pace ``local()`` needs."""
+        self._learned: LruMap[Any] = LruMap(RESOURCES_MAX)
+        self._older_server_until = float("-inf")
         self.batch_disabled_until: dict[tuple[str, str], float] = {}
         """Batch routes that were found to be unsupported, by node URL and path."""
         self._down_until: LruMap[float] = LruMap(RESOURCES_MAX)
@@ -114,6 +123,7 @@ class Core:
         self._lock = threading.Lock()
         self._limiters.clear()
         self.known.after_fork()
+        self._stats.after_fork()
         self.nodes = Nodes(self.settings.urls)
 
     def send(
@@ -169,9 +179,11 @@ class Core:
                     with self._lock:
                         self._down_until.store(request.name, self.clock() + DOWN_FOR)
                 else:
-                    for resource in request.resources:
-                        if isinstance(choice, Local) and self.known.claim_refresh(resource):
-                            yield Background(functools.partial(self._read_limits, resource))
+                    for resource in request.resources if isinstance(choice, Local) else ():
+                        if self.known.claim_refresh(resource):
+                            yield Background(functools.partial(self._read_for_fallback, resource))
+                        elif self._claim_stats(resource):
+                            yield Background(functools.partial(self._read_stats, resource))
                     return grant
 
             degraded = yield from self._fall_back(request, began, choice, cause)
@@ -370,8 +382,7 @@ class Core:
 
     def _limiter(self, resource: str, choice: Local) -> Optional[LocalLimiter]:
         """Returns the local limiter of a resource, or None if its limits are unknown."""
-        view = self.known.get(resource) or {}
-        limits = supported(resource, view.get("limits", {})) or choice.limits
+        limits = enforced(resource, self.known.get(resource) or {}, self._stats.get(resource) or {}, choice.limits)
         if not limits:
             return None
         with self._lock:
@@ -380,34 +391,64 @@ class Core:
             limiter.resize(limits, choice.fraction)
         return limiter
 
+    def _read_for_fallback(self, resource: str) -> Flow[None]:
+        yield from self._read_limits(resource)
+        if self._claim_stats(resource):
+            yield from self._read_stats(resource)
+
+    def _claim_stats(self, resource: str) -> bool:
+        return bool(open_limits(self.known.get(resource) or {})) and self._stats.claim_refresh(resource)
+
+    def _read_stats(self, resource: str) -> Flow[None]:
+        try:
+            stats = responses.view((yield from self.send(admin.stats(resource), 1.0)))
+        except RateQueueError as error:
+            log.debug("cannot read the pace of %s: %s", resource, error)
+        else:
+            self._stats.store({"name": resource, "limits": stats.get("limits")})
+
     def _wait_max(self, resource: str) -> float:
         """Returns the longest wait of a resource in seconds, as last known."""
         wait_ms_max = ((self.known.get(resource) or {}).get("queue") or {}).get("max_wait_ms")
         return float("inf") if wait_ms_max is None else wait_ms_max / 1000
 
-    def limits(self, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
-        """Returns the limits of a resource. Only the first use waits for the server."""
-        if resource not in self.known:
+    # Resources
+
+    def learned(self, resource: str, make: Callable[[], T]) -> T:
+        """Returns the object in which wrapped clients collect what they learn about a resource."""
+        with self._lock:
+            found: T = self._learned.get(resource) or make()
+            self._learned.store(resource, found)
+        return found
+
+    def resource(self, resource: str, fresh: bool = False) -> Flow[Optional[View]]:
+        """Returns a resource. Unless it must be ``fresh``, only the first use waits for the server."""
+        if fresh:
+            if isinstance((yield from self._read_limits(resource)), NotFound):
+                # The next acquire may create it from a template.
+                self.known.forget(resource)
+        elif resource not in self.known:
             yield from self._read_limits(resource)
         elif self.known.claim_refresh(resource):
             yield Background(functools.partial(self._read_limits, resource))
-        view = self.known.get(resource)
-        return None if view is None else view["limits"]
+        return self.known.get(resource)
 
-    def _read_limits(self, resource: str) -> Flow[None]:
-        """Reads a resource into the cache. Failures are logged, not raised."""
+    def _read_limits(self, resource: str) -> Flow[Optional[RateQueueError]]:
+        """Reads a resource into the cache. A failure is logged and returned."""
         try:
             view = responses.view((yield from self.send(admin.RESOURCES.get(resource), 1.0)))
         except AuthError as error:
             self.known.expire_in(resource, FRESH_FOR)
             message = "cannot read the limits of %s, which local() and rate-limit headers need: %s"
             warn_once(("limits", resource), message, resource, error)
+            return error
         except RateQueueError as error:
             self.known.expire_in(resource, max(RETRY_AFTER, getattr(error, "retry_after", None) or 0.0))
             log.debug("cannot read the limits of %s: %s", resource, error)
-        else:
-            self.known.store(view)
-            self.known.expire_in(resource, FRESH_FOR)
+            return error
+        self.known.store(view)
+        self.known.expire_in(resource, FRESH_FOR)
+        return None
 
     # Held leases
 
@@ -420,6 +461,7 @@ class Core:
     def report(self, lease: LeaseView, feedback: Feedback) -> Flow[bool]:
         """Sends feedback about a held lease. Returns False if it was not applied and should go with the release."""
         budget = min(self.settings.retry_timeout, RELEASE_FOR)
+        feedback = self._accepted(feedback)
         while feedback:
             try:
                 yield from self.send(wire.report(lease.id, feedback.fields()), budget)
@@ -455,6 +497,8 @@ class Core:
     def release_all(self, releases: Sequence[Release]) -> Flow[None]:
         """Releases leases of one group, in one batch if possible. Failures are logged, not raised."""
         left = list(releases)
+        if self.clock() < self._older_server_until:
+            left = [Release(release.lease, release.feedback.only_remaining()) for release in left]
         try:
             if len(left) > 1:
                 left = yield from self._release_batch(left)
@@ -490,6 +534,7 @@ class Core:
         """Releases a lease, dropping any feedback that the server rejects. Raises :class:`Unavailable` after ``seconds``."""
         until = self.clock() + seconds
         level = logging.DEBUG if lost else logging.WARNING
+        feedback = self._accepted(feedback)
         while True:
             try:
                 response = yield from self.send(wire.release(lease.id, feedback.fields()), seconds, until)
@@ -523,8 +568,16 @@ class Core:
         except Unavailable as error:
             log.log(logging.DEBUG if lost else logging.WARNING, _NOT_RELEASED, lease.id, error)
 
+    def _accepted(self, feedback: Feedback) -> Feedback:
+        """Returns feedback without the fields that the server is known to reject."""
+        return feedback.only_remaining() if self.clock() < self._older_server_until else feedback
+
     def _reduce(self, lease: LeaseView, feedback: Feedback, error: RateQueueError) -> Feedback:
         """Returns rejected feedback without its most likely cause, and logs what was dropped."""
+        if wire.rejects_field(error, "limit", "reset_ms") and (rest := feedback.only_remaining()) != feedback:
+            self._older_server_until = self.clock() + OLDER_SERVER_FOR
+            log.debug("the server is older than 0.3.0, so observed has only remaining: %s", error)
+            return rest
         rest = feedback.reduced()
         dropped = " and ".join(name for name in feedback.fields() if name not in rest.fields())
         if feedback.observed:

@@ -48,6 +48,10 @@ class LimitsCache:
         with self._lock:
             self._entries.store(resource, (self._clock() + seconds, self._entries.get(resource, (0.0, None))[1]))
 
+    def forget(self, resource: str) -> None:
+        with self._lock:
+            self._entries.pop(resource, None)
+
     def invalidate(self, resource: str) -> None:
         """Schedules an early refresh. The delay keeps a server that rejects every report from being read every time."""
         with self._lock:

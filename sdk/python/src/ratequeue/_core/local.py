@@ -17,7 +17,7 @@ from typing import Any, Optional, Union
 
 from ..errors import ConfigurationError
 from .log import warn_once
-from .resource import LimitSettings, window_ms
+from .resource import LimitSettings, open_limits, window_ms
 from .wire import LOAD_MAX, Load, is_integer, is_number
 
 DENOMINATOR_MAX = 10**9
@@ -40,6 +40,7 @@ def local(fraction: Union[float, Fraction], limits: Optional[Mapping[str, LimitS
     Use 1 / (number of processes). A float is rounded to the nearest fraction with a denominator of at most 10**9, so ``1 / 49`` of
     49 is 1. ``limits``, in the form of :meth:`ratequeue.Resources.put`, apply until the server's are known, which lets a process
     start during an outage. If no limits are known, or the load exceeds the share of one, the acquire fails as with ``"deny"``.
+    A limit of a preset without numbers has its last known pace as its quota.
     """
     if not is_number(fraction) or not 0 < fraction <= 1:
         raise ConfigurationError(f"local: the fraction is {fraction!r}: expected a number over 0 and at most 1")
@@ -63,7 +64,29 @@ def _is_supported(limit: Any) -> bool:
     return limit.get("kind") == "concurrency" or (limit.get("kind") == "rate" and window_ms(limit) is not None)
 
 
-def supported(resource: str, limits: Mapping[str, Any]) -> Mapping[str, Mapping[str, Any]]:
+def enforced(
+    resource: str, view: Mapping[str, Any], stats: Mapping[str, Any], given: Optional[Mapping[str, Mapping[str, Any]]]
+) -> Optional[Mapping[str, Mapping[str, Any]]]:
+    """Returns the limits to enforce from a resource, its stats and the user's limits. Any of them may be empty.
+
+    A share of an open quota would limit nothing, so its last known pace stands in, or else the user's limit of that name.
+    """
+    limits = dict(_supported(resource, view.get("limits", {})))
+    unknown = [name for name in open_limits(view) if name in limits]
+    for name in unknown:
+        pace = stats.get("limits", {}).get(name, {}).get("pace")
+        if is_integer(pace, 1, LOAD_MAX):
+            limits[name] = {**limits[name], "quota": pace}
+        elif given and name in given:
+            limits[name] = given[name]
+        else:
+            del limits[name]
+    if unknown and not any(limit["kind"] == "rate" for limit in limits.values()):
+        return given and {**limits, **given}
+    return limits or given
+
+
+def _supported(resource: str, limits: Mapping[str, Any]) -> Mapping[str, Mapping[str, Any]]:
     """Returns the limits that can be enforced locally. A newer server may have kinds that this client does not know."""
     for name, limit in limits.items():
         if not _is_supported(limit):

@@ -9,6 +9,8 @@ Algorithm = Literal["sliding_window", "token_bucket", "fixed_window"]
 Period = Literal["minute", "hour", "day", "week", "month"]
 Grants = Literal["committed", "fast"]
 
+OPEN_QUOTA = 10**12
+"""On an adaptive resource, a quota of at least this much means that the provider's quota is unknown."""
 _PERIOD_MS = {"minute": 60_000, "hour": 3_600_000, "day": 86_400_000, "week": 604_800_000, "month": 2_678_400_000}
 
 
@@ -16,6 +18,17 @@ def window_ms(limit: Mapping[str, Any]) -> Optional[int]:
     """Returns the window of a rate limit, or the nominal length of its calendar period; None if it has neither."""
     window = limit.get("window_ms") or _PERIOD_MS.get(str(limit.get("period")))
     return int(window) if isinstance(window, (int, float)) else None
+
+
+def is_adaptive(resource: Mapping[str, Any]) -> bool:
+    feedback = resource.get("feedback")
+    return isinstance(feedback, Mapping) and feedback.get("adaptive") is True
+
+
+def open_limits(resource: Mapping[str, Any]) -> list[str]:
+    """Returns the names of the rate limits whose quota is left to the provider."""
+    limits = resource["limits"].items() if is_adaptive(resource) else ()
+    return [name for name, limit in limits if limit.get("kind") == "rate" and limit.get("quota", 0) >= OPEN_QUOTA]
 
 
 class _Limit(TypedDict):
@@ -73,6 +86,8 @@ class FeedbackSettings(TypedDict, total=False):
     """Longest pause that a ``throttled`` report causes (default 60,000); 0 ignores such reports."""
     headroom_percent: int
     """Share of a limit's quota that is kept free below an observed ``remaining``: 0 (default) to 50."""
+    adaptive: bool
+    """Lowers each rate limit's pace to what the provider reports or accepts (default False). Needs RateQueue 0.3.0."""
 
 
 class LaneSettings(TypedDict, total=False):

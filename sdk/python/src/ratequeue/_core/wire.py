@@ -323,3 +323,8 @@ def not_a_node(response: Response) -> RateQueueError:
         f"{response.url} does not respond like a RateQueue node (status {response.status}): check base_url or RATEQUEUE_URL",
         status=response.status,
     )
+
+
+def rejects_field(error: RateQueueError, *fields: str) -> bool:
+    """Returns True if an older server rejected a request because it does not know one of the fields."""
+    return error.status in (400, 422) and any(f"unknown field `{field}`" in str(error) for field in fields)

@@ -32,11 +32,14 @@ def named(provider: str) -> Profile:
 def detect(url: str) -> str:
     """Returns the name of the provider that serves a URL."""
     parts = urlsplit(url)
-    host = f".{parts.hostname}"
     for rule in data()["detect"]:
-        if host.endswith("." + rule["host"]) if "host" in rule else rule["path"] in parts.path:
+        if is_within(parts.hostname, rule["host"]) if "host" in rule else rule["path"] in parts.path:
             return str(rule["provider"])
     return "http"
+
+
+def is_within(host: Optional[str], domain: str) -> bool:
+    return f".{host}".endswith(f".{domain}")
 
 
 def select(root: Any, *paths: str) -> Iterator[Any]:
@@ -61,13 +64,17 @@ def count(root: Any, *paths: str, minimum: int = 0) -> Optional[int]:
     return next((value for value in select(root, *paths) if type(value) is int and minimum <= value <= COUNT_MAX), None)
 
 
-def parse_object(text: bytes) -> Optional[dict[str, Any]]:
-    """Returns the JSON object in ``text``, or None if it holds anything else."""
+def contains(root: Any, paths: Iterable[str], parts: Iterable[str]) -> bool:
+    """Returns True if a string at one of the paths contains one of the parts."""
+    return any(part in text for text in select(root, *paths) if isinstance(text, str) for part in parts)
+
+
+def parse(text: bytes) -> Any:
+    """Returns the JSON value in ``text``, or None if it is invalid."""
     try:
-        parsed = json.loads(text)
+        return json.loads(text)
     except (ValueError, RecursionError):
         return None
-    return parsed if isinstance(parsed, dict) else None
 
 
 def utf8_length(text: str) -> int:

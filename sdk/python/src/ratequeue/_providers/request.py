@@ -1,81 +1,136 @@
-"""The model and the estimated load of a request."""
+"""The model of a request, and the size of its prompt."""
 
 from __future__ import annotations
 
+import copy
 import functools
-import math
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, Optional
-from urllib.parse import unquote
+from typing import Any, NamedTuple, Optional
+from urllib.parse import unquote, urlsplit
 
 from .._core.log import warn_once
-from .._core.wire import Load
-from .profiles import COUNT_MAX, Profile, count, data, parse_object, select, tokens, utf8_length
+from .profiles import COUNT_MAX, Profile, count, data, parse, select, tokens, utf8_length
+
+_FORM_MODEL = re.compile(rb'form-data; name="model"\r\n(?:[^\r\n]+\r\n){0,4}\r\n([^\r\n]{1,256})\r\n')
+
+
+class Model(NamedTuple):
+    name: str
+    optional: bool = False
+    """True if the request is sent without a lease when the model has no resource."""
+
+
+class Prompt(NamedTuple):
+    """The properties of a request that its estimate depends on."""
+
+    measured: int
+    """The tokens in the request's text."""
+    maximum: Optional[int]
+    """The most output tokens, over all choices."""
+    cached: bool
+    hidden_input: bool
 
 
 class ProviderRequest:
-    """A request as its provider sees it. The body is parsed only when it is needed."""
+    """A request as its provider sees it. The body is parsed only when it is needed.
 
-    def __init__(self, profile: Profile, method: str, path: str, body: bytes) -> None:
+    ``form_model`` is the model of a multipart form whose ``body`` is not available.
+    """
+
+    def __init__(self, profile: Profile, method: str, url: str, body: bytes, form_model: Optional[str] = None) -> None:
+        parts = urlsplit(url)
         self.profile = profile
         self.format: Mapping[str, Any] = data()["formats"].get(profile["format"], {})
+        self.host = parts.hostname
         self._post = method == "POST"
-        self._path = unquote(path)
+        self._path = unquote(parts.path)
         self._body = body
-        self._generates = self._is("generate")
-        self.has_usage = self._generates or self._is("embed")
-        self.averaged = False
-        """True if :meth:`load` used the running average, because the request has no maximum output."""
+        self._form_model = form_model
+        self.generates = self._is(self.format.get("generate", ()))
+        self.has_prompt = self.generates or self._is(self.format.get("embed", ()))
+        self.may_have_usage = self._post and bool(self.format) and not self._is(data()["usage"]["not_after"])
 
-    def _is(self, kind: str) -> bool:
-        return self._post and self._path.endswith(tuple(self.format.get(kind, ())))
+    def at(self, profile: Profile, url: str) -> ProviderRequest:
+        """Returns this request, which :attr:`has_prompt`, for another deployment of the same API."""
+        prompt = self.prompt  # Measured once for all deployments.
+        other = copy.copy(self)
+        other.profile, other.host, other.prompt = profile, urlsplit(url).hostname, prompt
+        return other
+
+    def _is(self, suffixes: Iterable[str]) -> bool:
+        return self._post and self._path.endswith(tuple(suffixes))
+
+    @property
+    def reservation(self) -> Optional[Mapping[str, Any]]:
+        """The profile's rule for reserving the maximum output at this endpoint."""
+        return next((rule for rule in self.profile.get("reserves", ()) if self._is([rule["path"]])), None)
 
     @functools.cached_property
     def _json(self) -> Optional[dict[str, Any]]:
-        return parse_object(self._body)
+        parsed = parse(self._body)
+        return parsed if isinstance(parsed, dict) else None
 
-    def model(self) -> Optional[str]:
+    @functools.cached_property
+    def model(self) -> Optional[Model]:
         if not self._post:
             return None
-        for prefix in data()["estimate"]["model_after"]:
+        rules, skipped = data()["estimate"], False
+        for prefix in rules["model_after"]:
             if found := re.search(re.escape(prefix) + "([^/:]+)", self._path):
-                return found[1]
-        return next((model for model in select(self._json, "model") if isinstance(model, str)), None)
+                if prefix != "/models/" or found[1] not in rules["not_models"]:
+                    return Model(found[1])
+                skipped = True
+        if self._body.startswith(b"--") and (field := _FORM_MODEL.search(self._body)):
+            return Model(field[1].decode(errors="replace"), optional=True)
+        if self._form_model:
+            return Model(self._form_model, optional=True)
+        name = (self._json or {}).get("model")
+        return Model(name, skipped) if name and isinstance(name, str) else None
 
-    def load(self, average_output: float) -> Load:
-        if not self.has_usage:
-            return {} if self.format else 1
-
-        if self._json is None:
+    @functools.cached_property
+    def prompt(self) -> Prompt:
+        """Measures a request that :attr:`has_prompt`."""
+        body = self._json
+        if body is None:
             warn_once("request body", "cannot parse a request body as JSON, so its load is estimated from its length")
-            size = len(self._body)
-        else:
-            size = _size(select(self._json, *self.format["input"]))
+            return Prompt(tokens(len(self._body)), None, cached=False, hidden_input=False)
 
-        output = 0
-        if self._generates:
-            maximum = count(self._json, *self.format["max_output"], minimum=1)
-            self.averaged = maximum is None
-            choices = count(self._json, *self.format["choices"], minimum=1) or 1
-            output = math.ceil(average_output) if maximum is None else maximum * choices
-        return {"input": tokens(size), "output": min(output, COUNT_MAX - tokens(size))}
+        text, text_marked = _measure(select(body, *self.format["input"]), schema=False)
+        schemas, schemas_marked = _measure(select(body, *self.format["schemas"]), schema=True)
+        marked = text_marked or schemas_marked or body.get(data()["estimate"]["cache_key"]) is not None
+        maximum = count(body, *self.format["max_output"], minimum=1)
+        choices = count(body, *self.format["choices"], minimum=1) or 1
+        return Prompt(
+            tokens(text + schemas),
+            None if maximum is None else min(maximum * choices, COUNT_MAX),
+            cached=marked and not self.profile["counts_cached"],
+            hidden_input=next(select(body, *self.format["hidden_input"]), None) is not None,
+        )
 
 
-def _size(values: Iterable[Any]) -> int:
-    """Returns the bytes of prompt in JSON values. Encoded media is capped: it is not billed by its length."""
+def _measure(values: Iterable[Any], schema: bool) -> tuple[int, bool]:
+    """Returns the bytes of prompt in JSON values, and whether they have a cache marker.
+
+    Encoded media is capped, because it is not billed by its length. The model sees all of a schema, including its keys.
+    """
     rules = data()["estimate"]
-    size = 0
-    pending: list[tuple[Optional[str], Any]] = [("", value) for value in values]
+    size, marked = 0, False
+    pending: list[tuple[Any, bool]] = [(value, False) for value in values]
     while pending:
-        key, value = pending.pop()
+        value, binary = pending.pop()
         if isinstance(value, str):
-            binary = key in rules["binary_keys"] or value.startswith("data:")
-            size += min(utf8_length(value), rules["binary_bytes"]) if binary else utf8_length(value)
-        elif isinstance(value, dict):
-            pending.extend(item for item in value.items() if item[0] not in rules["skip_keys"])
+            capped = binary or (not schema and value.startswith("data:"))
+            size += min(utf8_length(value), rules["binary_bytes"]) if capped else utf8_length(value)
         elif isinstance(value, list):
-            pending.extend((None, element) for element in value)
-        elif key is None and type(value) in (int, float):
-            size += rules["bytes_per_token"]
-    return size
+            size += rules["bytes_per_token"] * sum(type(element) in (int, float) for element in value)
+            pending.extend((element, False) for element in value)
+        elif isinstance(value, dict):
+            marked = marked or value.get(rules["cache_key"]) is not None
+            if schema:
+                size += sum(map(utf8_length, value))
+                pending.extend((member, False) for member in value.values())
+            else:
+                binary_keys = () if value.get("type") == "text" else rules["binary_keys"]
+                pending.extend((value[key], key in binary_keys) for key in value if key not in rules["skip_keys"])
+    return size, marked

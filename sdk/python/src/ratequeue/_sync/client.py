@@ -8,7 +8,7 @@ import functools
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Literal, Optional
 
-from .. import _limited, _twins
+from .. import _definitions, _limited, _twins
 from .._acquire import reraise, return_none
 from .._core import admin, responses
 from .._core.admin import Resource
@@ -47,8 +47,9 @@ class Resources:
 
         ``if_version`` requires that version, and ``create_only`` requires that the resource does not exist. Raises
         :class:`Conflict` if the condition fails or the resource is in another region, and :class:`ConfigurationError`.
+        A cluster older than 0.3.0 gets a preset in its 0.2.0 form, with a warning.
         """
-        return self._client._read(admin.RESOURCES.put(name, resource, if_version, create_only))
+        return self._client._cached(self._client._put(admin.RESOURCES, name, resource, if_version, create_only))
 
     def get(self, name: str) -> Resource:
         """Returns a resource. Raises :class:`NotFound`."""
@@ -73,7 +74,7 @@ class Resources:
         return self._client._read(admin.pause(name, duration, reason))
 
     def resume(self, name: str) -> Resource:
-        """Ends a pause, and returns the resource. Raises :class:`NotFound`."""
+        """Ends a pause, resets the pace and the debits from ``observed``, and returns the resource. Raises :class:`NotFound`."""
         return self._client._read(admin.resume(name))
 
     def list(self, *, prefix: Optional[str] = None, template: Optional[str] = None) -> Iterator[Resource]:
@@ -108,7 +109,7 @@ class Templates:
         errors are those of :meth:`Resources.put`.
         """
         body = template if match is None else {**template, "match": match}
-        return self._view(admin.TEMPLATES.put(name, body, if_version, create_only))
+        return responses.view(self._client._put(admin.TEMPLATES, name, body, if_version, create_only))
 
     def get(self, name: str) -> Resource:
         """Returns a template, with the number of its ``instances``. Raises :class:`NotFound`."""
@@ -265,8 +266,8 @@ class Client:
         Works with an acquire-only key. The result is cached and refreshed in the background about once a minute, so only the
         first call waits for the server, for at most a second.
         """
-        runner = self._runners.current()
-        return runner.run(self._core.limits(check_name(resource)))
+        view = self._resource(check_name(resource))
+        return None if view is None else view["limits"]
 
     def leases(self, resource: str, state: Optional[Literal["held", "waiting"]] = None) -> Iterator[dict[str, Any]]:
         """Iterates over the held leases of a resource and then its queue, or only over those in ``state``.
@@ -312,8 +313,22 @@ class Client:
         self._runners = SyncRunners(self._core)
         self._twin = None
 
+    def _resource(self, name: str, fresh: bool = False) -> Optional[Mapping[str, Any]]:
+        runner = self._runners.current()
+        return runner.run(self._core.resource(name, fresh))
+
+    def _put(
+        self, kind: admin.Collection, name: str, body: Mapping[str, Any], if_version: Optional[int], create_only: bool
+    ) -> Response:
+        build = functools.partial(kind.put, name, if_version=if_version, create_only=create_only)
+        runner = self._runners.current()
+        return runner.run(_definitions.put(self._core, name, body, build))
+
     def _read(self, request: Request) -> dict[str, Any]:
-        view = responses.view(self._send(request))
+        return self._cached(self._send(request))
+
+    def _cached(self, response: Response) -> dict[str, Any]:
+        view = responses.view(response)
         self._core.known.store(copy.deepcopy(view))
         return view
 

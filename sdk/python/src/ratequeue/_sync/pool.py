@@ -12,6 +12,7 @@ from .._wrap import context, sdk_errors
 from .._wrap.deployments import Deployments
 from .._wrap.policy import Attempt
 from ..errors import LoadTooLarge, QueueFull, RateQueueError, Rejected, WaitTimeout
+from . import attempts
 from .client import Client
 from .functions import shared
 
@@ -55,20 +56,20 @@ class Router:
 
     def _round(self, client: Client, plan: Attempt, cast_to: Any, options: Any, arguments: dict[str, Any]) -> Any:
         deployments = self._deployments
-        untried = deployments.by_resource(plan)
+        untried = deployments.candidates(plan)
         failure: Optional[Exception] = None
         while True:
             try:
                 settings = plan.options if failure is None else deployments.failover_options(plan)
-                lease = client.acquire(list(untried), plan.load, **settings).open()
+                attempt, lease = attempts.acquire_any(client, list(untried), settings)
             except RateQueueError as error:
                 if failure is not None and isinstance(error, (Rejected, WaitTimeout, QueueFull, LoadTooLarge)):
                     raise failure from None
                 sdk_errors.adopt(error, deployments.package)
                 raise
 
-            member = untried.pop(lease.resource)
-            handed = [(plan.on(lease.resource, member.provider), lease)]
+            member = untried.pop(attempt)
+            handed = [(attempt, lease)]
             token = context.handed.set(handed)
             try:
                 return member.client.request(cast_to, copy.copy(options), **arguments)
@@ -81,7 +82,7 @@ class Router:
                 if handed:
                     # The SDK failed before it sent the request.
                     handed.clear()
-                    lease.feedback(used=lease._state.request.nothing_used, defer=True)
+                    lease.feedback(outcome="failed", used=lease._state.request.nothing_used, defer=True)
                     lease.release()
 
     def close(self) -> None:

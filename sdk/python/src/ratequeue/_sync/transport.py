@@ -11,9 +11,11 @@ import httpx
 
 from .. import _limited
 from .._core.wire import Load
+from .._providers.exchange import Ending
 from .._wrap import context, httpx_like
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import ConfigurationError, RateQueueError
+from . import attempts
 from .client import Client
 from .functions import shared
 from .lease import Lease
@@ -40,11 +42,12 @@ class _LeasedStream:
         try:
             for part in self._stream:
                 self._tee.feed(part)
+                self._attempt.report_early(self._lease)
                 yield part
         except Exception:
-            self._release(failed=True)
+            self._release("broken")
             raise
-        self._release(eof=True)
+        self._release("eof")
 
     def close(self) -> None:
         try:
@@ -53,11 +56,11 @@ class _LeasedStream:
             finally:
                 self._stream.close()
         finally:
-            self._release()
+            self._release("closed")
 
     def _read_discarded_error(self) -> None:
         """Reads an error that an SDK closes unread before a retry: only its body shows whether to pause."""
-        response = self._attempt.response
+        response = self._attempt.exchange.response
         if not (self._unread and response is not None and response.needs_error_body):
             return
         self._unread = False
@@ -69,8 +72,8 @@ class _LeasedStream:
                 if size > ERROR_BODY_MAX:
                     break
 
-    def _release(self, *, eof: bool = False, failed: bool = False) -> None:
-        self._attempt.finish(self._lease, eof=eof, failed=failed)
+    def _release(self, ending: Ending) -> None:
+        self._attempt.finish(self._lease, ending)
         self._lease._release(wait=False)
 
 
@@ -80,14 +83,13 @@ def _send(policy: Policy, transport: Any, request: Any) -> Any:
         return _exchange(policy.client(Client, shared), planned, granted, transport, request)
     try:
         attempt = httpx_like.attempt(policy, request)
-        if attempt is None:
-            return transport.handle_request(request)
-        client: Client = policy.client(Client, shared)
-        lease = client.acquire(attempt.resource, attempt.load, **attempt.options).open()
+        lease = None if attempt is None else attempts.acquire(policy.client(Client, shared), attempt)
     except RateQueueError as error:
         httpx_like.prevent_sdk_retry(error, policy, request)
         raise
-    return _exchange(client, attempt, lease, transport, request)
+    if attempt is None or lease is None:
+        return transport.handle_request(request)
+    return _exchange(policy.client(Client, shared), attempt, lease, transport, request)
 
 
 def _exchange(client: Client, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
@@ -95,9 +97,7 @@ def _exchange(client: Client, attempt: Attempt, lease: Lease, transport: Any, re
     response = None
     try:
         response = transport.handle_request(request)
-        reader = attempt.receive(response.status_code, response.headers)
-        if reader.remaining or reader.needs_error_body:
-            attempt.observe(lease, client.limits(attempt.resource))
+        reader = attempts.receive(client, attempt, lease, response.status_code, response.headers)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).SyncByteStream)
             response.stream = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
@@ -105,12 +105,12 @@ def _exchange(client: Client, attempt: Attempt, lease: Lease, transport: Any, re
         # The transport has already read the body, as caches and mock transports do.
         reader.feed(response.content)
     except BaseException as error:
-        attempt.finish(lease, failed=isinstance(error, Exception))
+        attempt.finish(lease, httpx_like.ending(error, request))
         lease._release(wait=False)
         if response is not None:
             response.close()
         raise
-    attempt.finish(lease, eof=True)
+    attempt.finish(lease, "eof")
     lease._release(wait=False)
     return response
 

@@ -44,10 +44,10 @@ def wrap(
     ``target``: a blocking or async client of ``openai``, ``anthropic``, ``google-genai``, ``httpx`` or ``httpx2``, or a
     ``requests.Session``. It stays unlimited. The copy has its settings and shares its connection pool.
     ``resource``: ``{model}`` is replaced by the request's model; a request without one is sent without a lease.
-    ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``gemini``, ``github`` or ``http``. By default it is detected
-    from the SDK and the URL.
+    ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``gemini``, ``cohere``, ``github`` or ``http``. By default it is
+    detected from the SDK and the URL.
     ``load``: a load, or a function of the HTTP request that returns one. By default input and output tokens are estimated from
-    the request, and plain HTTP has a load of 1.
+    the request and from earlier responses, and plain HTTP has a load of 1.
     ``client``: the RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`;
     ``lane`` may be a function of the HTTP request.
 

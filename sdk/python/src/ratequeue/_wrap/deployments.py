@@ -29,7 +29,7 @@ class Deployments:
 
     package: str
     policy: Policy
-    """The policy of the first member, which estimates the load for all."""
+    """The policy of the first member, whose settings apply to all."""
     members: Mapping[str, Member]
 
     @property
@@ -48,10 +48,11 @@ class Deployments:
             content=json.dumps({**options.json_data, **(options.extra_json or {})}, default=str),
         )
         plan = httpx_like.attempt(self.policy, request)
-        return plan if plan is not None and plan.has_usage else None
+        return plan if plan is not None and plan.has_prompt else None
 
-    def by_resource(self, plan: Attempt) -> dict[str, Member]:
-        return {plan.fill(name): member for name, member in self.members.items()}
+    def candidates(self, plan: Attempt) -> dict[Attempt, Member]:
+        members = self.members.items()
+        return {plan.on(name, member.provider, str(member.client.base_url)): member for name, member in members}
 
     def failover_options(self, plan: Attempt) -> dict[str, Any]:
         timeout = plan.options.get("timeout")

@@ -6,6 +6,7 @@ import functools
 import sys
 from typing import Any, Optional
 
+from .._providers.exchange import Ending
 from .._providers.response import ProviderResponse
 from ..errors import RateQueueError
 from . import sdk_errors
@@ -31,7 +32,21 @@ def attempt(policy: Policy, request: Any) -> Optional[Attempt]:
         body = request.content
     except library(request).RequestNotRead:  # A streamed upload, which must not be consumed here.
         body = b""
-    return policy.attempt(request, request.method, str(request.url), body)
+    return policy.attempt(request, request.method, str(request.url), body, _form_model(request.stream))
+
+
+def _form_model(stream: Any) -> Optional[str]:
+    """Returns the field ``model`` of a multipart body, without reading its files."""
+    fields = getattr(stream, "fields", None)
+    values = (getattr(field, "value", None) for field in fields or () if getattr(field, "name", None) == "model")
+    return next((value for value in values if isinstance(value, str)), None)
+
+
+def ending(error: BaseException, request: Any) -> Ending:
+    """Returns how an exception from a transport ends an exchange."""
+    httpx = library(request)
+    unsent = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError, httpx.UnsupportedProtocol)
+    return "unsent" if isinstance(error, unsent) else "broken" if isinstance(error, Exception) else "closed"
 
 
 def prevent_sdk_retry(error: RateQueueError, policy: Policy, request: Any) -> None:

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-import copy
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Optional
-from urllib.parse import urlsplit
 
 from .. import _limited
+from .._core.flows import Core
 from .._core.log import warn_once
-from .._core.wire import Load, check_load, check_name
+from .._core.wire import Load, check_load, check_name, total
 from .._lease import BaseLease
 from .._providers import profiles
+from .._providers.estimates import Estimates
+from .._providers.exchange import Ending, Exchange
 from .._providers.request import ProviderRequest
-from .._providers.response import Limits, ProviderResponse
+from .._providers.response import ProviderResponse
 from ..errors import ConfigurationError
 from . import context
 
@@ -24,7 +26,7 @@ ERROR_BODY_MAX = 64 << 10
 
 
 class Policy:
-    """The settings of one wrapped client or adapter, and its running average of output tokens."""
+    """The settings of one wrapped client or adapter."""
 
     def __init__(
         self,
@@ -50,7 +52,6 @@ class Policy:
         self._options = _limited.checked(caller, options, shared=client is None)
         self._address = (self._options.pop("base_url", None), self._options.pop("api_key", None))
         self._client = client
-        self._average_output = float(profiles.data()["estimate"]["initial_output"])
         self.sdk: Optional[str] = None
         """The provider of the wrapped SDK, if there is one."""
         self.pooled = False
@@ -71,96 +72,110 @@ class Policy:
         # The URL may refine an SDK's provider, as for Groq behind the OpenAI SDK.
         return detected if self.sdk is None or (self.sdk == "openai" and detected in ("azure", "groq")) else self.sdk
 
-    def attempt(self, original: Any, method: str, url: str, body: bytes) -> Optional[Attempt]:
+    def attempt(
+        self, original: Any, method: str, url: str, body: bytes, form_model: Optional[str] = None
+    ) -> Optional[Attempt]:
         """Plans one HTTP attempt. Returns None if the resource name needs a model and the request has none."""
-        request = ProviderRequest(profiles.named(self.provider(url)), method, urlsplit(url).path, body)
+        request = ProviderRequest(profiles.named(self.provider(url)), method, url, body, form_model)
         resource = self._resource
-        if MODEL in resource and not request.model():
+        if MODEL in resource and not _has_model(request, resource):
             if method == "POST":
                 warn_once(("no model", resource), "a request has no model for %r, so it is not limited", resource)
             return None
-        given = self._load
-        load = request.load(self._average_output) if given is None else _limited.load_of(given, (original,), {})
+        load = None if self._load is None else _limited.load_of(self._load, (original,), {})
         options = _limited.options_of({**self._options, **context.current.get()}, (original,), {})
-        return Attempt(self, request, resource, load, options)
+        return Attempt(request, resource, load, options)
 
-    def record_output(self, tokens: int) -> None:
-        # Not locked: a lost update only delays the average by one sample.
-        self._average_output += (tokens - self._average_output) * profiles.data()["estimate"]["average_weight"]
+
+def _has_model(request: ProviderRequest, resource: str) -> bool:
+    model = request.model
+    if model is not None and model.optional:
+        try:
+            check_name(resource.replace(MODEL, model.name))
+        except ConfigurationError:
+            return False
+    return model is not None
 
 
 class Attempt:
     """One HTTP attempt: its resource and load, and the feedback that its response gives to its lease."""
 
+    exchange: Exchange
+    """Set by :meth:`start`."""
+
     def __init__(
-        self, policy: Policy, request: ProviderRequest, resource: str, load: Load, options: dict[str, Any]
+        self,
+        request: ProviderRequest,
+        resource: str,
+        load: Optional[Load],
+        options: dict[str, Any],
+        pooled: bool = False,
     ) -> None:
-        self._policy = policy
+        model = request.model if MODEL in resource else None
         self._request = request
-        self.resource = self.fill(resource)
-        self.load = load
+        self._given = load
+        self.resource = resource if model is None else resource.replace(MODEL, model.name)
+        self.optional = model is not None and model.optional
+        """True if the request is sent without a lease when its resource does not exist."""
         self.options = options
         """The options of the acquire."""
-        self.has_usage = request.has_usage
-        # A load of 1 counts requests, so tokens must not be reported against it.
-        self._counts_requests = load == 1 and bool(request.format)
-        self._limits: Limits = {}
+        self.pooled = pooled
+        self.has_prompt = request.has_prompt
+        self.estimated = load is None
+        self.capped = False
         self._finished = False
-        self.response: Optional[ProviderResponse] = None
 
     def again(self) -> Attempt:
         """Returns the next attempt of the same request."""
-        return Attempt(self._policy, self._request, self.resource, self.load, self.options)
+        return Attempt(self._request, self.resource, self._given, self.options)
 
-    def on(self, resource: str, provider: str) -> Attempt:
-        """Returns an attempt of the same request at another deployment of the same API."""
-        request = copy.copy(self._request)
-        request.profile = profiles.named(provider)
-        return Attempt(self._policy, request, resource, self.load, self.options)
+    def on(self, resource: str, provider: str, url: str) -> Attempt:
+        """Returns an attempt of the same request at a deployment of a pool."""
+        request = self._request.at(profiles.named(provider), url)
+        return Attempt(request, resource, self._given, self.options, pooled=True)
 
-    def fill(self, resource: str) -> str:
-        """Puts the request's model into a resource name."""
-        return resource.replace(MODEL, self._request.model() or MODEL) if MODEL in resource else resource
+    def estimates(self, core: Core) -> Estimates:
+        return core.learned(self.resource, Estimates)
+
+    @staticmethod
+    def largest_load(core: Core, attempts: Sequence[Attempt]) -> Load:
+        return max((attempt._load(core) for attempt in attempts), key=total)
+
+    def _load(self, core: Core) -> Load:
+        if self._given is not None:
+            return self._given
+        if not self.has_prompt:
+            return {} if self._request.format else 1
+        estimates, view = self.estimates(core), core.known.get(self.resource)
+        estimate = estimates.load(self._request, view)
+        load = estimates.capped(estimate, view, core.clock())
+        self.capped = load != estimate
+        return load
+
+    def start(self, core: Core, load: Load) -> None:
+        """Records that the lease was granted for ``load``."""
+        # Plain HTTP learns nothing, and its resources must not evict those that do.
+        estimates = self.estimates(core) if self._request.format else Estimates()
+        self.exchange = Exchange(self._request, self.resource, load, estimates, self.estimated)
 
     def receive(self, status: int, headers: Mapping[str, str]) -> ProviderResponse:
-        self.response = ProviderResponse(self._request, status, headers)
-        if self._counts_requests and status < 400:
-            self.response.reading = False
-        return self.response
+        return self.exchange.receive(status, headers, time.time())
 
-    def observe(self, lease: BaseLease[Any], limits: Optional[Limits]) -> None:
-        """Reports the rate-limit headers at once."""
-        if limits is None:
-            message = "cannot read the limits of %r, so the provider's rate-limit headers are not reported"
-            warn_once(("no limits", self.resource), message, self.resource)
-        self._limits = {
-            name: limit for name, limit in (limits or {}).items() if not self._counts_requests or limit["cost"] == "one"
-        }
-        if self.response is not None and (observed := self.response.observed(self._limits)):
-            lease.feedback(observed=observed)
+    def report_early(self, lease: BaseLease[Any]) -> None:
+        """Sends the feedback that should not wait for the release, once it is known."""
+        if (feedback := self.exchange.early()) is not None:
+            lease._state.add_feedback(feedback, defer=False)
 
-    def finish(self, lease: BaseLease[Any], *, eof: bool = False, failed: bool = False) -> None:
-        """Leaves the usage and the outcome for the release. Only the first call has an effect."""
+    def finish(self, lease: BaseLease[Any], ending: Ending) -> None:
+        """Leaves the usage, the outcome and the headers for the release. Only the first call has an effect."""
         if self._finished:
             return
         self._finished = True
-        response = self.response
-        if response is None:
-            lease.feedback(outcome="failed" if failed else "ok", defer=True)
-            return
-
-        response.finish(eof)
-        outcome = "failed" if failed and response.outcome == "ok" else response.outcome
-        lease.feedback(
-            outcome=outcome,
-            retry_after=response.retry_after(time.time()),
-            observed=response.exhausted(self._limits),
-            defer=True,
-        )
+        feedback = self.exchange.finish(ending)
         try:
-            lease.feedback(used=response.usage.used(self.load), defer=True)
+            if feedback.used is not None:
+                check_load("used", feedback.used)
         except ConfigurationError as error:
             warn_once("invalid usage", "ignoring the usage in a response, so its load stays charged: %s", error)
-            return
-        if self._request.averaged and response.usage.output is not None:
-            self._policy.record_output(response.usage.output)
+            feedback = replace(feedback, used=None)
+        lease._state.add_final_feedback(feedback)

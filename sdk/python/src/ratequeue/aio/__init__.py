@@ -18,6 +18,7 @@ from .. import presets
 from .._async.client import AsyncClient, Resources, Templates
 from .._async.functions import acquire, limited, try_acquire
 from .._async.lease import Acquire, Lease
+from .._core.feedback import Observation
 from .._core.local import Local, local
 from .._core.wire import Load
 from .._limited import current_lease
@@ -50,6 +51,7 @@ __all__ = [
     "LoadTooLarge",
     "Local",
     "NotFound",
+    "Observation",
     "Paused",
     "QueueFull",
     "RateQueueError",

@@ -1,0 +1,124 @@
+"""Estimates of what a provider will count, which learn from the responses of one resource.
+
+Requests are grouped into classes by size, caching and hidden input, so that a workload of one kind does not distort the
+estimates of another. The estimates err low: usage and headers correct an underestimate, but an overestimate keeps other
+requests waiting for as long as its own runs.
+"""
+
+from __future__ import annotations
+
+import bisect
+from collections.abc import Iterable, Mapping
+from typing import Any, Optional
+
+from .._core.limits import FRESH_FOR, View
+from .._core.resource import is_adaptive, window_ms
+from . import caps
+from .caps import Caps, Tokens
+from .profiles import data, is_within
+from .quotas import DAY_MS, Quota
+from .request import ProviderRequest
+
+
+class _Series:
+    """The latest samples of one quantity. Not locked: a race loses one sample."""
+
+    def __init__(self, first: int) -> None:
+        self._values: tuple[int, ...] = (first,)
+
+    def add(self, value: int) -> None:
+        self._values = (*self._values, value)[-data()["estimate"]["samples"] :]
+
+    def level(self) -> int:
+        """Returns the mean without the largest sample, so that a single outlier has no effect."""
+        values = self._values
+        return values[0] if len(values) == 1 else (sum(values) - max(values)) // (len(values) - 1)
+
+
+class Estimates:
+    """The knowledge that responses have given about one resource."""
+
+    def __init__(self) -> None:
+        self._classes: dict[tuple[bool, bool, bool, int], tuple[_Series, _Series]] = {}
+        self._identified = False
+        self._refuted = False
+        self._rejected: tuple[float, Caps] = (float("-inf"), {})
+
+    def _series(self, request: ProviderRequest) -> tuple[_Series, _Series]:
+        """Returns the counted input per thousand measured tokens, and the output, of the request's class."""
+        rules, prompt = data()["estimate"], request.prompt
+        size = bisect.bisect_right(rules["size_classes"], prompt.measured)
+        key = (request.generates, prompt.cached, prompt.hidden_input, size)
+        if key not in self._classes:
+            permille = rules["initial_cached_permille" if prompt.cached else "initial_permille"]
+            self._classes[key] = (_Series(permille), _Series(rules["initial_output"]))
+        return self._classes[key]
+
+    def load(self, request: ProviderRequest, view: Optional[View]) -> Tokens:
+        """Returns the uncapped load of a request with a prompt. ``view`` is the resource, if it is known."""
+        if (charge := self.arrival_charge(request, view)) is not None:
+            return charge
+        prompt = request.prompt
+        permille, output = (series.level() for series in self._series(request))
+        expected = min(output, prompt.maximum or output) if request.generates else 0
+        return {"input": -(-prompt.measured * permille // 1000), "output": max(expected, self._reserved(request))}
+
+    def learn(self, request: ProviderRequest, counted: Optional[int], output: Optional[int]) -> None:
+        sample_max, measured = data()["estimate"]["sample_max"], request.prompt.measured
+        inputs, outputs = self._series(request)
+        if counted is not None and measured:
+            inputs.add(1000 * min(counted, sample_max) // measured)
+        if output is not None:
+            outputs.add(min(output, sample_max))
+
+    def identify(self, request: ProviderRequest, headers: Mapping[str, str]) -> bool:
+        """Returns True if the server is the profile's own provider, and not merely compatible with it."""
+        identity = request.profile.get("identity")
+        if identity is None or is_within(request.host, identity["host"]):
+            return True
+        if identity["header"] in headers:
+            self._identified = True
+        return self._identified
+
+    def check_reservation(self, request: ProviderRequest, quotas: Iterable[Quota]) -> None:
+        """Stops reserving once a successful response shows that the provider has charged far less than the maximum."""
+        maximum = request.reservation and request.prompt.maximum
+        if maximum and maximum > data()["estimate"]["initial_output"]:
+            spent = (quota.limit - quota.remaining for quota in quotas if quota.unit == "tokens" and quota.limit)
+            if any(2 * amount < maximum for amount in spent):
+                self._refuted = True
+
+    def _reservation(self, request: ProviderRequest) -> Mapping[str, Any]:
+        return (not self._refuted and self.identify(request, {}) and request.reservation) or {}
+
+    def _reserved(self, request: ProviderRequest) -> int:
+        rule, maximum = self._reservation(request).get("rule"), request.prompt.maximum or 0
+        return maximum if rule == "sum" else max(0, maximum - request.prompt.measured) if rule == "larger" else 0
+
+    def charges_on_arrival(self, request: ProviderRequest) -> bool:
+        return bool(self._reservation(request).get("on_arrival"))
+
+    def arrival_charge(self, request: ProviderRequest, view: Optional[View]) -> Optional[Tokens]:
+        """Returns what the provider charges on arrival and never corrects, unless the resource needs the real usage."""
+        if view is None or not self.charges_on_arrival(request) or not _mirrors_provider(view):
+            return None
+        return {"input": request.prompt.measured, "output": self._reserved(request)}
+
+    def capped(self, load: Tokens, view: Optional[View], now: float) -> Tokens:
+        return caps.apply(self._rejected_caps(now) if view is None else caps.of_limits(view["limits"]), load)
+
+    def note_rejection(self, detail: str, load: Tokens, now: float) -> None:
+        """Keeps the capacity that a rejection names, for use while the resource cannot be read."""
+        self._rejected = (now + FRESH_FOR, {**self._rejected_caps(now), **caps.of_rejection(detail, load)})
+
+    def _rejected_caps(self, now: float) -> Caps:
+        until, known = self._rejected
+        return known if now < until else {}
+
+
+def _mirrors_provider(view: View) -> bool:
+    """Returns False for a resource that may hold a budget of real tokens."""
+    rates = [limit for limit in view["limits"].values() if limit.get("kind") == "rate"]
+    return is_adaptive(view) and all(
+        limit.get("cost") in ("one", "load") and (window_ms(limit) or 0) <= DAY_MS for limit in rates
+    )

@@ -1,0 +1,153 @@
+"""Turns one request and its response into the feedback for their lease."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal, Optional
+
+from .._core.feedback import Feedback, Observation, Outcome
+from .._core.limits import View
+from .._core.log import warn_once
+from .._core.wire import Load, total
+from .._usage import Tally
+from . import caps, quotas, rejections, times
+from .estimates import Estimates
+from .profiles import COUNT_MAX, data
+from .request import ProviderRequest
+from .response import ProviderResponse
+
+Ending = Literal["eof", "closed", "broken", "unsent"]
+"""The body was read to its end, the application stopped, the transport failed, or it failed before it sent anything."""
+
+
+class Exchange:
+    """One HTTP attempt under a lease of ``resource``. ``estimated`` is False if the user gave the load."""
+
+    def __init__(
+        self, request: ProviderRequest, resource: str, load: Load, estimates: Estimates, estimated: bool
+    ) -> None:
+        self._request = request
+        self._resource = resource
+        self._load = load
+        self._estimates = estimates
+        self._estimated = estimated
+        # A load of 1 counts requests, so tokens must not be reported against it.
+        self._counts_requests = load == 1 and bool(request.format)
+        self._counts_tokens = not self._counts_requests and (request.has_prompt or estimated) and request.may_have_usage
+        self.view: Optional[View] = None
+        """The resource, if it is known."""
+        self.response: Optional[ProviderResponse] = None
+        self._quotas: list[quotas.Quota] = []
+        self._now_ms = 0
+        self._reported_early = False
+
+    def receive(self, status: int, headers: Mapping[str, str], now: float) -> ProviderResponse:
+        """Reads the head of the response. ``now`` is the Unix time."""
+        request = self._request
+        self._now_ms = times.http_date(headers.get("date")) or round(now * 1000)
+        identified = self._estimates.identify(request, headers)
+        self._quotas = list(quotas.in_headers(request.profile, headers, self._resource, identified, self._now_ms))
+        if self._estimated and 200 <= status < 300:
+            self._estimates.check_reservation(request, self._quotas)
+        self.response = ProviderResponse(request, status, headers, self._counts_tokens)
+        return self.response
+
+    @property
+    def needs_view(self) -> bool:
+        """True if the feedback for the response depends on :attr:`view`."""
+        rejected = self.response is not None and self.response.needs_error_body
+        return rejected or bool(self._quotas) or (self._estimated and self._estimates.charges_on_arrival(self._request))
+
+    def early(self) -> Optional[Feedback]:
+        """Returns, at most once, the feedback that should not wait for the release."""
+        response = self.response
+        if response is None or self._reported_early:
+            return None
+        used = None
+        if response.is_stream and self._request.format["input_first"]:
+            if not response.started:
+                return None
+            used = self._early_input(response.usage.input or 0)
+        elif response.reading and not response.is_stream:
+            # The server applies the headers after the usage only if both are in the same request.
+            return None
+        self._reported_early = True
+        observed, self._quotas = self._observed(self._quotas), []
+        return Feedback(used, observed=observed)
+
+    def _early_input(self, counted: int) -> Optional[Load]:
+        used, expected = Tally(counted, 0).used(self._load), Tally(None, 0).used(self._load)
+        if used is None or expected is None:
+            return None
+        return used if total(used) - total(expected) > data()["estimate"]["early_input_excess"] else None
+
+    def finish(self, ending: Ending) -> Feedback:
+        """Returns the feedback for the release, and learns from the usage."""
+        response = self.response
+        if response is None:
+            return Feedback(self._used(Tally(0, 0) if ending == "unsent" else Tally()), "failed")
+
+        response.finish(eof=ending == "eof")
+        status, error = response.status, response.error
+        if error is not None and status < 400:
+            status = rejections.status_of(error)
+        outcome: Outcome = "failed" if ending == "broken" else "ok"
+        delay_ms = None
+        if status >= 400:
+            outcome, delay_ms = rejections.classify(
+                self._request.profile, status, response.headers, error, self._now_ms
+            )
+
+        used = self._used(self._charge(response, outcome))
+        if outcome == "ok" and self._estimated and self._request.has_prompt:
+            self._estimates.learn(self._request, response.usage.input, _final_output(response))
+        exhausted = quotas.in_error(error) if status == 429 else ()
+        return Feedback(used, outcome, delay_ms, self._observed([*exhausted, *self._quotas]))
+
+    def _charge(self, response: ProviderResponse, outcome: Outcome) -> Tally:
+        """Returns the tokens that the provider has counted. Unknown parts keep their charge."""
+        usage = response.usage
+        produced = min((usage.output or 0) + response.text, COUNT_MAX)
+        if 300 <= response.status < 500 or (outcome == "throttled" and usage.input is None and not produced):
+            return Tally(0, 0)
+        if response.status >= 500 or response.error is not None:
+            return Tally(usage.input, produced)
+        if self._estimated and self.view and (charge := self._estimates.arrival_charge(self._request, self.view)):
+            return Tally(**caps.apply(caps.of_limits(self.view["limits"]), charge))
+
+        if response.is_stream and not response.finished:
+            # The provider may have generated more than has passed, such as reasoning.
+            known = usage.output is not None or outcome == "failed" or produced > self._charged_output()
+            return Tally(usage.input, produced if known else None)
+        usage.output = _final_output(response)
+        if usage.output is None and response.finished and self._request.generates:
+            warn_once("no usage", "a response has no usage in a known format, so its load stays charged")
+        return usage
+
+    def _charged_output(self) -> int:
+        without = Tally(None, 0).used(self._load)
+        return 0 if without is None else total(self._load) - total(without)
+
+    def _used(self, tally: Tally) -> Optional[Load]:
+        if not self._counts_tokens:
+            return None
+        if not self._estimated:
+            return tally.used(self._load)
+        amounts = {"input": tally.input, "output": tally.output}
+        known = {name: amount for name, amount in amounts.items() if amount is not None}
+        return known if known and (self._request.has_prompt or any(known.values())) else None
+
+    def _observed(self, found: list[quotas.Quota]) -> dict[str, Observation]:
+        if found and self.view is None:
+            message = "cannot read the limits of %r, so the provider's rate-limit headers are not reported"
+            warn_once(("no limits", self._resource), message, self._resource)
+        limits = {} if self.view is None else self.view["limits"]
+        if self._counts_requests:
+            limits = {name: limit for name, limit in limits.items() if limit.get("cost") == "one"}
+        return quotas.observed(found, limits)
+
+
+def _final_output(response: ProviderResponse) -> Optional[int]:
+    if response.usage.output is None and response.finished and response.text:
+        return response.text
+    return response.usage.output
