@@ -265,8 +265,8 @@ class AsyncClient:
         Works with an acquire-only key. The result is cached and refreshed in the background about once a minute, so only the
         first call waits for the server, for at most a second.
         """
-        view = await self._resource(check_name(resource))
-        return None if view is None else view["limits"]
+        runner = await self._runners.current()
+        return await runner.run(self._core.limits(check_name(resource)))
 
     def leases(
         self, resource: str, state: Optional[Literal["held", "waiting"]] = None

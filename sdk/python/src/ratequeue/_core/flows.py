@@ -6,7 +6,7 @@ import functools
 import json
 import logging
 import threading
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Callable, Optional, TypeVar
 
@@ -432,6 +432,10 @@ class Core:
         elif self.known.claim_refresh(resource):
             yield Background(functools.partial(self._read_limits, resource))
         return self.known.get(resource)
+
+    def limits(self, resource: str) -> Flow[Optional[Mapping[str, Any]]]:
+        view = yield from self.resource(resource)
+        return None if view is None else view["limits"]
 
     def _read_limits(self, resource: str) -> Flow[Optional[RateQueueError]]:
         """Reads a resource into the cache. A failure is logged and returned."""

@@ -59,23 +59,27 @@ class Exchange:
         return rejected or bool(self._quotas) or (self._estimated and self._estimates.charges_on_arrival(self._request))
 
     def early(self) -> Optional[Feedback]:
-        """Returns, at most once, the feedback that should not wait for the release."""
+        """Returns the feedback that should not wait for the release, and has not been returned before.
+
+        A header already includes the request's input. If a correction of the input follows it, that counts twice, so both
+        go into the same request whenever a large correction is likely.
+        """
         response = self.response
-        if response is None or self._reported_early:
+        if response is None or self._reported_early or (response.reading and not response.is_stream):
             return None
         used = None
-        if response.is_stream and self._request.format["input_first"]:
-            if not response.started:
-                return None
-            used = self._early_input(response.usage.input or 0)
-        elif response.reading and not response.is_stream:
-            # The server applies the headers after the usage only if both are in the same request.
+        if not (response.is_stream and self._request.format["input_first"]):
+            self._reported_early = True
+        elif response.started:
+            self._reported_early = True
+            used = self._excess_input(response.usage.input or 0)
+        elif self._estimated and self._request.has_prompt and self._excess_input(self._request.prompt.measured):
             return None
-        self._reported_early = True
         observed, self._quotas = self._observed(self._quotas), []
         return Feedback(used, observed=observed)
 
-    def _early_input(self, counted: int) -> Optional[Load]:
+    def _excess_input(self, counted: int) -> Optional[Load]:
+        """Returns the running total for this input, if it is far above the load's."""
         used, expected = Tally(counted, 0).used(self._load), Tally(None, 0).used(self._load)
         if used is None or expected is None:
             return None

@@ -266,8 +266,8 @@ class Client:
         Works with an acquire-only key. The result is cached and refreshed in the background about once a minute, so only the
         first call waits for the server, for at most a second.
         """
-        view = self._resource(check_name(resource))
-        return None if view is None else view["limits"]
+        runner = self._runners.current()
+        return runner.run(self._core.limits(check_name(resource)))
 
     def leases(self, resource: str, state: Optional[Literal["held", "waiting"]] = None) -> Iterator[dict[str, Any]]:
         """Iterates over the held leases of a resource and then its queue, or only over those in ``state``.
