@@ -13,8 +13,9 @@ import pytest
 from langchain_core.messages import AIMessage
 
 import ratequeue
-from ratequeue import _usage
+from ratequeue import _definitions, _usage
 from ratequeue._core.feedback import Feedback
+from ratequeue._core.resource import OPEN_QUOTA
 from ratequeue._providers import caps, profiles, response
 from ratequeue._providers.estimates import Estimates
 from ratequeue._providers.exchange import Ending, Exchange
@@ -142,6 +143,19 @@ def test_presets(case: Any) -> None:
             preset(**case["quotas"])
     else:
         assert preset(**case["quotas"]) == case["resource"]
+
+
+@pytest.mark.parametrize("case", profiles.data("presets.json")["fallback_cases"])
+def test_preset_fallback(case: Any) -> None:
+    if case["fallback"] == "needs_upgrade":
+        with pytest.raises(ratequeue.ConfigurationError, match="without numbers"):
+            _definitions.fallback(case["resource"])
+    else:
+        assert _definitions.fallback(case["resource"]) == case["fallback"]
+
+
+def test_the_open_quota_is_the_shared_one() -> None:
+    assert profiles.data("presets.json")["open_quota"] == OPEN_QUOTA
 
 
 def test_every_preset_takes_all_of_its_limits() -> None:

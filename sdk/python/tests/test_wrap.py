@@ -249,7 +249,7 @@ def test_time_in_the_queue_is_not_part_of_the_http_timeout(setup: NewSetup) -> N
         assert all(chat(client, False).usage for _ in range(2))
 
 
-def test_output_without_a_maximum_follows_the_running_average(setup: NewSetup) -> None:
+def test_output_without_a_maximum_follows_earlier_responses(setup: NewSetup) -> None:
     s = setup()
     reserved = []
     with s.wrap(SDKS["openai"].make(s.url)) as client:
@@ -257,7 +257,7 @@ def test_output_without_a_maximum_follows_the_running_average(setup: NewSetup) -
             stream = client.chat.completions.create(model="m", messages=MESSAGES, stream=True)
             reserved += [lease["load"]["output"] for lease in s.client.leases(s.name)]
             assert list(stream)
-    assert reserved == [400, 362]
+    assert reserved == [200, 20]
 
 
 def test_a_request_that_generates_nothing(setup: NewSetup) -> None:
