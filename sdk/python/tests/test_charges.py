@@ -186,6 +186,17 @@ def test_a_rate_limit_inside_a_stream_pauses(setup: NewSetup) -> None:
     assert s.charged() == NO_TOKENS
 
 
+def test_the_local_fallback_is_debited_with_the_usage(setup: NewSetup) -> None:
+    s = setup(script=[{"status": 200, "body": {"usage": {"input_tokens": 495, "output_tokens": 0}}}] * 3)
+    fallback = ratequeue.local(1, {"tokens": hourly(1000, "input")})
+    with ratequeue.Client(nowhere(0), on_unavailable=fallback, retry_timeout=0.1) as own, httpx.Client() as original:
+        http = ratequeue.wrap(original, s.name, client=own, timeout=0)
+        for _ in range(2):
+            http.post(s.url + PATH, json=CHAT)
+        with own.try_acquire(s.name, {"input": 11}) as too_much, own.try_acquire(s.name, {"input": 10}) as rest:
+            assert (too_much, rest is not None) == (None, True)
+
+
 TRANSCRIBED = {"status": 200, "body": {"text": "Hi", "usage": {"input_tokens": 37, "output_tokens": 12}}}
 
 

@@ -149,6 +149,10 @@ class LeaseState(Generic[E]):
 
     def add_final_feedback(self, feedback: Feedback) -> None:
         """Defers feedback to the release. Its ``observed`` does not make the caller wait for the release of a fast lease."""
+        used, load = feedback.used, self.request.load
+        if self.grant.debit is not None and used is not None:
+            # Estimates err low, so a local limit that ignored the usage would admit too much.
+            self.grant.debit({**load, **used} if isinstance(load, Mapping) and isinstance(used, Mapping) else used)
         self.add_feedback(replace(feedback, observed={}), defer=True)
         with self._lock:
             self._queued = self._queued.merged(Feedback(observed=feedback.observed))

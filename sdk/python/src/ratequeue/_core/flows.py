@@ -67,6 +67,8 @@ class Grant:
     degraded: bool = False
     free: Optional[Callable[[], None]] = None
     """Releases the charge of the local limiter."""
+    debit: Optional[Callable[[wire.Load], None]] = None
+    """Charges the local limiter with any usage above the load."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -362,7 +364,8 @@ class Core:
             for name, limiter in limiters.items():
                 delay, charged = limiter.acquire(request.load, self.clock())
                 if delay <= 0:
-                    return _degraded(request, name, self.clock() - began, functools.partial(limiter.release, charged))
+                    grant = _degraded(request, name, self.clock() - began, functools.partial(limiter.release, charged))
+                    return replace(grant, debit=functools.partial(limiter.debit, charged))
                 wait = min(wait, delay)
             if wait == float("inf"):
                 raise cause or Unavailable(

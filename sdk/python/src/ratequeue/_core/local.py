@@ -23,6 +23,8 @@ from .wire import LOAD_MAX, Load, is_integer, is_number
 DENOMINATOR_MAX = 10**9
 POLL_INTERVAL = 0.05
 """Seconds between checks of an exhausted concurrency limit."""
+DEBITS_MAX = 65_536
+"""Corrections that are kept until the next acquire applies them."""
 _ALIASES = {"input_tokens": "input", "output_tokens": "output"}
 
 
@@ -151,6 +153,7 @@ class LocalLimiter:
         self._lock = threading.Lock()
         self._limits: dict[str, _Limit] = {}
         self._freed: deque[Charged] = deque()
+        self._debits: deque[Charged] = deque(maxlen=DEBITS_MAX)
 
     def resize(self, limits: Mapping[str, Mapping[str, Any]], fraction: Fraction) -> None:
         """Applies new limits. A limit with the same name and kind keeps its usage."""
@@ -169,6 +172,9 @@ class LocalLimiter:
             while self._freed:
                 for limit, amount in self._freed.popleft():
                     limit.free(amount)
+            while self._debits:
+                for limit, amount in self._debits.popleft():
+                    limit.charge(amount, now)
             costs = [(limit, cost(limit.view, load)) for limit in self._limits.values()]
             wait = max(limit.wait(amount, now) for limit, amount in costs)
             if wait > 0:
@@ -176,6 +182,11 @@ class LocalLimiter:
             for limit, amount in costs:
                 limit.charge(amount, now)
             return 0.0, costs
+
+    def debit(self, charged: Charged, used: Load) -> None:
+        """Charges the rate limits with the usage above a charge, from the next acquire on. Lock-free, like a release."""
+        excess = [(limit, cost(limit.view, used) - amount) for limit, amount in charged if limit.is_rate]
+        self._debits.append([(limit, amount) for limit, amount in excess if amount > 0])
 
     def release(self, charged: Charged) -> None:
         """Releases a charge, even if the limits have changed since.
