@@ -64,6 +64,7 @@ class Resources:
     async def delete(self, name: str) -> None:
         """Deletes a resource and its leases. Its waiters get an error. Raises :class:`NotFound`."""
         await self._client._read(admin.RESOURCES.delete(name))
+        self._client._core.known.forget(name)
 
     async def pause(self, name: str, duration: Optional[Duration] = None, *, reason: Optional[str] = None) -> Resource:
         """Stops all grants for ``duration`` seconds, or until :meth:`resume`, and returns the resource.

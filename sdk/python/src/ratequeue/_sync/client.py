@@ -65,6 +65,7 @@ class Resources:
     def delete(self, name: str) -> None:
         """Deletes a resource and its leases. Its waiters get an error. Raises :class:`NotFound`."""
         self._client._read(admin.RESOURCES.delete(name))
+        self._client._core.known.forget(name)
 
     def pause(self, name: str, duration: Optional[Duration] = None, *, reason: Optional[str] = None) -> Resource:
         """Stops all grants for ``duration`` seconds, or until :meth:`resume`, and returns the resource.
