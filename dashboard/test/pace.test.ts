@@ -5,7 +5,7 @@ import { blocking, pieces, plain } from "../src/words/blocks.ts";
 import { draftOf, type Edits, type LimitDraft, preview } from "../src/words/change.ts";
 import { decisionWords } from "../src/words/decisions.ts";
 import { limitWords } from "../src/words/limits.ts";
-import { paceWords, resumeWords } from "../src/words/pace.ts";
+import { debitWords, paceWords, resumeWords } from "../src/words/pace.ts";
 import { type Definition, OPEN_QUOTA, presetFallback } from "../src/words/presets.ts";
 import { type Draft, EMPTY_DRAFT, make, SHAPES, type Shape } from "../src/words/shapes.ts";
 
@@ -62,6 +62,12 @@ test("a pace is explained", () => {
   expect(words({ pace: 60, pace_cause: "starting", open: true })).toContain("rises with each success");
   expect(words({ pace: 5, pace_cause: "new_cause" })).toContain("because of new_cause");
   expect(words({ open: true })).toContain("has not reported this quota");
+});
+
+test("a debit is a number, unless it is taken from an open quota", () => {
+  expect(debitWords(usage())).toBe("");
+  expect(debitWords(usage({ debited: 600 }))).toContain("600 are debited");
+  expect(debitWords(usage({ debited: OPEN_QUOTA - 900, open: true }))).toMatch(/^\D+$/);
 });
 
 test("a waiter is explained with the pace, and never with an open ceiling", () => {

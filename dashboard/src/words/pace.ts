@@ -28,8 +28,11 @@ export function paceWords(limit: Limit, now: LimitStats): string {
 }
 
 /** Explains the part of the usage that no lease of this resource caused. */
-export function debitWords({ debited }: LimitStats): string {
-  return debited ? `${count(debited)} are debited, because the provider reported less remaining.` : "";
+export function debitWords(now: LimitStats): string {
+  if (!now.debited) return "";
+  // A debit of an open quota is as large as that quota.
+  if (isUnknown(now)) return "It admits only what the provider reported as remaining.";
+  return `${count(now.debited)} are debited, because the provider reported less remaining.`;
 }
 
 export function pacedEventWords({ limit, pace, cause }: LogEvent): string {

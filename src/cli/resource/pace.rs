@@ -40,8 +40,10 @@ pub fn notes(stats: &StatsDetail) -> Vec<(&'static str, String)> {
             notes.push(("paced", describe(name, usage.pace, usage.pace_cause.as_deref())));
         }
         if usage.debited > 0 {
-            let text =
-                format!("{name} by {} (the provider reported less remaining)", usage.debited);
+            // A debit of an open quota is as large as that quota.
+            let by =
+                if is_unknown(usage) { String::new() } else { format!(" by {}", usage.debited) };
+            let text = format!("{name}{by} (the provider reported less remaining)");
             notes.push(("debited", text));
         }
         notes.extend(usage.warning.as_deref().map(|warning| ("warning", printable(warning))));
