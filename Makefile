@@ -12,7 +12,7 @@ PYTEST = target/tools/python/bin/python -B -m pytest -q -p no:cacheprovider
 .PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
 help: ## List the targets
-	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
+	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 17
 
 setup: ## Check the prerequisites of a build
 	@scripts/setup.sh build
@@ -203,6 +203,10 @@ golden: ## Rewrite the expected output of the golden scripts
 bench: release-build ## Compare with Redis and a null server, and check the targets (about five minutes)
 	scripts/setup.sh bench
 	scripts/bench/compare.py --binary target/release/ratequeue
+
+bench-providers: release-build ## Run provider workloads with and without RateQueue: ROWS='nginx*' (about ten minutes)
+	scripts/setup.sh providers
+	set -f; RATEQUEUE_BIN=target/release/ratequeue sdk/python/bench/providers/run.sh $(ROWS)
 
 bench-etcd: release-build ## Compare with etcd, and measure failover and idle cost (about six minutes)
 	scripts/bench/run.sh --binary target/release/ratequeue --only batch null 'three nodes' etcd --connections 1 64 --rounds 6 --seconds 2

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks prerequisites: scripts/setup.sh build | test | system | browser | sdk | bench
+# Checks prerequisites: scripts/setup.sh build | test | system | browser | sdk | bench | providers
 # As root on Debian or Ubuntu it installs what is missing. Elsewhere it names the package and fails.
 set -euo pipefail
 
@@ -105,7 +105,7 @@ need_browser() {
   [ -n "${CHROMIUM:-}" ] || command -v chromium >/dev/null || install chromium chromium
 }
 
-# The browser tests start their own nginx.
+# The browser tests and the provider benchmark start their own nginx.
 need_nginx() {
   PATH=$PATH:/usr/sbin command -v nginx >/dev/null || { no_services; install nginx nginx; }
 }
@@ -149,5 +149,6 @@ case "${1:-}" in
   browser) need_cargo; need_node; need_browser; need_nginx ;;
   system) need_system; need_cargo; need_python; need_node ;;
   bench) need_cargo; need_peers ;;
-  *) say "usage: scripts/setup.sh build|test|system|browser|sdk|bench"; exit 2 ;;
+  providers) need_python; need_node; need_nginx ;;
+  *) say "usage: scripts/setup.sh build|test|system|browser|sdk|bench|providers"; exit 2 ;;
 esac

@@ -1,0 +1,1 @@
+"""The provider benchmark. run.sh starts it."""
