@@ -3,7 +3,6 @@
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::{ErrorCode, Problem, ResourceConfig};
 
-use super::check::rejection;
 use super::presets::{self, Older};
 use crate::cli::output::warn;
 
@@ -55,7 +54,8 @@ impl Fallback {
             let detail = format!(
                 "A preset without quotas needs {NEEDED}. Give the provider's quotas, such as --rpm, or upgrade all nodes first."
             );
-            return Err(rejection(Problem::new(ErrorCode::InvalidResource, detail)));
+            let problem = Problem::new(ErrorCode::InvalidResource, detail);
+            return Err(ClientError::Problem(Box::new(problem)));
         };
         let sent = send(&older).await?;
         warn(&format!(
