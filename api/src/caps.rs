@@ -1,5 +1,7 @@
 //! Bounds and defaults of the HTTP API, apart from those that the limiter defines.
 
+pub use ratequeue_limiter::caps::OPEN_QUOTA;
+
 /// Maximum size of a request body.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of items in a batch.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use ratequeue_api::caps::OPEN_QUOTA;
 use ratequeue_api::client::{Client, Report};
 
 use crate::local::LocalLimiter;
@@ -20,8 +21,6 @@ const RESOURCES_MAX: usize = 1_024;
 const FRESH: Duration = Duration::from_secs(60);
 /// Time for one read of the limits, and until a failed read is repeated.
 const READ: Duration = Duration::from_secs(1);
-/// On an adaptive resource, a quota from this size on stands for one that is unknown.
-const OPEN_QUOTA: u64 = 1_000_000_000_000;
 
 pub fn is_valid_name(name: &str) -> bool {
     has_name_syntax(name, 256) && !matches!(name, "." | "..")

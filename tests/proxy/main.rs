@@ -7,6 +7,7 @@
     missing_docs
 )]
 
+mod adaptive;
 mod charges;
 mod feedback;
 mod forwarding;

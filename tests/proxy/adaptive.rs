@@ -1,0 +1,69 @@
+//! Resources that follow the provider's own quota.
+
+use std::time::{Duration, Instant};
+
+use ratequeue_api::caps::OPEN_QUOTA;
+use serde_json::json;
+
+use crate::setup::{Setup, USAGE, per_minute, rejected};
+
+/// Starts a proxy for a resource like that of a preset without numbers.
+async fn without_numbers(flags: &[&str]) -> Setup {
+    let setup = Setup::start(flags).await;
+    let limits =
+        json!({"requests": per_minute("one", OPEN_QUOTA), "tpm": per_minute("load", OPEN_QUOTA)});
+    setup.define(json!({"limits": limits, "feedback": {"adaptive": true}})).await;
+    setup
+}
+
+#[tokio::test]
+async fn the_pace_follows_the_limit_in_a_success_and_in_a_rejection() {
+    let setup = without_numbers(&[]).await;
+    for (status, limit) in [(200, 90_000), (200, 180_000), (429, 45_000)] {
+        let headers =
+            format!("x-ratelimit-limit-tokens: {limit}\r\nx-ratelimit-remaining-tokens: 40000\r\n");
+        setup.exchange(status, &headers, USAGE).await;
+        let stats = setup.stats_at("/limits/tpm/provider_limit", limit).await;
+        assert!(status == 429 || stats["limits"]["tpm"]["pace"] == limit, "{stats}");
+    }
+}
+
+#[tokio::test]
+async fn an_exhausted_quota_blocks_only_until_its_reset() {
+    let setup = Setup::start(&["--provider", "github"]).await;
+    let headers = "date: Tue, 14 Nov 2023 22:13:20 GMT\r\nx-ratelimit-reset: 1700000002\r\n\
+                   x-ratelimit-remaining: 0\r\n";
+    let began = Instant::now();
+    setup.load_of("m", setup.proxy.chat(), headers, "{}").await;
+    assert_eq!(setup.exchange(200, "", "{}").await.status(), 200);
+    assert!(began.elapsed() >= Duration::from_secs(2));
+}
+
+#[tokio::test]
+async fn the_charge_that_openai_makes_on_arrival_is_not_refunded() {
+    let setup = without_numbers(&[]).await;
+    setup.exchange(200, "openai-processing-ms: 5\r\n", USAGE).await;
+    assert_eq!(setup.stats_at("/held", 0).await["limits"]["tpm"]["used"], 500);
+}
+
+#[tokio::test]
+async fn local_enforces_a_share_of_the_providers_quota_in_place_of_an_open_one() {
+    let mut setup = without_numbers(&["--on-unavailable", "local=0.5", "--wait", "0"]).await;
+    let headers = "x-ratelimit-limit-requests: 4\r\nx-ratelimit-remaining-requests: 3\r\n";
+    setup.load_of("m", setup.proxy.chat(), headers, USAGE).await;
+    setup.node.kill().await;
+
+    for _ in 0..2 {
+        assert_eq!(setup.exchange(200, "", USAGE).await.status(), 200);
+    }
+    rejected(setup.proxy.chat(), 429, "wait-timeout", false).await;
+}
+
+#[tokio::test]
+async fn local_rejects_requests_while_every_quota_is_unknown() {
+    let mut setup = without_numbers(&["--on-unavailable", "local=0.5"]).await;
+    setup.load_of("m", setup.proxy.chat(), "", USAGE).await;
+    setup.node.kill().await;
+    let body = rejected(setup.proxy.chat(), 503, "unavailable", false).await;
+    assert!(body.to_string().contains("no limits are known"), "{body}");
+}
