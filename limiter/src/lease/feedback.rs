@@ -232,5 +232,9 @@ impl State {
 fn attempt_of(lease: &LeaseRecord) -> Attempt<'_> {
     let retried_at = lease.progress.as_ref().and_then(|progress| progress.throttled);
     let sent_at = retried_at.map_or(lease.origin().at, |(until, _)| until);
-    Attempt { load: &lease.load, sent_at, is_charged: retried_at.is_none() && lease.is_held() }
+    let charges = match &lease.stage {
+        LeaseStage::Held(holding) if retried_at.is_none() => &*holding.charges,
+        LeaseStage::Held(_) | LeaseStage::Waiting { .. } | LeaseStage::Ended(_) => &[],
+    };
+    Attempt { load: &lease.load, sent_at, charges }
 }

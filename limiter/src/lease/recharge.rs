@@ -114,6 +114,9 @@ impl State {
         for mut limit in record.limits_mut() {
             let refunded = deferral.refunded.get(&limit.counter.id).copied().unwrap_or(0);
             let units = limit.debit(refunded, entry.now);
+            // The meters gave back the whole charge, even if a bucket had drained.
+            let drained = limit.cost(&lease.load).saturating_sub(refunded);
+            limit.counter.gate.iter_mut().for_each(|gate| gate.debit_meters(drained, entry.now));
             limit.list(units, &mut debited);
         }
         entry

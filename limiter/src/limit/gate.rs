@@ -151,6 +151,10 @@ impl Gate {
         self.settings.adaptive && self.rule.quota() >= caps::OPEN_QUOTA
     }
 
+    pub fn is_metered(&self) -> bool {
+        self.meters.is_some()
+    }
+
     /// The highest pace that the configuration and the provider's headers allow.
     pub(super) fn ceiling(&self) -> u64 {
         let reported = self.provider_limit.filter(|_| self.settings.adaptive);
@@ -379,6 +383,15 @@ impl Gate {
 
     pub(super) fn debit(&mut self, amount: u64, now: LogTime) {
         self.tallies(now).for_each(|tally| _ = tally.usage.debit(tally.rule, amount, now));
+    }
+
+    /// Debits only the meters.
+    pub fn debit_meters(&mut self, amount: u64, now: LogTime) {
+        if let Some(Meters { admitted, accepted }) = &mut self.meters {
+            for meter in [admitted, accepted] {
+                meter.usage.debit(meter.rule, amount, now);
+            }
+        }
     }
 
     /// Refunds `unused` units of a charge to the meters, and `refunded` to the mirror. Returns the

@@ -159,16 +159,20 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
     }
 
     /// The units that must be free for a grant. This is the cost, except that an explicit 0 needs
-    /// one free unit, and an overdraft needs only a full bucket.
+    /// one free unit, and an overdraft needs only a full bucket unless the limit is metered.
     pub fn needed(&self, load: &Load, level: Level) -> u64 {
         let cost = self.cost(load);
         if cost == 0 && level.gates_empty_loads() && load.mentions(&self.spec.cost) {
             1
-        } else if self.spec.overdraft {
-            cost.min(self.spec.rule.capacity())
-        } else {
+        } else if self.gate().is_some_and(Gate::is_metered) {
             cost
+        } else {
+            self.needed_of_counter(cost)
         }
+    }
+
+    fn needed_of_counter(&self, cost: u64) -> u64 {
+        if self.spec.overdraft { cost.min(self.spec.rule.capacity()) } else { cost }
     }
 
     fn gate(&self) -> Option<&Gate> {
@@ -177,8 +181,9 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
 
     /// Returns true if `cost` fits now. A cost of 0 always does.
     pub fn fits(&self, cost: u64, now: LogTime) -> bool {
+        let own = self.needed_of_counter(cost).saturating_add(self.reserved);
         cost == 0
-            || (self.counter.usage.fits(self.spec.rule, cost.saturating_add(self.reserved), now)
+            || (self.counter.usage.fits(self.spec.rule, own, now)
                 && self.gate_fit(cost).is_by(now))
     }
 
@@ -187,7 +192,8 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         if cost == 0 {
             return Fit::ALWAYS;
         }
-        self.counter.usage.fit(self.spec.rule, cost, self.reserved).max(self.gate_fit(cost))
+        let own = self.counter.usage.fit(self.spec.rule, self.needed_of_counter(cost), self.reserved);
+        own.max(self.gate_fit(cost))
     }
 
     fn gate_fit(&self, cost: u64) -> Fit {

@@ -2,6 +2,8 @@
 
 use smallvec::SmallVec;
 
+use crate::limit::Charge;
+use crate::limit::gate::Gate;
 use crate::model::event::EventKind;
 use crate::model::feedback::PaceCause;
 use crate::model::load::Load;
@@ -17,8 +19,8 @@ const ANNOUNCED_BITS: u32 = 4;
 pub(crate) struct Attempt<'a> {
     pub load: &'a Load,
     pub sent_at: LogTime,
-    /// False for a further attempt under a lease whose charges have been counted as rejected.
-    pub is_charged: bool,
+    /// The charges of its lease. A further attempt after a rejection has none.
+    pub charges: &'a [Charge],
 }
 
 /// The pace of each limit that is below its quota, by the position of the limit.
@@ -41,12 +43,14 @@ impl ResourceRecord {
         has_delay: bool,
         now: LogTime,
     ) -> bool {
-        let charges = u64::from(attempt.is_charged);
+        let charges = u64::from(!attempt.charges.is_empty());
         for limit in self.limits_mut() {
-            let cost = limit.cost(attempt.load) * charges;
+            let charge = limit.charge_in(attempt.charges);
+            let charge = charge.filter(|charge| charge.epoch == limit.counter.epoch);
+            let cost = charge.map_or(0, |charge| charge.amount);
             limit.counter.gate.iter_mut().for_each(|gate| gate.reject(cost, attempt.sent_at, now));
         }
-        if self.gates().all(|gate| gate.accepted(now).is_none()) {
+        if !self.gates().any(Gate::is_metered) {
             return true;
         }
         let pacer = self.pause.get_or_insert_default().pacer.get_or_insert_default();
