@@ -117,7 +117,7 @@ fn a_resource_that_is_loaded_takes_as_little() {
     bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
     assert_takes("one that was just made", bytes_loaded(&state), 640);
     bytes_each(&mut state, LogTime(2 * caps::REMEMBERED_US_MIN), |_| Command::Tick);
-    assert_takes("a loaded resource", bytes_loaded(&state), 340);
+    assert_takes("a loaded resource", bytes_loaded(&state), 348);
 }
 
 #[test]

@@ -141,7 +141,8 @@ async fn usage_reports_and_pauses_are_dumped_and_verified() {
 
     let verdicts = ended(&run(&[&["verify-log"], &source[..]].concat(), &[]).await, 0);
     let verdicts: Value = serde_json::from_str(&verdicts).unwrap();
-    assert_eq!(verdicts[0]["limits"][0]["most"], 100, "{verdicts}");
+    // The resume has cleared the debit from `observed`.
+    assert_eq!(verdicts[0]["limits"][0]["most"], 80, "{verdicts}");
 }
 
 #[tokio::test]

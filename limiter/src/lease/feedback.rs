@@ -157,7 +157,7 @@ impl State {
             let found = observations.iter().find(|(id, ..)| *id == limit.counter.id);
             let Some(&(id, remaining, ends)) = found else { continue };
             let (units, slack) = if is_gated {
-                limit.observe(remaining, ends, settings, entry.now)
+                limit.observe((remaining, limit.cost(&held.load)), ends, settings, entry.now)
             } else {
                 limit.observe_in_counter(remaining, settings.headroom_percent, entry.now)
             };

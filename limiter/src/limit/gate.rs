@@ -116,6 +116,8 @@ pub(crate) struct Gate {
     pub(super) meters: Option<Meters>,
     /// The time at which the provider resets the quota that it last reported.
     pub(super) debit_ends: Option<LogTime>,
+    /// True while the mirror spaces the grants evenly, which keeps the headroom free.
+    pub(super) is_spaced: bool,
     charged_at: LogTime,
     lowered_at: Option<LogTime>,
     /// The last time at which the provider reported this quota as nearly used up.
@@ -133,6 +135,7 @@ impl Gate {
             mirror: None,
             meters: None,
             debit_ends: None,
+            is_spaced: false,
             charged_at: now,
             lowered_at: None,
             low_at: None,
@@ -177,9 +180,19 @@ impl Gate {
         (self.pace() < self.rule.quota()).then_some(cause)
     }
 
+    /// Returns true if neither the configuration nor the provider has given a quota.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.is_open() && self.cause().is_none()
+    }
+
     pub(super) fn headroom(&self) -> u64 {
-        let is_unknown = self.is_open() && self.cause().is_none();
-        if is_unknown { 0 } else { self.pace() * self.settings.headroom_percent / 100 }
+        if self.is_unknown() { 0 } else { self.pace() * self.settings.headroom_percent / 100 }
+    }
+
+    /// The headroom that the accepted meter keeps. If it also bound evenly spaced grants, they would
+    /// bunch up at the edges of its segments.
+    fn meter_headroom(&self) -> u64 {
+        if self.is_spaced { 0 } else { self.headroom() }
     }
 
     /// Scales a part of the quota to the pace.
@@ -261,7 +274,7 @@ impl Gate {
     }
 
     pub(super) fn clear_mirror(&mut self, now: LogTime) {
-        self.debit_ends = None;
+        (self.debit_ends, self.is_spaced) = (None, false);
         if self.meters.is_none() && self.cause().is_none() {
             self.mirror = None;
         }
@@ -273,7 +286,11 @@ impl Gate {
         if self.meters.is_some() {
             return false;
         }
-        let adds_nothing = |mirror: &Tally| mirror.used(now) <= usage.used(self.rule, now);
+        // Units in use are rounded, so a bucket must also be no later in draining.
+        let adds_nothing = |mirror: &Tally| {
+            mirror.used(now) <= usage.used(self.rule, now)
+                && mirror.usage.empty_at(mirror.rule) <= usage.empty_at(self.rule).max(now)
+        };
         if self.cause().is_none() && self.mirror.as_ref().is_some_and(adds_nothing) {
             self.clear_mirror(now);
         }
@@ -294,11 +311,13 @@ impl Gate {
         self.debit_ends.into_iter().chain(probe).min().map_or(Fit::OnRelease, Fit::At)
     }
 
-    /// The time at which a cost fits the meters. A grant needs a unit beyond the headroom to be
-    /// free, and may then reach into the headroom.
+    /// The time at which a cost fits the meters. In a burst, a grant needs a unit beyond the
+    /// headroom to be free, and may then reach into the headroom.
     fn meter_fit(&self, cost: u64, reserved: u64) -> Fit {
         self.meters.as_ref().map_or(Fit::ALWAYS, |Meters { admitted, accepted }| {
-            admitted.fit(cost, reserved).max(accepted.fit(cost.max(self.headroom() + 1), reserved))
+            admitted
+                .fit(cost, reserved)
+                .max(accepted.fit(cost.max(self.meter_headroom() + 1), reserved))
         })
     }
 
@@ -336,7 +355,9 @@ impl Gate {
             self.mirror_at(now).map_or(mirror.rule.capacity(), |mirror| mirror.free(now))
         });
         self.meters.as_ref().map_or(mirror, |Meters { admitted, accepted }| {
-            mirror.min(admitted.free(now)).min(accepted.free(now).saturating_sub(self.headroom()))
+            mirror
+                .min(admitted.free(now))
+                .min(accepted.free(now).saturating_sub(self.meter_headroom()))
         })
     }
 
@@ -375,6 +396,8 @@ impl Gate {
 
     pub(super) fn charge(&mut self, amount: u64, now: LogTime) {
         self.charged_at = now;
+        let spare = amount.saturating_mul(2).saturating_add(self.headroom());
+        self.is_spaced &= self.mirror_at(now).is_some_and(|mirror| mirror.free(now) <= spare);
         for tally in self.tallies(now) {
             tally.usage.charge(tally.rule, amount, now);
             tally.usage.cap_backlog(tally.rule);
@@ -394,27 +417,44 @@ impl Gate {
         }
     }
 
-    /// Refunds `unused` units of a charge to the meters, and `refunded` to the mirror. Returns the
-    /// units that the mirror took back.
+    /// Refunds `unused` units of a charge to the meters, and `refunded` to the mirror.
     pub(super) fn refund(
         &mut self,
         (unused, refunded): (u64, u64),
         mark: u128,
         origin: Origin,
         now: LogTime,
-    ) -> u64 {
+    ) {
         self.end_debit(now);
         if let Some(Meters { admitted, accepted }) = &mut self.meters {
             admitted.refund(unused, (mark, origin.at), now);
             accepted.refund(if origin.is_rejected { 0 } else { unused }, (mark, origin.at), now);
         }
-        self.mirror.as_mut().map_or(0, |mirror| mirror.refund(refunded, (mark, origin.at), now))
+        if let (true, Some(mirror)) = (self.takes_back(origin), &mut self.mirror) {
+            mirror.refund(refunded, (mark, origin.at), now);
+        }
+    }
+
+    /// Returns false if a refund must not reach the mirror. A rejected request keeps its place in
+    /// the spacing, or else each rejection would let the next request through at once.
+    pub(super) fn takes_back(&self, origin: Origin) -> bool {
+        !(origin.is_rejected && self.is_metered())
     }
 
     /// Refills the mirror, if it is a token bucket. Returns the units that it took back.
     pub(super) fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
         self.end_debit(now);
         self.mirror.as_mut().map_or(0, |mirror| mirror.usage.refill(mirror.rule, amount, now))
+    }
+
+    /// Scales the accepted meter from an earlier pace to the present one.
+    pub(super) fn shrink_accepted(&mut self, before: u64) {
+        let pace = self.pace();
+        if let Some(Usage::Window(window)) =
+            self.meters.as_mut().map(|both| &mut both.accepted.usage)
+        {
+            window.map_units(|units| scale(units, pace.min(before), before));
+        }
     }
 
     /// Takes the charge of a rejected request out of the accepted meter.
@@ -430,16 +470,21 @@ impl Gate {
         if let (Some(mirror), true) = (&mut self.mirror, self.meters.is_some()) {
             let used = mirror.rule.capacity().saturating_sub(free).max(mirror.used(at));
             (*mirror, self.debit_ends) = (Tally::holding(mirror.rule, used, at), None);
+            self.is_spaced = true;
         }
     }
 
-    /// Spaces out the grants from this one on if the meters have held it back for long. Otherwise
+    /// Spaces out the grants from this one on if the meters have held all back for long. Otherwise
     /// the burst that filled them would repeat in every window, with nothing granted in between.
     pub fn space_out_if_saturated(&mut self, cost: u64, arrived: LogTime, now: LogTime) {
         let long_us = us(self.rule.window_ms().unwrap_or(0)) / caps::SATURATED_WINDOW_DIVISOR;
-        let waited_long = arrived.after_us(long_us);
+        let waited_long = arrived.max(self.charged_at).after_us(long_us);
         if waited_long < now && !self.meter_fit(cost.max(1), 0).is_by(waited_long) {
             self.space_out(cost, now);
+        } else if self.is_spaced && arrived < now && !self.meter_fit(cost.max(1), 0).is_by(arrived)
+        {
+            // After a short wait, one more request may catch up.
+            self.space_out(cost.saturating_mul(2), now);
         }
     }
 

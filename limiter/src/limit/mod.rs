@@ -183,8 +183,7 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
     pub fn fits(&self, cost: u64, now: LogTime) -> bool {
         let own = self.needed_of_counter(cost).saturating_add(self.reserved);
         cost == 0
-            || (self.counter.usage.fits(self.spec.rule, own, now)
-                && self.gate_fit(cost).is_by(now))
+            || (self.counter.usage.fits(self.spec.rule, own, now) && self.gate_fit(cost).is_by(now))
     }
 
     /// The time at which a cost of at most the capacity fits.
@@ -192,7 +191,8 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         if cost == 0 {
             return Fit::ALWAYS;
         }
-        let own = self.counter.usage.fit(self.spec.rule, self.needed_of_counter(cost), self.reserved);
+        let own =
+            self.counter.usage.fit(self.spec.rule, self.needed_of_counter(cost), self.reserved);
         own.max(self.gate_fit(cost))
     }
 
@@ -264,7 +264,8 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             quota: rule.quota(),
             window_ms: rule.window_ms(),
             cost: self.spec.cost.clone(),
-            used,
+            // A debit from an unknown quota is no measure of usage.
+            used: accepted.unwrap_or(if gate.is_some_and(Gate::is_unknown) { own } else { used }),
             reserved: self.reserved,
             remaining: available.saturating_sub(self.reserved),
             next_in_ms: next_us.map(|us| us.div_ceil(1000)),
@@ -326,6 +327,9 @@ impl Limit<'_, &mut Counter> {
         } else if self.spec.overdraft {
             if let Some(gate) = &mut self.counter.gate {
                 gate.refund((unused, 0), charge.mark, origin, now);
+                if !gate.takes_back(origin) {
+                    return (self.counter.usage.refill(self.spec.rule, unused, now), 0);
+                }
             }
             let refunded = self.refill(unused, now);
             (refunded, unused - refunded)

@@ -33,11 +33,16 @@ impl Limit<'_, &mut Counter> {
         now: LogTime,
     ) {
         self.with_gate(settings, now, |gate, usage| {
+            let is_low = remaining <= cost.max(limit / caps::LOW_REMAINING_DIVISOR);
             if gate.provider_limit != Some(limit) {
-                let before = gate.ceiling();
+                let (before, was_stated) = (gate.ceiling(), gate.is_stated());
                 gate.retune(Growth::Frees, now, |gate| {
                     (gate.provider_limit, gate.estimate) = (Some(limit), None);
                 });
+                // A provider with capacity left does not hold the last window against its new quota.
+                if was_stated && !is_low && gate.accepted(now) > Some(gate.pace()) {
+                    gate.shrink_accepted(before);
+                }
                 // Debits that came with another quota say nothing about this one.
                 if gate.ceiling() > before && gate.meters.is_none() {
                     gate.clear_mirror(now);
@@ -46,7 +51,7 @@ impl Limit<'_, &mut Counter> {
                     gate.mirror_of(usage, now);
                 }
             }
-            if remaining <= cost.max(limit / caps::LOW_REMAINING_DIVISOR) {
+            if is_low {
                 gate.low_at = Some(now);
             }
         });
@@ -57,13 +62,19 @@ impl Limit<'_, &mut Counter> {
     /// free.
     pub fn observe(
         &mut self,
-        remaining: u64,
+        (remaining, cost): (u64, u64),
         ends: Option<LogTime>,
         settings: FeedbackSpec,
         now: LogTime,
     ) -> (u64, u64) {
         self.with_gate(settings, now, |gate, usage| {
             gate.end_debit(now);
+            // A sliding window that holds only this resource's usage is in the meter already. Its
+            // `remaining` is always low, and outdated by the time it arrives.
+            let own = gate.accepted(now).unwrap_or(0).saturating_add(cost);
+            if gate.is_spaced && remaining > 0 && remaining.saturating_add(own) >= gate.pace() {
+                return (0, remaining);
+            }
             let headroom = gate.headroom();
             let Tally { rule, usage } = gate.mirror_of(usage, now);
             let (debited, slack) = usage.lower_to(*rule, remaining, headroom, now);

@@ -28,7 +28,7 @@ const RISE_POWER: u32 = 5;
 const PLATEAU_MIN_DIVISOR: u64 = 15;
 /// The longest plateau in windows, unless a rejection costs a long pause.
 const PLATEAU_MAX_WINDOWS: u64 = 5;
-/// A plateau lasts this many times as long as the pause that a rejection causes.
+/// A plateau lasts this many times as long as the pause that the provider asked for.
 const PLATEAU_PAUSES: u64 = 8;
 /// A pause is long from the window divided by this number.
 const LONG_PAUSE_DIVISOR: u64 = 8;
@@ -36,8 +36,10 @@ const LONG_PAUSE_DIVISOR: u64 = 8;
 const SHORT_ROUND: u64 = 20;
 /// The estimate after such a round, in percent of the rate, unless more was accepted.
 const SHORT_ROUND_PERCENT: u64 = 60;
-/// A round with more accepted requests than this has few enough rejections to be chance.
-const LONG_ROUND: u64 = 100;
+/// The estimate after any other round, in percent of the rate, unless more was accepted.
+const ROUND_PERCENT: u64 = 93;
+/// A round with more accepted requests than this for each rejection may be chance.
+const CHANCE_ACCEPTED: u64 = 30;
 /// The plateau of a confirmed estimate lasts for at least this many requests.
 const PLATEAU_REQUESTS: u64 = 150;
 /// The pace binds while the mirror has fewer requests than this free, plus a second's worth.
@@ -60,6 +62,10 @@ struct Cut {
     quota: u64,
     /// The units that the provider had accepted in the last window.
     accepted: u64,
+    /// The same at the last round in which it accepted anything.
+    last_accepted: u64,
+    /// The pace before the cut.
+    replaced: u64,
     /// The time since which rejections have confirmed about this quota.
     confirmed_since: LogTime,
     plateau_from: LogTime,
@@ -88,6 +94,8 @@ pub(crate) struct Round {
     /// The requests that were granted since the previous reaction and not rejected; `None` for the
     /// first reaction.
     pub accepted: Option<u64>,
+    /// The requests that were rejected in that time.
+    rejected: u64,
     before: Option<Estimate>,
     /// The units per window that were admitted, without the headroom.
     rate: u64,
@@ -102,8 +110,8 @@ impl Round {
     fn is_doubtful(&self) -> bool {
         let last = self.before.as_ref().and_then(|before| before.cut);
         !self.has_delay
-            && self.accepted.is_some_and(|accepted| accepted > LONG_ROUND)
-            && last.is_some_and(|last| self.rate < last.quota)
+            && self.accepted.is_some_and(|accepted| accepted > self.rejected * CHANCE_ACCEPTED)
+            && last.is_some_and(|last| self.rate < last.quota.min(last.accepted))
     }
 }
 
@@ -122,6 +130,11 @@ impl Gate {
         self.low_at.is_some_and(|at| at >= time)
     }
 
+    /// Returns true if the provider's headers have stated this quota.
+    pub fn is_stated(&self) -> bool {
+        self.provider_limit.is_some()
+    }
+
     /// Returns true if the pace has been learned from the provider.
     pub fn is_learned(&self) -> bool {
         self.cause().is_some() && self.estimate != Some(Estimate::starting())
@@ -137,7 +150,7 @@ impl Gate {
     pub fn begin_round(
         &self,
         cost: u64,
-        accepted: Option<u64>,
+        (accepted, rejected): (Option<u64>, u64),
         (resumes_at, has_delay): (LogTime, bool),
         now: LogTime,
     ) -> Round {
@@ -146,6 +159,7 @@ impl Gate {
             resumes_at,
             has_delay,
             accepted,
+            rejected,
             before: self.estimate.clone(),
             rate: self.admitting_rule().quota(),
             was_binding: self.is_binding(cost, now),
@@ -155,7 +169,9 @@ impl Gate {
     /// Sets the pace that follows from a round. `cost` is that of a rejected request.
     pub fn cut(&mut self, round: &Round, cost: u64, now: LogTime) {
         let accepted = self.accepted(round.at).unwrap_or(0);
-        let cut = if accepted == 0 || round.accepted == Some(0) {
+        let cut = if accepted == 0 {
+            None
+        } else if round.accepted == Some(0) {
             self.cut_after_silence(round)
         } else if round.is_doubtful() {
             None
@@ -167,7 +183,19 @@ impl Gate {
             fraction: 0,
             cut: Some(cut),
         });
-        let estimate = estimate.or_else(|| round.before.clone());
+        let mut estimate = estimate.or_else(|| round.before.clone());
+        if let (Some(1..), Some(Estimate { cut: Some(cut), .. })) = (round.accepted, &mut estimate)
+        {
+            cut.last_accepted = accepted;
+        }
+        // No window is full for a whole window, so the last cut came from an outage.
+        if let (0, Some(Estimate { pace, cut: Some(cut), .. })) = (accepted, &mut estimate) {
+            *pace = cut.replaced.max(*pace);
+            (cut.accepted, cut.last_accepted) = (*pace, *pace);
+            cut.quota =
+                cut.quota.max(scale(*pace, 100 - self.settings.headroom_percent, CUT_PERCENT));
+            cut.plateau_from = round.resumes_at;
+        }
         let estimate = estimate.filter(|estimate| estimate.pace < self.ceiling());
         self.retune(Growth::Refills, now, |gate| gate.estimate = estimate);
     }
@@ -175,21 +203,22 @@ impl Gate {
     /// The cut after a round in which the provider accepted something.
     fn cut_after(&self, round: &Round, accepted: u64, cost: u64) -> Cut {
         let (window_us, pause_us) = (self.window_us(), round.resumes_at.since_us(round.at));
+        let asked_us = if round.has_delay { pause_us } else { 0 };
         // What was accepted in a short burst, before a short pause, says little about a window.
         let span_us = (self.busy_us(round.at) + pause_us).clamp(1, window_us);
         let measured = scale(accepted, window_us, span_us);
         // The average of the last window is too low if the pace has risen during it.
         let percent = match round.accepted {
-            _ if !round.was_binding || pause_us >= window_us / LONG_PAUSE_DIVISOR => 0,
+            _ if !round.was_binding || asked_us >= window_us / LONG_PAUSE_DIVISOR => 0,
             Some(0..=SHORT_ROUND) => SHORT_ROUND_PERCENT,
-            Some(_) | None => 100,
+            Some(_) | None => ROUND_PERCENT,
         };
         let quota = measured.max(scale(round.rate, percent, 100));
         let quota = quota.min(scale(round.rate, 103, 100)).max(1);
 
         let last = round.before.as_ref().and_then(|before| before.cut);
         let confirms =
-            |last: &Cut| round.was_binding && (50..150).contains(&scale(quota, 100, last.quota));
+            |last: &Cut| round.was_binding && (75..150).contains(&scale(quota, 100, last.quota));
         let confirmed_since = last.filter(confirms).map_or(round.at, |last| last.confirmed_since);
         let for_evidence_us = round.at.since_us(confirmed_since).saturating_mul(3);
         // Each probe costs several rejections, which a low quota must spread over a longer time.
@@ -197,12 +226,21 @@ impl Gate {
         let for_requests_us = scale(window_us, cost.saturating_mul(PLATEAU_REQUESTS), quota);
         let for_evidence_us = for_evidence_us.max(if is_confirmed { for_requests_us } else { 0 });
         // A handful of requests in a quiet hour does not justify a long plateau.
-        let for_pause_us = pause_us.saturating_mul(PLATEAU_PAUSES);
+        let for_pause_us = asked_us.saturating_mul(PLATEAU_PAUSES);
         let for_pause_us = for_pause_us.min(scale(accepted, window_us / 6, cost));
         let plateau_us = for_evidence_us
             .clamp(window_us / PLATEAU_MIN_DIVISOR, window_us * PLATEAU_MAX_WINDOWS)
             .max(for_pause_us);
-        Cut { quota, accepted, confirmed_since, plateau_from: round.resumes_at, plateau_us }
+        let replaced = round.before.as_ref().map_or(self.ceiling(), |before| before.pace);
+        Cut {
+            quota,
+            accepted,
+            last_accepted: accepted,
+            replaced,
+            confirmed_since,
+            plateau_from: round.resumes_at,
+            plateau_us,
+        }
     }
 
     /// The cut, if any, after a round in which the provider accepted nothing. It is down, or its
@@ -211,9 +249,9 @@ impl Gate {
         let (window_us, last) = (self.window_us(), round.before.as_ref()?.cut?);
         let has_lasted = round.resumes_at.since_us(round.at) >= window_us / LONG_PAUSE_DIVISOR;
         has_lasted.then(|| Cut {
-            quota: last.quota.min(last.accepted),
+            quota: last.quota.min(last.last_accepted),
             plateau_from: round.resumes_at,
-            plateau_us: last.plateau_us.max(window_us * 3),
+            plateau_us: last.plateau_us.max(window_us * 2),
             ..last
         })
     }

@@ -156,6 +156,14 @@ impl Window {
         }
     }
 
+    /// Replaces the units of each segment.
+    pub fn map_units(&mut self, map: impl Fn(u64) -> u64) {
+        self.segments.retain_mut(|(_, units)| {
+            *units = map(*units);
+            *units > 0
+        });
+    }
+
     /// A window in which `used` units are in use.
     pub fn holding(rates: WindowRates, used: u64, now: LogTime) -> Self {
         let mut window = Self::default();

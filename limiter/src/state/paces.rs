@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use crate::caps;
 use crate::limit::Charge;
 use crate::limit::gate::Gate;
 use crate::model::event::EventKind;
@@ -77,15 +78,22 @@ impl ResourceRecord {
         });
         let metered: Vec<_> = metered.collect();
         let is_explained = metered.iter().any(|(_, gate, ..)| gate.is_low_since(attempt.sent_at));
-        let busiest = metered.iter().copied().max_by_key(|(_, gate, accepted, _)| {
-            // The pace breaks a tie, such as that of limits with nothing in use.
-            ((u128::from(*accepted) << 64) / u128::from(gate.pace()), u64::MAX - gate.pace())
+        // A quota that the headers state outweighs one rejection, which a burst may have caused.
+        let is_first = pacer
+            .last
+            .as_ref()
+            .is_none_or(|last| last.round.resumes_at.after_ms(caps::REJECTION_REPEATS_MS) < now);
+        let is_explained =
+            is_explained || (is_first && metered.iter().any(|(_, gate, ..)| gate.is_stated()));
+        // If nothing has been accepted since the last reaction, this one concerns the same limit.
+        let same = pacer.last.as_ref().and_then(|last| last.limit).filter(|_| pacer.accepted == 0);
+        let busiest = metered.iter().copied().max_by_key(|(id, gate, accepted, _)| {
+            (Some(*id) == same, (u128::from(*accepted) << 64) / u128::from(gate.pace()))
         });
         if let Some((id, gate, _, cost)) = busiest {
-            let accepted = std::mem::take(&mut pacer.accepted);
-            let accepted = pacer.last.is_some().then_some(accepted);
+            let counts = (pacer.last.is_some().then_some(pacer.accepted), pacer.rejected);
             pacer.last = Some(Reaction {
-                round: gate.begin_round(cost, accepted, (resumes_at, has_delay), now),
+                round: gate.begin_round(cost, counts, (resumes_at, has_delay), now),
                 began: pacer.last.as_ref().map_or(LogTime(0), |last| last.round.at),
                 limit: (!is_explained).then_some(id),
                 mix: metered.iter().map(|(id, _, accepted, _)| (*id, *accepted)).collect(),

@@ -102,6 +102,21 @@ fn correct_numbers_use_the_quota_without_rejections() {
 }
 
 #[test]
+fn large_loads_use_the_quota_too() {
+    let mut verdicts = Verdicts::default();
+    for (algorithm, has_headers) in [(Bucket(MINUTE), true), (Sliding, true), (Sliding, false)] {
+        for tpm in [500_000.0, 1_100_000.0] {
+            let provider = Provider::new(algorithm, 0)
+                .with(|it| (it.quotas, it.has_headers) = ([500.0, tpm], has_headers));
+            let workload = Workload { tokens: |_| 30_000.0, ..Workload::saturating(20, 14.0) };
+            let history = run(&configured(&provider, 1.0), provider.clone(), workload, 30, 0);
+            verdicts.judge(&label(&provider, 1.0), &history, 2..30, 90.0, 1.0);
+        }
+    }
+    verdicts.assert_met();
+}
+
+#[test]
 fn limit_headers_are_followed_up_and_down() {
     let mut verdicts = Verdicts::default();
     for (seed, provider) in (0..).zip(providers().filter(|it| it.algorithm != Bucket(2.0))) {
@@ -112,7 +127,9 @@ fn limit_headers_are_followed_up_and_down() {
             let history = run(&spec, provider.clone(), workload, 12, seed);
             let label = format!("{}, then x{factor}", label(&provider, NO_NUMBERS));
             verdicts.judge(&label, &history, 2..6, 90.0, 1.0);
-            verdicts.judge(&label, &history, 8..12, 90.0, 1.0);
+            // A window that was filled under the old quota stays full for a while.
+            let from = if matches!(provider.algorithm, Bucket(_)) { 6 } else { 8 };
+            verdicts.judge(&label, &history, from..12, 90.0, 1.0);
             assert_eq!(history.failed_jobs(), 0, "{label}");
         }
     }
@@ -201,6 +218,29 @@ fn the_pace_survives_an_outage() {
         }
     }
     verdicts.assert_met();
+}
+
+#[test]
+fn an_outage_after_a_burst_leaves_no_cut() {
+    let mut verdicts = Verdicts::default();
+    for from in [20.0, 60.0, 75.0] {
+        let provider = Provider::new(Sliding, 0)
+            .with(|it| (it.quotas, it.outage) = ([500.0, 40_000.0], from..180.0));
+        let history =
+            run(&configured(&provider, 1.0), provider, Workload::saturating(20, 2.0), 8, 0);
+        verdicts.judge(&format!("from {from} s"), &history, 5..8, 88.0, 1.0);
+    }
+    verdicts.assert_met();
+}
+
+#[test]
+fn rejected_tokens_do_not_let_the_next_request_through() {
+    for algorithm in [Bucket(MINUTE), Sliding] {
+        let provider = Provider::new(algorithm, 0).with(|it| it.quotas = [5_000.0, 40_000.0]);
+        let history =
+            run(&configured(&provider, 2.0), provider, Workload::saturating(20, 2.0), 5, 0);
+        assert!(history.failed_jobs() <= 2, "{algorithm:?}: {} jobs failed", history.failed_jobs());
+    }
 }
 
 #[test]
