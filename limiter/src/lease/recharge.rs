@@ -110,20 +110,24 @@ impl State {
         let Some(deferral) = self.take_deferral(entry, seq)? else { return Ok(()) };
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
-        let mut debited = Vec::new();
+        let (mut debited, mut of_lane) = (Vec::new(), deferral.refunded.clone());
         for mut limit in record.limits_mut() {
             let refunded = deferral.refunded.get(&limit.counter.id).copied().unwrap_or(0);
             let units = limit.debit(refunded, entry.now);
             // The meters gave back the whole charge, even if a bucket had drained.
             let drained = limit.cost(&lease.load).saturating_sub(refunded);
             limit.counter.gate.iter_mut().for_each(|gate| gate.debit_meters(drained, entry.now));
+            // So did the lane's parts of a metered limit, which are windows too.
+            if limit.counter.gate.as_ref().is_some_and(|gate| gate.is_metered()) {
+                of_lane.entry(limit.counter.id).and_modify(|units| *units += drained);
+            }
             limit.list(units, &mut debited);
         }
         entry
             .emit(resource, EventKind::Debited { lease: LeaseId { seq, tag: lease.tag }, debited });
-        let (id, refunded) = (lease.resource, deferral.refunded);
+        let id = lease.resource;
         self.correct_lane(entry.now, id, seq, |limit| {
-            refunded.get(&limit).copied().map(Correction::Debit)
+            of_lane.get(&limit).copied().map(Correction::Debit)
         });
         Ok(())
     }
