@@ -441,6 +441,13 @@ impl Gate {
         !(origin.is_rejected && self.is_metered())
     }
 
+    /// The part of a charge that cannot have drained at the pace; 0 if the pace is the quota.
+    pub(super) fn undrained(&self, amount: u64, charged_at: LogTime, now: LogTime) -> u64 {
+        let window_us = us(self.rule.window_ms().unwrap_or(1));
+        let drained = scale(self.pace(), now.since_us(charged_at), window_us);
+        self.cause().map_or(0, |_| amount.saturating_sub(drained.saturating_add(1)))
+    }
+
     /// Refills the mirror, if it is a token bucket. Returns the units that it took back.
     pub(super) fn refill(&mut self, amount: u64, now: LogTime) -> u64 {
         self.end_debit(now);

@@ -334,7 +334,14 @@ impl Limit<'_, &mut Counter> {
             let refunded = self.refill(unused, now);
             (refunded, unused - refunded)
         } else {
-            (self.refund(charge, unused, origin, now), 0)
+            let refunded = self.refund(charge, unused, origin, now);
+            let gate = self.counter.gate.as_mut().filter(|gate| gate.takes_back(origin));
+            // A pace drains more slowly than the quota, so more of the charge may be left in it.
+            let paced = gate.map_or(0, |gate| {
+                let left = gate.undrained(charge.amount, origin.at, now);
+                gate.refill(unused.min(left).saturating_sub(refunded), now)
+            });
+            (refunded + paced, 0)
         }
     }
 
