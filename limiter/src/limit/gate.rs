@@ -474,8 +474,9 @@ impl Gate {
     /// Leaves at most `free` units in the mirror at time `at`, so that later grants are evenly
     /// spaced until the mirror has had time to refill.
     pub fn space_out(&mut self, free: u64, at: LogTime) {
+        let used = self.mirror_at(at).map_or(0, |mirror| mirror.used(at));
         if let (Some(mirror), true) = (&mut self.mirror, self.meters.is_some()) {
-            let used = mirror.rule.capacity().saturating_sub(free).max(mirror.used(at));
+            let used = mirror.rule.capacity().saturating_sub(free).max(used);
             (*mirror, self.debit_ends) = (Tally::holding(mirror.rule, used, at), None);
             self.is_spaced = true;
         }
