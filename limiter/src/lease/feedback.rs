@@ -100,9 +100,13 @@ impl State {
         let calendar = limit.spec.calendar()?;
         let period = self.periods().get(&calendar)?;
         let is_earlier = match &lease.stage {
-            LeaseStage::Held(holding) => limit
-                .charge_in(&holding.charges)
-                .is_some_and(|charge| charge.mark != period.generation.into()),
+            LeaseStage::Held(holding) => match limit.charge_in(&holding.charges) {
+                Some(charge) if charge.epoch == limit.counter.epoch => {
+                    charge.mark != period.generation.into()
+                }
+                // The mark, if any, is not that of a period.
+                Some(_) | None => lease.origin().at < period.began,
+            },
             LeaseStage::Waiting { .. } | LeaseStage::Ended(_) => lease.arrived < period.began,
         };
         if is_earlier {
