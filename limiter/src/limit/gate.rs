@@ -327,6 +327,15 @@ impl Gate {
         mirror.min(self.opens()).max(self.meter_fit(cost, reserved))
     }
 
+    /// Like [`Gate::fit`], but the mirror may run into debt until a whole pace is in use.
+    pub(super) fn fit_overdrawn(&self, cost: u64, reserved: u64) -> Fit {
+        let mirror = self.mirror.as_ref().map_or(Fit::ALWAYS, |Tally { rule, usage }| {
+            let most = rule.capacity().max(rule.quota());
+            usage.fit(rule.resized(rule.quota(), most), cost.min(most), reserved)
+        });
+        mirror.min(self.opens()).max(self.meter_fit(cost, reserved))
+    }
+
     /// Estimates the microseconds until `amount` has fit.
     pub(super) fn fits_in_us(&self, amount: u128, now: LogTime) -> u64 {
         let fits_in_us = |tally: &Tally, rule| tally.usage.fits_in_us(rule, amount, now);

@@ -69,7 +69,10 @@ impl Limit<'_> {
     pub fn fit_reserved(&self, needed: u64, cost: u64) -> Fit {
         if let (Usage::Bucket(bucket), true) = (&self.counter.usage, needed > 0) {
             let rates = BucketRates { burst: self.spec.max_cost(), ..bucket_rates(self.spec.rule) };
-            let gate = self.gate_fit(needed);
+            let gate = self.gate().map_or(Fit::ALWAYS, |gate| match self.spec.overdraft {
+                true => gate.fit_overdrawn(needed.max(cost), self.reserved),
+                false => gate.fit(needed, self.reserved),
+            });
             let needed = needed.max(cost).saturating_add(self.reserved);
             if self.reserved > 0 && needed > rates.burst {
                 return Fit::OnRelease;
