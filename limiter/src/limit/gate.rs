@@ -505,6 +505,33 @@ impl Gate {
         }
     }
 
+    /// Describes the first invariant that does not hold for the gate of a limit with this rule.
+    pub fn broken(&self, rule: Rule, settings: FeedbackSpec, now: LogTime) -> Option<&'static str> {
+        let is_under = |tally: &Tally, rule| tally.rule == rule && tally.usage.is_of(rule);
+        let has_meter_rules = |Meters { admitted, accepted }: &Meters| {
+            is_under(admitted, self.meter_rule(rule.quota()))
+                && is_under(accepted, self.meter_rule(self.pace()))
+        };
+        let is_bounded = |mirror: &Tally| {
+            !matches!(mirror.usage, Usage::Bucket(_))
+                || mirror.used(now) <= mirror.rule.capacity() + mirror.rule.quota()
+        };
+        let is_estimated =
+            |estimate: &Estimate| self.is_metered() && (1..self.ceiling()).contains(&estimate.pace);
+        let needs_mirror = self.is_metered() || self.cause().is_some() || self.debit_ends.is_some();
+        let mirror = self.mirror.as_ref();
+        let invariants = [
+            (rule.is_rate() && (self.rule, self.settings) == (rule, settings), "another spec"),
+            (self.is_metered() == settings.meters(rule.window_ms()), "the wrong kind"),
+            (self.meters.as_ref().is_none_or(has_meter_rules), "meters with other rules"),
+            (self.estimate.as_ref().is_none_or(is_estimated), "an estimate out of bounds"),
+            (mirror.is_some() || !needs_mirror, "no mirror"),
+            (mirror.is_none_or(|mirror| is_under(mirror, self.mirror_rule())), "a stale mirror"),
+            (mirror.is_none_or(is_bounded), "a debt beyond its pace"),
+        ];
+        invariants.into_iter().find(|(holds, _)| !holds).map(|(_, problem)| problem)
+    }
+
     pub(super) fn enter_period(&mut self, generation: u64, ends_at: LogTime) {
         if let Some(Tally { usage: Usage::Fixed(fixed), .. }) = &mut self.mirror {
             if fixed.generation != generation {

@@ -78,6 +78,17 @@ impl Usage {
         }
     }
 
+    /// Returns true if this is the state of the rule's algorithm.
+    pub fn is_of(&self, rule: Rule) -> bool {
+        matches!(
+            (self, rule),
+            (Self::Bucket(_), Rule::TokenBucket { .. })
+                | (Self::Window(_), Rule::SlidingWindow { .. })
+                | (Self::Fixed(_), Rule::FixedWindow { .. })
+                | (Self::Concurrency(_), Rule::Concurrency { .. })
+        )
+    }
+
     /// The units in use, rounded up.
     pub(super) fn used(&self, rule: Rule, now: LogTime) -> u64 {
         match self {

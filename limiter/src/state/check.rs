@@ -37,6 +37,7 @@ impl State {
 
         for (id, resource) in self.records.resources.iter() {
             self.check_concurrency(resource)?;
+            self.check_gates(resource)?;
             self.check_queue(resource, leases.get(&id).map_or(&[], Vec::as_slice))?;
             self.check_schedule(id, resource, due.get(&id).map_or(&[], Vec::as_slice))?;
             self.check_work_conserving(id, resource)?;
@@ -109,6 +110,23 @@ impl State {
                     || granted_since.all(|lease| limit.cost(&lease.load) == 0),
                 || format!("{}/{}: {cost} are granted of {quota}", resource.name, limit.name),
             )?;
+        }
+        Ok(())
+    }
+
+    /// Every metered limit has a gate, and every gate matches its limit and its pace.
+    fn check_gates(&self, resource: &Resource) -> Result<(), Broken> {
+        let settings = resource.spec.feedback;
+        for limit in resource.limits() {
+            let (rule, name) = (limit.spec.rule, format_args!("{}/{}", resource.name, limit.name));
+            let Some(gate) = &limit.counter.gate else {
+                ensure(!settings.meters(rule.window_ms()), || format!("{name}: has no gate"))?;
+                continue;
+            };
+            ensure(self.level().gates_observations(), || format!("{name}: has a gate too early"))?;
+            if let Some(problem) = gate.broken(rule, settings, self.now()) {
+                return Err(Broken(format!("{name}: its gate has {problem}: {gate:?}")));
+            }
         }
         Ok(())
     }
@@ -298,14 +316,7 @@ impl State {
 
         for (_, resource) in self.records.resources.iter() {
             for limit in resource.limits() {
-                let fitting = matches!(
-                    (&limit.counter.usage, limit.spec.rule),
-                    (Usage::Bucket(_), Rule::TokenBucket { .. })
-                        | (Usage::Window(_), Rule::SlidingWindow { .. })
-                        | (Usage::Fixed(_), Rule::FixedWindow { .. })
-                        | (Usage::Concurrency(_), Rule::Concurrency { .. })
-                );
-                ensure(fitting, || {
+                ensure(limit.counter.usage.is_of(limit.spec.rule), || {
                     format!("{}/{}: usage of another kind", resource.name, limit.name)
                 })?;
             }
