@@ -51,7 +51,16 @@ impl Tally {
     }
 
     fn fit(&self, cost: u64, reserved: u64) -> Fit {
-        self.usage.fit(self.rule, cost.min(self.rule.capacity()), reserved)
+        self.fit_under(self.rule, cost, reserved)
+    }
+
+    fn fit_under(&self, rule: Rule, cost: u64, reserved: u64) -> Fit {
+        let cost = cost.min(rule.capacity());
+        // A spaced-out bucket begins at the end of a pause. Until then it is not what is exhausted.
+        if self.usage.fits(rule, cost.saturating_add(reserved), LogTime(0)) {
+            return Fit::ALWAYS;
+        }
+        self.usage.fit(rule, cost, reserved)
     }
 
     /// Refunds units that were charged at `charged_at` to a window. A bucket is refilled.
@@ -329,9 +338,9 @@ impl Gate {
 
     /// Like [`Gate::fit`], but the mirror may run into debt until a whole pace is in use.
     pub(super) fn fit_overdrawn(&self, cost: u64, reserved: u64) -> Fit {
-        let mirror = self.mirror.as_ref().map_or(Fit::ALWAYS, |Tally { rule, usage }| {
-            let most = rule.capacity().max(rule.quota());
-            usage.fit(rule.resized(rule.quota(), most), cost.min(most), reserved)
+        let mirror = self.mirror.as_ref().map_or(Fit::ALWAYS, |mirror| {
+            let (quota, burst) = (mirror.rule.quota(), mirror.rule.capacity());
+            mirror.fit_under(mirror.rule.resized(quota, burst.max(quota)), cost, reserved)
         });
         mirror.min(self.opens()).max(self.meter_fit(cost, reserved))
     }
