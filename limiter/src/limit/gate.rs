@@ -345,13 +345,20 @@ impl Gate {
         mirror.min(self.opens()).max(self.meter_fit(cost, reserved))
     }
 
-    /// Estimates the microseconds until `amount` has fit.
-    pub(super) fn fits_in_us(&self, amount: u128, now: LogTime) -> u64 {
-        let fits_in_us = |tally: &Tally, rule| tally.usage.fits_in_us(rule, amount, now);
+    /// Estimates the microseconds until `amount` has fit, which is the cost of one request and of
+    /// those `ahead` of it.
+    pub(super) fn fits_in_us(&self, amount: u128, ahead: u64, now: LogTime) -> u64 {
+        let fits_in_us = |tally: &Tally, rule: Rule| {
+            // However large a request is, it needs only the capacity and leaves a bounded debt.
+            let (capacity, quota) = (u128::from(rule.capacity()), u128::from(rule.quota()));
+            let most = capacity + u128::from(ahead) * (capacity + quota);
+            tally.usage.fits_in_us(rule, amount.min(most), now)
+        };
         let opens_in_us = self.opens().time().map_or(u64::MAX, |at| at.since_us(now));
         let mirror = self.mirror_at(now).and_then(|mirror| fits_in_us(mirror, mirror.rule));
-        let meter = self.meters.as_ref().map(|meters| &meters.accepted);
-        let meter = meter.and_then(|meter| fits_in_us(meter, self.admitting_rule()));
+        let meter = self.meters.as_ref().and_then(|Meters { admitted, accepted }| {
+            fits_in_us(admitted, admitted.rule).max(fits_in_us(accepted, self.admitting_rule()))
+        });
         mirror.unwrap_or(0).min(opens_in_us).max(meter.unwrap_or(0))
     }
 
@@ -381,7 +388,7 @@ impl Gate {
 
     /// The microseconds until one more unit than now could be granted, if the gate prevents any.
     pub(super) fn next_unit_in_us(&self, now: LogTime) -> Option<u64> {
-        let next_us = self.fits_in_us(u128::from(self.free(now)) + 1, now);
+        let next_us = self.fits_in_us(u128::from(self.free(now)) + 1, 1, now);
         (self.used(now) > 0 || self.free(now) == 0).then_some(next_us)
     }
 

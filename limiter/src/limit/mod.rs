@@ -224,11 +224,12 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         self.gate().map_or(own, |gate| gate.empty_at().max(own))
     }
 
-    /// Estimates the microseconds until `amount` has fit; `None` if that takes a release.
-    pub fn fits_in_us(&self, amount: u128, now: LogTime) -> Option<u64> {
+    /// Estimates the microseconds until `amount` has fit, which is the cost of one request and of
+    /// those `ahead` of it; `None` if that takes a release.
+    pub fn fits_in_us(&self, amount: u128, ahead: u64, now: LogTime) -> Option<u64> {
         let amount = amount.saturating_add(self.reserved.into());
         let own_us = self.counter.usage.fits_in_us(self.spec.rule, amount, now)?;
-        Some(self.gate().map_or(own_us, |gate| gate.fits_in_us(amount, now).max(own_us)))
+        Some(self.gate().map_or(own_us, |gate| gate.fits_in_us(amount, ahead, now).max(own_us)))
     }
 
     /// Finds this limit's charge among those of a lease. A limit added after the grant has none.

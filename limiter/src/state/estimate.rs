@@ -101,7 +101,7 @@ impl State {
                 Cost::Load | Cost::Dimension(_) => ahead.load,
             };
             let needed = cost_ahead.saturating_add(u128::from(limit.needed(load, level)));
-            let fits_us = limit.fits_in_us(needed, now);
+            let fits_us = limit.fits_in_us(needed, ahead.count, now);
             fits_us.map_or(caps::RETRY_AFTER_CONCURRENCY_MS, |us| us.div_ceil(1000))
         };
 
