@@ -8,7 +8,7 @@ use crate::naive::{Answer, Happens, LeaseStage};
 pub type Tally = BTreeMap<&'static str, u64>;
 
 /// What a long run must have seen, each at least once in a thousand sequences.
-pub const KINDS: [&str; 70] = [
+pub const KINDS: [&str; 74] = [
     "waiting",
     "held",
     "limit exceeded",
@@ -79,6 +79,10 @@ pub const KINDS: [&str; 70] = [
     "settled after its adoption",
     "duplicate key",
     "adopted",
+    "debit ended",
+    "observed in an earlier period",
+    "observed just after a reset",
+    "doubling ended",
 ];
 
 pub fn kind_of(answer: &Answer) -> &'static str {

@@ -11,6 +11,7 @@
 //!   compare.rs  answers and events
 //!   state.rs    what the state shows
 //!   history/    what must hold whatever the model says
+//!   adaptive/   adaptive resources, which are checked against bounds instead of the model
 //!   kinds.rs    what a long run must have seen
 //! ```
 
@@ -24,6 +25,7 @@
 #![allow(clippy::wildcard_enum_match_arm)]
 #![allow(clippy::disallowed_methods, reason = "a test may read its own settings")]
 
+mod adaptive;
 mod compare;
 mod history;
 mod kinds;
@@ -34,34 +36,37 @@ mod steps;
 #[path = "../twins/mod.rs"]
 mod twins;
 
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use kinds::{KINDS, Tally};
 use run::run;
 use steps::Step;
 
+/// Runs steps, and returns the kinds of situation that they met.
+type Check<'a> = &'a dyn Fn(&[Step]) -> Result<Tally, String>;
+
 /// Runs steps; a panic is a failure like any other.
-fn outcome(steps: &[Step], level: u32, twins: bool) -> Result<Tally, String> {
-    catch_unwind(AssertUnwindSafe(|| run(steps, level, twins).map(|(tally, _)| tally)))
-        .unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<String>().cloned();
-            Err(format!(
-                "panic: {}",
-                text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string))
-                    .unwrap_or_default()
-            ))
-        })
+fn outcome(steps: &[Step], check: Check<'_>) -> Result<Tally, String> {
+    catch_unwind(AssertUnwindSafe(|| check(steps))).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        Err(format!(
+            "panic: {}",
+            text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string))
+                .unwrap_or_default()
+        ))
+    })
 }
 
 /// Takes out, as long as it goes on failing, whatever can be taken out.
-fn shortened(mut steps: Vec<Step>, level: u32, twins: bool) -> Vec<Step> {
+fn shortened(mut steps: Vec<Step>, check: Check<'_>) -> Vec<Step> {
     loop {
         let before = steps.iter().map(|step| 1 + step.commands.len()).sum::<usize>();
         let mut at = 0;
         while at < steps.len() {
             let mut shorter = steps.clone();
             shorter.remove(at);
-            if outcome(&shorter, level, twins).is_err() { steps = shorter } else { at += 1 }
+            if outcome(&shorter, check).is_err() { steps = shorter } else { at += 1 }
         }
 
         for at in 0..steps.len() {
@@ -69,11 +74,7 @@ fn shortened(mut steps: Vec<Step>, level: u32, twins: bool) -> Vec<Step> {
             while command < steps[at].commands.len() {
                 let mut shorter = steps.clone();
                 shorter[at].commands.remove(command);
-                if outcome(&shorter, level, twins).is_err() {
-                    steps = shorter
-                } else {
-                    command += 1
-                }
+                if outcome(&shorter, check).is_err() { steps = shorter } else { command += 1 }
             }
         }
 
@@ -91,10 +92,9 @@ fn with_twins(seed: u64) -> bool {
     seed % 20 < 2
 }
 
-fn report(error: &str, steps: Vec<Step>, seed: u64, commands: usize) {
-    let (level, twins) = (steps::level(seed), with_twins(seed));
-    let left = shortened(steps, level, twins);
-    let error = outcome(&left, level, twins).err().unwrap_or(error.to_owned());
+fn report(error: &str, steps: Vec<Step>, check: Check<'_>, seed: u64, commands: usize) {
+    let left = shortened(steps, check);
+    let error = outcome(&left, check).err().unwrap_or(error.to_owned());
     let list: Vec<_> = left.iter().map(|step| format!("  {step:?}")).collect();
     let again = format!(
         "RATEQUEUE_MODEL_SEED={seed} RATEQUEUE_MODEL_SEQUENCES=1 RATEQUEUE_MODEL_COMMANDS={commands}"
@@ -105,50 +105,79 @@ fn report(error: &str, steps: Vec<Step>, seed: u64, commands: usize) {
     );
 }
 
-/// Every second sequence, so that two tests share the work.
-fn sequences(from: u64) {
-    let count = setting("RATEQUEUE_MODEL_SEQUENCES", 10_000);
+/// Runs the steps of some seeds, and checks that each of `kinds` has occurred.
+fn sequences(
+    seeds: impl Iterator<Item = u64>,
+    steps_of: fn(u64, usize) -> Vec<Step>,
+    check: fn(&[Step], u64) -> Result<Tally, String>,
+    kinds: &[&str],
+) {
     let commands = usize::try_from(setting("RATEQUEUE_MODEL_COMMANDS", 80)).unwrap();
-    let first = setting("RATEQUEUE_MODEL_SEED", 1);
-    let mut total = Tally::new();
+    let (mut total, mut count) = (Tally::new(), 0);
 
-    for seed in (first + from..first + count).step_by(2) {
-        let steps = steps::steps(seed, commands);
-        match outcome(&steps, steps::level(seed), with_twins(seed)) {
+    for seed in seeds {
+        let (steps, check) = (steps_of(seed, commands), |steps: &[Step]| check(steps, seed));
+        match outcome(&steps, &check) {
             Ok(tally) => {
                 tally.into_iter().for_each(|(kind, n)| *total.entry(kind).or_default() += n)
             }
-            Err(error) => report(&error, steps, seed, commands),
+            Err(error) => report(&error, steps, &check, seed, commands),
         }
+        count += 1;
     }
 
     println!("{total:?}");
     // A run that did little proves little.
-    for kind in KINDS.iter().filter(|_| count >= 1000) {
+    for kind in kinds.iter().filter(|_| count >= 500) {
         let seen = total.get(kind).copied().unwrap_or(0);
-        assert!(seen * 1000 >= count, "only {seen} times in {count} sequences: {kind}");
+        assert!(seen * 500 >= count, "only {seen} times in {count} sequences: {kind}");
     }
+}
+
+/// The first seeds of the run: one in `divisor`, and at least one.
+fn seeds(divisor: u64) -> Range<u64> {
+    let first = setting("RATEQUEUE_MODEL_SEED", 1);
+    first..first + setting("RATEQUEUE_MODEL_SEQUENCES", 10_000).div_ceil(divisor)
+}
+
+/// Every second sequence, so that two tests share the work.
+fn against_the_model(from: usize) {
+    let check = |steps: &[Step], seed| {
+        run(steps, steps::level(seed), with_twins(seed)).map(|(tally, _)| tally)
+    };
+    sequences(seeds(1).skip(from).step_by(2), steps::steps, check, &KINDS);
 }
 
 #[test]
 fn random_commands_agree_with_the_model_on_odd_seeds() {
-    sequences(0);
+    against_the_model(0);
 }
 
 #[test]
 fn random_commands_agree_with_the_model_on_even_seeds() {
-    sequences(1);
+    against_the_model(1);
 }
 
-/// The sums were computed by the limiter of release 082aae7.
+#[test]
+fn adaptive_resources_admit_neither_too_much_nor_too_little() {
+    let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
+    sequences(seeds(8), steps::adaptive_steps, check, &adaptive::KINDS);
+}
+
+/// The sums were computed by the limiter of commit 082aae7, and that of level 4 by release 0.2.0.
 #[test]
 fn earlier_levels_replay_as_they_did_in_the_last_release() {
-    let sums = [1, 2, 3].map(|level| {
+    let sums = [1, 2, 3, 4].map(|level| {
         let digests = (1..=300).map(|seed| run(&steps::steps_at(level, seed, 80), level, false));
         digests.map(|result| result.unwrap().1).fold(0, u64::wrapping_add)
     });
     assert_eq!(
         sums,
-        [6_685_961_706_620_063_012, 10_057_852_995_905_601_470, 6_873_271_261_636_370_103]
+        [
+            6_685_961_706_620_063_012,
+            10_057_852_995_905_601_470,
+            6_873_271_261_636_370_103,
+            4_422_800_144_149_864_511
+        ]
     );
 }

@@ -59,7 +59,7 @@ pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<(Tally, u64), Stri
     }
 
     run.twins.as_mut().map_or(Ok(()), Twins::finish)?;
-    run.comes_to_rest()?;
+    comes_to_rest(&mut run.state, run.index)?;
     let passed_over = run.model.leases.iter().filter(|lease| lease.passed_over).count() as u64;
     *run.tally.entry("passed over").or_default() += passed_over;
     Ok((run.tally, run.digests))
@@ -68,7 +68,7 @@ pub fn run(steps: &[Step], level: u32, twins: bool) -> Result<(Tally, u64), Stri
 impl Run {
     fn step(&mut self, step: &Step) -> Result<(), String> {
         if step.reload {
-            self.reload()?;
+            reload(&mut self.state)?;
             self.twins.as_mut().map_or(Ok(()), Twins::reload)?;
         }
 
@@ -158,6 +158,10 @@ impl Run {
         let deferred = self.model.leases.iter().filter(|lease| lease.shown() != lease.life);
         *self.tally.entry("waits to be recharged").or_default() += deferred.count() as u64;
 
+        let limits = self.model.resources.iter().flat_map(|resource| resource.limits.values());
+        let ended = limits.filter(|limit| limit.has_ended_debits(self.model.now));
+        *self.tally.entry("debit ended").or_default() += ended.count() as u64;
+
         self.compare_events(&applied)?;
         self.check_history(&applied)?;
         self.check_concurrency(step)?;
@@ -199,29 +203,6 @@ impl Run {
         ensure(acts, || format!("nothing happens at the due time {due}"))
     }
 
-    /// Without clients the ticks come to an end, and no lane or unpaused instance is left.
-    fn comes_to_rest(&mut self) -> Result<(), String> {
-        let state = &mut self.state;
-        for (index, number) in (self.index + 1..).zip(100..).take(TICKS_MAX) {
-            let begin = |calendar: &core::Calendar| {
-                let calendar = calendar.clone();
-                core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms: 1 })
-            };
-            let (due, resets) = (state.next_due(), state.periods().keys().map(begin).collect());
-            if due.is_none() && number > 101 {
-                let lane = state.to_records().find(|(key, _)| matches!(key, RecordKey::Lane(_)));
-                let views = state.resources(Bound::Unbounded, 10);
-                let instance =
-                    views.iter().find(|view| view.template.is_some() && view.paused.is_none());
-                return ensure(lane.is_none() && instance.is_none(), || {
-                    format!("never evicted: {lane:?} {instance:?}")
-                });
-            }
-            state.apply(index, due.unwrap_or_default(), resets);
-        }
-        Err(format!("endless ticks: still due at {:?}", state.next_due()))
-    }
-
     /// The leases that requests stand for now; of those forgotten too, which must not be found.
     fn targets(&self) -> BTreeMap<u64, usize> {
         self.model
@@ -231,24 +212,45 @@ impl Run {
             .map(|(lease, view)| (view.acquire.request, lease))
             .collect()
     }
+}
 
-    fn reload(&mut self) -> Result<(), String> {
-        let mut rebuilt = rebuilt(&self.state)?;
-        ensure(rebuilt.digest() == self.state.digest(), || {
-            "the rebuilt state has another digest".to_owned()
-        })?;
-
-        ensure(rebuilt.bytes() == self.state.bytes(), || {
-            "the rebuilt state has another size".to_owned()
-        })?;
-        ensure(rebuilt.next_due() == self.state.next_due(), || {
-            "the rebuilt state has another next_due".to_owned()
-        })?;
-
-        ensure(rebuilt.records() == self.state.records(), || {
-            "the rebuilt state has other records".to_owned()
-        })?;
-        self.state = rebuilt;
-        Ok(())
+/// Without clients the ticks come to an end, and no lane or unpaused instance is left.
+pub fn comes_to_rest(state: &mut State, index: u64) -> Result<(), String> {
+    for (index, number) in (index + 1..).zip(100..).take(TICKS_MAX) {
+        let begin = |calendar: &core::Calendar| {
+            let calendar = calendar.clone();
+            core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms: 1 })
+        };
+        let (due, resets) = (state.next_due(), state.periods().keys().map(begin).collect());
+        if due.is_none() && number > 101 {
+            let lane = state.to_records().find(|(key, _)| matches!(key, RecordKey::Lane(_)));
+            let views = state.resources(Bound::Unbounded, 10);
+            let instance =
+                views.iter().find(|view| view.template.is_some() && view.paused.is_none());
+            return ensure(lane.is_none() && instance.is_none(), || {
+                format!("never evicted: {lane:?} {instance:?}")
+            });
+        }
+        state.apply(index, due.unwrap_or_default(), resets);
     }
+    Err(format!("endless ticks: still due at {:?}", state.next_due()))
+}
+
+/// Replaces a state with one that is loaded from its records.
+pub fn reload(state: &mut State) -> Result<(), String> {
+    let mut rebuilt = rebuilt(state)?;
+    ensure(rebuilt.digest() == state.digest(), || {
+        "the rebuilt state has another digest".to_owned()
+    })?;
+
+    ensure(rebuilt.bytes() == state.bytes(), || "the rebuilt state has another size".to_owned())?;
+    ensure(rebuilt.next_due() == state.next_due(), || {
+        "the rebuilt state has another next_due".to_owned()
+    })?;
+
+    ensure(rebuilt.records() == state.records(), || {
+        "the rebuilt state has other records".to_owned()
+    })?;
+    *state = rebuilt;
+    Ok(())
 }

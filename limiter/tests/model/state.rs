@@ -5,6 +5,7 @@ use ratequeue_limiter::{Applied, Cost, LeaseId, LogTime, Phase};
 use crate::compare::life;
 use crate::history::KnownLease;
 use crate::naive::LeaseStage;
+use crate::naive::limit::Tracked;
 use crate::run::{Run, ensure};
 use crate::steps::translate::resource_name;
 use crate::steps::{Command, Kind, LANES, Step, is_template};
@@ -77,6 +78,7 @@ impl Run {
                 && resource.limits.values().all(|limit| limit.used(0, now) == 0);
             ensure(is_fresh, || format!("{resource:?} is gone"))?;
             self.model.resources[id].is_evicted = true;
+            self.model.resources[id].limits.values_mut().for_each(Tracked::forget_feedback);
             self.model.seen.push("evicted");
         }
         Ok(())
@@ -159,6 +161,10 @@ impl Run {
             let used = tracked.used(held, now.0);
             ensure(limit.used == used, || {
                 format!("{} uses {}, should be {used}", limit.name, limit.used)
+            })?;
+            let feedback = (None, tracked.provider_limit, tracked.observed_units(now.0));
+            ensure((limit.pace, limit.provider_limit, limit.debited) == feedback, || {
+                format!("{limit:?} should have the pace, provider limit and debits {feedback:?}")
             })?;
             let reserved = self.model.reserved(id, limit.name.as_str());
             ensure(limit.reserved == reserved, || format!("{limit:?} should reserve {reserved}"))?;

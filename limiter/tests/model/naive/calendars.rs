@@ -1,20 +1,37 @@
 //! Calendar periods. A reset reaches every counter at once.
 
-use super::Model;
+use super::{LeaseStage, Model};
+
+#[derive(Debug, Clone, Copy)]
+pub struct Period {
+    number: i64,
+    began: u64,
+    ends: u64,
+}
 
 impl Model {
-    pub(super) fn begin_period(&mut self, calendar: (u64, &'static str), number: i64) {
+    pub(super) fn begin_period(
+        &mut self,
+        calendar: (u64, &'static str),
+        number: i64,
+        left_ms: u64,
+    ) {
         if !self.uses(calendar) {
             return;
         }
         // The first number only names the period that is being counted.
-        let (current, began) = *self.periods.entry(calendar).or_insert((number, self.now));
+        let next = Period { number, began: self.now, ends: self.now + left_ms * 1000 };
+        let period = self.periods.entry(calendar).or_insert(next);
+        let Period { number: current, began, .. } = *period;
+        if number == current {
+            period.ends = next.ends;
+        }
         let is_overdue = self.now >= began + calendar.0 * 1_250;
         if number == current || (number < current && !is_overdue) {
             return;
         }
         self.seen.push(if number > current { "reset" } else { "reset to an earlier period" });
-        self.periods.insert(calendar, (number, self.now));
+        self.periods.insert(calendar, next);
 
         for resource in &mut self.resources {
             let counters = resource.limits.values_mut().chain(resource.lanes.counters());
@@ -23,6 +40,30 @@ impl Model {
                 .for_each(|limit| limit.reset());
         }
         self.settle_all();
+    }
+
+    /// The time until which a lease's observation of a calendar limit can hold, if there is one.
+    pub(super) fn observation_holds_until(&mut self, lease: usize, name: &str) -> Option<u64> {
+        let lease = &self.leases[lease];
+        let limit = &self.resources[lease.resource].limits[name];
+        let (length_ms, zone) = limit.calendar()?;
+        let period = self.periods.get(&(length_ms, zone))?;
+        let is_earlier = match lease.life {
+            LeaseStage::Held => (lease.charges.get(name))
+                .and_then(|charge| limit.is_reset_since(charge))
+                .unwrap_or(lease.progress.charged_at < period.began),
+            _ => lease.arrived < period.began,
+        };
+        if is_earlier {
+            self.seen.push("observed in an earlier period");
+            return Some(self.now);
+        }
+
+        let twelfth_us = length_ms / 12 * 1000;
+        let is_early = self.now < period.began + twelfth_us
+            && period.ends.saturating_sub(self.now).div_ceil(1000) * 8 >= length_ms * 7;
+        self.seen.extend(is_early.then_some("observed just after a reset"));
+        is_early.then_some(self.now + twelfth_us.min(60_000_000))
     }
 
     fn uses(&self, calendar: (u64, &str)) -> bool {

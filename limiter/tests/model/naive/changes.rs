@@ -56,11 +56,12 @@ impl Model {
             Command::Delete { resource, force, .. } => self.delete(resource, *force),
             Command::Pause { resource, for_ms, .. } => {
                 let until = for_ms.map_or(u64::MAX, |ms| self.now + ms * 1000);
-                self.change_pause(resource, |pause| pause.manual_until = until)
+                self.change_pause(resource, |resource| resource.pause.manual_until = until)
             }
-            Command::Resume { resource, .. } => {
-                self.change_pause(resource, |pause| *pause = Pause::default())
-            }
+            Command::Resume { resource, .. } => self.change_pause(resource, |resource| {
+                resource.pause = Pause::default();
+                resource.limits.values_mut().for_each(Tracked::forget_feedback);
+            }),
             _ => unreachable!("not a change"),
         }
     }
@@ -140,9 +141,13 @@ impl Model {
         self.forget_calendars();
     }
 
-    fn change_pause(&mut self, resource: &'static str, change: impl FnOnce(&mut Pause)) -> Answer {
+    fn change_pause(
+        &mut self,
+        resource: &'static str,
+        change: impl FnOnce(&mut Resource),
+    ) -> Answer {
         let Some(id) = self.find_or_instantiate(resource) else { return Answer::NoResource };
-        change(&mut self.resources[id].pause);
+        change(&mut self.resources[id]);
         self.turns(id);
         Answer::Patched { version: self.resources[id].version }
     }
@@ -218,6 +223,7 @@ fn patched(spec: &mut Spec, name: &'static str, change: &Change) -> bool {
     match (known, change) {
         (_, Change::Remove) => _ = spec.limits.remove(name),
         (_, Change::ClaimMs(_) | Change::Lane(..) | Change::Fast(_)) => unreachable!("done above"),
+        (_, Change::Feedback(..)) => unreachable!("the model has no adaptive resources"),
         (None, Change::Add(limit)) => _ = spec.limits.insert(name, limit.clone()),
         (None, _) => return false,
         (Some(known), Change::Add(limit)) => {

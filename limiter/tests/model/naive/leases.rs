@@ -105,6 +105,7 @@ impl Model {
             number,
             resource: places[0],
             life: LeaseStage::Waiting,
+            arrived: self.now,
             until: self.now + acquire.wait_ms.min(max_wait_ms.unwrap()) * 1000,
             alive_until: self.now + 15_000_000,
             ttl_ms: acquire.ttl_ms.unwrap_or(spec.default_ttl_ms).min(spec.max_ttl_ms),
@@ -139,6 +140,7 @@ impl Model {
             LeaseStage::Held if self.is_malformed(id, report) => return Answer::Malformed,
             LeaseStage::Held => {
                 self.abort_deferral(lease);
+                self.count_success(lease, report);
                 (refunded, debited) = self.report(lease, report, true);
                 LeaseStage::Released
             }
@@ -148,6 +150,7 @@ impl Model {
                     if self.is_malformed(id, report) {
                         return Answer::Malformed;
                     }
+                    self.count_success(lease, report);
                     self.report(lease, report, false);
                     self.leases[lease].progress.released_late = true;
                     self.turns(id);

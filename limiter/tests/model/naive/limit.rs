@@ -32,6 +32,11 @@ pub struct Tracked {
     /// What was granted since the limit was changed last, less what was given back: when, to whom,
     /// how much.
     grants: Vec<(u64, usize, u64)>,
+    /// The calendar resets so far. Each also begins an era.
+    resets: u64,
+    /// A second history that also has the debits of observations, and the time at which they end.
+    debited: Option<(Box<Tracked>, Option<u64>)>,
+    pub provider_limit: Option<u64>,
 }
 
 /// What a lease was charged under a limit.
@@ -42,6 +47,7 @@ pub struct Charged {
     pub units: u64,
     /// Identifies the charge in the history.
     pub owner: usize,
+    resets: u64,
 }
 
 pub fn cost(limit: &Limit, load: &Load) -> u64 {
@@ -87,7 +93,90 @@ impl Tracked {
             surplus: 0,
             history: vec![(now, Happened::Quota { quota })],
             grants: Vec::new(),
+            resets: 0,
+            debited: None,
+            provider_limit: None,
         }
+    }
+
+    /// The history with the debits of observations, while they last.
+    fn debited(&self, now: u64) -> Option<&Self> {
+        let (debited, ends) = self.debited.as_ref()?;
+        ends.is_none_or(|ends| now < ends).then_some(&**debited)
+    }
+
+    fn debited_mut(&mut self, now: u64) -> Option<&mut Self> {
+        self.debited.take_if(|(_, ends)| ends.is_some_and(|ends| ends <= now));
+        self.debited.as_mut().map(|(debited, _)| &mut **debited)
+    }
+
+    /// Drops debits that no longer add a unit or delay the time at which nothing is in use.
+    fn drop_drained_debits(&mut self, now: u64) {
+        let matters = |debited: &Self| {
+            self.observed_units(now) > 0 || debited.empty_at(now) > self.empty_at(now)
+        };
+        if !self.debited(now).is_some_and(matters) {
+            self.debited = None;
+        }
+    }
+
+    /// The time at which this history has drained or left the window.
+    fn empty_at(&self, now: u64) -> u64 {
+        match self.spec.kind {
+            Kind::Bucket => {
+                now + u64::try_from(self.backlog(now).div_ceil(self.spec.quota.into())).unwrap()
+            }
+            Kind::Window => {
+                let counting = self.counting(now).into_iter().filter(|(_, _, units)| *units > 0);
+                counting.map(|(at, ..)| counts_until(at, &self.spec)).fold(now, u64::max)
+            }
+            Kind::Fixed(_) | Kind::Concurrency => now,
+        }
+    }
+
+    /// The part of the usage that comes from observations.
+    pub fn observed_units(&self, now: u64) -> u64 {
+        self.used(0, now) - self.own_used(0, now)
+    }
+
+    /// Returns true if debits have ended that would still count.
+    pub fn has_ended_debits(&self, now: u64) -> bool {
+        self.debited.as_ref().is_some_and(|(debited, _)| debited.used(0, now) > self.used(0, now))
+    }
+
+    /// Debits until at most `free` is free. Returns the units debited, and how many more could be
+    /// free.
+    pub fn lower_to(&mut self, free: i128, now: u64) -> (u64, u64) {
+        let excess = i128::from(capacity(&self.spec)) - i128::from(self.used(0, now)) - free;
+        let slack = u64::try_from(-excess).unwrap_or(0);
+        self.surplus = self.surplus.min(slack);
+        (self.debit(u64::try_from(excess).unwrap_or(0), now), slack)
+    }
+
+    /// Like [`Tracked::lower_to`], with a debit that can end.
+    pub fn observe(&mut self, free: i128, ends: Option<u64>, now: u64) {
+        self.debited_mut(now);
+        let (mut debited, mut until) = self.debited.take().unwrap_or_else(|| {
+            let mut copy = Box::new(self.clone());
+            copy.cap_backlog(now);
+            (copy, None)
+        });
+        let (units, slack) = debited.lower_to(free, now);
+        // A new debit replaces the end. An observation without one can only move or confirm it.
+        if units > 0 || (ends.is_some() && (until.is_some() || slack == 0)) {
+            until = ends;
+        }
+        (self.debited, self.surplus) = (Some((debited, until)), self.surplus.min(slack));
+        self.drop_drained_debits(now);
+    }
+
+    pub fn note_provider_limit(&mut self, quota: u64, now: u64) {
+        self.provider_limit = Some(quota);
+        self.drop_drained_debits(now);
+    }
+
+    pub fn forget_feedback(&mut self) {
+        (self.debited, self.provider_limit) = (None, None);
     }
 
     /// The fluid of a bucket, oldest first: whose, and how much is left of it, scaled by the
@@ -143,6 +232,10 @@ impl Tracked {
 
     /// Units in use, rounded up. `held` is what the held leases cost now.
     pub fn used(&self, held: u64, now: u64) -> u64 {
+        self.own_used(held, now).max(self.debited(now).map_or(0, |debited| debited.used(0, now)))
+    }
+
+    fn own_used(&self, held: u64, now: u64) -> u64 {
         match self.spec.kind {
             Kind::Concurrency => held,
             Kind::Window | Kind::Fixed(_) => {
@@ -160,6 +253,7 @@ impl Tracked {
             return true;
         }
         match self.spec.kind {
+            _ if self.debited(now).is_some_and(|debited| !debited.fits(units, 0, now)) => false,
             Kind::Concurrency | Kind::Window | Kind::Fixed(_) => {
                 self.used(held, now) + units <= self.spec.quota
             }
@@ -180,34 +274,48 @@ impl Tracked {
 
     /// Begins a new calendar period.
     pub fn reset(&mut self) {
-        self.era += 1;
+        (self.era, self.resets, self.debited) = (self.era + 1, self.resets + 1, None);
         self.history.clear();
         self.grants.clear();
+    }
+
+    /// Returns true if a period has begun since a charge; `None` if the charge cannot tell.
+    pub fn is_reset_since(&self, charge: &Charged) -> Option<bool> {
+        let is_own = charge.uid == self.uid && charge.era - charge.resets == self.era - self.resets;
+        is_own.then_some(charge.resets < self.resets)
     }
 
     /// The exact usage, and the factor by which it is scaled.
     pub fn exact(&self, held: u64, now: u64) -> (u128, u128) {
         match self.spec.kind {
-            Kind::Bucket => (self.backlog(now), window_us(&self.spec).into()),
+            Kind::Bucket => {
+                let debited = self.debited(now).map_or(0, |debited| debited.backlog(now));
+                (self.backlog(now).max(debited), window_us(&self.spec).into())
+            }
             _ => (self.used(held, now).into(), 1),
         }
     }
 
     /// Charges units that may exceed the bound: those of a reserve or of a block.
     pub fn count(&mut self, lease: usize, units: u64, now: u64) -> Charged {
+        self.drop_drained_debits(now);
+        if let Some(debited) = self.debited_mut(now) {
+            debited.count(lease, units, now);
+            debited.cap_backlog(now);
+        }
         self.history.push((now, Happened::Charge { lease: Some(lease), units }));
-        Charged { uid: self.uid, era: self.era, units, owner: lease }
+        Charged { uid: self.uid, era: self.era, units, owner: lease, resets: self.resets }
     }
 
     pub fn charge(&mut self, lease: usize, units: u64, now: u64) -> Charged {
-        self.history.push((now, Happened::Charge { lease: Some(lease), units }));
         self.grants.push((now, lease, units));
         self.check_bound();
-        Charged { uid: self.uid, era: self.era, units, owner: lease }
+        self.count(lease, units, now)
     }
 
     /// Debits up to `units`; returns how many.
     pub fn debit(&mut self, units: u64, now: u64) -> u64 {
+        self.debited_mut(now).map(|debited| debited.debit(units, now));
         let units = units.min(self.debitable(now));
         self.history.push((now, Happened::Charge { lease: None, units }));
         units
@@ -220,6 +328,13 @@ impl Tracked {
             if charged.era == self.era { units.min(self.refundable(lease, now)) } else { 0 };
         if units > 0 {
             self.history.push((now, Happened::Refund { lease, units }));
+            match self.debited_mut(now) {
+                Some(debited) if debited.spec.kind == Kind::Bucket => {
+                    _ = debited.refill(units, now)
+                }
+                Some(debited) => debited.history.push((now, Happened::Refund { lease, units })),
+                None => {}
+            }
             if let Some(grant) = self.grants.iter_mut().find(|(_, other, _)| *other == lease) {
                 grant.2 -= units;
             }
@@ -238,21 +353,30 @@ impl Tracked {
 
     /// Refunds as much of the surplus as there is backlog.
     pub fn spend_surplus(&mut self, now: u64) -> u64 {
-        let scale = u128::from(window_us(&self.spec));
-        let units = self.surplus.min(self.used(0, now));
+        let units = self.refill(self.surplus, now);
         self.surplus -= units;
-        self.history.push((now, Happened::Drain { scaled: u128::from(units) * scale }));
         self.grants.clear();
+        units
+    }
+
+    /// Takes up to `units` from the backlog of a bucket; returns how many.
+    fn refill(&mut self, units: u64, now: u64) -> u64 {
+        let units = units.min(self.used(0, now));
+        self.debited_mut(now).map(|debited| debited.refill(units, now));
+        let scaled = u128::from(units) * u128::from(window_us(&self.spec));
+        self.history.push((now, Happened::Drain { scaled }));
         units
     }
 
     /// Forgives what a bucket owes beyond one quota.
     pub fn cap_backlog(&mut self, now: u64) {
+        self.debited_mut(now).into_iter().for_each(|debited| debited.cap_backlog(now));
         if self.spec.kind == Kind::Bucket {
             let most = (capacity(&self.spec) + self.spec.quota) * window_us(&self.spec);
             let scaled = self.backlog(now).saturating_sub(most.into());
             self.history.push((now, Happened::Drain { scaled }));
         }
+        self.drop_drained_debits(now);
     }
 
     fn refundable(&self, lease: usize, now: u64) -> u64 {
@@ -280,7 +404,7 @@ impl Tracked {
     fn debitable(&self, now: u64) -> u64 {
         let most = capacity(&self.spec) + self.spec.quota;
         match self.spec.kind {
-            Kind::Window | Kind::Fixed(_) => most.saturating_sub(self.used(0, now)),
+            Kind::Window | Kind::Fixed(_) => most.saturating_sub(self.own_used(0, now)),
             Kind::Bucket => {
                 let scale = u128::from(window_us(&self.spec));
                 u64::try_from((u128::from(most) * scale).saturating_sub(self.backlog(now)) / scale)
@@ -323,7 +447,11 @@ impl Tracked {
         let new = self.spec.clone();
         let quota = Happened::Quota { quota: new.quota };
         let same_window = old.window_ms == new.window_ms;
-        let before = Self { spec: old.clone(), ..self.clone() };
+        let before = Self { spec: old.clone(), debited: None, ..self.clone() };
+        // Feedback is about one window, and its debits about one algorithm.
+        self.provider_limit.take_if(|_| !same_window || new.kind == Kind::Concurrency);
+        self.debited.take_if(|_| !same_window || old.kind != new.kind);
+        self.debited_mut(now).into_iter().for_each(|debited| debited.respec(new.clone(), now));
 
         let carried = match (old.kind, new.kind) {
             (Kind::Bucket, Kind::Bucket) | (Kind::Window, Kind::Window) if same_window => {

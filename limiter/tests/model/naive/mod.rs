@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::steps::{Acquire, Command, Cost, Kind, Limit, Load, Report, Spec};
 use blocks::{Block, Permit};
+use calendars::Period;
 use lanes::Lanes;
 use limit::{Charged, Tracked, capacity, cost, max_cost};
 use reports::{Pause, Progress};
@@ -109,6 +110,7 @@ pub struct Lease {
     pub number: u64,
     pub resource: usize,
     pub life: LeaseStage,
+    arrived: u64,
     pub until: u64,
     pub alive_until: u64,
     pub ttl_ms: u64,
@@ -182,8 +184,8 @@ pub struct Model {
     /// Rare situations that the entry has met, for the tally.
     pub seen: Vec<&'static str>,
     resources_made: u64,
-    /// The number of the current period and its start, by period length and time zone.
-    periods: BTreeMap<(u64, &'static str), (i64, u64)>,
+    /// The current periods, by period length and time zone.
+    periods: BTreeMap<(u64, &'static str), Period>,
     /// The resources that have yet to be settled because a pool's lease changed them.
     touched: VecDeque<usize>,
     entries: u64,
@@ -390,8 +392,8 @@ impl Model {
                 self.defer_if_late(lease);
                 Answer::Attended(lease, self.leases[lease].shown())
             }
-            Command::BeginPeriod { period_ms, zone, number } => {
-                self.begin_period((*period_ms, *zone), *number);
+            Command::BeginPeriod { period_ms, zone, number, remaining_ms } => {
+                self.begin_period((*period_ms, *zone), *number, *remaining_ms);
                 Answer::Noted
             }
             Command::Sync(sync) => self.sync(sync),

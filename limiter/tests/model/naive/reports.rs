@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::limit::{capacity, cost};
+use super::limit::cost;
 use super::shares::Correction;
 use super::{Happens, Lease, LeaseStage, Model};
 use crate::steps::{Cost, Kind, Load, Report, TrueUp, Used};
@@ -92,20 +92,44 @@ impl Model {
         report: &Report,
         refunds: bool,
     ) -> (Amounts, Amounts) {
+        if let (Some((name, _)), Some(quota)) = (report.observed, report.limit) {
+            let limits = &mut self.resources[self.leases[lease].resource].limits;
+            limits.get_mut(name).unwrap().note_provider_limit(quota, self.now);
+        }
         let corrections = report.used.map(|used| self.true_up(lease, used, refunds));
         if let Some(retry_after_ms) = report.throttled {
             self.throttle(lease, retry_after_ms);
         }
         if let Some((name, remaining)) = report.observed {
-            let resource = &mut self.resources[self.leases[lease].resource];
-            let limit = resource.limits.get_mut(name).unwrap();
-            let headroom = limit.spec.quota * resource.spec.headroom_percent / 100;
-            let free = i128::from(capacity(&limit.spec)) - i128::from(limit.used(0, self.now));
-            let excess = free - (i128::from(remaining) - i128::from(headroom));
-            limit.surplus = limit.surplus.min(u64::try_from(-excess).unwrap_or(0));
-            limit.debit(u64::try_from(excess).unwrap_or(0), self.now);
+            self.observe(lease, name, remaining, report.reset_ms);
         }
         corrections.unwrap_or_default()
+    }
+
+    fn observe(&mut self, lease: usize, name: &str, remaining: u64, reset_ms: Option<u64>) {
+        let latest = (self.level > 4).then(|| self.observation_holds_until(lease, name)).flatten();
+        let ends = reset_ms.map(|ms| self.now + ms * 1000).into_iter().chain(latest).min();
+        let resource = &mut self.resources[self.leases[lease].resource];
+        let limit = resource.limits.get_mut(name).unwrap();
+        let headroom = limit.spec.quota * resource.spec.headroom_percent / 100;
+        let free = i128::from(remaining) - i128::from(headroom);
+        if self.level < 5 {
+            limit.lower_to(free, self.now);
+        } else if ends != Some(self.now) {
+            limit.observe(free, ends, self.now);
+        }
+    }
+
+    /// Ends the doubling of pauses for a release that succeeded. One without an outcome has, unless
+    /// its lease has reported a rejection.
+    pub(super) fn count_success(&mut self, lease: usize, report: &Report) {
+        let lease = &self.leases[lease];
+        let is_ok = report.is_ok.unwrap_or(lease.progress.throttled.is_none());
+        let pause = &mut self.resources[lease.resource].pause;
+        if self.level > 4 && is_ok && report.throttled.is_none() && pause.backoff_ms > 0 {
+            pause.backoff_ms = 0;
+            self.seen.push("doubling ended");
+        }
     }
 
     fn true_up(&mut self, id: usize, used: Used, refunds: bool) -> (Amounts, Amounts) {

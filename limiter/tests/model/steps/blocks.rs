@@ -1,6 +1,7 @@
 //! The random steps for fast grants. They include reports that no holder would send.
 
 use rand::RngExt;
+use ratequeue_limiter::caps;
 
 use super::dice::Dice;
 use super::{Acquire, Change, Command, Condition, Cost, Kind, Open, Spec, Sync};
@@ -68,7 +69,8 @@ impl Dice {
         }
         let factor = self.pick(&[1, 2, 3]);
         for limit in spec.limits.values_mut() {
-            (limit.quota, limit.burst) = (limit.quota * factor, limit.burst.map(|n| n * factor));
+            let scaled = |units: u64| (units * factor).min(caps::LOAD_MAX);
+            (limit.quota, limit.burst) = (scaled(limit.quota), limit.burst.map(scaled));
             if limit.kind == Kind::Concurrency {
                 limit.cost = Cost::One;
             }

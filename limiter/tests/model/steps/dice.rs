@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use ratequeue_limiter::LEVEL_MAX;
+use ratequeue_limiter::{LEVEL_MAX, LEVEL_PACE};
 
 use super::sharing::Features;
 use super::{
@@ -22,7 +22,7 @@ pub(super) struct Dice {
     pub acquires: Vec<Acquire>,
     /// Large and slow rates only, so that there is much to give back.
     roomy: bool,
-    level: u32,
+    pub level: u32,
     pub puts: BTreeMap<&'static str, Spec>,
 }
 
@@ -31,6 +31,7 @@ pub fn level(seed: u64) -> u32 {
     match seed % 7 {
         0 => 1,
         1 => 3,
+        2 => 4,
         _ => LEVEL_MAX,
     }
 }
@@ -40,11 +41,15 @@ pub fn steps(seed: u64, commands: usize) -> Vec<Step> {
     steps_at(level(seed), seed, commands)
 }
 
-/// The steps at a given level. Those of levels 1 to 3 must not change: their digests are pinned.
+/// The steps at a given level. Those of levels 1 to 4 must not change: their digests are pinned.
 pub fn steps_at(level: u32, seed: u64, commands: usize) -> Vec<Step> {
+    steps_with(Features::of(level, seed), level, seed, commands)
+}
+
+pub(super) fn steps_with(features: Features, level: u32, seed: u64, commands: usize) -> Vec<Step> {
     let mut dice = Dice {
         rng: StdRng::seed_from_u64(seed),
-        features: Features::of(level, seed),
+        features,
         requests: 0,
         acquires: Vec::new(),
         roomy: seed.is_multiple_of(3),
@@ -100,6 +105,9 @@ impl Dice {
     }
 
     fn advance(&mut self) -> Advance {
+        if let Some(advance) = self.adaptive_advance() {
+            return advance;
+        }
         match self.rng.random_range(0..40) {
             0..22 => Advance::By(0),
             22..27 => Advance::By(self.rng.random_range(1..50_000)),
@@ -119,13 +127,17 @@ impl Dice {
         }
         let resource = if self.one_in(4) { RESOURCES[1] } else { RESOURCES[0] };
         let resource = self.instance_or(resource);
+        if let Some(command) = self.adaptive_command(resource) {
+            return command;
+        }
         if let Some(command) = self.block_command(resource) {
             return command;
         }
         let kinds = match self.level {
             1 => 200,
             2 | 3 => 232,
-            _ => 300,
+            4 => 300,
+            _ => 330,
         };
         match self.rng.random_range(0..kinds) {
             232..262 => Command::Recharge { request: self.known() },
@@ -135,7 +147,7 @@ impl Dice {
             }
             266..272 => Command::Resume { request: self.request(), resource },
             272..276 => Command::Cancel { requests: (0..3).map(|_| self.known()).collect() },
-            276..288 => {
+            276..288 | 300..315 => {
                 Command::Extend { request: self.known(), ttl_ms: None, report: self.report() }
             }
             288.. => Command::Release { request: self.known(), report: self.report() },
@@ -173,16 +185,40 @@ impl Dice {
         }
     }
 
-    fn report(&mut self) -> Report {
+    pub fn report(&mut self) -> Report {
         let units = [None, None, Some(0), Some(1), Some(2), Some(5)];
         let map = Used::Map([self.pick(&units), self.pick(&units)]);
         let scalar = Used::Scalar(self.rng.random_range(0..8));
         let observed = (self.pick(&LIMITS), self.rng.random_range(0..12));
-        Report {
+        let mut report = Report {
             used: self.pick(&[None, Some(scalar), Some(map), Some(map)]),
             throttled: self.one_in(3).then(|| self.pick(&[None, None, Some(0), Some(700)])),
             observed: self.one_in(3).then_some(observed),
+            ..Report::default()
+        };
+        if self.level < LEVEL_PACE {
+            return report;
         }
+
+        if report.throttled.is_none() {
+            report.is_ok = self.pick(&[None, None, Some(true), Some(false)]);
+        }
+        if self.one_in(3) {
+            report.observed = Some((self.known_limit(), self.rng.random_range(0..6)));
+        }
+        if report.observed.is_some() {
+            report.limit = self.one_in(3).then(|| self.rng.random_range(1..30));
+            report.reset_ms = self.pick(&[None, None, Some(0), Some(40), Some(900), Some(7_000)]);
+        }
+        report
+    }
+
+    /// A limit that the resource of the latest acquire probably has.
+    pub fn known_limit(&mut self) -> &'static str {
+        let resource = self.acquires.last().map_or("x", |acquire| acquire.resource);
+        let spec = self.puts.get(resource).or(self.puts.get("*all")).unwrap_or(&self.puts["x"]);
+        let names: Vec<_> = spec.limits.keys().copied().collect();
+        self.pick(&names)
     }
 
     fn condition(&mut self) -> Condition {
@@ -193,7 +229,7 @@ impl Dice {
         }
     }
 
-    fn acquire(&mut self, resource: &'static str) -> Command {
+    pub fn acquire(&mut self, resource: &'static str) -> Command {
         if self.one_in(7) && !self.acquires.is_empty() {
             let again = self.rng.random_range(0..self.acquires.len());
             let mut acquire = self.acquires[again].clone();
@@ -317,7 +353,9 @@ impl Dice {
             headroom_percent: if self.level > 3 { self.pick(&[0, 25, 50]) } else { 0 },
             lanes: BTreeMap::new(),
             is_fast: false,
+            is_adaptive: false,
         };
+        let spec = self.with_adaptive(spec);
         let spec = self.with_lanes(spec);
         let spec = self.with_grants(spec);
 

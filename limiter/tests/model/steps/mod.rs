@@ -5,6 +5,7 @@
 //! r7", "go to the next due time"), so that a failing list of steps can be shortened and still
 //! means something.
 
+mod adaptive;
 mod blocks;
 mod dice;
 mod sharing;
@@ -12,6 +13,7 @@ pub mod translate;
 
 use std::collections::BTreeMap;
 
+pub use adaptive::adaptive_steps;
 pub use dice::{level, steps, steps_at};
 
 /// The names that can be resources. Templates match the last two.
@@ -79,6 +81,7 @@ pub struct Spec {
     pub headroom_percent: u64,
     pub lanes: BTreeMap<&'static str, Lane>,
     pub is_fast: bool,
+    pub is_adaptive: bool,
 }
 
 /// The settings of a lane.
@@ -147,6 +150,8 @@ pub enum Change {
     ClaimMs(Option<u64>),
     Lane(&'static str, LaneChange),
     Fast(bool),
+    /// The settings `adaptive` and `headroom_percent`.
+    Feedback(bool, u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -177,7 +182,12 @@ pub struct Report {
     pub used: Option<Used>,
     /// The outcome `throttled`, with its `retry_after_ms`.
     pub throttled: Option<Option<u64>>,
+    /// Without `throttled`: the outcome `ok` or `failed`.
+    pub is_ok: Option<bool>,
     pub observed: Option<(&'static str, u64)>,
+    /// The provider's quota for the observed limit.
+    pub limit: Option<u64>,
+    pub reset_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -277,6 +287,7 @@ pub enum Command {
         period_ms: u64,
         zone: &'static str,
         number: i64,
+        remaining_ms: u64,
     },
     Sync(Sync),
     /// Selects a permit like [`Sync`]. A forged one has another owner than its tag.

@@ -2,7 +2,7 @@
 //! no random number, which keeps the steps of the earlier levels as they were.
 
 use rand::RngExt;
-use ratequeue_limiter::{LEVEL_FAST, LEVEL_SHARING};
+use ratequeue_limiter::{LEVEL_FAST, LEVEL_PACE, LEVEL_SHARING};
 
 use super::dice::{Dice, LIMITS};
 use super::{
@@ -20,6 +20,8 @@ pub struct Features {
     pub calendars: bool,
     pub pools: bool,
     pub fast: bool,
+    /// The naive model cannot follow a sequence with this feature.
+    pub adaptive: bool,
 }
 
 impl Features {
@@ -28,7 +30,8 @@ impl Features {
         let bits = seed / 14 % 23;
         let has = |bit: u64| level >= LEVEL_SHARING && bits < 16 && bits & bit != 0;
         let fast = level >= LEVEL_FAST && seed % 11 < 4;
-        Self { lanes: has(1), templates: has(2), calendars: has(4), pools: has(8), fast }
+        let (lanes, templates, calendars, pools) = (has(1), has(2), has(4), has(8));
+        Self { lanes, templates, calendars, pools, fast, adaptive: false }
     }
 }
 
@@ -38,7 +41,9 @@ impl Dice {
         if self.features.calendars && self.one_in(12) {
             let (period_ms, zone) = self.pick(&CALENDARS);
             let number = self.rng.random_range(0..8);
-            return Some(Command::BeginPeriod { period_ms, zone, number });
+            let is_new = self.level >= LEVEL_PACE && self.one_in(2);
+            let remaining_ms = if is_new { period_ms } else { 20_000 };
+            return Some(Command::BeginPeriod { period_ms, zone, number, remaining_ms });
         }
         if self.features.templates && self.one_in(14) {
             let (resource, _) = self.pick(&TEMPLATES);

@@ -85,9 +85,13 @@ fn used(used: Used) -> core::Load {
 }
 
 fn feedback(report: &Report) -> core::Feedback {
+    let quota = core::ProviderQuota { limit: report.limit, reset_ms: report.reset_ms };
+    let described = report.observed.filter(|_| quota != core::ProviderQuota::default());
+    let outcome = |is_ok| if is_ok { core::WorkOutcome::Ok } else { core::WorkOutcome::Failed };
+    let throttled = report.throttled.map(|_| core::WorkOutcome::Throttled);
     core::Feedback {
-        quotas: [].into(),
-        outcome: report.throttled.map(|_| core::WorkOutcome::Throttled),
+        quotas: described.iter().map(|(name, _)| (limit_name(name), quota)).collect(),
+        outcome: throttled.or(report.is_ok.map(outcome)),
         retry_after_ms: report.throttled.flatten(),
         observed: report.observed.iter().map(|(name, left)| (limit_name(name), *left)).collect(),
     }
@@ -152,7 +156,7 @@ fn spec(spec: &Spec) -> core::ResourceSpec {
     };
     let lease = LeaseSpec { default_ttl_ms: spec.default_ttl_ms, max_ttl_ms: spec.max_ttl_ms };
     let feedback = core::FeedbackSpec {
-        adaptive: false,
+        adaptive: spec.is_adaptive,
         max_pause_ms: spec.max_pause_ms,
         headroom_percent: spec.headroom_percent,
     };
@@ -202,7 +206,11 @@ fn set<T>(value: Option<T>) -> Patch<T> {
 fn change(change: &Change) -> Option<LimitPatch> {
     let mut patch = LimitPatch::default();
     match change {
-        Change::Remove | Change::ClaimMs(_) | Change::Lane(..) | Change::Fast(_) => return None,
+        Change::Remove
+        | Change::ClaimMs(_)
+        | Change::Lane(..)
+        | Change::Fast(_)
+        | Change::Feedback(..) => return None,
         Change::Quota(quota) => patch.quota = Patch::Set(*quota),
         Change::Window(window_ms) => patch.window_ms = Patch::Set(*window_ms),
         Change::Burst(burst) => patch.burst = set(*burst),
@@ -234,6 +242,12 @@ fn patch(limit: &str, next: &Change) -> core::ResourcePatch {
             Patch::Set(core::QueuePatch { claim_ms: set(*claim_ms), ..Default::default() });
     } else if let Change::Fast(is_fast) = next {
         patch.grants = Patch::Set(grants(*is_fast));
+    } else if let Change::Feedback(is_adaptive, headroom_percent) = next {
+        patch.feedback = Patch::Set(core::FeedbackPatch {
+            adaptive: Patch::Set(*is_adaptive),
+            headroom_percent: Patch::Set(*headroom_percent),
+            ..Default::default()
+        });
     } else if let Change::Lane(key, change) = next {
         let key = core::LaneKey::new(key).unwrap();
         patch.lanes = Patch::Set([(key, lane_patch(limit, *change))].into());
@@ -331,9 +345,9 @@ pub fn command(
         Command::Keepalive { requests } => core::Command::Keepalive(core::Keepalive {
             leases: requests.iter().map(|request| lease_of(*request)).collect(),
         }),
-        Command::BeginPeriod { period_ms, zone, number } => {
-            let (calendar, number) = (calendar(*period_ms, zone), *number);
-            core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms: 20_000 })
+        &Command::BeginPeriod { period_ms, zone, number, remaining_ms } => {
+            let calendar = calendar(period_ms, zone);
+            core::Command::BeginPeriod(core::BeginPeriod { calendar, number, remaining_ms })
         }
         Command::Sync(asked) => {
             core::Command::SyncBlocks(sync(asked, block_of(asked.resource, asked.block)))

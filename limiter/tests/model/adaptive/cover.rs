@@ -1,0 +1,83 @@
+//! The most that a rate limit can have been charged. If a request fits beside it, the limit has no
+//! reason to hold it back.
+
+use ratequeue_limiter::{PaceCause, Rule, caps};
+
+use super::bound::{Side, Units, fits, scaled, window_us};
+use super::{Lease, Limit};
+use crate::run::ensure;
+
+#[derive(Debug, Default)]
+pub struct Cover {
+    /// Each with its lane; `None` for one that may count in any.
+    charges: Vec<(Units, Option<String>)>,
+    /// The position of the first charge of the calendar period.
+    period_from: usize,
+    /// The last time at which feedback or a saturated queue may have emptied the gate.
+    pub disturbed_at: u64,
+    /// The time from which the wait for the next probe counts.
+    pub probed_at: u64,
+}
+
+impl Cover {
+    pub fn begin_period(&mut self) {
+        self.period_from = self.charges.len();
+    }
+
+    pub fn charge(&mut self, lane: Option<&str>, units: u64, now: u64) {
+        self.charges.push(((now, units.into()), lane.map(str::to_owned)));
+    }
+
+    /// Assumes the largest debt that a limit can have.
+    pub fn exhaust(&mut self, rule: Rule, now: u64) {
+        self.charge(None, rule.capacity() + rule.quota(), now);
+    }
+
+    fn fits(&self, rule: Rule, lane: Option<&str>, cost: u64, now: u64) -> bool {
+        let from = if let Rule::FixedWindow { .. } = rule { self.period_from } else { 0 };
+        let is_own =
+            |other: &Option<String>| lane.is_none() || other.is_none() || other.as_deref() == lane;
+        let charges = self.charges[from..].iter().filter(|(_, other)| is_own(other));
+        fits(rule, charges.map(|(units, _)| *units), cost, now, Side::Strict)
+    }
+
+    /// Checks that a limit has a reason to hold a request back.
+    pub fn check_blocked(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<(), String> {
+        let rule = limit.spec.rule;
+        // Beside reserves, only an unused limit is sure to have space.
+        let mut lanes = limit.resource.lanes.values();
+        let has_reserves = lanes.any(|lane| lane.reserve.contains_key(limit.name));
+        let cost = if has_reserves { u64::MAX } else { lease.load.cost(&limit.spec.cost).max(1) };
+
+        let is_paced_out = if limit.is_metered() {
+            !self.fits_meters(limit, cost, now)
+        } else {
+            limit.pace() < rule.quota() && now < self.probed_at + caps::PROBE_INTERVAL_MS * 1000
+        };
+        let has_reason = limit.usage.is_some_and(|usage| usage.reserved > 0)
+            || is_paced_out
+            || !self.fits(rule, None, cost, now);
+        ensure(has_reason, || format!("{lease:?} is held back at {now} after {self:?}"))
+    }
+
+    /// A metered limit has forgotten everything after two windows. Until then, it admits at least a
+    /// burst.
+    fn fits_meters(&self, limit: &Limit<'_>, cost: u64, now: u64) -> bool {
+        let (rule, pace) = (limit.spec.rule, limit.pace());
+        let burst = match limit.usage.and_then(|usage| usage.pace_cause) {
+            Some(PaceCause::Starting) => 1,
+            _ => scaled(rule, pace).capacity().min(pace - limit.headroom()),
+        };
+        let two_windows = Rule::SlidingWindow { quota: burst, window_ms: window_us(rule) / 500 };
+        (self.disturbed_at == 0 || now >= self.disturbed_at + window_us(two_windows))
+            && self.fits(two_windows, None, cost, now)
+    }
+
+    /// Checks that a ceiling has a reason to hold a request back, which the pace is not.
+    pub fn check_ceiling(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<(), String> {
+        let (ceiling, cost) = (limit.ceiling(lease), lease.load.cost(&limit.spec.cost).max(1));
+        ensure(ceiling.is_some_and(|rule| !self.fits(rule, Some(&lease.lane), cost, now)), || {
+            format!("{lease:?} is held back by {ceiling:?} at {now} after {self:?}")
+        })
+    }
+}

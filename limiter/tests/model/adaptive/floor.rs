@@ -1,0 +1,171 @@
+//! The least that a rate limit has been charged. A grant that does not fit beside it is too much.
+
+use ratequeue_limiter::{LeaseId, Load, Rule, caps};
+
+use super::bound::{Side, Units, fits, overdrawn, scaled, sliding};
+use super::{Lease, Limit};
+use crate::run::ensure;
+
+#[derive(Debug)]
+struct Charge {
+    at: u64,
+    lease: LeaseId,
+    lane: String,
+    /// The units that the client may have used.
+    units: u64,
+    /// True if it has been refunded, because its grant was late.
+    is_deferred: bool,
+    /// True if the client has used the late grant nevertheless.
+    is_used: bool,
+    is_rejected: bool,
+}
+
+/// The charges of one limit. Each bound counts from a position, which moves to the end when the
+/// contract no longer says how much the earlier charges count.
+#[derive(Debug, Default)]
+pub struct Floor {
+    charges: Vec<Charge>,
+    /// For the configured rule and the ceilings.
+    rule_from: usize,
+    /// For the last window of a metered limit.
+    meter_from: usize,
+    /// For its pace, if that is later.
+    accepted_from: usize,
+    /// For the pace of a longer window, which also counts only from the time `pace_after`.
+    pace_from: usize,
+    pace_after: u64,
+    /// True once grants may be evenly spaced. The spacing then keeps the headroom, on average.
+    pub may_be_spaced: bool,
+}
+
+impl Floor {
+    /// Makes the bounds count the next charge again, if they were suspended for an entry.
+    pub fn end_entry(&mut self) {
+        self.rule_from = self.rule_from.min(self.charges.len());
+    }
+
+    /// Notes a change of the definition, or a new calendar period.
+    pub fn restart(&mut self, keeps_meters: bool) {
+        (self.rule_from, self.pace_from) = (self.charges.len(), self.charges.len());
+        if !keeps_meters {
+            self.meter_from = self.charges.len();
+        }
+    }
+
+    /// Notes that the provider has changed its limit. It counted the last window under the old one.
+    pub fn restart_accepted(&mut self) {
+        self.accepted_from = self.charges.len();
+    }
+
+    /// Notes feedback that may restore the provider's quota at some time up to `until`.
+    pub fn restart_pace(&mut self, until: u64) {
+        (self.pace_from, self.pace_after) = (self.charges.len(), self.pace_after.max(until));
+    }
+
+    fn correct(&mut self, lease: LeaseId, change: impl FnOnce(&mut Charge)) {
+        self.restart_pace(0);
+        let found = self.charges.iter().rposition(|charge| charge.lease == lease);
+        if found < Some(self.accepted_from) {
+            self.restart_accepted();
+        }
+        match found {
+            Some(nth) if nth >= self.meter_from => change(&mut self.charges[nth]),
+            // The meters have only an estimate of that charge, and may take back more.
+            _ => {
+                found.into_iter().for_each(|nth| self.charges[nth].units = 0);
+                self.meter_from = self.charges.len();
+            }
+        }
+    }
+
+    pub fn report_usage(&mut self, limit: &Limit<'_>, lease: LeaseId, used: &Load) {
+        self.correct(lease, |charge| charge.units = charge.units.min(used.cost(&limit.spec.cost)));
+        // With overdraft, unused units pay for any charge, including later ones of the entry.
+        if limit.spec.overdraft {
+            self.rule_from = usize::MAX;
+        }
+    }
+
+    pub fn reject(&mut self, lease: LeaseId) {
+        self.may_be_spaced = true;
+        self.correct(lease, |charge| charge.is_rejected = true);
+    }
+
+    pub fn lapse(&mut self, lease: LeaseId) {
+        self.correct(lease, |charge| charge.units = 0);
+    }
+
+    pub fn defer(&mut self, lease: LeaseId) {
+        self.correct(lease, |charge| charge.is_deferred = true);
+    }
+
+    /// Notes that a lease has been used or has expired, so that a deferral did not happen.
+    pub fn confirm(&mut self, lease: LeaseId) {
+        let charge = self.charges.iter_mut().rev().find(|charge| charge.lease == lease);
+        charge.into_iter().for_each(|charge| charge.is_used = true);
+    }
+
+    pub fn charge(&mut self, id: LeaseId, lease: &Lease, units: u64, at: u64) {
+        let (lane, is_deferred, is_used, is_rejected) = (lease.lane.clone(), false, false, false);
+        self.charges.push(Charge { at, lease: id, lane, units, is_deferred, is_used, is_rejected });
+    }
+
+    fn units(&self, from: usize, counts: impl Fn(&Charge) -> bool) -> impl Iterator<Item = Units> {
+        let charges = self.charges.iter().skip(from).filter(move |charge| counts(charge));
+        charges.map(|charge| (charge.at, charge.units.into()))
+    }
+
+    /// Checks a grant against every bound. Returns true if it has left no space under the pace.
+    pub fn check(&self, limit: &Limit<'_>, lease: &Lease, now: u64) -> Result<bool, String> {
+        let (cost, rule) = (lease.load.cost(&limit.spec.cost), limit.spec.rule);
+        let check = |bound: &str, rule: Rule, cost: u64, units: &mut dyn Iterator<Item = Units>| {
+            let units: Vec<_> = units.collect();
+            ensure(fits(rule, units.iter().copied(), cost, now, Side::Lenient), || {
+                format!("{cost} exceed the {bound}, {rule:?}, at {now} after {units:?}")
+            })
+        };
+        if cost == 0 {
+            return Ok(false);
+        }
+
+        // A reserve does not wait for the overdraft of another lane.
+        let is_reserved =
+            limit.spec.overdraft && limit.lane(lease).reserve.contains_key(limit.name);
+        let widened = |rule| if is_reserved { overdrawn(rule) } else { rule };
+        let is_kept = |charge: &Charge| !charge.is_deferred;
+        check("configured limit", widened(rule), cost, &mut self.units(self.rule_from, is_kept))?;
+        if let Some(ceiling) = limit.ceiling(lease) {
+            let is_own = |charge: &Charge| is_kept(charge) && charge.lane == lease.lane;
+            check("ceiling", ceiling, cost, &mut self.units(self.rule_from, is_own))?;
+        }
+
+        if limit.is_metered() {
+            let is_sent = |charge: &Charge| is_kept(charge) || charge.is_used;
+            let quota = sliding(rule, rule.quota());
+            check("quota", quota, cost, &mut self.units(self.meter_from, is_sent))?;
+
+            let from = self.meter_from.max(self.accepted_from);
+            let accepted = || self.units(from, |charge| is_sent(charge) && !charge.is_rejected);
+            let below_headroom = sliding(rule, limit.pace() - limit.headroom());
+            check("pace", sliding(rule, limit.pace()), cost, &mut accepted())?;
+            if !self.may_be_spaced {
+                check("pace less the headroom", below_headroom, 1, &mut accepted())?;
+            }
+            let after = accepted().chain([(now, cost.into())]);
+            return Ok(
+                limit.pace() < rule.quota() && !fits(below_headroom, after, 1, now, Side::Lenient)
+            );
+        }
+
+        let probe_us = caps::PROBE_INTERVAL_MS * 1000;
+        if limit.pace() < rule.quota()
+            && self.charges.last().is_some_and(|last| now < last.at + probe_us)
+        {
+            let counts = |charge: &Charge| is_kept(charge) && charge.at > self.pace_after;
+            let paced = widened(scaled(rule, limit.pace()));
+            let from = self.pace_from.max(self.rule_from);
+            check("pace of a long window", paced, cost, &mut self.units(from, counts))?;
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,300 @@
+//! Adaptive resources under random commands.
+//!
+//! A model of the controller would only repeat it. This test takes each pace from the core instead,
+//! and checks what is admitted under it from both sides:
+//!
+//! ```text
+//!   books.rs  follows the commands and events of a resource
+//!   floor.rs  no grant exceeds the configured limit, a ceiling, or the quota or pace of a window
+//!   cover.rs  no limit holds a request back without a reason, or for long after any feedback
+//!   bound.rs  the arithmetic of both
+//! ```
+//! Every command and every due time has its own entry, so the definition and the pace after an entry
+//! are those of its grants.
+
+mod books;
+mod bound;
+mod cover;
+mod floor;
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::{
+    self as core, Applied, BlockEvent, EventKind, LEVEL_MAX, LaneName, LaneSpec, LeaseId,
+    LimitName, LimitSpec, LimitUsage, Load, LogTime, Phase, QueueHead, Refusal, ResourceName,
+    ResourceSpec, Rule, State, caps,
+};
+
+use crate::kinds::Tally;
+use crate::run::{comes_to_rest, ensure, reload};
+use crate::steps::translate::{self, resource_name};
+use crate::steps::{Advance, Command, NAMES, Step, is_template};
+use crate::twins::Twins;
+use books::{Books, Changed};
+
+/// The situations that a long run must have met.
+pub const KINDS: [&str; 12] = [
+    "provider_limit",
+    "throttled",
+    "starting",
+    "grant that fills a pace",
+    "held by a pace",
+    "held by a long pace",
+    "held by a ceiling under a pace",
+    "deferred",
+    "recharged",
+    "block opened",
+    "withdrawn",
+    "evicted",
+];
+
+/// The most ticks between two steps.
+const TICKS_MAX: usize = 1_000;
+/// The most ticks without any lease that get their own entry.
+const IDLE_TICKS_MAX: usize = 20;
+
+/// A lease, or a request that did not become one.
+#[derive(Debug)]
+struct Lease {
+    load: Load,
+    lane: String,
+    /// Its highest cost under any limit.
+    most: u64,
+}
+
+impl Lease {
+    fn new(load: &Load, lane: Option<&LaneName>) -> Self {
+        let lane = lane.map_or("default", LaneName::as_str).to_owned();
+        Self { load: load.clone(), lane, most: load.total().max(1) }
+    }
+}
+
+/// A rate limit after an entry.
+struct Limit<'a> {
+    name: &'a LimitName,
+    spec: &'a LimitSpec,
+    resource: &'a ResourceSpec,
+    /// `None` for an instance that does not exist.
+    usage: Option<&'a LimitUsage>,
+}
+
+impl Limit<'_> {
+    fn is_metered(&self) -> bool {
+        self.resource.feedback.adaptive && bound::window_us(self.spec.rule) <= 60_000_000
+    }
+
+    fn pace(&self) -> u64 {
+        self.usage.and_then(|usage| usage.pace).unwrap_or(self.spec.rule.quota())
+    }
+
+    fn headroom(&self) -> u64 {
+        let is_unknown = self.pace() >= caps::OPEN_QUOTA && self.pace() == self.spec.rule.quota();
+        if is_unknown { 0 } else { self.pace() * self.resource.feedback.headroom_percent / 100 }
+    }
+
+    fn lane(&self, lease: &Lease) -> &LaneSpec {
+        self.resource.lane(&LaneName::new(&lease.lane).unwrap())
+    }
+
+    /// The rule of a lane's ceiling, which does not depend on the pace.
+    fn ceiling(&self, lease: &Lease) -> Option<Rule> {
+        let rule = bound::scaled(self.spec.rule, *self.lane(lease).max.get(self.name)?);
+        Some(if self.is_metered() { bound::sliding(rule, rule.quota()) } else { rule })
+    }
+}
+
+struct Run {
+    state: State,
+    twins: Option<Twins>,
+    index: u64,
+    books: BTreeMap<&'static str, Books>,
+    leases: BTreeMap<LeaseId, Lease>,
+    /// The resource that granted each lease.
+    places: BTreeMap<LeaseId, &'static str>,
+    requests: BTreeMap<u64, LeaseId>,
+    /// The salts of the blocks, by id.
+    salts: BTreeMap<u64, u128>,
+    tally: Tally,
+}
+
+pub fn run(steps: &[Step], twins: bool) -> Result<Tally, String> {
+    let mut run = Run {
+        state: State::at_level(LEVEL_MAX),
+        twins: twins.then(|| Twins::at_level(LEVEL_MAX)),
+        index: 0,
+        books: NAMES.map(|name| (name, Books::default())).into(),
+        leases: BTreeMap::new(),
+        places: BTreeMap::new(),
+        requests: BTreeMap::new(),
+        salts: BTreeMap::new(),
+        tally: Tally::new(),
+    };
+    for step in steps {
+        run.step(step).map_err(|error| format!("at entry {}: {error}", run.index))?;
+    }
+    run.twins.as_mut().map_or(Ok(()), Twins::finish)?;
+    comes_to_rest(&mut run.state, run.index)?;
+    Ok(run.tally)
+}
+
+impl Run {
+    fn step(&mut self, step: &Step) -> Result<(), String> {
+        if step.reload {
+            reload(&mut self.state)?;
+            self.twins.as_mut().map_or(Ok(()), Twins::reload)?;
+        }
+        let now = self.state.now();
+        // Distant due times are those of evictions, which would skip the rest of most sequences.
+        let due = self.state.next_due().filter(|due| due.since_us(now) < 2 * caps::PACE_KEPT_US);
+        // Time 0 stands for never in the accounts.
+        let stamp = now.max(LogTime(1)).max(match step.advance {
+            Advance::By(us) => now.after_us(us),
+            Advance::Back(_) => now,
+            Advance::Due(before) => LogTime(due.unwrap_or(now).0.saturating_sub(before)),
+        });
+
+        for ticks in 0.. {
+            let Some(due) = self.state.next_due().filter(|due| *due <= stamp) else { break };
+            ensure(ticks < TICKS_MAX, || format!("endless ticks: still due at {due}"))?;
+            // An instance whose calendar period is overdue is looked at again and again.
+            let is_idle = ticks > IDLE_TICKS_MAX && self.state.leases_live() == 0;
+            self.entry(if is_idle { stamp } else { due }, &Command::Tick)?;
+        }
+        step.commands.iter().try_for_each(|command| {
+            self.entry(stamp, command).map_err(|error| format!("{command:?}: {error}"))
+        })
+    }
+
+    fn entry(&mut self, stamp: LogTime, step: &Command) -> Result<(), String> {
+        let block_of = |name: &str, nth: usize| {
+            let blocks = self.state.blocks_of(&resource_name(name));
+            let block = blocks.iter().rev().nth(nth % blocks.len().max(1))?;
+            Some((block.id, block.settled, self.salts[&block.id]))
+        };
+        let command = translate::command(step, |key| self.requests.get(&key).copied(), block_of);
+        self.index += 1;
+        let applied = self.state.apply(self.index, stamp, vec![command.clone()]);
+        if let Some(twins) = &mut self.twins {
+            let other = twins.apply(stamp, vec![command.clone()])?;
+            let is_same = other == applied && twins.state.digest() == self.state.digest();
+            ensure(is_same, || format!("a twin answers {other:?}, not {applied:?}"))?;
+        }
+
+        self.state.check().map_err(|broken| broken.to_string())?;
+        let due = self.state.next_due();
+        ensure(self.state.defects() == 0 && due.is_none_or(|due| due > stamp), || {
+            format!("a defect, or work that is due at {due:?}: {applied:?}")
+        })?;
+        self.note_leases(step, &applied);
+        for name in NAMES {
+            self.check(name, step, &command, &applied)
+                .map_err(|error| format!("{name}/{error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Notes the leases and blocks that an entry has created, so that later steps can name them.
+    fn note_leases(&mut self, step: &Command, applied: &Applied) {
+        for event in &applied.events {
+            let kind = match (&event.kind, step) {
+                (EventKind::Queued { lease, .. } | EventKind::Granted { lease, .. }, _) => {
+                    let view = self.state.lease(*lease, self.state.now()).unwrap();
+                    self.leases.insert(*lease, Lease::new(&view.load, view.lane.as_ref()));
+                    let place = NAMES.iter().find(|name| **name == event.resource.as_str());
+                    self.places.insert(*lease, place.unwrap());
+                    let request = match step {
+                        Command::Adopt { request, .. } if view.is_fast => Some(*request),
+                        _ => self.state.request(*lease).unwrap().as_str()[1..].parse().ok(),
+                    };
+                    self.requests.extend(request.map(|request| (request, *lease)));
+                    continue;
+                }
+                (EventKind::Block(BlockEvent::Opened { block, .. }), Command::Sync(sync)) => {
+                    self.salts.insert(*block, sync.open.as_ref().unwrap().salt);
+                    "block opened"
+                }
+                (EventKind::Deferred { .. }, _) => "deferred",
+                (EventKind::Recharged { .. }, _) => "recharged",
+                (EventKind::Withdrawn { .. }, _) => "withdrawn",
+                _ => continue,
+            };
+            *self.tally.entry(kind).or_default() += 1;
+        }
+    }
+
+    /// Checks the effects of an entry on one resource.
+    fn check(
+        &mut self,
+        name: &'static str,
+        step: &Command,
+        command: &core::Command,
+        applied: &Applied,
+    ) -> Result<(), String> {
+        let (books, resource) = (self.books.get_mut(name).unwrap(), resource_name(name));
+        let changed = changed(step, name).filter(|_| applied.outcomes[0].is_ok());
+        let existed = books.usage.is_some();
+        books.read(&self.state, &resource, changed)?;
+        books
+            .seen
+            .extend((existed && books.usage.is_none() && changed.is_none()).then_some("evicted"));
+
+        if let core::Command::Release(core::Release { lease, used, feedback })
+        | core::Command::Extend(core::Extend { lease, used, feedback, .. }) = command
+            && self.places.get(lease) == Some(&name)
+        {
+            books.report(*lease, &self.leases[lease], used.as_ref(), feedback);
+        }
+        for event in applied.events.iter().filter(|event| event.resource == resource) {
+            books.follow(&event.kind, &self.leases)?;
+        }
+
+        if let (
+            core::Command::Acquire(acquire) | core::Command::Call(core::Call { acquire, .. }),
+            Err(refusal),
+        ) = (command, &applied.outcomes[0])
+            && acquire.resource == resource
+            && acquire.alternatives.is_empty()
+            && let Refusal::LimitExceeded(blocked) | Refusal::QueueFull(blocked) = refusal
+        {
+            let violated: Vec<_> = blocked.violated.iter().flatten().cloned().collect();
+            let request = Lease::new(&acquire.load, acquire.lane.as_ref());
+            books.check_blocked(&request, &violated, &blocked.ceilings)?;
+        }
+        if let Some(head) = self.state.queue_head(&resource, self.state.now()) {
+            books.check_blocked(&self.leases[&head.lease], &head.violated, &head.ceilings)?;
+            check_estimate(&self.state, &resource, &head)?;
+        }
+        books.seen.drain(..).for_each(|kind| *self.tally.entry(kind).or_default() += 1);
+        Ok(())
+    }
+}
+
+/// The first waiter of a plain queue is told to retry when it fits, or at most a window later.
+fn check_estimate(state: &State, name: &ResourceName, head: &QueueHead) -> Result<(), String> {
+    let (lease, usage) = (state.lease(head.lease, state.now()), state.usage(name, state.now()));
+    let (lease, usage) = (lease.unwrap(), usage.unwrap());
+    let is_plain = lease.any_of.is_empty()
+        && (usage.blocks, &usage.paused) == (0, &None)
+        && state.lane_usage(name, 1).is_empty()
+        // Only the estimate counts on the next calendar reset.
+        && usage.limits.iter().all(|limit| limit.resets_in_ms.is_none());
+    let (Phase::Waiting(place), Some(fits_in_ms), true) = (&lease.phase, head.fits_in_ms, is_plain)
+    else {
+        return Ok(());
+    };
+    let expected = fits_in_ms.min(caps::DURATION_MS_MAX)..=fits_in_ms.saturating_add(61_000);
+    ensure(expected.contains(&place.retry_after_ms), || format!("{head:?} is told {place:?}"))
+}
+
+/// The effect that a command has on a resource if it succeeds.
+fn changed(command: &Command, name: &str) -> Option<Changed> {
+    let (resource, changed) = match command {
+        Command::Put { resource, .. } | Command::Patch { resource, .. } => {
+            (resource, Changed::Definition)
+        }
+        Command::Delete { resource, .. } => (resource, Changed::Deleted),
+        Command::Resume { resource, .. } => (resource, Changed::Resumed),
+        _ => return None,
+    };
+    (*resource == name || (is_template(resource) && name.starts_with("u:"))).then_some(changed)
+}
