@@ -9,8 +9,9 @@
 //! call NAME [call=N] [as acquire]: in a call of this number      attend KEY N      detach KEY N      raise LEVEL
 //! release KEY [used=LOAD]      extend KEY [ttl=T]      keepalive KEY...      tick
 //!     release and extend: [used=LOAD|{}] [outcome=ok|failed|throttled] [retry=T] [observed=LIMIT.N/LIMIT.N]
+//!     for each observed limit: [limit=N] [reset=T]
 //! pause NAME [for=T] [reason=TEXT] [id=REQUEST]      resume NAME [id=REQUEST]      recharge KEY      cancel KEY...
-//!     put and patch: [max_pause=T] [headroom=PERCENT]
+//!     put and patch: [max_pause=T] [headroom=PERCENT] [adaptive=true]
 //! api_key create ID NAME [secret=N] [scope=ACTION/PATTERN] [first=yes] [expires=N] [id=REQUEST]
 //! api_key rotate ID secret=N until=N [id=REQUEST]      api_key revoke ID [now=N] [id=REQUEST]
 //! claim NAME PLACEMENT [after=N]      unclaim NAME NUMBER [token=N]      fence NAME NUMBER

@@ -6,8 +6,8 @@ use std::fmt::Display;
 
 use ratequeue_limiter::{
     BlockEvent, Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, GrantPath, Grants,
-    LaneAmounts, LeaseId, LeaseView, LimitName, Load, Outcome, PauseView, Phase, Placement,
-    Refusal, Reply, ResourceUsage, ResourceView, Rule, TrueUp, Units, caps,
+    LaneAmounts, LeaseId, LeaseView, LimitName, Load, Outcome, PaceCause, PauseView, Phase,
+    Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule, TrueUp, Units, caps,
 };
 
 /// More events than this are counted rather than listed.
@@ -383,6 +383,12 @@ impl Labels {
                 format!("{name}: limits changed, version {version}")
             }
             EventKind::Deleted => format!("{name}: deleted"),
+            // The tests of the pace judge how far it is cut and raised.
+            EventKind::Paced {
+                limit,
+                cause: Some(cause @ (PaceCause::Throttled | PaceCause::Starting)),
+                ..
+            } => format!("{name}: pace of {limit} changed, {}", cause.as_str()),
             EventKind::Paced { limit, pace: Some(pace), cause: Some(cause) } => {
                 format!("{name}: pace of {limit} {pace}, {}", cause.as_str())
             }
