@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
     Acquire, Adopt, Algorithm, BeginPeriod, Calendar, CalendarPeriod, ClaimName, Command,
-    Condition, Cost, DeleteResource, Extend, FastRequest, Feedback, Grants, Holder, HolderId,
-    KeyId, Kind, LEVEL_FAST, LEVEL_SHARING, LaneKey, LaneName, LanePatch, LaneSpec, LeaseId,
-    LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata, NamePattern, Patch,
-    PatchResource, Placement, Priority, PutResource, QueueSpec, RecordKey, Release, Reply, Report,
-    RequestId, ResourceName, ResourcePatch, ResourceSpec, State, TtlMs, WaitMs, WorkOutcome,
-    ZoneName,
+    Condition, Cost, DeleteResource, Extend, FastRequest, Feedback, FeedbackPatch, Grants, Holder,
+    HolderId, KeyId, Kind, LEVEL_FAST, LEVEL_PACE, LEVEL_SHARING, LaneKey, LaneName, LanePatch,
+    LaneSpec, LeaseId, LeaseSpec, LimitDraft, LimitName, LimitPatch, Load, LogTime, Metadata,
+    NamePattern, Patch, PatchResource, Placement, Priority, ProviderQuota, PutResource, QueueSpec,
+    RecordKey, Release, Reply, Report, RequestId, ResourceName, ResourcePatch, ResourceSpec, State,
+    TtlMs, WaitMs, WorkOutcome, ZoneName,
 };
 
 /// Digests of a state at level 1 after each entry of [`work`], as commit 66656ad computes them.
@@ -162,6 +162,50 @@ fn level_4_fields_have_fixed_numbers_and_set_the_level() {
     let extend = Extend { lease, ttl_ms: None, used: Some(Load::Scalar(9)), feedback };
     let bytes = [&[5, 7, 8][..], &MARKER, &[1, 1, 0, 9], &[2, 1, 2, 0, 0], &[0, 0]].concat();
     assert_eq!(stored(Command::Extend(extend)), (4, bytes));
+}
+
+/// The commands of [`pace_commands`], a line each.
+const PACE: &str = include_str!("stored/pace.hex");
+
+/// Uses every field that the pace has added to commands.
+fn pace_commands() -> Vec<Command> {
+    let Command::PutResource(mut put) = put("api") else { unreachable!() };
+    put.spec.feedback.adaptive = true;
+    let patch = |adaptive| {
+        let feedback = Patch::Set(FeedbackPatch { adaptive, ..FeedbackPatch::default() });
+        Command::PatchResource(PatchResource {
+            request: request("patch"),
+            resource: ResourceName::new("api").unwrap(),
+            patch: ResourcePatch { feedback, ..ResourcePatch::default() },
+            condition: Condition::Any,
+        })
+    };
+    let (lease, tpm) = (LeaseId { seq: 7, tag: 8 }, LimitName::new("tpm").unwrap());
+    let feedback = |limit, reset_ms| Feedback {
+        observed: [(tpm.clone(), 12)].into(),
+        quotas: [(tpm.clone(), ProviderQuota { limit, reset_ms })].into(),
+        ..Feedback::default()
+    };
+    vec![
+        Command::PutResource(put),
+        patch(Patch::Set(true)),
+        patch(Patch::Reset),
+        Command::Release(Release { lease, used: None, feedback: feedback(Some(90), Some(40)) }),
+        Command::Release(Release { lease, used: None, feedback: feedback(None, Some(40)) }),
+        Command::Extend(Extend { feedback: feedback(Some(90), None), ..Extend::new(lease, None) }),
+    ]
+}
+
+#[test]
+fn the_commands_of_the_pace_keep_their_bytes() {
+    let mut lines = String::new();
+    for (index, command) in (1..).zip(pace_commands()) {
+        assert_eq!(command.level(), LEVEL_PACE, "{command:?}");
+        let bytes = postcard::to_stdvec(&command).unwrap();
+        assert_eq!(postcard::from_bytes::<Command>(&bytes).unwrap(), command);
+        lines += &format!("command {index}: {}\n", hex(&command));
+    }
+    assert_eq!(lines, PACE, "\nthe format changed:\n{lines}");
 }
 
 #[test]
