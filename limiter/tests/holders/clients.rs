@@ -33,7 +33,7 @@ pub struct Grant {
 }
 
 impl World {
-    fn acquire(&mut self, load: u64, ttl_ms: u64, wait_ms: u64) -> Acquire {
+    pub fn acquire(&mut self, load: u64, ttl_ms: u64, wait_ms: u64) -> Acquire {
         Acquire {
             request: self.request(),
             resource: self.setup.resource.clone(),
@@ -97,6 +97,7 @@ impl World {
             assert!(waited_us <= caps::BLOCK_VALID_US, "overtakes a waiter after {waited_us} us");
             self.note("grant that overtakes a waiter");
         }
+        self.check_recall(nth, &view);
         self.receive(&view, owner);
         Ok(())
     }

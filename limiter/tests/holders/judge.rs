@@ -21,6 +21,11 @@ impl World {
             let grants: Vec<_> = self.grants.iter().filter(is_own).collect();
             for limit in &self.setup.limits {
                 full += check_limit(limit, &grants, versions, deletes);
+                if let Some(window_us) = limit.metered_us().filter(|_| self.setup.is_adaptive) {
+                    let mut meter = *limit;
+                    meter.rule = Rule::Window(window_us);
+                    check_limit(&meter, &grants, versions, deletes);
+                }
             }
         }
         (0..full).for_each(|_| self.note("grant that fills a limit"));

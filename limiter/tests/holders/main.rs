@@ -14,6 +14,7 @@
 //!   nodes.rs    replicas, holders and their faults
 //!   clients.rs  acquires, releases and extends
 //!   changes.rs  changes of the resource, and their held responses
+//!   paces.rs    limits that the provider reports, and the blocks that a cut recalls
 //!   judge.rs    the bounds that all grants together must keep
 //!   cases.rs    single cases that no random run reaches
 //! ```
@@ -33,6 +34,7 @@ mod changes;
 mod clients;
 mod judge;
 mod nodes;
+mod paces;
 mod setup;
 mod world;
 
@@ -41,7 +43,7 @@ use std::collections::BTreeMap;
 use world::World;
 
 /// The situations that a default run must have met, each at least once in 20 seeds.
-const SITUATIONS: [&str; 14] = [
+const SITUATIONS: [&str; 16] = [
     "fast grant",
     "committed grant",
     "grant in a block's last microsecond",
@@ -56,6 +58,8 @@ const SITUATIONS: [&str; 14] = [
     "write-off",
     "restart",
     "delete",
+    "cut",
+    "block recalled by a cut",
 ];
 
 fn setting(name: &str, default: u64) -> u64 {

@@ -32,7 +32,7 @@ struct Flight {
 
 pub struct Node {
     pub replica: State,
-    applied: usize,
+    pub applied: usize,
     /// The time that an entry takes to reach the replica.
     delay_us: u64,
     /// The last partition from the leader.
@@ -183,6 +183,7 @@ impl World {
                 self.at(soon, Action::Change(change));
             }
             3 => self.at(now, Action::Wait),
+            5 if self.setup.is_adaptive => self.at(soon, Action::Pace),
             kind => {
                 let written_off = expired + caps::BLOCK_GRACE_US;
                 let removed = written_off + self.setup.ttl_ms * MS;

@@ -3,8 +3,8 @@
 use rand::RngExt;
 use rand::rngs::StdRng;
 use ratequeue_limiter::{
-    Algorithm, CalendarPeriod, Cost, Grants, Kind, LeaseSpec, LimitDraft, LimitName, QueueSpec,
-    ResourceName, ResourceSpec,
+    Algorithm, CalendarPeriod, Cost, FeedbackSpec, Grants, Kind, LeaseSpec, LimitDraft, LimitName,
+    QueueSpec, ResourceName, ResourceSpec,
 };
 
 pub const MS: u64 = 1_000;
@@ -52,6 +52,15 @@ impl Limit {
         self.quota * percent / 100
     }
 
+    /// The window in which the limit admits at most its quota when it is adaptive.
+    pub fn metered_us(&self) -> Option<u64> {
+        match self.rule {
+            Rule::Window(us) | Rule::Bucket(us) => Some(us),
+            Rule::Calendar => Some(60 * SECOND),
+            Rule::Concurrency => None,
+        }
+    }
+
     pub fn cost(&self, load: u64) -> u64 {
         if self.counts_load { load } else { 1 }
     }
@@ -95,6 +104,7 @@ pub struct Setup {
     pub ttl_ms: u64,
     /// The mean time between two requests.
     pub gap_us: u64,
+    pub is_adaptive: bool,
 }
 
 impl Setup {
@@ -106,7 +116,9 @@ impl Setup {
         let ttl_ms = pick(rng, &[300, 1_500, 9_000]);
         let full_us = limits.iter().map(|limit| limit.gap_us(ttl_ms)).max().unwrap();
         let gap_us = (full_us * pick(rng, &[1, 3, 6])).clamp(20 * MS, 400 * MS);
-        Self { limits, resource, changed, ttl_ms, gap_us }
+        let has_rate = limits.iter().any(|limit| limit.rule != Rule::Concurrency);
+        let is_adaptive = has_rate && rng.random_ratio(1, 3);
+        Self { limits, resource, changed, ttl_ms, gap_us, is_adaptive }
     }
 
     pub fn spec(&self, percent: u64, grants: Grants) -> ResourceSpec {
@@ -115,6 +127,7 @@ impl Setup {
         };
         let limits = self.limits.iter().enumerate().map(named).collect();
         let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default());
-        spec.unwrap().with_grants(grants).unwrap()
+        let feedback = FeedbackSpec { adaptive: self.is_adaptive, ..FeedbackSpec::default() };
+        spec.unwrap().with_feedback(feedback).unwrap().with_grants(grants).unwrap()
     }
 }

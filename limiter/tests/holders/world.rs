@@ -35,6 +35,8 @@ pub enum Action {
     /// A report reaches the leader.
     Arrive(usize, u64, SyncBlocks),
     Change(Change),
+    /// The provider reports another limit.
+    Pace,
     Restart(usize),
     Fault,
     BeginPeriod,
@@ -62,6 +64,8 @@ pub struct World {
     pub nodes: Vec<Node>,
     pub changes: Changes,
     pub grants: Vec<Grant>,
+    /// The entries that have lowered a pace.
+    pub cuts: Vec<u64>,
     /// The waiting leases, with the time of their arrival.
     pub waiters: BTreeMap<LeaseId, u64>,
     /// The number of the calendar period.
@@ -87,6 +91,7 @@ impl World {
             nodes,
             changes: Changes::default(),
             grants: Vec::new(),
+            cuts: Vec::new(),
             waiters: BTreeMap::new(),
             period: 0,
             tally: BTreeMap::new(),
@@ -136,6 +141,7 @@ impl World {
             Action::Use(grant) => self.use_lease(grant),
             Action::Arrive(node, number, sync) => self.arrive(node, number, sync),
             Action::Change(change) => self.change(change, Vec::new()),
+            Action::Pace => self.report_limit(),
             Action::Fault => {
                 self.fault();
                 let gap_us = self.rng.random_range(SECOND..7 * SECOND);
@@ -164,6 +170,7 @@ impl World {
                 let change = Change::random(&mut self.rng);
                 self.change(change, Vec::new());
             }
+            5..8 if self.setup.is_adaptive => self.report_limit(),
             _ => self.nodes[node].is_aimed_at = true,
         }
     }

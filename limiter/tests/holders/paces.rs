@@ -1,0 +1,62 @@
+//! Limits that the provider reports to an adaptive resource, and the blocks that a cut recalls.
+
+use ratequeue_limiter::{
+    Command, Feedback, LeaseView, LimitName, Phase, ProviderQuota, Release, Reply,
+};
+
+use crate::nodes::Shot;
+use crate::setup::{MS, Rule, pick};
+use crate::world::{Action, World};
+
+impl World {
+    /// Reports a limit through a committed lease, and calls every holder soon after a cut.
+    pub fn report_limit(&mut self) {
+        let acquire = self.acquire(1, 300, 0);
+        let Ok(Reply::Acquired(view)) = self.commit(vec![Command::Acquire(acquire)]).remove(0)
+        else {
+            return;
+        };
+        let nth =
+            self.setup.limits.iter().position(|limit| limit.rule != Rule::Concurrency).unwrap();
+        let quota = self.setup.limits[nth].quota(pick(&mut self.rng, &[30, 45, 70, 200]));
+        let name = LimitName::new(&format!("l{nth}")).unwrap();
+        let feedback = Feedback {
+            observed: [(name.clone(), quota)].into(),
+            quotas: [(name, ProviderQuota { limit: Some(quota), reset_ms: None })].into(),
+            ..Feedback::default()
+        };
+
+        // The client does not use the lease again, which has no slot from now on.
+        let grant = self.grants.iter_mut().rfind(|grant| grant.lease == view.id).unwrap();
+        grant.until = self.now;
+        let before = self.pace(nth);
+        self.commit(vec![Command::Release(Release { lease: view.id, used: None, feedback })]);
+        if self.pace(nth) >= before {
+            return;
+        }
+
+        self.note("cut");
+        self.cuts.push(self.log.len() as u64);
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].holder.has_blocks() {
+                self.note("block recalled by a cut");
+            }
+            for delay_us in [0, MS, 11 * MS, 151 * MS] {
+                self.at(self.now + delay_us, Action::Burst(node, Shot::Other));
+            }
+        }
+    }
+
+    fn pace(&self, nth: usize) -> u64 {
+        let usage = self.leader.usage(&self.setup.resource, self.log_time()).unwrap();
+        usage.limits[nth].pace.unwrap_or(usage.limits[nth].quota)
+    }
+
+    /// A holder that has applied a cut grants nothing from a block that is older.
+    pub fn check_recall(&self, node: usize, view: &LeaseView) {
+        let Phase::Held(held) = &view.phase else { panic!("{view:?} is not held") };
+        let known = held.log_index..=self.nodes[node].applied as u64;
+        let cut = self.cuts.iter().find(|index| known.contains(index));
+        assert!(cut.is_none(), "{view:?} is granted after the cut in entry {cut:?}");
+    }
+}
