@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
+import adaptive_workload
 import workload
 from calls import Answer, Caller
 from history import History, Record, unanswered
@@ -79,6 +80,7 @@ class Client:
 
     async def _calm(self, resource: Resource) -> None:
         weights = {self.hold: 5, self.try_once: 3, self.poll: 1, self.hang_up: 2, self.forget: 1, self.restrict: 0.4}
+        weights |= {self.resume: 0.2} if resource.is_adaptive else {}
         while await self._continues_after(self.random.expovariate(_CALM_RATE / self.load.clients)):
             self._start_caller(resource, weights)
 
@@ -117,8 +119,12 @@ class Client:
                 (self._folder / f"lag-{self.number}").write_text(f"{worst_ms:.0f}")
 
     def _bear(self) -> None:
-        resource = self.random.choice([each for each in self.load.resources if not each.is_fast])
+        committed = [each for each in self.load.resources if not each.is_fast]
+        [resource] = self.random.choices(committed, [each.weight for each in committed])
         weights = {self.hold: 5, self.try_once: 3, self.poll: 3, self.hang_up: 1, self.forget: 1, self.change_limits: 0.3}
+        # The debits of an hourly limit can be checked only where no resume ends them.
+        if resource.is_adaptive and adaptive_workload.HOURLY not in resource.limits:
+            weights[self.resume] = 0.3
         self._start_caller(resource, weights)
 
     def _start_caller(self, resource: Resource, weights: dict[Any, float]) -> None:
@@ -185,6 +191,11 @@ class Client:
             await self.patch(resource, f"{key}-down", 0.5)
             await asyncio.sleep(self.random.uniform(0.2, 0.6))
             await self.patch(resource, f"{key}-up", 1)
+
+    async def resume(self, resource: Resource, key: str) -> None:
+        """Resets the pace of an adaptive resource, and ends its pause and its debits."""
+        await self.caller.call(self.node(resource), "POST", f"/v1/resources/{resource.name}/resume", {}, _CALL_S,
+                               do="resume", resource=resource.name)
 
     async def pause_for(self, resource: Resource, for_ms: int) -> None:
         await self.caller.call(self.node(resource), "POST", f"/v1/resources/{resource.name}/pause", {"for_ms": for_ms}, _CALL_S,
@@ -261,6 +272,8 @@ class Client:
 
     def feedback(self, resource: Resource, asked: int) -> dict[str, Any]:
         """Draws a release's report: usage by dimension, a debt, a provider's 429, or the provider's remaining quota."""
+        if resource.is_adaptive:
+            return adaptive_workload.report(self.random, resource, asked)
         dimensions = self.random.sample(("input", "output"), self.random.randint(0, 2))
         reports: list[dict[str, Any]] = [
             {},

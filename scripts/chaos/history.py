@@ -15,6 +15,7 @@ did. All times are nanoseconds of CLOCK_MONOTONIC, which every process of one ma
     release   lease, used (a number, a map of dimensions, or absent), and any feedback
     extend    lease, ttl_ms, used (a running total, or absent)
     pause     resource, for_ms
+    resume    resource
     look      lease, wait_ms: GET of the lease
     patch     resource, key, limits: {name: {"quota": n}}
     put       resource, key, spec: the whole resource, as in the API

@@ -8,10 +8,11 @@ import os
 import random
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import adaptive_workload
 import sharing_workload
 from disks import Disk
 from layout import Layout
@@ -26,7 +27,7 @@ _WARM_S = 1.5
 _BETWEEN_S = (0.3, 1.5)
 # After the faults, all nodes have one state within this.
 _HEALED_MAX_S = 10.0
-# A scenario with fewer callers a second, as in the simulation, draws one of the fast resources.
+# A scenario with fewer callers a second, as in the simulation, draws one of the fast resources and one of the adaptive ones.
 _ALL_FAST_FROM_RATE = 100
 _BALLAST_TTL_MS = 3_600_000
 _SIGNS = (" ERROR ratequeue", "panicked at", "a follower has lost entries")
@@ -146,16 +147,27 @@ def workload_of(scenario: Scenario, stage: Stage, clients: int) -> Workload:
         for region in stage.regions:
             resources += usual(region, f"{region}.", scenario.rate)[:2]
         resources.append(Resource("world", "global", {"slots": {"kind": "concurrency", "quota": 4}}))
-    fresh = Resource(FRESH.name, stage.group, FRESH.limits)
-    return Workload(scenario.rate / clients, stage.watch_every_s, {}, {}, [*resources, *fast_resources(scenario, stage), fresh], clients)
+    # The adaptive resources split the callers of the fresh one with it, so that the others stay saturated.
+    split = [*adaptive_resources(scenario, stage), Resource(FRESH.name, stage.group, FRESH.limits)]
+    resources += [*fast_resources(scenario, stage), *(replace(each, weight=1 / len(split)) for each in split)]
+    return Workload(scenario.rate / clients, stage.watch_every_s, {}, {}, resources, clients)
+
+
+def adaptive_resources(scenario: Scenario, stage: Stage) -> list[Resource]:
+    if scenario.is_quiet or scenario.has_sharing or scenario.has_older_node:
+        return []
+    prefix = "" if scenario.regions == ONE_REGION else f"{stage.group}."
+    both = adaptive_workload.committed(stage.group, prefix, scenario.rate)
+    return both if scenario.rate >= _ALL_FAST_FROM_RATE else [stage.random.choice(both)]
 
 
 def fast_resources(scenario: Scenario, stage: Stage) -> list[Resource]:
     if scenario.is_quiet or scenario.has_sharing or scenario.has_older_node:
         return []
     if scenario.regions != ONE_REGION:
-        return [stage.random.choice(fast(placement, f"{placement}.")) for placement in (stage.group, "global")]
-    return stage.random.sample(fast(stage.group), 3 if scenario.rate >= _ALL_FAST_FROM_RATE else 1)
+        return [stage.random.choice([*fast(placement, f"{placement}."), adaptive_workload.fast(placement, f"{placement}.")])
+                for placement in (stage.group, "global")]
+    return stage.random.sample([*fast(stage.group), adaptive_workload.fast(stage.group)], 4 if scenario.rate >= _ALL_FAST_FROM_RATE else 1)
 
 
 def lay_ballast(stage: Stage, count: int) -> None:

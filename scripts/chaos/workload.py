@@ -26,11 +26,20 @@ class Resource:
     is_corrected: bool = False
     lanes: dict[str, Any] | None = None
     is_fast: bool = False
+    # The limits that its provider reports. A resource with any is adaptive.
+    provider_limit: Range = (0, 0)
+    # Its share of the callers, relative to the other resources with committed grants.
+    weight: float = 1.0
+
+    @property
+    def is_adaptive(self) -> bool:
+        return any(self.provider_limit)
 
     def spec(self) -> dict[str, Any]:
         return {"placement": self.placement, "limits": self.limits,
                 "queue": {"max_waiting": 2_000, "max_wait_ms": 60_000},
                 "lease": {"default_ttl_ms": 2_000, "max_ttl_ms": 3_600_000},
+                **({"feedback": {"adaptive": True, "headroom_percent": 10, "max_pause_ms": 500}} if self.is_adaptive else {}),
                 **({"lanes": self.lanes} if self.lanes else {}), **({"grants": "fast"} if self.is_fast else {})}
 
 
@@ -65,7 +74,7 @@ def write(load: Workload, path: Path) -> None:
 
 def read(path: Path) -> Workload:
     read = json.loads(path.read_text())
-    ranges = ("load", "wait_ms", "ttl_ms", "hold_ms")
+    ranges = ("load", "wait_ms", "ttl_ms", "hold_ms", "provider_limit")
     resources = [Resource(**(each | {name: tuple(each[name]) for name in ranges})) for each in read["resources"]]
     places = {int(node): place for node, place in read["places"].items()}
     return Workload(read["rate"], read["watch_every_s"], places, read["regions"], resources, read["clients"])

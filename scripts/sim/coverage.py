@@ -97,7 +97,7 @@ def _of_answer(call: dict[str, Any], answer: dict[str, Any]) -> str:
         return "given a place"
     if do == "look":
         return {"held": "seen held", "waiting": "seen waiting"}.get(str(state), "seen ended")
-    if do in ("patch", "put", "pause"):
+    if do in ("patch", "put", "pause", "resume"):
         return "limit changed"
     done = {"extend": "extended", "release": "released"}[do]
     return done if outcome == "ok" else f"{done} too late"

@@ -18,6 +18,7 @@ unknown, too: a finding is a fault, and no finding is a matter of luck.
     recount.py    every bound, token, end and expiry, at every entry of the logs
     idle.py       nobody waits for what is there
     fast.py       what replaces the checks that fast grants weaken
+    pace/         adaptive resources, and debits that end
     sharing/      lanes, templates, calendar windows and pools
     end.py        the nodes at the end, and whether the run did enough to mean anything
     cores.py      two checks at once, for a long run
@@ -28,7 +29,7 @@ from __future__ import annotations
 import gc
 from pathlib import Path
 
-from . import cores, end, fast, idle, left, logs, oracle, recount, sharing, told
+from . import cores, end, fast, idle, left, logs, oracle, pace, recount, sharing, told
 from . import held, leases, order, rate  # noqa: F401 (they declare oracles)
 from .records import Damaged, Folder
 from .report import Check, Report
@@ -60,6 +61,7 @@ def _check(folder: Folder, fork_from: int) -> Report:
                                lambda: [*recount.checks(world, merged), idle.check(world, merged)])
     report.checks += [*compared, *recounted, end.verify(folder), end.final(folder)]
     fast.extend(report, world, merged)
+    pace.extend(report, world, merged)
     if "sharing" in folder.notes:
         sharing.extend(report, world, merged, folder.notes["sharing"])
     end.progress(report, folder, merged)

@@ -74,11 +74,11 @@ def _pause(world: World) -> Check:
     """Nothing is granted between the acknowledgement of a pause and its end."""
     result = Check("fast-pause", "pauses")
     for resource in sorted(world.limits.fast):
-        pauses = [call for call in world.calls if call.do == "pause" and call.subject == resource]
+        pauses = [call for call in world.calls if call.do in ("pause", "resume") and call.subject == resource]
         leases = [lease for lease in world.leases.values() if lease.resource == resource]
-        for pause in (call for call in pauses if call.is_ok):
+        for pause in (call for call in pauses if call.is_ok and call.do == "pause"):
             result.looked += 1
-            # A later pause replaces this one, and may end sooner.
+            # A later pause or a resume replaces this one, and may end sooner.
             end = min(_end(call) for call in pauses if call.may_have_happened and call.decided_by > pause.at)
             for lease in leases:
                 if pause.until < lease.asked and lease.told_held < end:

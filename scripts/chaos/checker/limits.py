@@ -116,6 +116,10 @@ class Limits:
         self.deleted: set[str] = set()
         # Resources with fast grants.
         self.fast: set[str] = set()
+        # Resources whose pace follows feedback.
+        self.adaptive: set[str] = set()
+        # Resources whose observed debits can end: adaptive ones, and those with a `reset_ms` or a resume.
+        self.forgiving: set[str] = set()
         # The rule of each limit whose shape never changed.
         self.steady: dict[str, dict[str, Rule]] = {}
         self.unsteady: set[tuple[str, str]] = set()
@@ -126,6 +130,9 @@ class Limits:
         self.changes.setdefault(change.resource, []).append(change)
         if (change.spec or {}).get("grants") == "fast":
             self.fast.add(change.resource)
+        if (change.spec or {}).get("feedback", {}).get("adaptive"):
+            self.adaptive.add(change.resource)
+            self.forgiving.add(change.resource)
 
     def settle(self) -> None:
         """Works out the bounds, once all changes are there."""

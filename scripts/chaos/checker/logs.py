@@ -45,6 +45,8 @@ class Decision(NamedTuple):
     debited: dict[str, int] | None = None
     # For a grant from a block: fast, fast_duplicate or adopted.
     path: str = ""
+    # The limit whose pace changed. `amount` is the pace, and `said` its cause.
+    limit: str = ""
 
     def __str__(self) -> str:
         return (f"entry {self.index}, {self.time_us} us: {self.kind} {self.resource} {self.lease} {self.said or ''} "
@@ -240,6 +242,10 @@ def _decision(line: str) -> Decision | None:
         return Decision(index, time_us, kind, resource, lease, None, record.get("units"), 0)
     if kind == "paused":
         return Decision(index, time_us, kind, resource, "", record["cause"], record["remaining_ms"], 0)
+    if kind == "paced":
+        return Decision(index, time_us, kind, resource, "", record["cause"], record["pace"], 0, limit=record["limit"])
+    if kind == "reported" and record["outcome"] == "throttled":
+        return Decision(index, time_us, kind, resource, lease, None, None, 0)
     if kind in ("refused", "reported", "usage_warning"):
         return None
     return Decision(index, time_us, kind, resource, "", None, None, record.get("version", record.get("block", 0)))

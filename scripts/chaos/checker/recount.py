@@ -134,6 +134,9 @@ class _Recount:
                 self._grant(resource, decision)
             elif decision.kind == "recharged":
                 self._grant(resource, decision._replace(amount=self._loads.get(decision.lease)))
+            elif decision.kind == "observed" and resource.name in self._world.limits.forgiving:
+                # This debit can end without an event. pace/ checks it.
+                continue
             elif decision.kind in ("ended", "deferred", "refunded", "debited", "observed"):
                 self._end(resource, decision)
             elif decision.kind == "limits_changed":

@@ -17,6 +17,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from checker import Damaged, Report, check, fast_plants, log_plants
+from checker.pace.plants import TWINS
 from checker.plants import PLANTS, late_answer
 from checker.simulate import MS, Record, Run, Simulation
 
@@ -83,6 +84,7 @@ def check_harmless(folder: Path, clean: Run) -> None:
         "a place in the gap between two dumps": log_plants.place_in_a_gap,
         "an answer that waited with its node": partial(late_answer, node=1, since_ms=500),
         "the weaker guarantees of fast grants": fast_plants.allowed,
+        **TWINS,
     }
     for nth, (what, put) in enumerate(harmless.items()):
         run = clean.copy()

@@ -42,7 +42,7 @@ class Call:
 
     __slots__ = ("file", "n", "at", "until", "node", "do", "outcome", "subject", "state", "rank", "code", "token", "index",
                  "left", "span_ms", "used", "refunded", "debited", "status", "age_ms", "is_fast",
-                 "effective_index")
+                 "effective_index", "observed")
 
     def __init__(self, file: str, record: dict[str, Any]) -> None:
         get = record.get
@@ -64,6 +64,7 @@ class Call:
         self.span_ms: int | None = get("ttl_ms" if self.do == "extend" else "for_ms" if self.do == "pause" else
                                        "hold_ms" if self.do == "acquire" else "wait_ms")
         self.used: Any = get("used")
+        self.observed: dict[str, dict[str, int]] | None = get("observed")
         self.refunded: dict[str, int] | None = None
         self.debited: dict[str, int] | None = None
         self.status: int | None = None
@@ -341,7 +342,9 @@ class World:
             self.changes.append((call, change))
             self.limits.add(change)
             return change
-        if call.do == "pause":
+        if call.do == "resume" or call.observed and any("reset_ms" in each for each in call.observed.values()):
+            self.limits.forgiving.add(record["resource"])
+        if call.do in ("pause", "resume"):
             call.subject = record["resource"]
             return None
         if call.do == "delete":
