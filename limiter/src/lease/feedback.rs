@@ -51,6 +51,7 @@ impl State {
             return report_usage(self, entry);
         }
         let paces = resource.paces();
+        let age_us = entry.now.since_us(attempt_of(self.records.lease(lease.seq)?).sent_at);
         let observations = self.observations(entry.now, lease.seq, feedback)?;
 
         self.follow_limits(entry.now, lease.seq, feedback)?;
@@ -67,7 +68,7 @@ impl State {
             Some(WorkOutcome::Ok) | None => {}
         }
         report_usage(self, entry)?;
-        self.apply_observations(entry, lease, &observations)?;
+        self.apply_observations(entry, lease, &observations, age_us)?;
 
         let resource = self.records.resource(id)?;
         resource.pace_events(&paces).into_iter().for_each(|event| entry.emit(resource, event));
@@ -148,6 +149,7 @@ impl State {
         entry: &mut Entry,
         lease: LeaseId,
         observations: &[Observation],
+        age_us: u64,
     ) -> Result<(), InvariantViolation> {
         if observations.is_empty() {
             return Ok(());
@@ -161,7 +163,13 @@ impl State {
             let found = observations.iter().find(|(id, ..)| *id == limit.counter.id);
             let Some(&(id, remaining, ends)) = found else { continue };
             let (units, slack) = if is_gated {
-                limit.observe((remaining, limit.cost(&held.load)), ends, settings, entry.now)
+                limit.observe(
+                    remaining,
+                    (limit.cost(&held.load), age_us),
+                    ends,
+                    settings,
+                    entry.now,
+                )
             } else {
                 limit.observe_in_counter(remaining, settings.headroom_percent, entry.now)
             };

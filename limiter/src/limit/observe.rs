@@ -1,7 +1,7 @@
 //! Keeps the gate of a limit in step with the provider's headers and with the configuration.
 
 use crate::caps;
-use crate::limit::gate::{Gate, Growth, Tally};
+use crate::limit::gate::{Gate, Growth, Tally, scale};
 use crate::limit::pace::Estimate;
 use crate::limit::{Counter, Limit};
 use crate::model::feedback::FeedbackSpec;
@@ -58,24 +58,27 @@ impl Limit<'_, &mut Counter> {
     }
 
     /// Debits the gate until at most `remaining`, less the headroom, is free. The debit ends at
-    /// `ends`, or else when it has drained. Returns the units debited, and how many more could be
-    /// free.
+    /// `ends`, or else when it has drained. `cost` and `age_us` are those of the request. Returns
+    /// the units debited, and how many more could be free.
     pub fn observe(
         &mut self,
-        (remaining, cost): (u64, u64),
+        remaining: u64,
+        (cost, age_us): (u64, u64),
         ends: Option<LogTime>,
         settings: FeedbackSpec,
         now: LogTime,
     ) -> (u64, u64) {
         self.with_gate(settings, now, |gate, usage| {
             gate.end_debit(now);
-            // A sliding window that holds only this resource's usage is in the meter already. Its
-            // `remaining` is always low, and outdated by the time it arrives.
-            let own = gate.accepted(now).unwrap_or(0).saturating_add(cost);
-            if gate.is_spaced && remaining > 0 && remaining.saturating_add(own) >= gate.pace() {
+            // If the meter accounts for what the provider has used, it holds the requests back for
+            // just as long. An old observation gets some tolerance, since the window has moved on.
+            let (pace, headroom) = (gate.pace(), gate.headroom());
+            let moved =
+                scale(pace, age_us / 2, gate.window_us()).saturating_add(cost.min(headroom));
+            let counted = gate.accepted(now).map(|accepted| accepted.saturating_add(moved));
+            if remaining > 0 && counted.is_some_and(|own| own.saturating_add(remaining) >= pace) {
                 return (0, remaining);
             }
-            let headroom = gate.headroom();
             let Tally { rule, usage } = gate.mirror_of(usage, now);
             let (debited, slack) = usage.lower_to(*rule, remaining, headroom, now);
             // An observation that agrees with an earlier debit renews it.

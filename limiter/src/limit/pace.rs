@@ -38,6 +38,8 @@ const SHORT_ROUND: u64 = 20;
 const SHORT_ROUND_PERCENT: u64 = 60;
 /// The estimate after any other round, in percent of the rate, unless more was accepted.
 const ROUND_PERCENT: u64 = 93;
+/// No round lowers the estimate below this percentage of what the last window accepted.
+const FULL_WINDOW_PERCENT: u64 = 97;
 /// A round with more accepted requests than this for each rejection may be chance.
 const CHANCE_ACCEPTED: u64 = 30;
 /// The plateau of a confirmed estimate lasts for at least this many requests.
@@ -116,7 +118,7 @@ impl Round {
 }
 
 impl Gate {
-    fn window_us(&self) -> u64 {
+    pub(super) fn window_us(&self) -> u64 {
         us(self.rule.window_ms().unwrap_or(1))
     }
 
@@ -133,6 +135,13 @@ impl Gate {
     /// Returns true if the provider's headers have stated this quota.
     pub fn is_stated(&self) -> bool {
         self.provider_limit.is_some()
+    }
+
+    /// Returns true if the pace has nearly reached the estimated quota, so that rejections are to be
+    /// expected.
+    pub fn is_probing(&self) -> bool {
+        let cut = self.estimate.as_ref().and_then(|estimate| estimate.cut);
+        cut.is_some_and(|cut| self.admitting_rule().quota() >= scale(cut.quota, 98, 100))
     }
 
     /// Returns true if the pace has been learned from the provider.
@@ -214,11 +223,20 @@ impl Gate {
             Some(_) | None => ROUND_PERCENT,
         };
         let quota = measured.max(scale(round.rate, percent, 100));
-        let quota = quota.min(scale(round.rate, 103, 100)).max(1);
+        // A large bucket accepts more than its quota for a while, but not once it is empty.
+        let most = match round.accepted.filter(|_| round.was_binding) {
+            Some(count) => scale(100, count, count + round.rejected).max(SHORT_ROUND_PERCENT),
+            None => 100,
+        };
+        // A full window also rejects most requests, and then its content is the quota.
+        let least = scale(accepted, FULL_WINDOW_PERCENT, 100).min(round.rate);
+        let quota = quota.min(scale(round.rate, most, 100).max(least)).max(1);
 
         let last = round.before.as_ref().and_then(|before| before.cut);
-        let confirms =
-            |last: &Cut| round.was_binding && (75..150).contains(&scale(quota, 100, last.quota));
+        let confirms = |last: &Cut| {
+            let is_recent = round.at < last.plateau_from.after_us(2 * window_us);
+            round.was_binding && (is_recent || (75..150).contains(&scale(quota, 100, last.quota)))
+        };
         let confirmed_since = last.filter(confirms).map_or(round.at, |last| last.confirmed_since);
         let for_evidence_us = round.at.since_us(confirmed_since).saturating_mul(3);
         // Each probe costs several rejections, which a low quota must spread over a longer time.

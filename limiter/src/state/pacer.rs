@@ -12,6 +12,10 @@ const RECENT: u32 = 20;
 const RECENT_REJECTIONS: u32 = 3;
 /// The rejections among all kept outcomes that cause a reaction. Noise raises this too.
 const KEPT_REJECTIONS: u32 = 5;
+/// This many rejections since the last reaction cause another, if their share is too high for chance.
+const STEADY_REJECTIONS: u64 = 12;
+/// That share is one in this number.
+const STEADY_DIVISOR: u64 = 25;
 /// The successes for which one stray rejection counts as noise.
 const NOISE_PER_STRAY: u32 = 256;
 /// The most strays that count as noise.
@@ -45,21 +49,24 @@ pub(crate) struct Reaction {
 }
 
 impl Pacer {
-    fn push(&mut self, is_rejection: bool) {
+    /// Rejections during a probe may be real, so they say nothing about noise.
+    fn push(&mut self, is_rejection: bool, is_probing: bool) {
         let has_left = self.outcomes.leading_ones() > 0;
         let noise =
             if has_left { self.noise + NOISE_PER_STRAY } else { self.noise.saturating_sub(1) };
-        self.noise = noise.min(NOISE_PER_STRAY * NOISE_STRAYS_MAX);
+        if !is_probing {
+            self.noise = noise.min(NOISE_PER_STRAY * NOISE_STRAYS_MAX);
+        }
         self.outcomes = self.outcomes << 1 | u128::from(is_rejection);
     }
 
-    pub fn count_success(&mut self) {
-        self.push(false);
+    pub fn count_success(&mut self, is_probing: bool) {
+        self.push(false, is_probing);
     }
 
     /// Counts a rejection. Returns true if it is not a stray one.
-    pub fn count_rejection(&mut self) -> bool {
-        self.push(true);
+    pub fn count_rejection(&mut self, is_probing: bool) -> bool {
+        self.push(true, is_probing);
         self.rejected += 1;
         let (all, older) = (self.outcomes.count_ones(), (self.outcomes >> RECENT).count_ones());
         let noise = self.noise.div_ceil(NOISE_PER_STRAY);
@@ -67,6 +74,8 @@ impl Pacer {
             || self.outcomes.trailing_ones() >= RECENT_REJECTIONS
             || all - older >= RECENT_REJECTIONS + (older + noise).min(RECENT_REJECTIONS)
             || all >= KEPT_REJECTIONS + noise
+            || (self.rejected >= STEADY_REJECTIONS
+                && self.accepted <= self.rejected * STEADY_DIVISOR)
     }
 
     /// Forgets the outcomes that a reaction has answered.

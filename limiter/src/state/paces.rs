@@ -54,10 +54,11 @@ impl ResourceRecord {
         if !self.gates().any(Gate::is_metered) {
             return true;
         }
+        let is_probing = self.gates().any(Gate::is_probing);
         let pacer = self.pause.get_or_insert_default().pacer.get_or_insert_default();
         if !pacer.covers(attempt.sent_at) {
             pacer.accepted = pacer.accepted.saturating_sub(charges);
-            return pacer.count_rejection() || has_delay;
+            return pacer.count_rejection(is_probing) || has_delay;
         }
         if let Some(last) = pacer.last.as_mut().filter(|last| attempt.sent_at > last.began) {
             last.round.accepted = last.round.accepted.map(|count| count.saturating_sub(charges));
@@ -124,9 +125,10 @@ impl ResourceRecord {
         if let Some(pause) = &mut self.pause {
             pause.end_backoff();
         }
+        let is_probing = self.gates().any(Gate::is_probing);
         match self.pacer_mut() {
             Some(pacer) if pacer.covers(attempt.sent_at) => return,
-            Some(pacer) => pacer.count_success(),
+            Some(pacer) => pacer.count_success(is_probing),
             None => {}
         }
         let doubted = self.take_changed_mix(now);
