@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use openraft::EntryPayload;
-use ratequeue_limiter::{Applied, LEVEL_MAX, State};
+use ratequeue_limiter::{Applied, Command, LEVEL_MAX, State};
 use ratequeue_storage::{
     GroupName, Header, LogId, LogOptions, LogStore, ReadLimit, Slot, SlotError, StateStore,
 };
@@ -36,6 +36,8 @@ pub struct Replayed {
     pub id: LogId,
     /// True if the node knew the entry to be committed. Later entries may be committed too.
     pub is_committed: bool,
+    /// The commands, in the order of their outcomes.
+    pub commands: Vec<Command>,
     /// The outcomes and events.
     pub applied: Applied,
 }
@@ -113,9 +115,10 @@ impl Replay {
             let batch = batch::decode(&data.bytes)
                 .map_err(|error| OpenError::of_damage(&self.group, &error))?;
 
-            let applied = self.state.apply(id.index, batch.stamp, batch.commands);
+            let commands = batch.commands;
+            let applied = self.state.apply(id.index, batch.stamp, commands.clone());
             let is_committed = committed.is_some_and(|committed| id <= committed);
-            return Ok(Some(Replayed { id, is_committed, applied }));
+            return Ok(Some(Replayed { id, is_committed, commands, applied }));
         }
         Ok(None)
     }

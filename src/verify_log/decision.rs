@@ -1,13 +1,16 @@
 //! The decisions of a log, as `ratequeue log dump` prints them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use ratequeue_limiter::{
-    BlockEvent, Cost, Event, EventKind, GrantPath, LeaseId, LimitName, Load, NamePattern,
+    BlockEvent, Command, Cost, Event, EventKind, GrantPath, LeaseId, LimitName, Load, NamePattern,
     ResourceName, State, Units,
 };
 use ratequeue_raft::Replayed;
 use serde::{Serialize, Serializer};
+
+/// The usage in the releases of one entry.
+type Usage<'a> = HashMap<LeaseId, Option<&'a Load>>;
 
 /// A decision.
 #[derive(Debug, Clone, Serialize)]
@@ -81,6 +84,9 @@ pub enum DecisionKind {
         refunded: BTreeMap<String, u64>,
         /// The debits by limit.
         debited: BTreeMap<String, u64>,
+        /// The usage that its release reported.
+        #[serde(skip)]
+        used: Option<Load>,
     },
     /// An acquire was refused, and left no lease.
     Refused {
@@ -112,6 +118,9 @@ pub enum DecisionKind {
     },
     /// A holder reported that its work failed or was throttled.
     Reported {
+        /// The lease.
+        #[serde(skip)]
+        id: LeaseId,
         /// The lease id as the API shows it.
         lease: String,
         /// `failed` or `throttled`.
@@ -208,6 +217,14 @@ pub struct Correction {
 impl Decision {
     /// The decisions of an entry, in order. `state` is the state after it.
     pub fn all(group: &str, replayed: &Replayed, state: &State) -> Vec<Self> {
+        // The first release of a lease ends it. Its retries have the same outcome.
+        let mut usage = Usage::new();
+        for (command, outcome) in replayed.commands.iter().zip(&replayed.applied.outcomes) {
+            if let (Command::Release(release), Ok(_)) = (command, outcome) {
+                usage.entry(release.lease).or_insert(release.used.as_ref());
+            }
+        }
+
         let of = |event: &Event| Self {
             index: replayed.id.index,
             term: replayed.id.term,
@@ -216,14 +233,14 @@ impl Decision {
             resource: event.resource.clone(),
             lane: event.lane.as_ref().map(ToString::to_string),
             template: event.pattern.clone(),
-            kind: DecisionKind::of(group, event, state),
+            kind: DecisionKind::of(group, event, &usage, state),
         };
         replayed.applied.events.iter().map(of).collect()
     }
 }
 
 impl DecisionKind {
-    fn of(group: &str, event: &Event, state: &State) -> Self {
+    fn of(group: &str, event: &Event, usage: &Usage<'_>, state: &State) -> Self {
         let shown = |id: LeaseId| format!("{group}.{id}");
         let request = |id: LeaseId| state.request(id).map(|key| key.as_str().to_owned());
         let correction = |id: &LeaseId, units: &[(LimitName, u64)]| Correction {
@@ -253,6 +270,7 @@ impl DecisionKind {
                     state: end.as_str(),
                     refunded: corrections.map(|c| amounts(&c.refunded)).unwrap_or_default(),
                     debited: corrections.map(|c| amounts(&c.debited)).unwrap_or_default(),
+                    used: usage.get(lease).and_then(|used| used.cloned()),
                 }
             }
             EventKind::Refused { load, .. } => Self::Refused { load: *load },
@@ -264,6 +282,7 @@ impl DecisionKind {
             EventKind::Refunded { lease, refunded } => Self::Refunded(correction(lease, refunded)),
             EventKind::Recharged { lease } => Self::Recharged { id: *lease, lease: shown(*lease) },
             EventKind::Reported { lease, outcome, retry_after_ms } => Self::Reported {
+                id: *lease,
                 lease: shown(*lease),
                 outcome: outcome.as_str(),
                 retry_after_ms: *retry_after_ms,

@@ -14,13 +14,21 @@
 
 use std::collections::VecDeque;
 
-use ratequeue_limiter::{LeaseId, LimitSpec, LogTime, Rule};
+use ratequeue_limiter::{LeaseId, LimitSpec, Load, LogTime, Rule};
 
 /// The result of checking a bound.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Check {
     Ok,
     Breach(String),
+}
+
+/// A held lease.
+#[derive(Debug)]
+pub struct Held {
+    pub load: Load,
+    /// The time of its latest charge.
+    pub granted: LogTime,
 }
 
 /// The peak usage of a limit.

@@ -3,12 +3,15 @@
 //! The decisions come from [`ratequeue_raft::Replay`], and are recounted by code that is
 //! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
 //! counted. The leases and blocks of that checkpoint are. An instance is recounted from the last
-//! change of its template on. The ceilings and reserves of lanes are not recounted.
+//! change of its template on. The ceilings and reserves of lanes are not recounted, and neither is
+//! the pace of a window longer than a minute.
 
 mod blocks;
 mod decision;
 mod fast;
 mod limit;
+mod meter;
+mod pace;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -23,7 +26,8 @@ use serde::Serialize;
 
 use blocks::Blocks;
 pub use decision::{BlockDecision, Decision, DecisionKind, cost_name, path_name};
-use limit::{Check, Count};
+use limit::{Check, Count, Held, Peak};
+use pace::Meters;
 
 /// Maximum breaches that are listed. Further ones are only counted.
 const BREACHES_NAMED_MAX: usize = 100;
@@ -41,6 +45,8 @@ pub struct Verifier {
     fencing_token: u64,
     /// The state's last calendar generation before the present entry.
     generation: u64,
+    /// The feature level before the present entry.
+    level: u32,
     /// The blocks that end in the present entry.
     ended_blocks: Vec<u64>,
 }
@@ -50,6 +56,7 @@ pub struct Verifier {
 struct Ledger {
     spec: Arc<ResourceSpec>,
     limits: BTreeMap<String, Count>,
+    meters: Meters,
     held: HashMap<LeaseId, Held>,
     blocks: Blocks,
     grants: u64,
@@ -60,12 +67,6 @@ struct Ledger {
     template_index: Option<u64>,
 }
 
-#[derive(Debug)]
-struct Held {
-    load: Load,
-    granted: LogTime,
-}
-
 /// The result for one limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {
@@ -73,7 +74,8 @@ pub struct Report {
     pub resource: String,
     /// The limit.
     pub limit: String,
-    /// `concurrency`, `sliding_window`, `fixed_window` or `token_bucket`.
+    /// `concurrency`, `sliding_window`, `fixed_window` or `token_bucket`. A metered limit has a
+    /// second report, `adaptive_window`.
     pub rule: &'static str,
     /// The number of grants.
     pub grants: u64,
@@ -110,6 +112,7 @@ impl Verifier {
         let mut verifier = Self {
             group: group.to_owned(),
             generation: state.last_generation(),
+            level: state.feature_level(),
             ..Self::default()
         };
         let mut from: Bound<ResourceName> = Bound::Unbounded;
@@ -127,6 +130,8 @@ impl Verifier {
                 ledger.load_held(state, &view.name);
                 ledger.blocks = Blocks::resume(state.blocks_of(&view.name));
                 ledger.recount_reserved();
+                ledger.meters.change(&ledger.spec, state.now(), false, !ledger.held.is_empty());
+                ledger.meters.adopt_paces(&view.name, state);
                 verifier.resources.insert(view.name, ledger);
             }
         }
@@ -150,7 +155,9 @@ impl Verifier {
             let is_checked = changes.get(&decision.resource).is_none_or(|changes| *changes < 2);
             let is_checked = self.follow_template(decision, state) && is_checked;
             self.enter_periods(&decision.resource, state, false);
-            self.take(decision, state, is_checked && self.generation == state.last_generation());
+            let is_checked = is_checked && self.generation == state.last_generation();
+            self.meter(decision, is_checked);
+            self.take(decision, state, is_checked);
         }
         // The decisions of an entry with a reset may belong to either period, so they count in none.
         if self.generation != state.last_generation() {
@@ -158,7 +165,12 @@ impl Verifier {
                 .iter()
                 .for_each(|decision| self.enter_periods(&decision.resource, state, true));
         }
-        self.generation = state.last_generation();
+        for Decision { resource, .. } in &decisions {
+            if let Some(ledger) = self.resources.get_mut(resource) {
+                ledger.meters.adopt_paces(resource, state);
+            }
+        }
+        (self.generation, self.level) = (state.last_generation(), state.feature_level());
         self.decisions += decisions.len() as u64;
         decisions
     }
@@ -203,6 +215,14 @@ impl Verifier {
         }
     }
 
+    fn meter(&mut self, decision: &Decision, is_checked: bool) {
+        let broken = self
+            .resources
+            .get_mut(&decision.resource)
+            .map(|ledger| ledger.meters.take(decision, &ledger.held, &ledger.blocks, is_checked));
+        self.record_breaches(decision, broken);
+    }
+
     fn take(&mut self, decision: &Decision, state: &State, is_checked: bool) {
         let (name, at) = (&decision.resource, LogTime(decision.time_us));
         match &decision.kind {
@@ -243,8 +263,9 @@ impl Verifier {
                     .map(|ledger| ledger.end(*id, refunded, debited, at));
                 self.record_breaches(decision, broken);
             }
-            // Such a debit can end at any time, so it is no part of the configured limit.
-            DecisionKind::Observed(_) if state.feature_level() >= LEVEL_PACE => {}
+            DecisionKind::Observed(_) if state.feature_level() >= LEVEL_PACE => {
+                self.skip_debit(name)
+            }
             DecisionKind::Debited(debit) | DecisionKind::Observed(debit) => {
                 if let Some(ledger) = self.resources.get_mut(name) {
                     ledger.debit(&debit.units, at);
@@ -270,6 +291,14 @@ impl Verifier {
             | DecisionKind::Paced { .. }
             | DecisionKind::Withdrawn { .. }
             | DecisionKind::Reported { .. } => {}
+        }
+    }
+
+    /// Skips a debit that can end at any time, and so is no part of the configured limit. If the
+    /// level rose in this entry, the limit itself may have been debited.
+    fn skip_debit(&mut self, name: &ResourceName) {
+        if let Some(ledger) = self.resources.get_mut(name).filter(|_| self.level < LEVEL_PACE) {
+            ledger.limits.values_mut().for_each(Count::resume);
         }
     }
 
@@ -341,6 +370,7 @@ impl Ledger {
         let limits = limits.map(|(name, limit)| (name.to_string(), Count::new(limit)));
         Self {
             limits: limits.collect(),
+            meters: Meters::default(),
             spec,
             held: HashMap::new(),
             blocks: Blocks::default(),
@@ -396,6 +426,7 @@ impl Ledger {
             }
         }
         self.spec = spec;
+        self.meters.change(&self.spec, at, is_known, !self.held.is_empty());
         self.recount_held();
         self.recount_reserved();
     }
@@ -492,18 +523,22 @@ impl Ledger {
     }
 
     fn reports(&self, resource: &ResourceName) -> Vec<Report> {
-        let report = |(limit, count): (&String, &Count)| Report {
+        let report = |(limit, rule, most): (&String, &'static str, Peak)| Report {
             resource: resource.to_string(),
             limit: limit.clone(),
-            rule: count.rule(),
+            rule,
             grants: self.grants,
             held_most: self.held_most,
-            most: count.most().units,
-            bound: count.most().bound,
-            at_index: count.most().index,
-            breaches: count.most().breaches,
+            most: most.units,
+            bound: most.bound,
+            at_index: most.index,
+            breaches: most.breaches,
         };
-        self.limits.iter().map(report).collect()
+        let counts = self.limits.iter().flat_map(|(name, count)| {
+            let meter = self.meters.most(name).map(|most| (name, "adaptive_window", most));
+            [(name, count.rule(), count.most())].into_iter().chain(meter)
+        });
+        counts.map(report).collect()
     }
 }
 

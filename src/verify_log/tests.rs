@@ -14,6 +14,7 @@ use ratequeue_storage::LogId;
 use super::*;
 
 mod fast;
+mod pace;
 
 const QUOTA: u64 = 20;
 
@@ -26,6 +27,8 @@ struct Group {
     requests: u64,
     leases: Vec<LeaseId>,
     ttl_ms: u64,
+    /// Makes later puts adaptive.
+    is_adaptive: bool,
 }
 
 impl Group {
@@ -36,8 +39,16 @@ impl Group {
     fn at_level(level: u32) -> Self {
         let state = State::at_level(level);
         let audit = Verifier::new("eu", &state);
-        let mut group =
-            Self { state, audit, index: 0, now: 0, requests: 0, leases: Vec::new(), ttl_ms: 300 };
+        let mut group = Self {
+            state,
+            audit,
+            index: 0,
+            now: 0,
+            requests: 0,
+            leases: Vec::new(),
+            ttl_ms: 300,
+            is_adaptive: false,
+        };
         let put = group.put(rules(QUOTA, 1_000));
         group.apply(0, vec![put]);
         group
@@ -55,7 +66,11 @@ impl Group {
             queue: QueueSpec::default(),
             // Never the same as before: it is always a change.
             lease: LeaseSpec { default_ttl_ms: 100 + self.requests, max_ttl_ms: 3_000 },
-            feedback: FeedbackSpec { max_pause_ms: 100, headroom_percent: 10, adaptive: false },
+            feedback: FeedbackSpec {
+                max_pause_ms: 100,
+                headroom_percent: 10,
+                adaptive: self.is_adaptive,
+            },
             lanes: Default::default(),
             grants: Grants::Committed,
         };
@@ -86,19 +101,23 @@ impl Group {
 
     fn apply(&mut self, after_us: u64, commands: Vec<Command>) -> Vec<Decision> {
         let stamp = LogTime(self.now + after_us);
-        let applied = self.state.apply(self.index + 1, stamp, commands);
+        let applied = self.state.apply(self.index + 1, stamp, commands.clone());
         for outcome in &applied.outcomes {
             if let Ok(Reply::Acquired(view)) = outcome {
                 self.leases.push(view.id);
             }
         }
         (self.index, self.now) = (self.index + 1, stamp.0);
-        self.observe(applied)
+        self.observe(commands, applied)
     }
 
-    fn observe(&mut self, applied: ratequeue_limiter::Applied) -> Vec<Decision> {
+    fn observe(
+        &mut self,
+        commands: Vec<Command>,
+        applied: ratequeue_limiter::Applied,
+    ) -> Vec<Decision> {
         let id = LogId { term: 1, node: 1, index: self.index };
-        let replayed = Replayed { id, is_committed: true, applied };
+        let replayed = Replayed { id, is_committed: true, commands, applied };
         self.audit.observe(&replayed, &self.state)
     }
 
@@ -107,7 +126,7 @@ impl Group {
         self.index += 1;
         let events =
             vec![Event { resource: api(), standing: None, kind, lane: None, pattern: None }];
-        self.observe(ratequeue_limiter::Applied { outcomes: Vec::new(), events });
+        self.observe(Vec::new(), ratequeue_limiter::Applied { outcomes: Vec::new(), events });
     }
 
     fn report(&self, limit: &str) -> Report {
@@ -203,10 +222,12 @@ fn random_history(level: u32, seed: u64, feedback: bool) -> (Group, Vec<Decision
 /// separate from those that must reach every bound.
 #[test]
 fn feedback_and_recharges_hold_every_bound() {
-    let kinds: Vec<_> = (0..100)
-        .flat_map(|seed| random_history(LEVEL_MAX, seed, true).1)
-        .map(|one| one.kind)
-        .collect();
+    [LEVEL_FEEDBACK, LEVEL_MAX].into_iter().for_each(assert_feedback_holds_every_bound);
+}
+
+fn assert_feedback_holds_every_bound(level: u32) {
+    let kinds: Vec<_> =
+        (0..100).flat_map(|seed| random_history(level, seed, true).1).map(|one| one.kind).collect();
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Recharged { .. })));
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Observed(_))));
     assert!(kinds.iter().any(|kind| matches!(kind, DecisionKind::Debited(_))));

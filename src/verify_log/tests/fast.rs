@@ -2,7 +2,7 @@
 
 use ratequeue_limiter::{
     Adopt, BlockEvent, DeleteResource, FastRequest, Holder, HolderId, NamePattern, OpenBlock,
-    Report as SyncReport, Settle, SyncBlocks,
+    PaceCause, Report as SyncReport, Settle, SyncBlocks,
 };
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ impl Group {
         self.apply(0, vec![Command::SyncBlocks(sync)])
     }
 
-    fn forge_grant(&mut self, lease: LeaseId, fencing_token: u64, path: GrantPath) {
+    pub(super) fn forge_grant(&mut self, lease: LeaseId, fencing_token: u64, path: GrantPath) {
         let (load, priority, waited_us) = (1, 5, 0);
         self.granted(EventKind::Granted { lease, load, priority, fencing_token, waited_us, path });
     }
@@ -63,7 +63,7 @@ impl Group {
         self.forge_grant(*self.leases.last().unwrap(), 1_000, GrantPath::Committed);
     }
 
-    fn details(&self) -> Vec<&str> {
+    pub(super) fn details(&self) -> Vec<&str> {
         self.audit.breaches().1.iter().map(|breach| breach.detail.as_str()).collect()
     }
 }
@@ -105,8 +105,13 @@ impl Node {
     }
 }
 
-fn random_history(seed: u64) -> Vec<Decision> {
+fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
     let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::fast(1_000));
+    if is_adaptive {
+        group.is_adaptive = true;
+        let put = group.put_fast(CAPACITY, 1_000);
+        group.apply(0, vec![Command::PutResource(put)]);
+    }
     let (mut nodes, mut decisions) = ([Node::new(1), Node::new(2)], Vec::new());
     for step in 0..300 {
         let mut commands = Vec::new();
@@ -115,6 +120,7 @@ fn random_history(seed: u64) -> Vec<Decision> {
         let command = match (random.random_range(0..40), lease) {
             (0, _) => Command::PutResource(group.put_fast(random.random_range(40..200), 1_000)),
             (1..4, _) => group.acquire(random.random_range(1..40)),
+            (4..10, Some(lease)) if is_adaptive => pace::report(&mut random, lease, 2 * CAPACITY),
             (4..6, Some(lease)) => report(&mut random, lease),
             (_, Some(lease)) => {
                 Command::Release(Release::new(lease, Some(Load::Scalar(random.random_range(0..6)))))
@@ -135,8 +141,29 @@ fn random_history(seed: u64) -> Vec<Decision> {
 }
 
 #[test]
+fn real_holders_keep_the_pace() {
+    let decisions: Vec<_> = (0..60).flat_map(|seed| random_history(seed, true)).collect();
+    pace::assert_frequent(&decisions, &["block_opened", "fast", "adopted", "throttled", "paced"]);
+}
+
+#[test]
+fn a_block_beyond_the_pace_is_a_breach() {
+    for (load, breaches) in [(20, 0), (21, 2)] {
+        let mut group = Group::new();
+        group.is_adaptive = true;
+        let put = group.put_fast(CAPACITY, 1_000);
+        group.apply(0, vec![Command::PutResource(put)]);
+        group.open();
+        group.forge_pace(60, PaceCause::ProviderLimit);
+        let units = vec![(Cost::One, 1), (Cost::Load, load)];
+        group.granted(EventKind::Block(BlockEvent::Opened { block: 500, units }));
+        assert_eq!(group.details().len(), breaches, "{:?}", group.details());
+    }
+}
+
+#[test]
 fn real_holders_keep_every_bound() {
-    let decisions = (0..30).flat_map(random_history);
+    let decisions = (0..30).flat_map(|seed| random_history(seed, false));
     let dump: String = decisions.map(|one| serde_json::to_string(&one).unwrap()).collect();
     let kinds = ["block_opened", "block_written_off", "block_ended", "settled_late", "queued"];
     for kind in kinds.into_iter().chain(["fast", "fast_duplicate", "adopted"]) {

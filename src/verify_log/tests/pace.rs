@@ -1,0 +1,349 @@
+//! The recount of metered limits against the limiter, and against forged grants.
+
+use ratequeue_limiter::{
+    DeleteResource, NamePattern, PaceCause, ProviderQuota, Resume, caps::OPEN_QUOTA,
+};
+use serde_json::json;
+
+use super::*;
+use crate::verify_log::meter::Meter;
+
+const SECOND_US: u64 = 1_000_000;
+
+fn name(name: &str) -> LimitName {
+    LimitName::new(name).unwrap()
+}
+
+impl Group {
+    /// A group whose resource has only the adaptive limit `bucket`, with a headroom of 10 %.
+    fn adaptive(quota: u64, window_ms: u64) -> Self {
+        let mut group = Self::new();
+        (group.is_adaptive, group.ttl_ms) = (true, 3_000);
+        let put = group.put_bucket(quota, window_ms);
+        group.apply(0, vec![Command::PutResource(put)]);
+        group
+    }
+
+    fn put_bucket(&mut self, quota: u64, window_ms: u64) -> PutResource {
+        let Command::PutResource(mut put) = self.put(rules(quota, window_ms)) else { panic!() };
+        put.spec.limits.retain(|name, _| name.as_str() == "bucket");
+        put
+    }
+
+    fn take(&mut self, load: u64) -> LeaseId {
+        let acquire = self.acquire(load);
+        let decisions = self.apply(0, vec![acquire]);
+        assert!(matches!(decisions[0].kind, DecisionKind::Granted { .. }), "{decisions:?}");
+        *self.leases.last().unwrap()
+    }
+
+    fn release(&mut self, lease: LeaseId, used: Option<u64>, feedback: Feedback) -> Vec<Decision> {
+        let release = Release { lease, used: used.map(Load::Scalar), feedback };
+        self.apply(0, vec![Command::Release(release)])
+    }
+
+    pub(super) fn forge_pace(&mut self, pace: u64, cause: PaceCause) {
+        for limit in [name("window"), name("bucket")] {
+            self.granted(EventKind::Paced { limit, pace: Some(pace), cause: Some(cause) });
+        }
+    }
+
+    /// Forges the grant of a load, whether or not it fits. Returns the breaches.
+    fn force(mut self, load: u64) -> Vec<String> {
+        let pause = Pause { request: self.request(), resource: api(), for_ms: None, reason: None };
+        let acquire = self.acquire(load);
+        // The verifier sees neither the pause nor the waiter.
+        let applied =
+            self.state.apply(1_000, LogTime(self.now), vec![Command::Pause(pause), acquire]);
+        let Ok(Reply::Acquired(view)) = &applied.outcomes[1] else { panic!("{applied:?}") };
+        self.forge_grant(view.id, 1_000, GrantPath::Committed);
+        self.details().into_iter().map(str::to_owned).collect()
+    }
+}
+
+fn provider_limit(limit: u64) -> Feedback {
+    let quotas = [(name("bucket"), ProviderQuota { limit: Some(limit), reset_ms: None })].into();
+    Feedback { observed: [(name("bucket"), limit)].into(), quotas, ..Feedback::default() }
+}
+
+/// Asserts that `most` is the largest load that can be granted after the steps of `history`.
+#[track_caller]
+fn assert_admits(most: u64, history: impl Fn() -> Group) {
+    assert_eq!(history().force(most), [""; 0]);
+    assert_eq!(history().force(most + 1).len(), 1);
+}
+
+/// A group that granted 80 of 100 units 0.9 s ago, so that its bucket has refilled.
+fn refilled() -> Group {
+    let mut group = Group::adaptive(100, 1_000);
+    group.take(80);
+    group.apply(900_000, vec![Command::Tick]);
+    group
+}
+
+#[test]
+fn a_refilled_bucket_admits_only_its_quota_in_a_window() {
+    assert_admits(20, refilled);
+    assert_eq!(refilled().force(21), ["21 units were admitted after 80 in a window of 100"]);
+
+    let mut group = refilled();
+    group.apply(100_000, vec![Command::Tick]);
+    assert_eq!(group.force(100), [""; 0]);
+}
+
+#[test]
+fn only_an_adaptive_limit_of_at_most_a_minute_is_metered() {
+    let rules = |group: Group| group.audit.reports().iter().map(|one| one.rule).collect::<Vec<_>>();
+    assert_eq!(rules(Group::adaptive(100, 60_000)), ["token_bucket", "adaptive_window"]);
+    assert_eq!(rules(Group::adaptive(100, 60_001)), ["token_bucket"]);
+    assert_eq!(rules(Group::new()), ["token_bucket", "concurrency", "sliding_window"]);
+}
+
+#[test]
+fn unused_units_leave_the_window_although_the_bucket_refunds_none() {
+    assert_admits(70, || {
+        let mut group = refilled();
+        group.release(group.leases[0], Some(30), Feedback::default());
+        group
+    });
+}
+
+#[test]
+fn a_dimension_keeps_its_own_usage_under_either_name() {
+    let load = |key, units| Load::Map(Arc::new([(name(key), units), (name("output"), 7)].into()));
+    for (key, kept) in [("input_tokens", 30), ("input", 30), ("cached", 80)] {
+        let mut limit = limit(rules(100, 1_000)[2]);
+        limit.cost = Cost::Dimension(name("input_tokens"));
+        let feedback = FeedbackSpec { adaptive: true, ..FeedbackSpec::default() };
+        let mut meter = Meter::new(&limit, feedback).unwrap();
+        let (lease, at) = (LeaseId { seq: 1, tag: 0 }, LogTime(1));
+        meter.charge(lease, &load("input_tokens", 80), 1, at);
+        meter.true_up(lease, at, &load(key, 30));
+        assert_eq!(meter.check(100 - kept, 0, at), Check::Ok, "{key}");
+        assert_ne!(meter.check(101 - kept, 0, at), Check::Ok, "{key}");
+    }
+}
+
+#[test]
+fn the_window_carries_over_a_change_of_the_quota() {
+    assert_admits(40, || {
+        let mut group = refilled();
+        let put = group.put_bucket(120, 1_000);
+        group.apply(0, vec![Command::PutResource(put)]);
+        group
+    });
+}
+
+#[test]
+fn the_limit_of_a_provider_is_exact_until_a_resume() {
+    let paced = |change: fn(&mut Group)| {
+        let mut group = Group::adaptive(1_000, 1_000);
+        let lease = group.take(1);
+        group.release(lease, Some(0), provider_limit(500));
+        change(&mut group);
+        group.apply(SECOND_US, vec![Command::Tick]);
+        group.take(100);
+        group
+    };
+    assert_admits(400, || paced(|_| {}));
+    // Neither a checkpoint nor a change of the limits has a `paced` event.
+    assert_admits(400, || paced(|group| group.audit = Verifier::new("eu", &group.state)));
+    assert_admits(400, || {
+        paced(|group| {
+            let put = group.put_bucket(2_000, 1_000);
+            group.apply(0, vec![Command::PutResource(put)]);
+        })
+    });
+    assert_admits(800, || {
+        let mut group = paced(|group| {
+            let resume = Resume { request: group.request(), resource: api() };
+            group.apply(0, vec![Command::Resume(resume)]);
+        });
+        group.take(100);
+        group.apply(SECOND_US / 2, vec![Command::Tick]);
+        group
+    });
+}
+
+#[test]
+fn only_a_lower_limit_restarts_the_accepted_count() {
+    for (new, most) in [(40, 39), (60, 29)] {
+        assert_admits(most, || {
+            let mut group = Group::adaptive(100, 1_000);
+            group.forge_pace(50, PaceCause::ProviderLimit);
+            group.apply(SECOND_US, vec![Command::Tick]);
+            group.take(30);
+            group.forge_pace(new, PaceCause::ProviderLimit);
+            group.apply(SECOND_US / 2, vec![Command::Tick]);
+            group.take(1);
+            group
+        });
+    }
+}
+
+#[test]
+fn an_estimated_pace_may_be_a_little_ahead_of_its_event() {
+    assert_admits(435, || {
+        let mut group = Group::adaptive(1_000, 1_000);
+        group.take(100);
+        group.forge_pace(500, PaceCause::Throttled);
+        group
+    });
+}
+
+#[test]
+fn a_rejected_request_counts_against_the_quota_but_not_the_pace() {
+    let rejected = |pace| {
+        let mut group = Group::adaptive(100, 1_000);
+        group.forge_pace(pace, PaceCause::ProviderLimit);
+        group.apply(SECOND_US, vec![Command::Tick]);
+        let (lease, outcome) = (group.take(12), WorkOutcome::Throttled);
+        group.granted(EventKind::Reported { lease, outcome, retry_after_ms: None });
+        group.apply(900_000, vec![Command::Tick]);
+        group.take(5);
+        group
+    };
+    assert_admits(7, || rejected(12));
+    assert_admits(83, || rejected(99));
+}
+
+#[test]
+fn an_evicted_instance_starts_again_at_its_quota() {
+    let mut group = Group::adaptive(100, 1_000);
+    let (request, resource, condition) = (group.request(), api(), Condition::Any);
+    let delete = DeleteResource { request, resource, condition, force: false };
+    let put = PutResource {
+        resource: ResourceName::new("all").unwrap().of_template(),
+        pattern: Some(NamePattern::new("a*").unwrap()),
+        ..group.put_bucket(100, 1_000)
+    };
+    group.apply(0, vec![Command::DeleteResource(delete), Command::PutResource(put)]);
+    let lease = group.take(1);
+    group.release(lease, None, provider_limit(10));
+    for _ in 0..3 {
+        group.apply(core_caps::PACE_KEPT_US, vec![Command::Tick]);
+    }
+
+    let acquires = vec![group.acquire(30), group.acquire(30)];
+    let decisions = group.apply(0, acquires);
+    assert!(decisions.iter().all(|one| matches!(one.kind, DecisionKind::Granted { .. })));
+    assert_eq!(group.details(), [""; 0]);
+    group.apply(SECOND_US / 2, vec![Command::Tick]);
+    assert_eq!(group.force(41).len(), 1);
+}
+
+#[test]
+fn a_dump_shows_the_pace() {
+    let mut group = Group::adaptive(100, 1_000);
+    let lease = group.take(1);
+    let decisions = group.release(lease, None, provider_limit(40));
+    let paced =
+        json!({"decision": "paced", "limit": "bucket", "pace": 40, "cause": "provider_limit"});
+    assert_eq!(json!(decisions.last().unwrap().kind), paced);
+}
+
+/// A release or an extend with random feedback, or a late delivery.
+pub(super) fn report(random: &mut StdRng, lease: LeaseId, limit_max: u64) -> Command {
+    let mut feedback = Feedback::default();
+    if random.random_bool(0.2) {
+        feedback.outcome = Some(WorkOutcome::Throttled);
+        feedback.retry_after_ms = random.random_bool(0.3).then(|| random.random_range(1..200));
+    }
+    if random.random_bool(0.15) {
+        let name = name(if random.random_bool(0.5) { "window" } else { "bucket" });
+        let limit = random.random_bool(0.5).then(|| random.random_range(1..limit_max));
+        let reset_ms = random.random_bool(0.7).then(|| random.random_range(0..500));
+        feedback.observed.insert(name.clone(), random.random_range(0..limit_max));
+        feedback.quotas.insert(name, ProviderQuota { limit, reset_ms });
+    }
+    let used = random.random_bool(0.6).then(|| random_load(random, 6));
+    match random.random_range(0..10) {
+        0..2 => Command::Recharge(Recharge { lease }),
+        2 => Command::Extend(Extend { lease, ttl_ms: None, used, feedback }),
+        _ => Command::Release(Release { lease, used, feedback }),
+    }
+}
+
+fn random_load(random: &mut StdRng, most: u64) -> Load {
+    if random.random_bool(0.5) {
+        return Load::Scalar(random.random_range(0..most));
+    }
+    let dimensions = ["input", "output"].map(|key| (name(key), random.random_range(0..most / 2)));
+    Load::Map(Arc::new(dimensions.into()))
+}
+
+/// A put of random limits. Some are open, not adaptive, or have an overdraft.
+fn random_put(group: &mut Group, random: &mut StdRng) -> Command {
+    let quota = if random.random_bool(0.2) { OPEN_QUOTA } else { random.random_range(10..80) };
+    let window_ms = if random.random_bool(0.8) { 1_000 } else { 700 };
+    let mut rules = rules(quota, window_ms);
+    rules[0] = Rule::Concurrency { quota: 1_000 };
+    if random.random_bool(0.3) {
+        rules[2] = Rule::TokenBucket { quota, window_ms, burst: Some(3) };
+    }
+    if random.random_bool(0.3) {
+        rules.swap(1, 2);
+    }
+    group.is_adaptive = random.random_bool(0.9);
+    let Command::PutResource(mut put) = group.put(rules) else { panic!() };
+    for limit in put.spec.limits.values_mut().filter(|limit| limit.rule.is_rate()) {
+        match random.random_range(0..6) {
+            0 => limit.cost = Cost::Dimension(name("input")),
+            1 | 2 if !limit.overdraft => limit.cost = Cost::One,
+            _ => {}
+        }
+    }
+    Command::PutResource(put)
+}
+
+/// Returns the decisions of a random history, and whether a window was nearly filled.
+fn random_history(seed: u64) -> (Vec<Decision>, bool) {
+    let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::new());
+    let (put, mut decisions) = (random_put(&mut group, &mut random), Vec::new());
+    group.apply(0, vec![put]);
+    group.ttl_ms = 600;
+    for step in 0..300 {
+        let mut commands = Vec::new();
+        for _ in 0..random.random_range(1..4) {
+            let held = group.state.held(&api(), None, 100, group.state.now()).unwrap();
+            commands.push(match random.random_range(0..100) {
+                0 if seed.is_multiple_of(2) => random_put(&mut group, &mut random),
+                1 => Command::Resume(Resume { request: group.request(), resource: api() }),
+                2..40 if !held.is_empty() => {
+                    let lease = held[random.random_range(0..held.len())].id;
+                    report(&mut random, lease, 100)
+                }
+                _ => {
+                    let Command::Acquire(acquire) = group.acquire(0) else { panic!() };
+                    Command::Acquire(Acquire { load: random_load(&mut random, 8), ..acquire })
+                }
+            });
+        }
+        decisions.extend(group.apply(random.random_range(0..60_000), commands));
+
+        // Starts again as from a checkpoint.
+        if step == 150 && seed.is_multiple_of(3) {
+            assert_eq!(group.audit.breaches().1, [], "seed {seed}");
+            group.audit = Verifier::new("eu", &group.state);
+        }
+    }
+    assert_eq!(group.audit.breaches().1, [], "seed {seed}");
+    let is_filled = |one: &Report| one.rule == "adaptive_window" && one.most * 10 >= one.bound * 8;
+    (decisions, group.audit.reports().iter().any(is_filled))
+}
+
+pub(super) fn assert_frequent(decisions: &[Decision], words: &[&str]) {
+    let dump = serde_json::to_string(decisions).unwrap();
+    for word in words {
+        assert!(dump.matches(&format!("\"{word}\"")).count() >= 10, "too few of {word}");
+    }
+}
+
+#[test]
+fn adaptive_resources_keep_their_quota_and_their_pace() {
+    let (decisions, filled): (Vec<_>, Vec<_>) = (0..120).map(random_history).unzip();
+    let filled = filled.into_iter().filter(|is_filled| *is_filled).count();
+    assert!(filled >= 30, "only {filled} histories filled a window");
+    let words = ["provider_limit", "starting", "throttled", "observed", "recharged", "debited"];
+    assert_frequent(&decisions.concat(), &words);
+}
