@@ -18,6 +18,7 @@
 //!   tls.rs         certificates: strangers, and switching over      backup.rs     backups, and the loss of everything
 //!   top.rs         the overview goes on at another node            stalled_disk.rs  syncs that do not return
 //!   recovery.rs    the permanent loss of a majority or a region
+//!   pace.rs        the adaptive pace, and observations that end
 //! ```
 #![allow(
     clippy::unwrap_used,
@@ -49,6 +50,7 @@ mod members;
 mod metrics;
 mod names;
 mod netns;
+mod pace;
 mod partition;
 mod pause;
 mod recovery;

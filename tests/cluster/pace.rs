@@ -1,0 +1,155 @@
+//! The adaptive pace and observations that end, across failover, restart and feature levels.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, done};
+use crate::harness::{Answer, Client, eventually, rate, run};
+use crate::turn::Turn;
+
+const DAY_MS: u64 = 86_400_000;
+
+fn adaptive() -> Value {
+    let limit = |window_ms| json!({"kind": "rate", "quota": 1_000, "window_ms": window_ms});
+    json!({"limits": {"tpm": limit(60_000), "tpd": limit(DAY_MS)}, "feedback": {"adaptive": true}})
+}
+
+async fn post(client: &Client, path: &str, body: Value) -> Answer {
+    client.decided(Method::POST, path, &[], Some(body)).await
+}
+
+/// Sends an observation of `tpm` in a release, a batch release or an extend of a lease. Returns the
+/// response for that lease.
+async fn observe(client: &Client, route: &str, id: &str, observation: &Value) -> Value {
+    let observed = json!({"tpm": observation});
+    if route == "batch" {
+        let items = json!({"items": [{"id": id, "observed": observed}]});
+        let body = post(client, "/v1/release:batch", items).await.body;
+        return body["items"].get(0).unwrap_or(&body).clone();
+    }
+    post(client, &format!("/v1/leases/{id}/{route}"), json!({"observed": observed})).await.body
+}
+
+/// Asserts that the pace of `tpm` is 600, and that the debit of `tpd` has left 50 units.
+async fn assert_feedback_holds(client: &Client) {
+    let limits = &client.stats("r").await["limits"];
+    let (tpm, tpd) = (&limits["tpm"], &limits["tpd"]);
+    assert_eq!((&tpm["remaining"], &tpd["remaining"]), (&json!(600), &json!(50)), "{limits}");
+    assert_eq!((&tpm["pace"], &tpm["pace_cause"]), (&json!(600), &json!("provider_limit")));
+    let acquire = post(client, "/v1/resources/r/acquire", json!({"load": 51})).await;
+    acquire.problem(429, "limit-exceeded").says(&["tpd"]);
+}
+
+#[tokio::test]
+async fn the_pace_and_a_debit_survive_a_failover_and_a_restart() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::formed(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let client = cluster.at(follower).clone();
+    for path in ["/v1/resources/r", "/v1/resources/brief"] {
+        client.decided(Method::PUT, path, &[], Some(adaptive())).await.is(201);
+    }
+    let reports = [
+        (
+            "r",
+            json!({"tpm": {"remaining": 600, "limit": 600}, "tpd": {"remaining": 50, "reset_ms": DAY_MS}}),
+        ),
+        ("brief", json!({"tpd": {"remaining": 0, "reset_ms": 2_000}})),
+    ];
+    for (resource, observed) in reports {
+        let id = client.granted(resource, json!({"load": 0})).await.id();
+        post(&client, &format!("/v1/leases/{id}/release"), json!({"observed": observed}))
+            .await
+            .is(200);
+    }
+    assert_feedback_holds(&client).await;
+
+    cluster.node_mut(leader).kill().await;
+    cluster.leader().await;
+    assert_feedback_holds(&client).await;
+    // The new leader ends the debit, which would otherwise last for a day.
+    client.granted("brief", json!({"load": 100, "wait_ms": 20_000, "hold_ms": 20_000})).await;
+
+    // The killed node replays its log, and the others start from a checkpoint.
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.node_mut(id).stop().await;
+    }
+    let data = cluster.node(leader).data.to_str().unwrap();
+    assert!(done(&run(&["verify-log", "--data", data], &[]).await).contains("adaptive_window"));
+    let dump = done(&run(&["log", "dump", "--data", data], &[]).await);
+    assert!(dump.contains("r  pace of tpm is 600 (provider_limit)"), "{dump}");
+    cluster.start().await;
+    cluster.agree(&[1, 2, 3]).await;
+    assert_feedback_holds(&client).await;
+
+    post(&client, "/v1/resources/r/resume", json!({})).await.is(200);
+    client.granted("r", json!({"load": 1_000})).await;
+}
+
+#[tokio::test]
+async fn level_4_rejects_adaptive_and_applies_only_what_remains() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    cluster.node_mut(3).level_max = Some(4);
+    cluster.start().await;
+    cluster.init().await;
+    done(&cluster.cli(&["transfer-leader", "--to", "3"]).await);
+    let client = cluster.at(1);
+    client.create("r", rate(1_000, DAY_MS)).await;
+
+    let mut template = adaptive();
+    template["match"] = json!("model:*");
+    for response in [
+        client.put("/v1/resources/new", adaptive()).await,
+        client.put("/v1/templates/models", template).await,
+        client.patch("/v1/resources/r", json!({"feedback": {"adaptive": true}})).await,
+    ] {
+        response.problem(503, "feature-not-enabled");
+    }
+
+    // At level 5, a `reset_ms` of 0 would end the debit at once.
+    for (route, remaining) in [("release", 800), ("batch", 600), ("extend", 400)] {
+        let id = client.granted("r", json!({})).await.id();
+        let observation = json!({"remaining": remaining, "limit": 900, "reset_ms": 0});
+        let response = observe(client, route, &id, &observation).await;
+        assert_eq!(response["state"], if route == "extend" { "held" } else { "released" });
+        let tpm = &client.stats("r").await["limits"]["tpm"];
+        assert_eq!((&tpm["remaining"], &tpm["provider_limit"]), (&json!(remaining), &Value::Null));
+    }
+    assert_rejects_bad_observations(client).await;
+    cluster.agree(&[1, 2, 3]).await;
+
+    cluster.node_mut(3).stop().await;
+    cluster.node_mut(3).level_max = None;
+    cluster.node_mut(3).start().await;
+    let client = cluster.at(1);
+    eventually("an adaptive resource is accepted", || async {
+        client.put("/v1/resources/new", adaptive()).await.is_success().then_some(())
+    })
+    .await;
+    assert_eq!(client.stats("r").await["limits"]["tpm"]["remaining"], 400);
+    assert_rejects_bad_observations(client).await;
+}
+
+async fn assert_rejects_bad_observations(client: &Client) {
+    let id = client.granted("r", json!({"load": 0})).await.id();
+    for (field, value) in [
+        ("limit", json!(0)),
+        ("limit", json!((1_u64 << 53) + 1)),
+        ("limit", json!(-1)),
+        ("reset_ms", json!(31 * DAY_MS + 1)),
+        ("reset_ms", json!("1s")),
+    ] {
+        for route in ["release", "batch", "extend"] {
+            let response =
+                observe(client, route, &id, &json!({"remaining": 5, field: value})).await;
+            let names_field =
+                response["detail"].to_string().contains(&format!("observed.tpm.{field}"));
+            assert!(
+                response["status"] == 400 && names_field,
+                "{route}, {field} {value}: {response}"
+            );
+        }
+    }
+    assert_eq!(client.release(&id).await.is(200).str("state"), "released");
+}
