@@ -9,45 +9,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use hyper::HeaderMap;
-use serde::Deserialize;
 
 use super::DATA;
 use super::caps::Caps;
 use super::limits::Definition;
 use super::quota::Quota;
-use super::request::{Endpoint, Prompt, Request, Tokens};
+use super::request::{Endpoint, Prompt, Request, Reservation, Tokens};
 use super::usage::Usage;
 
 /// How long the capacity from a rejection applies.
 const REJECTION_KEPT: Duration = Duration::from_secs(60);
-
-/// The way in which a provider charges the maximum output at one endpoint.
-#[derive(Debug, Deserialize)]
-pub(super) struct Reservation {
-    pub path: String,
-    rule: Rule,
-    /// The provider never corrects the charge.
-    on_arrival: bool,
-}
-
-#[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Rule {
-    /// The input plus the maximum.
-    Sum,
-    /// The larger of the two.
-    Larger,
-}
-
-impl Reservation {
-    fn output(&self, prompt: Prompt) -> u64 {
-        let maximum = prompt.maximum.unwrap_or(0);
-        match self.rule {
-            Rule::Sum => maximum,
-            Rule::Larger => maximum.saturating_sub(prompt.measured),
-        }
-    }
-}
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Class {

@@ -106,7 +106,7 @@ pub struct Provider {
     rejections: Vec<String>,
     identity: Option<Identity>,
     #[serde(default)]
-    reserves: Vec<estimate::Reservation>,
+    reserves: Vec<request::Reservation>,
 }
 
 /// The marks that tell a provider from servers that are only compatible with it.

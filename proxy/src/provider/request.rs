@@ -5,12 +5,40 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode_str;
 use ratequeue_api::lease::Load;
 use reqwest::Url;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::decode::Decoder;
-use super::estimate::Reservation;
 use super::json::{COUNT_MAX, Members, counts, select, strings};
 use super::{DATA, Format, Provider, is_within, tokens};
+
+/// The way in which a provider charges the maximum output at one endpoint.
+#[derive(Debug, Deserialize)]
+pub(super) struct Reservation {
+    pub path: String,
+    rule: Rule,
+    /// The provider never corrects the charge.
+    pub on_arrival: bool,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Rule {
+    /// The input plus the maximum.
+    Sum,
+    /// The larger of the two.
+    Larger,
+}
+
+impl Reservation {
+    pub fn output(&self, prompt: Prompt) -> u64 {
+        let maximum = prompt.maximum.unwrap_or(0);
+        match self.rule {
+            Rule::Sum => maximum,
+            Rule::Larger => maximum.saturating_sub(prompt.measured),
+        }
+    }
+}
 
 /// The load of a request with a prompt.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
