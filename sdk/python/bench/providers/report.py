@@ -10,7 +10,7 @@ from .runner import SAMPLE_S, Case
 
 COLUMNS = ("Jobs", "Median job", "Share", "429s", "Failed jobs")
 MAX_ERRORS = 5
-MAX_MEAN_LAG_S = 0.05
+MAX_MEAN_LAG_S = 0.02
 MAX_LAG_S = 3
 
 
