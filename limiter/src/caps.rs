@@ -193,6 +193,8 @@ pub const SATURATED_WINDOW_DIVISOR: u64 = 8;
 pub const PROBE_INTERVAL_MS: u64 = 60_000;
 /// A `remaining` of at most the provider's `limit` divided by this number explains a rejection.
 pub const LOW_REMAINING_DIVISOR: u64 = 20;
+/// A pace stops following a `limit` that has not been repeated for this many milliseconds.
+pub const STATED_LIMIT_MS: u64 = 180_000;
 /// A rejection this soon after a pause cuts a pace that the headers state, in milliseconds.
 pub const REJECTION_REPEATS_MS: u64 = 120_000;
 /// The time in which a lease's repeated `throttled` report is a duplicate, if it caused no pause.

@@ -209,6 +209,33 @@ fn the_commands_of_the_pace_keep_their_bytes() {
 }
 
 #[test]
+fn a_resource_with_a_cut_pace_keeps_its_bytes() {
+    let (mut state, mut index) = (State::at_level(LEVEL_PACE), 0);
+    let mut apply = |command| {
+        index += 1;
+        state.apply(index, LogTime(index * 1_000), vec![command]).outcomes.remove(0).unwrap()
+    };
+    apply(pace_commands().remove(0));
+    let tpm = LimitName::new("tpm").unwrap();
+    let observed = Feedback { observed: [(tpm, 500)].into(), ..Feedback::default() };
+    let throttled = Feedback {
+        outcome: Some(WorkOutcome::Throttled),
+        retry_after_ms: Some(60_000),
+        ..Feedback::default()
+    };
+    for (key, feedback) in [("a", observed), ("b", throttled)] {
+        let Reply::Acquired(lease) = apply(acquire(key, Load::Scalar(200))) else { unreachable!() };
+        apply(Command::Release(Release { lease: lease.id, used: None, feedback }));
+    }
+
+    let usage = state.usage(&ResourceName::new("api").unwrap(), state.now()).unwrap();
+    assert!(usage.limits[1].pace.is_some(), "{usage:?}");
+    let record = state.to_records().find(|(key, _)| matches!(key, RecordKey::Resource(_)));
+    let expected = std::fs::read_to_string("tests/stored/paced_resource.hex").unwrap();
+    assert_eq!(hex(&record.unwrap()), expected.trim_end());
+}
+
+#[test]
 fn a_nested_field_sets_the_level_of_its_command() {
     let level_of_put = |change: fn(&mut ResourceSpec)| {
         let Command::PutResource(mut put) = put("api") else { unreachable!("a put") };

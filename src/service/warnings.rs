@@ -1,6 +1,6 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
-use ratequeue_limiter::{Cost, Load, ResourceName, ResourceSpec, State};
+use ratequeue_limiter::{Cost, Load, ResourceName, ResourceSpec, State, caps};
 
 /// The warning for a release or extend whose newer fields were dropped.
 pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
@@ -26,12 +26,32 @@ pub fn uncounted(
     })
 }
 
+/// Warns about a definition that was put or patched. `without_cost` are the limits that the request
+/// defined without a `cost`.
+pub fn of_definition<'a>(
+    spec: &ResourceSpec,
+    without_cost: impl Iterator<Item = &'a String>,
+) -> Vec<String> {
+    [missing_cost(spec, without_cost), open_reserves(spec)].concat()
+}
+
+/// Warns about each lane reserve of an open quota. It scales with the pace, to nothing.
+fn open_reserves(spec: &ResourceSpec) -> Vec<String> {
+    let is_open = |name| {
+        spec.feedback.adaptive
+            && spec.limits.get(name).is_some_and(|limit| limit.rule.quota() >= caps::OPEN_QUOTA)
+    };
+    let reserves =
+        spec.lanes.iter().flat_map(|(lane, it)| it.reserve.keys().map(move |name| (lane, name)));
+    let warning = |(lane, name)| {
+        format!("The reserve of lane \"{lane}\" has no effect until limit \"{name}\" has a quota.")
+    };
+    reserves.filter(|(_, name)| is_open(*name)).map(warning).collect()
+}
+
 /// Warns about each of these limits, which were defined without a `cost`, if it is charged the load
 /// although its name suggests that it should count requests.
-pub fn missing_cost<'a>(
-    spec: &ResourceSpec,
-    limits: impl Iterator<Item = &'a String>,
-) -> Vec<String> {
+fn missing_cost<'a>(spec: &ResourceSpec, limits: impl Iterator<Item = &'a String>) -> Vec<String> {
     let means_requests = |word| {
         matches!(word, "rps" | "rpm" | "rph" | "rpd" | "qps" | "qpm" | "req" | "reqs" | "requests")
     };

@@ -119,6 +119,8 @@ pub(crate) struct Gate {
     pub(super) settings: FeedbackSpec,
     /// The last `limit` that the provider reported.
     pub(super) provider_limit: Option<u64>,
+    /// The time at which it last did.
+    pub(super) stated_at: LogTime,
     /// The pace, while it is being searched for.
     pub(super) estimate: Option<Estimate>,
     pub(super) mirror: Option<Tally>,
@@ -140,6 +142,7 @@ impl Gate {
             rule,
             settings,
             provider_limit: None,
+            stated_at: now,
             estimate: None,
             mirror: None,
             meters: None,

@@ -51,6 +51,7 @@ impl Limit<'_, &mut Counter> {
                     gate.mirror_of(usage, now);
                 }
             }
+            gate.stated_at = now;
             if is_low {
                 gate.low_at = Some(now);
             }

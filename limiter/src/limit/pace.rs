@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::caps;
 use crate::limit::gate::{Gate, Growth, scale};
 use crate::limit::usage::{Usage, window_rates};
+use crate::model::feedback::PaceCause;
 use crate::model::time::{LogTime, us};
 
 const SECOND_US: u64 = 1_000_000;
@@ -72,6 +73,15 @@ struct Cut {
     confirmed_since: LogTime,
     plateau_from: LogTime,
     plateau_us: u64,
+}
+
+impl Cut {
+    /// A cut to a quota that nothing has confirmed yet.
+    fn of(quota: u64, plateau_from: LogTime, plateau_us: u64) -> Self {
+        let (accepted, last_accepted, replaced) = (quota, quota, quota);
+        let confirmed_since = plateau_from;
+        Self { quota, accepted, last_accepted, replaced, confirmed_since, plateau_from, plateau_us }
+    }
 }
 
 impl Estimate {
@@ -193,7 +203,7 @@ impl Gate {
             cut: Some(cut),
         });
         let mut estimate = estimate.or_else(|| round.before.clone());
-        if let (Some(1..), Some(Estimate { cut: Some(cut), .. })) = (round.accepted, &mut estimate)
+        if let (true, Some(Estimate { cut: Some(cut), .. })) = (round.is_doubtful(), &mut estimate)
         {
             cut.last_accepted = accepted;
         }
@@ -212,6 +222,7 @@ impl Gate {
     /// The cut after a round in which the provider accepted something.
     fn cut_after(&self, round: &Round, accepted: u64, cost: u64) -> Cut {
         let (window_us, pause_us) = (self.window_us(), round.resumes_at.since_us(round.at));
+        let replaced = round.before.as_ref().map_or(self.ceiling(), |before| before.pace);
         let asked_us = if round.has_delay { pause_us } else { 0 };
         // What was accepted in a short burst, before a short pause, says little about a window.
         let span_us = (self.busy_us(round.at) + pause_us).clamp(1, window_us);
@@ -233,9 +244,20 @@ impl Gate {
         let quota = quota.min(scale(round.rate, most, 100).max(least)).max(1);
 
         let last = round.before.as_ref().and_then(|before| before.cut);
+        let is_recent = |last: &Cut| round.at < last.plateau_from.after_us(2 * window_us);
+        // A handful of requests in a quiet hour says nothing about the quota.
+        let is_quiet =
+            accepted < cost.saturating_mul(SHORT_ROUND) && !(round.was_binding && last.is_some());
+        if is_quiet {
+            let quota = quota.max(cost.saturating_mul(caps::START_PACE).min(round.rate));
+            return Cut {
+                replaced,
+                ..Cut::of(quota, round.resumes_at, window_us / PLATEAU_MIN_DIVISOR)
+            };
+        }
         let confirms = |last: &Cut| {
-            let is_recent = round.at < last.plateau_from.after_us(2 * window_us);
-            round.was_binding && (is_recent || (75..150).contains(&scale(quota, 100, last.quota)))
+            let agrees = (75..150).contains(&scale(quota, 100, last.quota));
+            round.was_binding && (is_recent(last) || agrees)
         };
         let confirmed_since = last.filter(confirms).map_or(round.at, |last| last.confirmed_since);
         let for_evidence_us = round.at.since_us(confirmed_since).saturating_mul(3);
@@ -243,13 +265,12 @@ impl Gate {
         let is_confirmed = last.is_some_and(|last| confirms(&last)) && accepted >= quota / 2;
         let for_requests_us = scale(window_us, cost.saturating_mul(PLATEAU_REQUESTS), quota);
         let for_evidence_us = for_evidence_us.max(if is_confirmed { for_requests_us } else { 0 });
-        // A handful of requests in a quiet hour does not justify a long plateau.
+        // Few requests do not justify a long plateau.
         let for_pause_us = asked_us.saturating_mul(PLATEAU_PAUSES);
         let for_pause_us = for_pause_us.min(scale(accepted, window_us / 6, cost));
         let plateau_us = for_evidence_us
             .clamp(window_us / PLATEAU_MIN_DIVISOR, window_us * PLATEAU_MAX_WINDOWS)
             .max(for_pause_us);
-        let replaced = round.before.as_ref().map_or(self.ceiling(), |before| before.pace);
         Cut {
             quota,
             accepted,
@@ -290,8 +311,28 @@ impl Gate {
         }
     }
 
+    /// Gives up a `limit` that binds although the provider has stopped stating it: it was wrong, or
+    /// is stated only in rejections. A metered limit goes on from it as an estimate.
+    fn drop_stale_limit(&mut self, cost: u64, now: LogTime) {
+        let is_stale = self.cause() == Some(PaceCause::ProviderLimit)
+            && self.stated_at.after_ms(caps::STATED_LIMIT_MS) <= now;
+        if !is_stale || !self.is_binding(cost, now) {
+            return;
+        }
+        let (pace, plateau_us) = (self.pace(), self.window_us() * PLATEAU_MAX_WINDOWS);
+        let cut = Some(Cut::of(pace, now, plateau_us));
+        let estimate = self.is_metered().then_some(Estimate { pace, fraction: 0, cut });
+        self.retune(Growth::Refills, now, |gate| {
+            (gate.provider_limit, gate.estimate) = (None, estimate)
+        });
+        if !self.is_metered() {
+            self.clear_mirror(now);
+        }
+    }
+
     /// Raises a pace that binds, for the success of a request of this cost.
     pub fn raise(&mut self, cost: u64, now: LogTime) {
+        self.drop_stale_limit(cost, now);
         let Some(estimate) = self.estimate.as_ref().filter(|_| self.is_binding(cost, now)) else {
             return;
         };

@@ -244,6 +244,17 @@ fn rejected_tokens_do_not_let_the_next_request_through() {
 }
 
 #[test]
+fn a_limit_that_is_no_longer_stated_does_not_hold_the_pace_down() {
+    let provider = Provider::new(Sliding, 60).with(|it| {
+        (it.has_headers, it.headers_until, it.change) = (true, MINUTE, (2.0 * MINUTE, 10.0));
+    });
+    let history = run(&preset([NO_NUMBERS; 2]), provider, Workload::saturating(50, 1.0), 30, 0);
+    let mut verdicts = Verdicts::default();
+    verdicts.judge("ten times the stated limit", &history, 22..30, 85.0, 4.0);
+    verdicts.assert_met();
+}
+
+#[test]
 fn a_quota_that_changes_without_headers_is_found_again() {
     let mut verdicts = Verdicts::default();
     for algorithm in [Bucket(2.0), Sliding] {
@@ -318,7 +329,7 @@ fn a_cold_start_is_no_stampede() {
 #[test]
 fn a_rejection_in_a_quiet_hour_does_not_throttle_the_next_busy_one() {
     let mut verdicts = Verdicts::default();
-    for (factor, busy_from) in [(1.0, 32), (1.0, 60), (NO_NUMBERS, 60)] {
+    for (factor, busy_from) in [(1.0, 31), (1.0, 60), (NO_NUMBERS, 60)] {
         let outage = 30.0 * MINUTE..30.5 * MINUTE;
         let provider = Provider::new(Bucket(MINUTE), 1_200).with(|it| it.outage = outage);
         let workload = Workload {
@@ -326,10 +337,9 @@ fn a_rejection_in_a_quiet_hour_does_not_throttle_the_next_busy_one() {
             workers: vec![f64::from(busy_from) * MINUTE; 200],
             ..Workload::saturating(0, 1.0)
         };
-        let history = run(&configured(&provider, factor), provider, workload, busy_from + 5, 0);
+        let history = run(&configured(&provider, factor), provider, workload, busy_from + 1, 0);
         assert!(history.rejected(&(30..31)) > 25.0);
-        let minutes = busy_from + u32::from(busy_from < 60) * 2..busy_from + 5;
-        verdicts.judge(&format!("x{factor}"), &history, minutes, 85.0, 4.0);
+        verdicts.judge(&format!("x{factor}"), &history, busy_from..busy_from + 1, 85.0, 4.0);
     }
     verdicts.assert_met();
 }

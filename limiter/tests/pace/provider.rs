@@ -30,6 +30,8 @@ pub struct Provider {
     pub quotas: [f64; 2],
     pub delay: Delay,
     pub has_headers: bool,
+    /// The time from which it sends no headers.
+    pub headers_until: f64,
     /// The share of requests that it rejects whatever the quota.
     pub random: f64,
     /// The time in which it rejects everything.
@@ -62,6 +64,7 @@ impl Provider {
             quotas: [rpm.into(), 1e11],
             delay: Delay::None,
             has_headers: false,
+            headers_until: f64::INFINITY,
             random: 0.0,
             outage: 0.0..0.0,
             change: (0.0, 1.0),
@@ -108,7 +111,7 @@ impl Provider {
         Response {
             is_ok: wait == 0.0,
             retry_after: retry_after.filter(|_| wait > 0.0),
-            headers: self.has_headers.then_some(headers),
+            headers: (self.has_headers && now < self.headers_until).then_some(headers),
         }
     }
 }

@@ -106,7 +106,7 @@ pub async fn put_with(
     Ok(respond_in(first_match(precondition, change).await?, |put, group| {
         let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
         let warnings =
-            warnings::missing_cost(&put.resource.spec, without_cost.map(|(name, _)| name));
+            warnings::of_definition(&put.resource.spec, without_cost.map(|(name, _)| name));
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
         (status, render(&put.resource, group, warnings)).into_response()
     }))
@@ -165,7 +165,7 @@ pub async fn patch_with(
             let is_default = limit.cost.as_ref().map_or(limit.kind.is_some(), Option::is_none);
             is_default.then_some(name)
         });
-        render(&view, group, warnings::missing_cost(&view.spec, without_cost))
+        render(&view, group, warnings::of_definition(&view.spec, without_cost))
     }))
 }
 
