@@ -191,7 +191,7 @@ impl Gate {
         let cut = if accepted == 0 {
             None
         } else if round.accepted == Some(0) {
-            self.cut_after_silence(round)
+            self.cut_after_silence(round, accepted)
         } else if round.is_doubtful() {
             None
         } else {
@@ -284,10 +284,11 @@ impl Gate {
 
     /// The cut, if any, after a round in which the provider accepted nothing. It is down, or its
     /// window is full. If that lasts, what it accepted before is the best estimate in both cases.
-    fn cut_after_silence(&self, round: &Round) -> Option<Cut> {
+    fn cut_after_silence(&self, round: &Round, accepted: u64) -> Option<Cut> {
         let (window_us, last) = (self.window_us(), round.before.as_ref()?.cut?);
         let has_lasted = round.resumes_at.since_us(round.at) >= window_us / LONG_PAUSE_DIVISOR;
-        has_lasted.then(|| Cut {
+        // A window that holds little, as in a quiet hour, is not full.
+        (has_lasted && accepted >= last.last_accepted / 2).then(|| Cut {
             quota: last.quota.min(last.last_accepted),
             plateau_from: round.resumes_at,
             plateau_us: last.plateau_us.max(window_us * 2),
