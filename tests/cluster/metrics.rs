@@ -95,6 +95,12 @@ async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
         client.post(&release, json!({"used": used})).await.is(200);
     }
 
+    let paced = json!({"limits": rate(1_000, 60_000), "feedback": {"adaptive": true}});
+    client.put("/v1/resources/paced", paced).await.is(201);
+    let release = format!("/v1/leases/{}/release", client.granted("paced", json!({})).await.id());
+    let observed = json!({"observed": {"tpm": {"remaining": 400, "limit": 500}}});
+    client.post(&release, observed).await.is(200);
+
     let documented = documented();
     assert!(documented.len() > 40, "{documented:?}");
     let kind = |line: &str| line.strip_prefix("# TYPE ")?.split(' ').next().map(str::to_owned);

@@ -27,9 +27,10 @@ async fn feedback_and_pauses_are_relayed_to_the_owning_region() {
     assert_eq!(released.body["items"][1]["status"], 200, "{}", released.text);
     client.acquire("far", json!({})).await.problem(429, "paused");
     assert_eq!(client.get("/v1/resources").await.body["items"][0]["paused"]["cause"], "throttled");
+    assert_eq!(client.stats("far").await["limits"]["tpm"]["remaining"], 7);
 
     client.post("/v1/resources/far/resume", json!({})).await.is(200);
-    assert_eq!(client.stats("far").await["limits"]["tpm"]["remaining"], 7);
+    assert_eq!(client.stats("far").await["limits"]["tpm"]["remaining"], 990);
     client.granted("far", json!({})).await;
 }
 
