@@ -129,7 +129,7 @@ impl Count {
         self.most.bound = self.most.bound.max(self.max_cost);
     }
 
-    /// Notes that earlier charges are unknown.
+    /// Notes that refunds cannot be checked, for example because earlier charges are unknown.
     pub fn resume(&mut self) {
         self.is_exact = false;
     }

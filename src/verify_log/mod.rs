@@ -425,6 +425,10 @@ impl Ledger {
                 None => drop(self.limits.insert(name.to_string(), Count::new(limit))),
             }
         }
+        // The refunds of an adaptive resource include units that only its slower pace took back.
+        if spec.feedback.adaptive {
+            self.limits.values_mut().for_each(Count::resume);
+        }
         self.spec = spec;
         self.meters.change(&self.spec, at, is_known, !self.held.is_empty());
         self.recount_held();
