@@ -102,7 +102,7 @@ pub(crate) struct Origin {
     pub is_rejected: bool,
 }
 
-/// What happens to a bucket's content when its size changes.
+/// The effect of a larger size on a bucket's free units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Growth {
     /// The added capacity is free at once.

@@ -313,7 +313,7 @@ impl Gate {
     }
 
     /// Gives up a `limit` that binds although the provider has stopped stating it: it was wrong, or
-    /// is stated only in rejections. A metered limit goes on from it as an estimate.
+    /// is stated only in rejections. A metered limit keeps it as an estimate.
     fn drop_stale_limit(&mut self, cost: u64, now: LogTime) {
         let is_stale = self.cause() == Some(PaceCause::ProviderLimit)
             && self.stated_at.after_ms(caps::STATED_LIMIT_MS) <= now;
