@@ -36,7 +36,7 @@ def test_a_forked_child_cannot_use_an_inherited_lease(client: ratequeue.Client, 
         if child == 0:
             status = 1
             try:
-                for use in (lease.extend, lease.check, lambda: lease.fencing_token, lambda: lease.report(1)):
+                for use in (lease.extend, lease.check, lambda: lease.report(1)):
                     with pytest.raises(ratequeue.LeaseLost, match="parent process"):
                         use()
                 lease.throttled(60)
@@ -50,6 +50,31 @@ def test_a_forked_child_cannot_use_an_inherited_lease(client: ratequeue.Client, 
         stats = client.stats(name)
         assert stats["held"] == 1
         assert "paused" not in stats
+
+
+def test_a_forked_child_reads_the_token_of_a_lease_that_was_held_at_the_fork(
+    client: ratequeue.Client, make: Make
+) -> None:
+    name = make(slots=3)
+    with client.acquire(name) as released:
+        pass
+    with client.acquire(name) as held, client.acquire(name) as lost:
+        token = held.fencing_token
+        lost.lost.set()
+        child = os.fork()
+        if child == 0:
+            status = 1
+            try:
+                # The parent renews the lease, so the child's copy of the deadline says nothing.
+                held._state.valid_until = 0.0
+                assert held.fencing_token == token
+                for ended, why in ((released, "was released"), (lost, "is lost")):
+                    with pytest.raises(ratequeue.LeaseLost, match=why):
+                        _ = ended.fencing_token
+                status = 0
+            finally:
+                os._exit(status)
+        assert os.waitpid(child, 0)[1] == 0
 
 
 @pytest.mark.parametrize("clone", [copy.copy, copy.deepcopy, lambda thing: pickle.loads(pickle.dumps(thing))])

@@ -249,24 +249,29 @@ class BaseLease(Generic[E]):
         """A number higher than that of every earlier lease of the resource; 0 when :attr:`degraded`.
 
         Pass it to the system that you write to, which should reject any token below the highest it has seen. The tokens
-        of a resource with fast grants are unique, but not ordered. Raises :class:`~ratequeue.LeaseLost`.
+        of a resource with fast grants are unique, but not ordered. Raises :class:`~ratequeue.LeaseLost`. A forked child
+        gets the token if the lease was held at the fork.
         """
-        self.check()
+        self._check_held()
         return self._state.grant.view.fencing_token
 
     def check(self) -> None:
         """Raises :class:`~ratequeue.LeaseLost` if the lease is lost, released, or belongs to another process."""
-        state = self._state
-        if state.inherited:
+        if self._state.inherited:
             raise LeaseLost(
                 f"lease {self.id} of {self.resource} belongs to the parent process. Acquire a new lease after the fork."
             )
+        self._check_held()
+
+    def _check_held(self) -> None:
+        state = self._state
         if state.released:
             raise LeaseLost(
                 f"lease {self.id} of {self.resource} was released. Use it inside its block, or acquire again.",
                 state="released",
             )
-        if not self.lost.is_set() and state.core.clock() >= state.valid_until:
+        # A forked child does not see the parent's renewals, so its copy of the deadline is out of date.
+        if not self.lost.is_set() and state.core.clock() >= state.valid_until and not state.inherited:
             self.lost.set()
         if self.lost.is_set():
             raise LeaseLost(
