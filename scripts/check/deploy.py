@@ -13,6 +13,7 @@ import pathlib
 import re
 import subprocess
 import sys
+import tempfile
 import tomllib
 import venv
 from typing import Any
@@ -37,6 +38,7 @@ if sys.argv[1:] != ["here"]:
         installed.write_text(PACKAGES)
     sys.exit(subprocess.run([TOOLS / "bin/python", __file__, "here"]).returncode)
 
+import chart_upgrades  # noqa: E402
 import compose_spec  # noqa: E402
 import helm_python as helm  # noqa: E402
 import kubernetes_validate as schemas  # noqa: E402
@@ -68,6 +70,21 @@ def check_compose():
     nodes = addresses((DEPLOY / "compose-cluster.toml").read_text())
     expect("compose-cluster.toml", nodes, [(f"{host}:7600", f"{host}:7700") for host in hosts])
     expect("compose.yaml: the images", {service["image"] for service in services.values()}, {f"ratequeue:{VERSION}"})
+
+
+def check_image_contexts() -> None:
+    """The build stage packages a context that has the binary, and compiles any other."""
+    (command,) = re.findall(r"^RUN (.*)", (DEPLOY / "Containerfile").read_text().replace("\\\n", ""), re.MULTILINE)
+    scripts = {"scripts/dist/program.sh": "echo compiled", "scripts/dist/image.sh": 'mkdir "$2" && echo "$1" >"$2/ratequeue"'}
+    for files, expected in (({"ratequeue": "prebuilt", "licences/LICENSE": ""}, "prebuilt"), (scripts, "compiled")):
+        with tempfile.TemporaryDirectory() as directory:
+            context, binary = pathlib.Path(directory, "src"), pathlib.Path(directory, "image/ratequeue")
+            for name, text in files.items():
+                (context / name).parent.mkdir(parents=True, exist_ok=True)
+                (context / name).write_text(text)
+                (context / name).chmod(0o755)
+            subprocess.run(["sh", "-c", command.replace(" /image", " ../image")], cwd=context)
+            expect("Containerfile: the binary", binary.exists() and binary.read_text().strip(), expected)
 
 
 def check_objects(where: str, text: str, base: str = "ratequeue") -> dict:
@@ -245,8 +262,10 @@ def check_kustomize(charted: dict):
 
 def main() -> int:
     check_compose()
+    check_image_contexts()
     check_nginx()
     charted = check_chart()
+    problems.extend(chart_upgrades.problems())
     check_examples(charted)
     check_kustomize(charted)
     for problem in problems:

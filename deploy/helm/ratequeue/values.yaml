@@ -43,9 +43,10 @@ extraVolumeMounts: []
 # --set-file clusterFile=cluster.toml
 clusterFile: ""
 
-# Never put two nodes on one machine, because losing it would lose the quorum. This needs as many
-# machines as replicas. Set it to false for a smaller cluster, such as kind or minikube.
-oneNodePerMachine: true
+# true never puts two nodes on one machine, because losing it would lose the quorum. This needs as
+# many machines as replicas. Set it to false for a smaller cluster, such as kind or minikube.
+# auto is true for a new installation, and keeps the installed constraint in an upgrade.
+oneNodePerMachine: auto
 
 # Replaces the default constraints, which spread pods over machines and zones.
 topologySpreadConstraints: []

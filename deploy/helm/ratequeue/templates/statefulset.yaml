@@ -1,7 +1,6 @@
 {{- $name := include "ratequeue.name" . -}}
-{{- if not (hasKey .Values "oneNodePerMachine") -}}
-{{- fail "The chart's defaults are missing. Upgrade with --reset-then-reuse-values instead of --reuse-values." -}}
-{{- end -}}
+{{- $spread := include "ratequeue.spread" . -}}
+{{- $update := include "ratequeue.value" (dict "Values" .Values "key" "updateStrategy") | fromJson -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -13,9 +12,9 @@ spec:
   # Start all pods at once, because the first cannot become ready without the others.
   podManagementPolicy: Parallel
   updateStrategy:
-    type: {{ .Values.updateStrategy.type }}
-    {{- if eq .Values.updateStrategy.type "RollingUpdate" }}
-    rollingUpdate: {{ toJson .Values.updateStrategy.rollingUpdate }}
+    type: {{ $update.type }}
+    {{- if eq $update.type "RollingUpdate" }}
+    rollingUpdate: {{ toJson $update.rollingUpdate }}
     {{- end }}
   # /readyz covers only the region's group. This gives the global group time to catch up during an
   # update. Kubernetes before 1.34 ignores it with Parallel; see docs/operating/containers.md.
@@ -39,20 +38,22 @@ spec:
       automountServiceAccountToken: false
       # Service links would add environment variables that start with RATEQUEUE_.
       enableServiceLinks: false
-      securityContext: {{ include "ratequeue.withoutNulls" .Values.podSecurityContext }}
+      securityContext: {{ include "ratequeue.value" (dict "Values" .Values "key" "podSecurityContext") }}
       {{- if .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
       {{- else }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          {{- if .Values.oneNodePerMachine }}
+          {{- if eq $spread "exclusive" }}
           # A pod from a drained machine waits for an empty one instead of joining another node.
           minDomains: {{ .Values.replicas }}
+          {{- end }}
+          {{- if eq $spread "preferred" }}
+          whenUnsatisfiable: ScheduleAnyway
+          {{- else }}
           nodeTaintsPolicy: Honor
           whenUnsatisfiable: DoNotSchedule
-          {{- else }}
-          whenUnsatisfiable: ScheduleAnyway
           {{- end }}
           labelSelector:
             matchLabels: {{ include "ratequeue.labels" . }}
@@ -68,8 +69,9 @@ spec:
           {{- if kindIs "string" .Values.image }}
           image: {{ quote .Values.image }}
           {{- else }}
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          {{- with .Values.image.pullPolicy }}
+          {{- $image := include "ratequeue.value" (dict "Values" .Values "key" "image") | fromJson }}
+          image: "{{ $image.repository }}:{{ $image.tag | default .Chart.AppVersion }}"
+          {{- with $image.pullPolicy }}
           imagePullPolicy: {{ . }}
           {{- end }}
           {{- end }}
@@ -119,7 +121,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           resources: {{ toJson .Values.resources }}
-          securityContext: {{ include "ratequeue.withoutNulls" .Values.securityContext }}
+          securityContext: {{ include "ratequeue.value" (dict "Values" .Values "key" "securityContext") }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: cluster, mountPath: /etc/ratequeue, readOnly: true}
