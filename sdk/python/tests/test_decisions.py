@@ -398,7 +398,7 @@ def test_each_message_says_once_what_to_do() -> None:
 
 def test_connections_are_kept_by_node_for_a_while() -> None:
     now = 0.0
-    connections: ConnectionPool[object] = ConnectionPool(object, lambda: now, 8)
+    connections: ConnectionPool[object] = ConnectionPool(lambda url: object(), lambda: now, 8)
     first, second, other = connections.take("a"), connections.take("a"), connections.take("b")
     for url, connection in (("a", first), ("a", second), ("b", other)):
         assert connections.put(url, connection) == []

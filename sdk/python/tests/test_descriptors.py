@@ -99,4 +99,4 @@ def test_repeated_polls_do_not_grow_the_heap() -> None:
     slots.claim(Waiter(), 1)
     for _ in range(1000):
         assert not slots.claim(parked, 2)
-    assert len(slots._heap) < 100
+    assert len(slots._queues[None].heap) < 100

@@ -205,7 +205,7 @@ with client.acquire(name, ttl=300):
             eventually("nobody waits", lambda: client.stats("r")["queue_depth"] == 0, BUSY)
 
 
-@pytest.mark.parametrize("module", ["certifi", "httpcore"])
+@pytest.mark.parametrize("module", ["certifi", "httpcore", "httptools"])
 def test_an_end_while_the_first_call_imports_asks_no_node(module: str) -> None:
     """To give up is to acquire and release. Who has not sent anything would get a lease by that, and may end before it is back."""
     code = """
@@ -216,10 +216,10 @@ class Interrupts:
             print('ready')
             raise SystemExit
 sys.meta_path.insert(0, Interrupts())
-ratequeue.Client(url).acquire('r').open()
+ratequeue.Client(url, proxy=url if name == 'httpcore' else None).acquire('r').open()
 """
     with socket.create_server(("127.0.0.1", 0)) as node:
-        run_and_end(code, f"http://127.0.0.1:{node.getsockname()[1]}", module)
+        run_and_end(code, f"https://127.0.0.1:{node.getsockname()[1]}", module)
         assert select.select([node], [], [], 0)[0] == []
 
 

@@ -74,11 +74,11 @@ class BaseAcquire(Generic[R, L]):
         return lease
 
 
-def start_attempt(runner: Runner, request: AcquireRequest) -> tuple[Attempt, MakeFlow]:
+def start_attempt(runner: Runner, request: AcquireRequest, on_wait: Optional[OnWait]) -> tuple[Attempt, MakeFlow]:
     """Returns a new attempt and the flow that abandons it, which is registered as a cleanup."""
     # First, because it is slow: an interrupt here has nothing to abandon, and a cleanup would have no time for it.
     transport.warm_up(runner.core.settings)
-    attempt = Attempt()
+    attempt = Attempt(backlog=runner.backlog if on_wait is None else None)
     abandon = functools.partial(runner.core.abandon, request, attempt, runner.core.settings.retry_timeout)
     runner.cleanups[attempt] = abandon
     return attempt, abandon

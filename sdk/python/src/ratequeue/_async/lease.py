@@ -74,7 +74,7 @@ class Acquire(BaseAcquire[AsyncRunners, L]):
         runners, request = self._begin()
         runner = await runners.current()
         core = runner.core
-        attempt, abandon = start_attempt(runner, request)
+        attempt, abandon = start_attempt(runner, request, self._on_wait)
         lease: Optional[Lease] = None
 
         try:

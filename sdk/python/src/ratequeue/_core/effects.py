@@ -30,7 +30,7 @@ class Sleep:
 
 @dataclass(frozen=True)
 class Park:
-    """Sleeps until the waiter gets a long-poll slot, for at most ``seconds``."""
+    """Sleeps until the waiter gets a long-poll slot or is notified, for at most ``seconds``."""
 
     waiter: Waiter
     seconds: float

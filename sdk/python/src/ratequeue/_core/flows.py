@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import logging
+import random
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -12,6 +13,7 @@ from typing import Any, Callable, Optional, TypeVar
 
 from ..errors import AuthError, LeaseLost, NotFound, RateQueueError, Rejected, Unavailable, WaitTimeout
 from . import admin, polls, responses, retry, wire
+from .backlog import Backlog, Member
 from .clock import now
 from .effects import Background, Flow, Park, Progress, Sleep
 from .feedback import Feedback
@@ -20,6 +22,7 @@ from .local import Local, LocalLimiter, enforced
 from .log import log, warn_once
 from .lru import LruMap
 from .nodes import Nodes
+from .polls import PARK_MAX, PARK_MIN
 from .resource import open_limits
 from .responses import LeaseView
 from .retry import PollInterrupted
@@ -40,11 +43,12 @@ CLEANUP_TIMEOUT = 2.0
 """Seconds that an interrupted acquire, an ending event loop and an exiting process wait for their releases."""
 HOLD_AFTER_INTERRUPT = 0.75
 """Length of the next long poll, as a fraction of the time after which a gateway interrupted the last one."""
-PARK_MIN = 1.0
-PARK_MAX = 4.0
-"""Range of the seconds between the polls of a parked waiter. The maximum is below a long poll's duration."""
 PARKED_MANY = 32
-"""Number of parked waiters beyond which all use the longer interval, so that polling costs about as much as long polls."""
+"""Number of parked waiters beyond which all use the longer interval, and share their polls."""
+POLLS_MANY = 128
+"""Number of long polls beyond which they have their full length even with a fallback, which is then slower to apply."""
+OVERLOAD_FOR = 30.0
+"""Seconds after which an acquire gives up if its requests keep failing while others of its resource are completed."""
 OLDER_SERVER_FOR = 600.0
 """Seconds for which ``observed`` has only ``remaining``, after a server has rejected its other fields."""
 
@@ -91,6 +95,8 @@ class Attempt:
     sent: bool = False
     lease_id: Optional[str] = None
     outcome_unknown: bool = False
+    backlog: Optional[Backlog] = None
+    """Shares its polls while it is parked. Not set if the caller wants the position from each poll."""
 
     @property
     def needs_cleanup(self) -> bool:
@@ -117,6 +123,8 @@ class Core:
         self.batch_disabled_until: dict[tuple[str, str], float] = {}
         """Batch routes that were found to be unsupported, by node URL and path."""
         self._down_until: LruMap[float] = LruMap(RESOURCES_MAX)
+        self._served: LruMap[float] = LruMap(RESOURCES_MAX)
+        """When a node last decided an acquire, by resource or pool."""
         self._limiters: LruMap[LocalLimiter] = LruMap(RESOURCES_MAX)
         self._lock = threading.Lock()
 
@@ -172,6 +180,7 @@ class Core:
         self, request: AcquireRequest, attempt: Attempt, began: float, budget: float, choice: OnUnavailable
     ) -> Flow[Grant]:
         cause: Optional[Unavailable] = None
+        is_first = False
         while True:
             if self.clock() >= self._down(request.name):
                 try:
@@ -179,6 +188,7 @@ class Core:
                 except Unavailable as unavailable:
                     cause = unavailable
                     with self._lock:
+                        is_first = self.clock() >= self._down_until.get(request.name, float("-inf"))
                         self._down_until.store(request.name, self.clock() + DOWN_FOR)
                 else:
                     for resource in request.resources if isinstance(choice, Local) else ():
@@ -190,7 +200,7 @@ class Core:
 
             degraded = yield from self._fall_back(request, began, choice, cause)
             if degraded is not None:
-                if cause is not None:
+                if is_first:
                     how = "with a local limit" if isinstance(choice, Local) else "without a limit"
                     log.warning("%s is unavailable, continuing %s: %s", request.name, how, cause)
                 # A node may have granted the request too, or may still grant it.
@@ -198,24 +208,34 @@ class Core:
                 return degraded
 
     def _acquire(
-        self, request: AcquireRequest, attempt: Attempt, began: float, budget: float, hold_ms_max: int
+        self, request: AcquireRequest, attempt: Attempt, began: float, budget: float, hold_ms_usual: int
     ) -> Flow[Grant]:
         """Acquires from the cluster, and polls until the lease is granted or the timeout ends."""
         # The first request is not a long poll, so that a waiter learns its lease id and position at once.
-        hold_ms = 0
+        hold_ms, hold_ms_max = 0, wire.HOLD_MS_MAX
         interrupted: Optional[PollInterrupted] = None
-        waiter = polls.Waiter()
+        failing_since = float("inf")
+        waiter = polls.Waiter(request.queue)
         deadline = began + request.wait + GRACE
         try:
             while True:
+                started = self.clock()
                 try:
                     lease, response = yield from self._poll(request, attempt, hold_ms, budget, deadline)
+                    if lease.state == "held":
+                        polls.SLOTS.leave(waiter)
+                        return (yield from self._confirm(request, lease, response.sent))
                 except PollInterrupted as error:
                     # Check at once: the lease may have been granted meanwhile.
                     interrupted, hold_ms = error, 0
                     continue
-                if lease.state == "held":
-                    break
+                except Unavailable as error:
+                    if not self._is_overload(request, error, started, budget):
+                        raise
+                    failing_since, hold_ms = min(failing_since, started), 0
+                    yield Sleep(self._overload_backoff(request, error, failing_since, deadline))
+                    continue
+                failing_since = float("inf")
                 if lease.deferred and request.wait <= 0:
                     message = f"{request.name}: the grant arrived late, its load no longer fits, and timeout is 0."
                     raise Rejected(message, retry_after=lease.retry_after)
@@ -232,20 +252,53 @@ class Core:
                         yield Sleep(wire.HOLD_MS_MIN / 1000 - interrupted.lived)
                 interrupted = None
 
-                if not polls.SLOTS.claim(waiter, lease.position):
-                    yield Park(waiter, self._park_for(lease, hold_ms_max, began + request.wait))
-                hold_ms = hold_ms_max if waiter.has_slot else 0
+                hold_ms = min(hold_ms_usual, hold_ms_max)
+                # The ids of a group sort by age. If they did not, a grant would only be noticed later.
+                if not polls.SLOTS.claim(waiter, lease.id):
+                    yield from self._park(request, attempt, waiter, lease, hold_ms, began + request.wait)
+                if not waiter.has_slot:
+                    hold_ms = 0
+                elif polls.SLOTS.active > POLLS_MANY:
+                    hold_ms = hold_ms_max
         finally:
             polls.SLOTS.leave(waiter)
-        return (yield from self._confirm(request, lease, response.sent))
 
-    def _park_for(self, lease: LeaseView, hold_ms_max: int, wait_ends: float) -> float:
-        """Returns the seconds until the next poll of a parked waiter."""
-        rarely = lease.retry_after > 2 * PARK_MAX or polls.SLOTS.parked > PARKED_MANY
-        interval = PARK_MAX if rarely and hold_ms_max >= PARK_MAX * 1000 else PARK_MIN
-        left = wait_ends - self.clock()
-        # Aligned to the clock, so that the polls of all parked waiters fall into the same batch.
-        return min(interval - self.clock() % interval, left if left > 0 else PARK_MIN / 4)
+    def _park(
+        self,
+        request: AcquireRequest,
+        attempt: Attempt,
+        waiter: polls.Waiter,
+        lease: LeaseView,
+        hold_ms: int,
+        wait_ends: float,
+    ) -> Flow[None]:
+        """Waits until a parked waiter has a slot, or its next poll is due."""
+        left, is_crowded = wait_ends - self.clock(), polls.SLOTS.parked > PARKED_MANY
+        if is_crowded and left > 0 and attempt.backlog is not None and attempt.backlog.is_enabled:
+            yield from attempt.backlog.wait(waiter, Member(lease.id, request.item), wait_ends)
+            return
+        rarely = is_crowded or (lease.retry_after > 2 * PARK_MAX and hold_ms >= PARK_MAX * 1000)
+        waiter.is_notified = False
+        yield Park(waiter, min(PARK_MAX if rarely else PARK_MIN, left if left > 0 else PARK_MIN / 4))
+
+    def _is_overload(self, request: AcquireRequest, error: Unavailable, started: float, budget: float) -> bool:
+        """Returns True if nodes kept deciding other acquires of the resource while this one failed, so there is no outage."""
+        with self._lock:
+            served = self._served.get(request.name, float("-inf"))
+        is_recent = served > max(started, self.clock() - budget + retry.RESPONSE_TIME_MIN)
+        return is_recent and error.code != wire.FEATURE_NOT_ENABLED
+
+    def _overload_backoff(self, request: AcquireRequest, error: Unavailable, since: float, deadline: float) -> float:
+        """Returns the delay before an acquire that failed in an overload is repeated. Raises if its time is up."""
+        delay = (error.retry_after or 0.0) + random.uniform(0, retry.BACKOFF_MAX)
+        message = f"{request.name}: the nodes are completing other acquires of this client, but not this one: {error}"
+        if request.wait <= 0:
+            raise Rejected(message, retry_after=delay) from error
+        if not (error.code == responses.OVERLOADED and error.no_effect):
+            deadline = min(deadline, since + OVERLOAD_FOR)
+        if self.clock() + delay > deadline - LAST_POLL:
+            raise WaitTimeout(message, retry_after=delay) from error
+        return delay
 
     def _poll(
         self, request: AcquireRequest, attempt: Attempt, hold_ms: int, budget: float, deadline: float
@@ -253,7 +306,9 @@ class Core:
         """Sends the acquire once, with retries, and records in ``attempt`` what it may have created."""
         attempt.sent = True
         try:
-            until = min(deadline, self.clock() + hold_ms / 1000 + budget)
+            now = self.clock()
+            # The process may have been busy until after the deadline, and the node still needs time to respond.
+            until = min(max(deadline, now + LAST_POLL), now + hold_ms / 1000 + budget)
             response = yield from self.send(request.http(hold_ms), budget, until)
         except Unavailable as error:
             attempt.outcome_unknown = attempt.outcome_unknown or not error.no_effect
@@ -271,6 +326,8 @@ class Core:
             raise
         except RateQueueError as error:
             attempt.outcome_unknown = attempt.outcome_unknown or error._outcome_unknown
+            if error.code in responses.NO_LEASE:
+                self._record_served(request)
             if error.code in responses.NO_LEASE or not attempt.needs_cleanup:
                 attempt.clear()
             raise
@@ -285,7 +342,12 @@ class Core:
             attempt.outcome_unknown = True
             raise
         attempt.lease_id = lease.id
+        self._record_served(request)
         return lease, response
+
+    def _record_served(self, request: AcquireRequest) -> None:
+        with self._lock:
+            self._served.store(request.name, self.clock())
 
     def _lease(self, request: AcquireRequest, response: Response) -> LeaseView:
         """Parses the lease in the response to an acquire, and routes its later requests to the resource's leader."""
@@ -519,7 +581,7 @@ class Core:
     def _release_batch(self, releases: list[Release]) -> Flow[list[Release]]:
         """Returns the releases that did not simply succeed. Repeating each alone is safe, and handles its error."""
         subject = wire.lease_subject(releases[0].lease.id)
-        request = wire.release_batch(subject, [release.item for release in releases])
+        request = wire.batch(wire.RELEASE_BATCH, subject, [release.item for release in releases])
         try:
             items = responses.batch_items((yield from self.send(request)), len(releases))
         except RateQueueError as error:

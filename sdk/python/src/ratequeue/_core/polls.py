@@ -1,7 +1,10 @@
 """A process-wide bound on long polls, each of which occupies a connection.
 
-The waiters nearest to the head of their queue get the slots, and so learn of their grant at once. The others are *parked*:
-they keep their position with periodic short polls, and are woken when a slot is handed to them.
+A waiter with a slot learns of its grant at once. The others are *parked*: they keep their position with periodic short polls,
+and are woken when a slot is handed to them. A free slot goes to the queue that has the fewest, and there to the oldest waiter.
+
+A queue also leaves as many slots free as it has, up to a quarter of all. With 100 slots, a backlog of thousands takes 75, and
+the first waiters of another resource or priority still find one at once.
 """
 
 from __future__ import annotations
@@ -10,25 +13,49 @@ import heapq
 import itertools
 import os
 import threading
-from typing import Callable, Optional
+from collections.abc import Hashable
+from typing import Any, Callable, Optional
 
 from . import descriptors
 
+PARK_MIN = 1.0
+PARK_MAX = 4.0
+"""Range of the seconds between the polls of a parked waiter. The maximum is below a long poll's duration."""
+PER_QUEUE_MAX = 256
+"""Slots of one queue. At a round trip of 80 ms, they deliver 3,200 grants per second."""
+
 
 class Waiter:
-    """An acquire that waits in a queue."""
+    """An acquire that waits in a queue. The server grants the waiters of one ``queue`` in the order of their arrival."""
 
-    def __init__(self) -> None:
+    def __init__(self, queue: Hashable = None) -> None:
+        self.queue = queue
         self.has_slot = False
+        self.is_notified = False
         self.wake: Optional[Callable[[], object]] = None
         """Set by the runner while the waiter sleeps. May be called from any thread."""
 
+    def notify(self) -> None:
+        """Ends the waiter's current or next sleep."""
+        self.is_notified = True
+        wake = self.wake
+        if wake is not None:
+            wake()
 
-_Entry = tuple[int, int, Waiter]
+
+_Entry = tuple[Any, int, Waiter]
+
+
+class _Queue:
+    def __init__(self) -> None:
+        self.active: set[Waiter] = set()
+        self.parked: dict[Waiter, _Entry] = {}
+        self.heap: list[_Entry] = []
+        """The parked waiters by rank, among stale entries."""
 
 
 class PollSlots:
-    """Assigns long-poll slots by queue position. Thread-safe."""
+    """Assigns long-poll slots. Thread-safe."""
 
     def __init__(self, capacity: Callable[[], int] = descriptors.long_polls) -> None:
         self._capacity = capacity
@@ -37,31 +64,32 @@ class PollSlots:
     def reset(self) -> None:
         # Reentrant, because the garbage collector may close an abandoned flow while this thread holds the lock.
         self._lock = threading.RLock()
-        self._active: set[Waiter] = set()
-        self._parked: dict[Waiter, _Entry] = {}
-        self._heap: list[_Entry] = []
+        self._queues: dict[Hashable, _Queue] = {}
+        self._wanting: dict[_Queue, None] = {}
+        """The queues with parked waiters, in the order in which they take turns."""
         self._order = itertools.count()
+        self.active = 0
+        self.parked = 0
 
-    @property
-    def parked(self) -> int:
-        return len(self._parked)
+    def claim(self, waiter: Waiter, rank: Any) -> bool:
+        """Returns True if the waiter may long-poll now, and otherwise parks it. A lower ``rank`` comes first in its queue.
 
-    def claim(self, waiter: Waiter, position: int) -> bool:
-        """Returns True if the waiter may long-poll now, and otherwise parks it.
-
-        A waiter keeps its slot between polls, unless a parked one is nearer to the head of its queue.
+        A waiter keeps its slot between polls, unless a parked one has a better claim to it.
         """
         with self._lock:
             self._remove(waiter)
-            entry = self._parked[waiter] = (position, next(self._order), waiter)
-            heapq.heappush(self._heap, entry)
+            queue = self._queues.get(waiter.queue) or self._queues.setdefault(waiter.queue, _Queue())
+            entry = queue.parked[waiter] = (rank, next(self._order), waiter)
+            self.parked += 1
+            heapq.heappush(queue.heap, entry)
+            self._wanting[queue] = None
             promoted = self._promote()
         _wake(promoted)
         return waiter.has_slot
 
     def leave(self, waiter: Waiter) -> None:
         """Removes a waiter, and hands its slot on."""
-        if not waiter.has_slot and waiter not in self._parked:
+        if waiter.queue not in self._queues:
             return
         with self._lock:
             self._remove(waiter)
@@ -70,24 +98,46 @@ class PollSlots:
 
     def _remove(self, waiter: Waiter) -> None:
         waiter.has_slot = False
-        self._active.discard(waiter)
+        queue = self._queues.get(waiter.queue)
+        if queue is None:
+            return
+        if waiter in queue.active:
+            queue.active.remove(waiter)
+            self.active -= 1
+        elif queue.parked.pop(waiter, None) is not None:
+            self.parked -= 1
         # Its heap entry is skipped later, or dropped here once most entries are stale.
-        self._parked.pop(waiter, None)
-        if len(self._heap) > 2 * len(self._parked) + 64:
-            self._heap = sorted(self._parked.values())
+        if len(queue.heap) > 2 * len(queue.parked) + 64:
+            queue.heap = sorted(queue.parked.values())
+        if not queue.parked:
+            self._wanting.pop(queue, None)
+            if not queue.active:
+                self._queues.pop(waiter.queue, None)
 
     def _promote(self) -> list[Waiter]:
         promoted = []
         capacity = self._capacity()
-        while self._heap and len(self._active) < capacity:
-            entry = heapq.heappop(self._heap)
+        while self.active < capacity and (queue := self._neediest()) is not None:
+            count = len(queue.active)
+            if count >= PER_QUEUE_MAX or capacity - self.active <= min(count, capacity // 4):
+                break
+            entry = heapq.heappop(queue.heap)
             waiter = entry[2]
-            if self._parked.get(waiter) is entry:
-                del self._parked[waiter]
-                self._active.add(waiter)
+            if queue.parked.get(waiter) is entry:
+                del queue.parked[waiter], self._wanting[queue]
+                if queue.parked:
+                    self._wanting[queue] = None
+                queue.active.add(waiter)
+                self.active, self.parked = self.active + 1, self.parked - 1
                 waiter.has_slot = True
                 promoted.append(waiter)
         return promoted
+
+    def _neediest(self) -> Optional[_Queue]:
+        """Returns the queue with parked waiters that has the fewest slots."""
+        # At most `active` queues have a slot, so one of the first `active + 1` has the minimum.
+        candidates = list(itertools.islice(self._wanting, self.active + 1))
+        return min(candidates, key=lambda queue: len(queue.active), default=None)
 
 
 def _wake(waiters: list[Waiter]) -> None:

@@ -103,6 +103,14 @@ def batch_items(response: Response, count: int) -> Optional[list[Response]]:
     return [Response(response.url, status, response.headers, content, response.sent) for status, content in items]
 
 
+def still_waiting(response: Response) -> Optional[set[str]]:
+    """Returns the ids of the waiting leases in the response to a batch of acquires, or None for any other response."""
+    try:
+        return {item["id"] for item in json.loads(response.content)["items"] if item["status"] == 202}
+    except (ValueError, KeyError, TypeError):
+        return None
+
+
 def warnings(response: Response) -> list[str]:
     """Returns the warnings in a successful response."""
     # Most responses have none, and need not be parsed twice.

@@ -3,6 +3,9 @@
 The rules are shared with the other clients and listed in ``sdk/conformance``. A request keeps its idempotency key. After a
 transport failure, any 5xx or ``too-many-requests``, it goes to the next node, with exponential backoff and jitter. Once one
 attempt may have taken effect, the whole request may have.
+
+An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was spent in this process,
+waiting for a connection or behind a busy event loop, and says nothing about the cluster.
 """
 
 from __future__ import annotations
@@ -26,6 +29,10 @@ RESPONSE_TIME_MIN = 0.2
 """Shortest timeout of an attempt, unless less time is left. Such a short timeout says nothing about the node."""
 HUNG_AFTER = 0.5
 """Seconds beyond its long poll after which a cancelled attempt marks its node as unresponsive."""
+DELAY_MIN = 0.1
+DELAY_MAX = 30.0
+"""Range of the client's own delays that extend a request's deadline. The maximum keeps its retries within the 60 s for which
+the server retains an idempotency key."""
 
 
 class PollInterrupted(Exception):
@@ -77,6 +84,13 @@ def send(
     # The result of the last attempt that had enough time for a response.
     last: Optional[RateQueueError] = None
     no_effect, connected = True, False
+    delay_left = DELAY_MAX
+
+    def allow_for_delay(expected_end: float) -> None:
+        nonlocal deadline, until, delay_left
+        late = min(clock() - expected_end, delay_left)
+        if late > DELAY_MIN:
+            deadline, until, delay_left = deadline + late, until + late, delay_left - late
 
     while True:
         url = nodes.first(request.subject)
@@ -122,6 +136,7 @@ def send(
         if last is None or not too_short:
             last = failure
 
+        allow_for_delay(sent + max(timeout, ATTEMPT_TIMEOUT_MIN))
         # The budget runs from the first failure, and long polls do not count against it.
         deadline = min(deadline, clock() + left)
         left = deadline - clock()
@@ -134,7 +149,9 @@ def send(
         delay = 0.0 if at_once else min(requested + next(delays), left - ATTEMPT_TIMEOUT_MIN)
         left -= delay
         if delay:
+            wake_at = clock() + delay
             yield Sleep(delay)
+            allow_for_delay(wake_at)
 
 
 def _exhausted(

@@ -48,6 +48,10 @@ class Settings:
     proxy: Optional[str] = field(default=None, repr=False)
 
     @property
+    def uses_tls(self) -> bool:
+        return any(url.startswith("https:") for url in self.urls)
+
+    @property
     def headers(self) -> dict[str, str]:
         headers = {"content-type": "application/json", "user-agent": f"ratequeue-python/{__version__}"}
         if self.api_key.value:

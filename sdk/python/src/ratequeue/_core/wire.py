@@ -37,11 +37,16 @@ POOL_MAX = 16
 LANE_MAX = 128
 DEFAULT_LANE = "default"
 DURATION_MS_MAX = 31 * 24 * 3600 * 1000
-_RELEASE_BATCH = "/v1/release:batch"
+ACQUIRE_BATCH = "/v1/acquire:batch"
+RELEASE_BATCH = "/v1/release:batch"
+BATCH_ITEMS_MAX = 256
+BATCH_BYTES_MAX = 60_000
+"""Size of the items in a batch. The server accepts a body of 64 KiB."""
 _NAME = re.compile(r"[A-Za-z0-9._:@/+=~\[\]-]{1,256}\Z")
 _DIMENSION = re.compile(r"[a-z][a-z0-9_]{0,31}\Z")
 _RESERVED = ("one", "load", "line")
 _KEY = re.compile(r"[!-~]{1,128}\Z")
+_encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 @dataclass(frozen=True)
@@ -131,19 +136,34 @@ class AcquireRequest:
         """The routing key. All members of a pool have the same leader."""
         return resource_subject(self.resources[0])
 
+    @property
+    def queue(self) -> tuple[Any, ...]:
+        """Identifies the acquires that the server grants in the order of their arrival."""
+        return self.resources, self.fields["priority"], self.fields.get("lane")
+
+    @property
+    def item(self) -> str:
+        """The acquire as an item of a batch."""
+        return self._item(_encode(self.fields)[1:-1])
+
     def http(self, hold_ms: int) -> Request:
-        pool: dict[str, Any] = {"any_of": self.resources} if len(self.resources) > 1 else {}
-        item = {**(pool or {"resource": self.resources[0]}), "key": self.key, **self.fields}
+        fields, is_pool = _encode(self.fields)[1:-1], len(self.resources) > 1
+        pool = f'"any_of":{_encode(self.resources)},' if is_pool else ""
         return Request(
             "POST",
-            "/v1/acquire" if pool else f"{resource_path(self.resources[0])}/acquire",
-            json.dumps({**pool, **self.fields, "hold_ms": hold_ms}).encode(),
+            "/v1/acquire" if is_pool else f"{resource_path(self.resources[0])}/acquire",
+            f'{{{pool}{fields},"hold_ms":{hold_ms}}}'.encode(),
             {"idempotency-key": self.key},
             hold_ms / 1000,
             self.http(0) if hold_ms else None,
             self.subject,
-            None if hold_ms else BatchItem("/v1/acquire:batch", json.dumps(item)),
+            None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item(fields)),
         )
+
+    def _item(self, fields: str) -> str:
+        names = self.resources
+        target = f'"any_of":{_encode(names)}' if len(names) > 1 else f'"resource":{_encode(names[0])}'
+        return f'{{{target},"key":{_encode(self.key)},{fields}}}'
 
     @property
     def nothing_used(self) -> Load:
@@ -298,13 +318,13 @@ def release(lease_id: str, body: Mapping[str, Any]) -> Request:
         f"/v1/leases/{lease_id}/release",
         json.dumps(body).encode(),
         subject=lease_subject(lease_id),
-        item=BatchItem(_RELEASE_BATCH, json.dumps({"id": lease_id, **body})),
+        item=BatchItem(RELEASE_BATCH, json.dumps({"id": lease_id, **body})),
         final_codes=(FEATURE_NOT_ENABLED,) if body else (),
     )
 
 
-def release_batch(subject: str, items: Sequence[str]) -> Request:
-    return Request("POST", _RELEASE_BATCH, f'{{"items":[{",".join(items)}]}}'.encode(), subject=subject)
+def batch(path: str, subject: Optional[str], items: Sequence[str]) -> Request:
+    return Request("POST", path, f'{{"items":[{",".join(items)}]}}'.encode(), subject=subject)
 
 
 def extend(lease_id: str, ttl_ms: Optional[int]) -> Request:

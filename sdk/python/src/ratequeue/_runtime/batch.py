@@ -2,38 +2,44 @@
 
 A program that starts a thousand tasks makes a thousand acquires in one iteration of its event loop. They are sent as a few
 batch requests at the end of that iteration. No request waits for others to arrive, and a lone request is sent as it is.
+
+A larger burst is sent in turns, so that the node never has more work from it than it can finish within a timeout.
 """
 
 from __future__ import annotations
 
 import asyncio
 import functools
+import math
 import time
-from collections.abc import Awaitable, Iterator
-from dataclasses import replace
+from collections import deque
+from collections.abc import Awaitable
 from typing import Callable, Optional
 
-from .._core import responses
+from .._core import responses, wire
+from .._core.backlog import DISABLED_FOR
 from .._core.effects import Reply, Send
 from .._core.log import log
-from .._core.retry import RESPONSE_TIME_MIN
-from .._core.wire import BatchItem, NoResponse, Request, Response
+from .._core.wire import NoResponse, Response
+from . import transport
 
-ITEMS_MAX = 256
-BYTES_MAX = 60_000
-"""Size of the items in a batch. The server accepts a body of 64 KiB."""
-TIMEOUT_SLACK = 0.1
-"""Extra seconds that an item waits, so that it gets the batch's own error instead of a timeout."""
-DISABLED_FOR = 600.0
-"""Seconds before an unsupported batch route is tried again, in case the node was upgraded."""
+IN_FLIGHT_MAX = 4 * wire.BATCH_ITEMS_MAX
+"""Items of one queue whose batches have no response yet."""
 
-BatchKey = tuple[str, str, Optional[str]]
-"""Node, batch route and subject. Items with one subject go to one Raft group, so none waits for a slower group."""
+BatchKey = tuple[str, str, Optional[str], int]
+"""Node, batch route, subject and the magnitude of the timeout. Items with one subject go to one Raft group, so none waits
+for a slower group."""
 Batch = asyncio.Task[Optional[list[Reply]]]
 """A batch in flight. Its result is None if its items must be sent separately."""
-Assignment = Optional[tuple[Batch, int]]
-"""The batch that contains a request and its index there, or None if the request is sent alone."""
-Pending = tuple[Send, "asyncio.Future[Assignment]"]
+Pending = tuple[Send, "asyncio.Future[Reply]"]
+"""A request and its reply, which is None if it must be sent alone."""
+
+
+class _Queue:
+    def __init__(self) -> None:
+        self.pending: deque[Pending] = deque()
+        self.in_flight = 0
+        self.will_flush = False
 
 
 class Batcher:
@@ -44,13 +50,13 @@ class Batcher:
     ) -> None:
         self._exchange = exchange
         self._disabled_until = disabled_until
-        self._pending: dict[BatchKey, list[Pending]] = {}
+        self._queues: dict[BatchKey, _Queue] = {}
         self._in_flight: dict[tuple[str, str], Batch] = {}
         """Batches without a response yet, by node and by the text of each item."""
 
     async def send(self, send: Send) -> Reply:
-        item, began = send.request.item, time.monotonic()
-        if item is None or began < self._disabled_until.get((send.url, item.path), began):
+        item = send.request.item
+        if item is None or self._is_disabled(send.url, item.path):
             return await self._exchange(send)
 
         earlier = self._in_flight.get((send.url, item.text))
@@ -58,54 +64,67 @@ class Batcher:
             # The acquire was cancelled and is being abandoned. If this overtook the batch, it would find no lease.
             await asyncio.wait({earlier}, timeout=send.timeout)
 
-        assignment = await self._enqueue(send, item)
-        if assignment is None:
-            return await self._exchange(send)
-        batch, index = assignment
-        # Other items may have a longer timeout than this one.
-        done, _ = await asyncio.wait({batch}, timeout=send.timeout + TIMEOUT_SLACK)
-        if not done or batch.cancelled():
-            return NoResponse(send.url, "the batch timed out or was cancelled", unsent=False, timed_out=not done)
-        replies = batch.result()
-        if replies is not None:
-            return replies[index]
-        left = send.timeout - (time.monotonic() - began)
-        return await self._exchange(replace(send, timeout=max(left, RESPONSE_TIME_MIN)))
+        key = (send.url, item.path, send.request.subject, math.frexp(send.timeout)[1])
+        queue = self._queues.get(key) or self._queues.setdefault(key, _Queue())
+        result: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        queue.pending.append((send, result))
+        if not queue.will_flush:
+            # The first request of an iteration flushes the queue itself, so a lone one is delayed by only one iteration.
+            queue.will_flush = True
+            try:
+                await asyncio.sleep(0)
+            except asyncio.CancelledError:
+                result.cancel()
+                raise
+            finally:
+                queue.will_flush = False
+                self._flush(key, queue)
+        return await result or await self._exchange(send)
 
-    def _enqueue(self, send: Send, item: BatchItem) -> asyncio.Future[Assignment]:
-        loop = asyncio.get_running_loop()
-        key = (send.url, item.path, send.request.subject)
-        if key not in self._pending:
-            self._pending[key] = []
-            loop.call_soon(self._flush, key)
-        assigned: asyncio.Future[Assignment] = loop.create_future()
-        self._pending[key].append((send, assigned))
-        return assigned
+    def _is_disabled(self, url: str, path: str) -> bool:
+        return bool(self._disabled_until) and time.monotonic() < self._disabled_until.get((url, path), -math.inf)
 
-    def _flush(self, key: BatchKey) -> None:
-        """Sends the requests of the last loop iteration, except those that were cancelled."""
-        for chunk in _chunks([pending for pending in self._pending.pop(key) if not pending[1].done()]):
-            if len(chunk) == 1:
-                chunk[0][1].set_result(None)
+    def _flush(self, key: BatchKey, queue: _Queue) -> None:
+        """Sends pending requests while there is capacity, except those that were cancelled."""
+        while queue.pending and queue.in_flight < IN_FLIGHT_MAX:
+            chunk = _take_chunk(queue.pending)
+            if len(chunk) < 2 or self._is_disabled(*key[:2]):
+                for _, result in chunk:
+                    result.set_result(None)
                 continue
-            sends = [send for send, _ in chunk]
-            batch = asyncio.get_running_loop().create_task(self._send_batch(key, sends))
-            for index, (_, assigned) in enumerate(chunk):
-                assigned.set_result((batch, index))
+            batch = chunk[0][1].get_loop().create_task(self._send_batch(key, [send for send, _ in chunk]))
+            queue.in_flight += len(chunk)
+            self._in_flight.update(((send.url, _text(send)), batch) for send, _ in chunk)
+            batch.add_done_callback(functools.partial(self._completed, key, queue, chunk))
+        if not (queue.pending or queue.in_flight or queue.will_flush):
+            del self._queues[key]
 
-            items = [(send.url, _text(send)) for send in sends]
-            self._in_flight.update(dict.fromkeys(items, batch))
-            batch.add_done_callback(functools.partial(self._completed, items))
+    def _completed(self, key: BatchKey, queue: _Queue, chunk: list[Pending], batch: Batch) -> None:
+        queue.in_flight -= len(chunk)
+        replies: Optional[list[Reply]] = None
+        if batch.cancelled():
+            replies = [NoResponse(key[0], "the batch was cancelled", unsent=False)] * len(chunk)
+        elif batch.exception() is None:
+            # Otherwise each item is sent alone, and raises the exception in its own task.
+            replies = batch.result()
+        for index, (send, result) in enumerate(chunk):
+            if self._in_flight.get((send.url, _text(send))) is batch:
+                del self._in_flight[send.url, _text(send)]
+            if not result.done():
+                result.set_result(replies[index] if replies else None)
 
-    def _completed(self, items: list[tuple[str, str]], batch: Batch) -> None:
-        for item in items:
-            if self._in_flight.get(item) is batch:
-                del self._in_flight[item]
+        if replies and isinstance(replies[0], NoResponse) and replies[0].timed_out:
+            # The others move on to the next node now, instead of waiting for one timeout after another.
+            while queue.pending:
+                send, result = queue.pending.popleft()
+                if not result.done():
+                    result.set_result(transport.all_busy(send))
+        self._flush(key, queue)
 
     async def _send_batch(self, key: BatchKey, sends: list[Send]) -> Optional[list[Reply]]:
-        url, path, _ = key
-        request = Request("POST", path, f'{{"items":[{",".join(map(_text, sends))}]}}'.encode())
-        reply = await self._exchange(Send(url, request, max(send.timeout for send in sends)))
+        url, path, subject, _ = key
+        request = wire.batch(path, subject, [_text(send) for send in sends])
+        reply = await self._exchange(Send(url, request, min(send.timeout for send in sends)))
         replies = split(reply, len(sends))
         if replies is None and isinstance(reply, Response) and _route_is_missing(reply):
             log.debug("%s does not support %s (status %d); sending single requests", url, path, reply.status)
@@ -118,19 +137,19 @@ def _text(send: Send) -> str:
     return send.request.item.text
 
 
-def _chunks(pending: list[Pending]) -> Iterator[list[Pending]]:
-    """Splits requests into batches that the server accepts."""
+def _take_chunk(pending: deque[Pending]) -> list[Pending]:
+    """Removes and returns the first requests that fit one batch."""
     chunk: list[Pending] = []
     size = 0
-    for send, assigned in pending:
-        more = len(_text(send)) + 1
-        if chunk and (len(chunk) == ITEMS_MAX or size + more > BYTES_MAX):
-            yield chunk
-            chunk, size = [], 0
-        chunk.append((send, assigned))
-        size += more
-    if chunk:
-        yield chunk
+    while pending and len(chunk) < wire.BATCH_ITEMS_MAX:
+        send, result = pending[0]
+        if not result.done():
+            size += len(_text(send)) + 1
+            if chunk and size > wire.BATCH_BYTES_MAX:
+                break
+            chunk.append(pending[0])
+        pending.popleft()
+    return chunk
 
 
 def split(reply: Reply, count: int) -> Optional[list[Reply]]:

@@ -13,21 +13,24 @@ from collections import deque
 from collections.abc import AsyncGenerator
 from typing import Any, Callable, Optional, TypeVar
 
-import httpx
-
 from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
 from .._core.flows import CLEANUP_TIMEOUT, Core, Release
-from .._core.settings import OnWait
+from .._core.settings import OnWait, Settings
+from .._core.wire import Response
 from ..errors import ConfigurationError
 from . import transport
 from .batch import Batcher
+from .http1 import Endpoint
 from .pool import ConnectionPool
+from .proxied import AsyncProxiedConnection
 from .runner import Runner, Timer
 from .shared import after_fork
+from .streams import Countdown, StreamConnection
 from .threads import ThreadRunner
 from .timers import in_thread
 
 T = TypeVar("T")
+PARK_GRID = 0.25
 
 
 class AsyncioRunner(Runner):
@@ -37,7 +40,7 @@ class AsyncioRunner(Runner):
         super().__init__(core)
         # The runner must not keep its loop alive.
         self._loop = weakref.ref(loop)
-        make = functools.partial(transport.connection, core.settings, httpx.AsyncHTTPTransport)
+        make = functools.partial(_connection, core.settings, self._endpoints)
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
         self._permits = {url: _Permits(self._connections_max) for url in core.settings.urls}
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -138,7 +141,7 @@ class AsyncioRunner(Runner):
     async def _shut_down(self) -> None:
         """Finishes the cancelled background flows, and releases the leases of the ending loop.
 
-        This uses blocking calls in a thread, because httpx creates async generators and the loop accepts no new ones.
+        This uses blocking calls in a thread, because the loop accepts no new async generators, which httpx would create.
         """
         for task in self._tasks:
             task.cancel()
@@ -171,33 +174,32 @@ class AsyncioRunner(Runner):
 
     async def _send(self, send: Send) -> Reply:
         if send.request.hold:
-            return await self._exchange(send, 0.0)
-        permits, began = self._permits[send.url], time.monotonic()
-        if not await permits.take(send.timeout):
+            return await self._exchange(send)
+        permits = self._permits[send.url]
+        if not permits.take() and not await permits.wait(send.timeout, lambda: self._responses[send.url]):
             return transport.all_busy(send)
         try:
-            return await self._exchange(send, time.monotonic() - began)
+            return await self._exchange(send)
         finally:
             permits.put()
 
-    async def _exchange(self, send: Send, waited: float) -> Reply:
+    async def _exchange(self, send: Send) -> Reply:
         connection = self._connections.take(send.url)
-        sent = self.core.clock()
         to_close = [connection]
         try:
-            received = await connection.handle_async_request(transport.request(send, self.core.settings, waited))
-            try:
-                response = transport.response(send, received, await received.aread(), sent)
-            finally:
-                await received.aclose()
-            to_close = self._connections.put(send.url, connection)
-            return response
-        except httpx.HTTPError as error:
-            return transport.failure(send, error)
+            reply = await connection.handle_request(send, self.core.clock())
+            if isinstance(reply, Response):
+                self._responses[send.url] += 1
+                to_close = self._connections.put(send.url, connection)
+            return reply
         finally:
             # Not in a separate task, which an ending loop would never run.
             for old in to_close:
                 await old.aclose()
+
+
+def _connection(settings: Settings, endpoints: dict[str, Endpoint], url: str) -> transport.AsyncConnection:
+    return StreamConnection(endpoints[url]) if transport.is_direct(settings) else AsyncProxiedConnection(settings)
 
 
 class _Permits:
@@ -210,14 +212,27 @@ class _Permits:
         self._free = count
         self._waiters: deque[asyncio.Future[bool]] = deque()
 
-    async def take(self, timeout: float) -> bool:
-        if self._free:
-            self._free -= 1
-            return True
-        loop = asyncio.get_running_loop()
-        granted: asyncio.Future[bool] = loop.create_future()
+    def take(self) -> bool:
+        """Takes a permit if one is free."""
+        if not self._free:
+            return False
+        self._free -= 1
+        return True
+
+    async def wait(self, timeout: float, progress: Callable[[], int]) -> bool:
+        """Waits for a permit. Returns False if ``progress`` has not changed for a whole ``timeout``."""
+        granted: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._waiters.append(granted)
-        timer = loop.call_later(timeout, _resolve, granted, False)
+        countdown: Countdown
+
+        def check(before: int) -> None:
+            nonlocal countdown
+            if progress() == before:
+                _resolve(granted, False)
+            else:
+                countdown = Countdown(timeout, 0.0, functools.partial(check, progress()))
+
+        countdown = Countdown(timeout, 0.0, functools.partial(check, progress()))
         try:
             return await granted
         except asyncio.CancelledError:
@@ -225,7 +240,7 @@ class _Permits:
                 self.put()
             raise
         finally:
-            timer.cancel()
+            countdown.cancel()
 
     def put(self) -> None:
         while self._waiters:
@@ -250,9 +265,11 @@ async def _park(park: Park) -> None:
             loop.call_soon_threadsafe(_resolve, woken, True)
 
     park.waiter.wake = wake
-    timer = loop.call_later(park.seconds, _resolve, woken, False)
+    # Waiters that wake in the same iteration of the loop have their polls batched.
+    early = (loop.time() + park.seconds) % PARK_GRID if park.seconds > 2 * PARK_GRID else 0.0
+    timer = loop.call_later(park.seconds - early, _resolve, woken, False)
     try:
-        if not park.waiter.has_slot:
+        if not (park.waiter.has_slot or park.waiter.is_notified):
             await woken
     finally:
         park.waiter.wake = None

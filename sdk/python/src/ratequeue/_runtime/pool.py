@@ -1,8 +1,4 @@
-"""A pool of idle connections, by node.
-
-httpx's pool scans all its connections for every request, which is slow with many long polls. Here each httpx transport has
-one connection and serves one request at a time, so taking one costs constant time.
-"""
+"""A pool of idle connections, by node."""
 
 from __future__ import annotations
 
@@ -17,7 +13,7 @@ IDLE_FOR = 60.0
 class ConnectionPool(Generic[C]):
     """Creates connections on demand and keeps at most ``idle_max`` idle ones per node. Not thread-safe."""
 
-    def __init__(self, make: Callable[[], C], clock: Callable[[], float], idle_max: int) -> None:
+    def __init__(self, make: Callable[[str], C], clock: Callable[[], float], idle_max: int) -> None:
         self._make = make
         self._clock = clock
         self._idle_max = idle_max
@@ -27,7 +23,7 @@ class ConnectionPool(Generic[C]):
     def take(self, url: str) -> C:
         """Returns the most recently used connection to a node, or a new one."""
         idle = self._idle.get(url)
-        return idle.pop()[0] if idle else self._make()
+        return idle.pop()[0] if idle else self._make(url)
 
     def put(self, url: str, connection: C) -> list[C]:
         """Stores a connection after a complete response, and returns the connections that the caller must close."""

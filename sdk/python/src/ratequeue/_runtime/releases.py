@@ -14,12 +14,11 @@ from .._core import wire
 from .._core.effects import Flow
 from .._core.flows import Release
 from .._core.log import log
-from .batch import BYTES_MAX, ITEMS_MAX
 
 if TYPE_CHECKING:
     from .runner import Runner
 
-PENDING_MAX = 2 * ITEMS_MAX
+PENDING_MAX = 2 * wire.BATCH_ITEMS_MAX
 """Number of unfinished releases of a runner. Beyond it, callers wait for their own releases."""
 LAG_MAX = 1.0
 """Age in seconds of a group's oldest unfinished release, beyond which callers also wait."""
@@ -125,7 +124,7 @@ def _batch(releases: Iterable[Release]) -> list[Release]:
     size = 0
     for release in releases:
         size += len(release.item) + 1
-        if batch and (len(batch) == ITEMS_MAX or size > BYTES_MAX):
+        if batch and (len(batch) == wire.BATCH_ITEMS_MAX or size > wire.BATCH_BYTES_MAX):
             break
         batch.append(release)
     return batch

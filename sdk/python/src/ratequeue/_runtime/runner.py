@@ -16,8 +16,10 @@ import weakref
 from typing import Any, Callable, Optional, Protocol
 
 from .._core import descriptors
+from .._core.backlog import Backlog
 from .._core.effects import MakeFlow
 from .._core.flows import CLEANUP_TIMEOUT, Core, Release
+from .http1 import Endpoint
 from .releases import BackgroundReleases
 from .timers import new_thread
 
@@ -31,7 +33,11 @@ class Runner:
         self.core = core
         self.cleanups: dict[object, MakeFlow] = {}
         """Flows that release a lease or queue position, by owner. Only atomic dict operations are used on it."""
+        self.backlog = Backlog(core.send, core.clock)
         self._connections_max = descriptors.connections_per_node(len(core.settings.urls))
+        self._endpoints = {url: Endpoint(url, core.settings) for url in core.settings.urls}
+        self._responses = dict.fromkeys(core.settings.urls, 0)
+        """The number of responses from each node. While it grows, a request keeps waiting for a connection to that node."""
         self._releases = BackgroundReleases()
         self._threads: set[threading.Thread] = set()
         _runners.add(self)

@@ -10,17 +10,19 @@ import time
 from dataclasses import replace
 from typing import Callable, Optional, TypeVar
 
-import httpx
-
 from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
 from .._core.flows import CLEANUP_TIMEOUT, Core
 from .._core.log import log
-from .._core.settings import OnWait
+from .._core.settings import OnWait, Settings
+from .._core.wire import Response
 from . import transport
+from .http1 import Endpoint
 from .pool import ConnectionPool
+from .proxied import ProxiedConnection
 from .runner import Runner, Timer
 from .shared import after_fork
-from .timers import Timers, in_thread
+from .sockets import SocketConnection
+from .timers import Timers
 
 T = TypeVar("T")
 
@@ -31,7 +33,7 @@ class ThreadRunner(Runner):
     def __init__(self, core: Core) -> None:
         super().__init__(core)
         self._lock = threading.Lock()
-        make = functools.partial(transport.connection, core.settings, httpx.HTTPTransport)
+        make = functools.partial(_connection, core.settings, self._endpoints)
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
         self._permits = {url: _permits(self._connections_max) for url in core.settings.urls}
         self._timers = Timers()
@@ -100,7 +102,7 @@ class ThreadRunner(Runner):
                 effect = flow.send(reply)
                 reply = None
                 if isinstance(effect, Send):
-                    reply = self._exchange(replace(effect, timeout=min(effect.timeout, left)), 0.0)
+                    reply = self._exchange(replace(effect, timeout=min(effect.timeout, left)))
                 elif isinstance(effect, Sleep):
                     time.sleep(min(effect.seconds, left))
                 elif isinstance(effect, Background):
@@ -133,46 +135,39 @@ class ThreadRunner(Runner):
     def _send(self, send: Send) -> Reply:
         """Sends a request once a connection is available. Long polls are already bounded by their slots."""
         if send.request.hold:
-            return self._exchange(send, 0.0)
-        permits, began = self._permits[send.url], time.monotonic()
+            return self._exchange(send)
+        permits = self._permits[send.url]
+        while True:
+            responses = self._responses[send.url]
+            try:
+                permits.get(timeout=send.timeout)
+                break
+            except queue.Empty:
+                if self._responses[send.url] == responses:
+                    return transport.all_busy(send)
         try:
-            permits.get(timeout=send.timeout)
-        except queue.Empty:
-            return transport.all_busy(send)
-        try:
-            return self._exchange(send, time.monotonic() - began)
+            return self._exchange(send)
         finally:
             permits.put(None)
 
-    def _exchange(self, send: Send, waited: float) -> Reply:
+    def _exchange(self, send: Send) -> Reply:
         with self._lock:
             connection = self._connections.take(send.url)
-
-        sent = self.core.clock()
         to_close = [connection]
-        interrupted = False
         try:
-            received = connection.handle_request(transport.request(send, self.core.settings, waited))
-            try:
-                response = transport.response(send, received, received.read(), sent)
-            finally:
-                received.close()
-            with self._lock:
-                to_close = self._connections.put(send.url, connection)
-            return response
-        except httpx.HTTPError as error:
-            return transport.failure(send, error)
-        except BaseException as error:
-            # A signal can interrupt httpx while it holds a lock, and close() would then block forever.
-            interrupted = not isinstance(error, Exception)
-            raise
+            reply = connection.handle_request(send, self.core.clock())
+            if isinstance(reply, Response):
+                with self._lock:
+                    self._responses[send.url] += 1
+                    to_close = self._connections.put(send.url, connection)
+            return reply
         finally:
             for old in to_close:
-                if interrupted:
-                    with contextlib.suppress(RuntimeError):
-                        in_thread(old.close)
-                else:
-                    old.close()
+                old.close()
+
+
+def _connection(settings: Settings, endpoints: dict[str, Endpoint], url: str) -> transport.Connection:
+    return SocketConnection(endpoints[url]) if transport.is_direct(settings) else ProxiedConnection(settings)
 
 
 def _permits(count: int) -> queue.SimpleQueue[None]:
@@ -186,7 +181,7 @@ def _permits(count: int) -> queue.SimpleQueue[None]:
 def _park(park: Park) -> None:
     woken: queue.SimpleQueue[None] = queue.SimpleQueue()
     park.waiter.wake = functools.partial(woken.put, None)
-    if not park.waiter.has_slot:
+    if not (park.waiter.has_slot or park.waiter.is_notified):
         with contextlib.suppress(queue.Empty):
             woken.get(timeout=park.seconds)
 

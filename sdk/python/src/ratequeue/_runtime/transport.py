@@ -1,23 +1,25 @@
-"""Conversion to and from httpx. Its transports are used directly, because its clients log every request."""
+"""The parts of a connection that do not depend on how it does I/O: its choice, its TLS context and its errors.
+
+A connection serves one request at a time, and connects or reconnects when it needs to. After a failure or an exception its
+owner must close it. :mod:`.sockets` and :mod:`.streams` connect to a node directly, and :mod:`.proxied` uses httpx.
+"""
 
 from __future__ import annotations
 
 import errno
 import functools
 import os
-from typing import Callable, Optional, TypeVar
+import select
+import ssl
+from typing import Callable, Optional, Protocol
 
 import httpx
 
 from .._core.effects import Send
-from .._core.retry import RESPONSE_TIME_MIN
 from .._core.settings import Settings
 from .._core.wire import NoResponse, Response
-from ..errors import ConfigurationError
-from .pool import IDLE_FOR
 
 CONNECT_TIMEOUT = 2.0
-T = TypeVar("T")
 
 # Advice for TLS errors, by a substring of OpenSSL's message.
 _TLS_ADVICE = {
@@ -29,11 +31,37 @@ _TLS_ADVICE = {
 }
 
 
+class Connection(Protocol):
+    def handle_request(self, send: Send, sent: float) -> Response | NoResponse: ...
+    def close(self) -> None: ...
+
+
+class AsyncConnection(Protocol):
+    async def handle_request(self, send: Send, sent: float) -> Response | NoResponse: ...
+    async def aclose(self) -> None: ...
+
+
+def is_direct(settings: Settings) -> bool:
+    """Returns False if connections need httpx: for a proxy, or on an interpreter without httptools."""
+    return settings.proxy is None and _has_httptools()
+
+
 def warm_up(settings: Settings) -> None:
-    """Loads the certificates and httpx's lazy imports on first use, which takes tenths of a second."""
-    if not settings.trust.loaded:
+    """Loads the certificates and the lazy imports on first use, which can take tenths of a second."""
+    uses_httpx = not is_direct(settings)
+    if uses_httpx:
+        _import_httpcore()
+    if not settings.trust.loaded and (uses_httpx or settings.uses_tls):
         settings.trust.context()
-    _import_httpcore()
+
+
+@functools.cache
+def _has_httptools() -> bool:
+    try:
+        import httptools  # noqa: F401
+    except ImportError:
+        return False
+    return True
 
 
 @functools.cache
@@ -41,40 +69,24 @@ def _import_httpcore() -> None:
     httpx.HTTPTransport(verify=False, trust_env=False).close()
 
 
-def connection(settings: Settings, make: Callable[..., T]) -> T:
-    """Creates a transport for one connection.
-
-    Proxy environment variables are ignored: they are meant for other hosts, and such a proxy must not see the API key.
-    """
-    limits = httpx.Limits(max_connections=None, max_keepalive_connections=None, keepalive_expiry=IDLE_FOR)
-    proxy = None if settings.proxy is None else httpx.Proxy(settings.proxy)
-    return make(verify=settings.trust.context(), limits=limits, trust_env=False, proxy=proxy)
+def tls_context(settings: Settings) -> ssl.SSLContext:
+    context = settings.trust.context()
+    # The application may share its context with an HTTP/2 client, and a node would accept that protocol.
+    context.set_alpn_protocols(["http/1.1"])
+    return context
 
 
-def request(send: Send, settings: Settings, waited: float) -> httpx.Request:
-    """Builds the request. ``waited`` is the part of its timeout that was spent waiting for a connection."""
-    timeout = max(send.timeout - waited, min(send.timeout, RESPONSE_TIME_MIN))
-    return httpx.Request(
-        send.request.method,
-        send.url + send.request.path,
-        content=send.request.body,
-        headers={**settings.headers, **send.request.headers},
-        extensions={"timeout": httpx.Timeout(timeout, connect=min(CONNECT_TIMEOUT, timeout), pool=None).as_dict()},
-    )
+def readability(descriptor: int) -> Callable[[], object]:
+    """Returns a function that checks a socket for input. On an idle connection, input means that the peer has closed it."""
+    if not hasattr(select, "poll"):
+        return lambda: select.select([descriptor], [], [], 0)[0]
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    return functools.partial(poll.poll, 0)
 
 
-def response(send: Send, received: httpx.Response, content: bytes, sent: float) -> Response:
-    return Response(send.url, received.status_code, received.headers, content, sent)
-
-
-def failure(send: Send, error: httpx.HTTPError) -> NoResponse:
-    if isinstance(error, (httpx.LocalProtocolError, httpx.UnsupportedProtocol)):
-        raise ConfigurationError(
-            f"cannot send a request to {send.url}: {error}. Check base_url and api_key."
-        ) from error
-    unsent = isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
-    timed_out = isinstance(error, httpx.TimeoutException)
-    reason = str(error) or type(error).__name__
+def failure(send: Send, error: Exception, *, unsent: bool, timed_out: bool) -> NoResponse:
+    reason = "timed out" if timed_out else str(error) or type(error).__name__
     advice = next((advice for sign, advice in _TLS_ADVICE.items() if sign in reason), None)
     if advice is not None:
         return NoResponse(send.url, f"{reason}. {advice}", unsent, timed_out, tls_failed=True)
@@ -82,12 +94,12 @@ def failure(send: Send, error: httpx.HTTPError) -> NoResponse:
 
 
 def all_busy(send: Send) -> NoResponse:
-    """Returns the failure of a request that timed out while it waited for a connection."""
+    """Returns the failure of a request that waited for its turn behind requests that got no response."""
     return NoResponse(send.url, "all connections to it are busy", unsent=True, timed_out=True)
 
 
 def _os_error(error: Optional[BaseException]) -> Optional[str]:
-    """Finds the cause behind anyio's "All connection attempts failed"."""
+    """Finds the cause behind messages such as "Connect call failed" and "All connection attempts failed"."""
     for _ in range(8):
         if error is None:
             break

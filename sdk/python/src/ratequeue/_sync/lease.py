@@ -75,7 +75,7 @@ class Acquire(BaseAcquire[SyncRunners, L]):
         runners, request = self._begin()
         runner = runners.current()
         core = runner.core
-        attempt, abandon = start_attempt(runner, request)
+        attempt, abandon = start_attempt(runner, request, self._on_wait)
         lease: Optional[Lease] = None
 
         try:

@@ -1,0 +1,226 @@
+"""A client's own overload is not an outage: many waiters, few connections and a blocked event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from gateway import gateway, problem
+from relay import Relay
+from test_flows import HELD, Played, answer
+from waiting import eventually
+
+import ratequeue
+from ratequeue._core import backlog, descriptors, flows, polls, wire
+from ratequeue._core.polls import PollSlots, Waiter
+from ratequeue._core.wire import NoResponse
+from ratequeue.aio import AsyncClient
+
+QUEUE = {"max_wait_ms": 600_000}
+
+
+@pytest.fixture
+def few_slots(monkeypatch):
+    """Makes a hundred waiters a crowd that is polled every 0.2 s."""
+    monkeypatch.setattr(polls, "SLOTS", PollSlots(lambda: 4))
+    monkeypatch.setattr(flows, "PARKED_MANY", 0)
+    monkeypatch.setattr(flows, "PARK_MAX", 0.2)
+    monkeypatch.setattr(backlog, "PARK_MAX", 0.2)
+
+
+def test_a_burst_of_tasks_stays_limited(ratequeue_node, make, caplog):
+    name = make(slots=5, queue=QUEUE)
+
+    async def run(url):
+        async with AsyncClient(url, on_unavailable="allow") as client:
+            tasks = [asyncio.create_task(client.acquire(name).open()) for _ in range(2000)]
+            while (await client.stats(name))["queue_depth"] < 1995 and sum(task.done() for task in tasks) <= 5:  # noqa: ASYNC110
+                await asyncio.sleep(0.2)
+            await asyncio.sleep(0.5)
+            leases = [task.result() for task in tasks if task.done()]
+            await client.resources.delete(name)
+            await asyncio.gather(*tasks, *(lease.release() for lease in leases), return_exceptions=True)
+            return [lease.degraded for lease in leases]
+
+    with Relay(ratequeue_node.url, delay=0.08) as relay:
+        assert asyncio.run(run(relay.url)) == [False] * 5
+    assert "unavailable" not in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["threads", "tasks"])
+def test_waiting_for_a_connection_is_not_a_failure(ratequeue_node, make, monkeypatch, kind):
+    monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
+    # Different resources are not batched, and 24 requests on two connections take longer than retry_timeout.
+    names = [make() for _ in range(24)]
+    options = {"on_unavailable": "allow", "retry_timeout": 2}
+
+    async def on_loop(url):
+        async with AsyncClient(url, **options) as client:
+
+            async def work(name):
+                async with client.acquire(name) as lease:
+                    return lease.degraded
+
+            return await asyncio.gather(*map(work, names))
+
+    def in_threads(url):
+        with ratequeue.Client(url, **options) as client, ThreadPoolExecutor(len(names)) as threads:
+
+            def work(name):
+                with client.acquire(name) as lease:
+                    return lease.degraded
+
+            return list(threads.map(work, names))
+
+    with Relay(ratequeue_node.url, delay=0.2) as relay:
+        assert not any(in_threads(relay.url) if kind == "threads" else asyncio.run(on_loop(relay.url)))
+
+
+def test_a_blocked_event_loop_is_not_an_outage(ratequeue_node, make, client):
+    name = make(slots=1)
+
+    async def run(url):
+        async with AsyncClient(url, on_unavailable="allow", retry_timeout=1) as other:
+            # One acquire in each stage: not yet sent, connecting, and waiting for its response.
+            tasks = []
+            for _ in range(10):
+                tasks.append(asyncio.create_task(other.acquire(name, timeout=0.5).open()))
+                await asyncio.sleep(0)
+            time.sleep(1.5)  # noqa: ASYNC251
+            return await asyncio.gather(*tasks, return_exceptions=True)
+
+    with client.acquire(name), Relay(ratequeue_node.url, delay=0.08) as relay:
+        assert {type(result) for result in asyncio.run(run(relay.url))} == {ratequeue.WaitTimeout}
+
+
+@pytest.mark.usefixtures("few_slots")
+@pytest.mark.parametrize("has_batches", [True, False])
+def test_parked_threads_share_their_polls(ratequeue_node, make, client, has_batches):
+    name, count = make(slots=1, queue=QUEUE), 24
+    with (
+        gateway(ratequeue_node.url) as gate,
+        ratequeue.Client(gate.url) as other,
+        ThreadPoolExecutor(count) as threads,
+    ):
+        if not has_batches:
+            gate.intercept = lambda seen: problem(404, "not-found") if seen.action == "acquire:batch" else None
+
+        def work():
+            with other.acquire(name, timeout=60) as lease:
+                return lease.fencing_token
+
+        def short_polls():
+            return sum(body["hold_ms"] == 0 for body in gate.bodies("acquire"))
+
+        with client.acquire(name):
+            done = [threads.submit(work) for _ in range(count)]
+            if has_batches:
+                sizes = lambda: [len(body["items"]) for body in gate.bodies("acquire:batch")]  # noqa: E731
+                eventually("all parked waiters are polled", lambda: sizes().count(count - 3) >= 3, 30)
+                assert short_polls() == count
+            else:
+                eventually("they poll for themselves", lambda: short_polls() > 3 * count, 30)
+                assert len(gate.bodies("acquire:batch")) <= 3, "only groups that formed before the first rejection"
+        assert len({each.result() for each in done}) == count
+
+
+@pytest.mark.usefixtures("few_slots")
+def test_a_group_survives_its_pollers_and_reports_every_ending(ratequeue_node, make):
+    name = make(slots=1, queue=QUEUE)
+
+    async def run():
+        async with AsyncClient(ratequeue_node.url) as client, client.acquire(name):
+
+            async def wait(timeout):
+                async with client.acquire(name, timeout=timeout):
+                    pass
+
+            async def enqueue(timeout=None):
+                tasks = [asyncio.create_task(wait(timeout)) for _ in range(5)]
+                await asyncio.sleep(0.3)
+                return tasks
+
+            head, cancelled, timed_out, last = await enqueue(), await enqueue(), await enqueue(1), await enqueue()
+            for task in cancelled:
+                task.cancel()
+            results = await asyncio.gather(*timed_out, return_exceptions=True)
+            assert {type(result) for result in results} == {ratequeue.WaitTimeout}
+
+            # The head of the queue keeps every slot, so only the group's poll can notice this.
+            ids = [lease["id"] async for lease in client.leases(name, "waiting")]
+            await client._send(wire.release(ids[-1], {}))
+            (ended,), _ = await asyncio.wait(last, timeout=20, return_when=asyncio.FIRST_COMPLETED)
+            assert isinstance(ended.exception(), ratequeue.LeaseLost)
+            for task in head + last:
+                task.cancel()
+            await asyncio.gather(*head, *last, *cancelled, return_exceptions=True)
+            assert (await client.stats(name))["queue_depth"] == 0
+
+    asyncio.run(run())
+    assert (polls.SLOTS.active, polls.SLOTS.parked) == (0, 0)
+
+
+def test_a_backlog_leaves_slots_for_other_queues():
+    slots = PollSlots(lambda: 100)
+    crowd, others = [Waiter("crowd") for _ in range(1000)], [Waiter("other") for _ in range(50)]
+    assert sum(slots.claim(waiter, rank) for rank, waiter in enumerate(crowd)) == 75
+    assert sum(slots.claim(waiter, rank) for rank, waiter in enumerate(others)) == 13
+    for rank, waiter in enumerate(crowd[:75]):
+        slots.claim(waiter, rank)
+    assert {sum(waiter.has_slot for waiter in queue) for queue in (crowd, others)} == {37, 38}
+    assert slots.claim(Waiter("third"), 0)
+
+
+def failing_among_others(failures, choice="allow"):
+    """Plays a node at which an acquire times out, while other acquires of its resource are granted."""
+
+    def play(send):
+        if send.request.headers["idempotency-key"] == "other" or len(played.sent) > 2 * failures:
+            return answer(send, HELD)
+        other = wire.acquire_request("r", 1, None, 5, None, "other", None)
+        played.run(played.core.open(other, flows.Attempt(), None))
+        return NoResponse(send.url, "timed out", unsent=False, timed_out=True)
+
+    played = Played(play, choice)
+    return played
+
+
+@pytest.mark.parametrize("choice", ["allow", "deny"])
+def test_there_is_no_outage_while_other_acquires_succeed(choice):
+    played = failing_among_others(7, choice)
+    assert not played.open().degraded
+    assert played.now > 1005
+
+
+@pytest.mark.parametrize(
+    ("timeout", "error", "by"), [(None, "WaitTimeout", 35), (4, "WaitTimeout", 10), (0, "Rejected", 4)]
+)
+def test_an_acquire_that_never_gets_through_fails_in_time(timeout, error, by):
+    played = failing_among_others(1000)
+    with pytest.raises(getattr(ratequeue, error), match="completing other acquires"):
+        played.open(timeout=timeout)
+    assert played.now < 1000 + by
+    assert len(played.background) == 1, "it may have been granted, so it is abandoned"
+
+
+def test_an_earlier_success_does_not_delay_the_fallback():
+    replies = iter([lambda send: answer(send, HELD)])
+    played = Played(lambda send: next(replies, lambda send: NoResponse(send.url, "", False, True))(send), "allow")
+    assert [played.open().degraded, played.open().degraded] == [False, True]
+    assert played.now < 1003.1
+
+
+def test_an_outage_is_logged_once_for_all_waiters(caplog):
+    async def run():
+        async with AsyncClient("http://127.0.0.1:1", on_unavailable="allow", retry_timeout=0.3) as client:
+
+            async def work():
+                async with client.acquire("r") as lease:
+                    return lease.degraded
+
+            return await asyncio.gather(*(work() for _ in range(50)))
+
+    assert all(asyncio.run(run()))
+    assert caplog.text.count("continuing without a limit") == 1
