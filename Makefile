@@ -190,11 +190,13 @@ dist: setup-system ## Build and test the release files in target/dist: tarball, 
 	scripts/dist/check.sh
 	scripts/dist/check-wheels.sh
 
-fix: ## Format the code and regenerate the OpenAPI document and the command and metrics references
+fix: ## Format the code and regenerate the OpenAPI document and the command, Python and metrics references
 	$(CARGO) fmt --all
 	scripts/check/python.sh --fix
 	$(CARGO) run --quiet -- openapi > docs/openapi.json
 	scripts/cli_reference.py target/debug/ratequeue > docs/reference/cli.md
+	sdk/python/install.sh
+	sdk/python/.venv/bin/python scripts/python_reference.py > docs/reference/python.md
 	UPDATE_GOLDENFILES=1 $(CARGO) test --quiet --lib telemetry::metrics
 
 golden: ## Rewrite the expected output of the golden scripts
