@@ -3,7 +3,7 @@
 
 Every block of a page that is marked sh or python is run, in order, in one shell. A command that stays in the foreground, like
 `make run`, has a terminal of its own; the next one is started after Ctrl-C there, as the page says. A block marked json or text that
-follows is what the one before must print: numbers of a text may differ, and so may times and rates in JSON; `...` stands for anything.
+follows is what the one before must print: durations in a text may differ, and so may times and rates in JSON; `...` stands for anything.
 
 Each page has a copy of this repository, in a network namespace where there is one, so that neither files nor ports are in the way.
 There the release build is made already: it is the program that is tested. CARGO=true keeps make from building it once more. What
@@ -42,7 +42,7 @@ BLOCK_SECONDS = 180
 END = "--- end of block"
 
 # What may differ from what is shown, and how: leases, for their ids have a log index in them; of JSON what depends on how fast
-# somebody types, and on when the nodes write entries of their own; of a text all numbers.
+# somebody types, and on when the nodes write entries of their own; of a text its durations.
 ANYTHING = (r"\.\.\.", ".*?")
 LEASE = (r"\b(?:local|us-east-1)\.[0-9a-z]{20}", r"(?:local|us-east-1)\.[0-9a-z]{20}")
 JSON_CHANGES = [
@@ -54,7 +54,7 @@ JSON_CHANGES = [
 ]
 # None was granted in the last 10 s.
 JSON_CHANGES.append((r'"wait_ms":\{[^}]*\}', r'"wait_ms":(?:null|\{[^}]*\})'))
-TEXT_CHANGES = [(r"\b[0-9a-f]{16}\b", "[0-9a-f]{16}"), (r"\b[0-9]+m?s\b", "(?:[0-9]+m?s|-)"), ("[0-9]+", "[0-9]+")]
+TEXT_CHANGES = [(r"\b[0-9a-f]{16}\b", "[0-9a-f]{16}"), (r"\b[0-9]+m?s\b", "(?:[0-9]+m?s|-)")]
 
 
 @dataclass
@@ -181,7 +181,7 @@ def run(page: str, where: Path, env: dict[str, str], scratch: Path) -> int:
     """Runs all blocks of a page; gives how many."""
     shell, terminal, said, count = Shell(where, env, scratch), None, None, 0
     try:
-        found = blocks((where / page).read_text())
+        found = [block for block in blocks((where / page).read_text()) if block.kind != "mermaid"]
         for block, following in zip(found, [*found[1:], Block(0, "", "")]):
             try:
                 if block.kind in ("json", "text"):

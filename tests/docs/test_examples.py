@@ -1,20 +1,19 @@
 """Runs the manual's examples against a real node, with the real SDKs and a mock provider on loopback.
 
-The `sh` and `python` blocks of a page run in order. A `text` or `json` block is the expected output of the one before.
+The pages share one node and run in reading order, as do their `sh` and `python` blocks. A `text` or `json` block is the
+expected output of the one before, with exact numbers, and a Python example that prints must be followed by one.
 Building, installing and the clusters of the quickstart are left to scripts/readme.py in the system tier.
 """
 
 import itertools
 import os
 import re
-import socket
 import sys
 from pathlib import Path
 
 import provider
 import pytest
 import readme
-from ratequeue.testing import Node
 
 ROOT = Path(__file__).parents[2]
 SETUP_LINE = re.compile(r"^(make |python3 -m venv |\. venv/|pip install |(export )?PATH=).*\n", re.MULTILINE)
@@ -28,17 +27,12 @@ PAGES = {
     "docs/concepts.md": 0,
     "docs/sharing.md": 0,
     "docs/pace.md": 0,
+    "docs/fast-grants.md": 0,
     "docs/recipes.md": 10,
+    "docs/troubleshooting.md": 0,
+    "docs/guarantees.md": 0,
     "docs/reference/input.md": 0,
 }
-
-
-@pytest.fixture
-def node(tmp_path):
-    node = Node(tmp_path)
-    node.start()
-    yield node
-    node.kill()
 
 
 @pytest.fixture
@@ -70,15 +64,10 @@ def shell(binary, node, account, tmp_path):
     shell.stop()
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
-
-
-def local_blocks(page, node, account):
+def local_blocks(page, node, account, port):
     """The page's blocks up to its first cluster, with every address replaced by one of this test."""
     text = PROVIDER_URL.sub(account.url, (ROOT / page).read_text())
-    text = text.replace("http://127.0.0.1:7600", node.url).replace("127.0.0.1:8787", f"127.0.0.1:{free_port()}")
+    text = text.replace("http://127.0.0.1:7600", node.url).replace("127.0.0.1:8787", f"127.0.0.1:{port}")
     blocks = list(itertools.takewhile(lambda block: "make cluster" not in block.text, readme.blocks(text)))
     for block in blocks:
         assert not re.search(r"https?://(?!127\.0\.0\.1:)", block.text), f"{page}:{block.line} names a remote host"
@@ -87,8 +76,8 @@ def local_blocks(page, node, account):
 
 
 @pytest.mark.parametrize(("page", "requests"), PAGES.items())
-def test_the_examples_run(page, requests, node, account, shell):
-    blocks = local_blocks(page, node, account)
+def test_the_examples_run(page, requests, node, account, shell, free_port):
+    blocks = local_blocks(page, node, account, free_port)
     assert blocks
     output = None
     for block, following in itertools.zip_longest(blocks, blocks[1:]):
@@ -101,5 +90,6 @@ def test_the_examples_run(page, requests, node, account, shell):
             pytest.fail(f"{page}:{block.line}: {error}", pytrace=False)
         if not following or following.kind not in OUTPUT_KINDS:
             assert "/problems/" not in output, f"{page}:{block.line} was rejected"
+            assert block.kind != "python" or not output.strip(), f"{page}:{block.line} does not show its output"
     counts = account.counts()
     assert (counts["requests"], counts["rejected"], counts["proxied"]) == (requests, 0, 0)

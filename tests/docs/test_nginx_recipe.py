@@ -1,0 +1,83 @@
+"""Runs the `auth_request` recipe in a real nginx, in front of a small application."""
+
+import os
+import shutil
+import socket
+import subprocess
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import httpx
+import pytest
+import readme
+
+NGINX = shutil.which("nginx", path=os.pathsep.join([os.environ["PATH"], "/usr/sbin"]))
+PAGE = Path(__file__).parents[2] / "docs/recipes.md"
+CONFIG = """
+daemon off; master_process off; pid nginx.pid;
+events {{}}
+http {{
+    access_log off;
+    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    server {{ listen 127.0.0.1:{port}; {locations} }}
+}}
+"""
+
+pytestmark = pytest.mark.skipif(not NGINX, reason="needs nginx, which `make setup-system` installs")
+
+
+class Echo(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@pytest.fixture
+def application():
+    with HTTPServer(("127.0.0.1", 0), Echo) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.fixture
+def visitor(binary, node, application, free_port, tmp_path):
+    """A client of an nginx that was set up by the recipe."""
+    create, locations = readme.blocks(PAGE.read_text().partition("## Limit your own API with nginx")[2])[:2]
+    env = {"PATH": str(binary.parent), "RATEQUEUE_URL": node.url}
+    subprocess.run(create.text, shell=True, env=env, check=True)
+    local = locations.text.replace("http://127.0.0.1:7600", node.url).replace("http://127.0.0.1:8080", application)
+    (tmp_path / "nginx.conf").write_text(CONFIG.format(port=free_port, locations=local))
+    with subprocess.Popen([NGINX, "-p", tmp_path, "-c", "nginx.conf", "-e", "stderr"]) as nginx:
+        try:
+            deadline = time.monotonic() + 30
+            while not is_listening(free_port):
+                assert nginx.poll() is None, "nginx exited"
+                assert time.monotonic() < deadline, "nginx did not start"
+                time.sleep(0.02)
+            with httpx.Client(base_url=f"http://127.0.0.1:{free_port}", trust_env=False, timeout=30) as client:
+                yield client
+        finally:
+            nginx.kill()
+
+
+def test_admits_the_quota_then_rejects_and_fails_closed(visitor, node):
+    # RateQueue would reject this body, query and origin, so they must reach only the application.
+    body = b"x" * 100_000
+    responses = [visitor.post("/a?b=c", content=body, headers={"Origin": "https://app.test"}) for _ in range(3)]
+
+    assert [response.status_code for response in responses] == [200, 200, 429]
+    assert responses[0].content == body
+    assert 0 < int(responses[2].headers["Retry-After"]) <= 61
+
+    node.stop()
+    assert visitor.post("/a").status_code == 503
