@@ -38,6 +38,7 @@ STREAM_CHUNKS = 4
 ENDPOINTS = {
     "/chat/completions": "openai",
     "/responses": "responses",
+    "/embeddings": "embeddings",
     "/messages": "anthropic",
     "enerateContent": "gemini",
 }

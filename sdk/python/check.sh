@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Checks the Python package. Without an argument, runs all three stages.
+# Checks the Python package. Without an argument, runs the first three stages.
 #
 #   check.sh lint    formatting, lints, types and generated code; needs no server
 #   check.sh test    the quick tests; needs no privileges
 #   check.sh slow    the tests marked slow; also needs redis-server, and Node.js for pyright
+#   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks
 #
 # Further arguments go to pytest. Needs CPython 3.11 or newer with venv, and PyPI when .venv is out of date.
 # The server binary is RATEQUEUE_BIN, else target/debug/ratequeue or target/release/ratequeue of this repository.
@@ -44,12 +45,20 @@ slow_tests() {
   .venv/bin/python -m pytest -p no:cacheprovider -m slow --numprocesses 3 --dist loadgroup "$@"
 }
 
+framework_tests() {
+  local uv=(.venv/bin/uv --quiet)
+  "${uv[@]}" venv --allow-existing --python .venv/bin/python .venv-frameworks
+  "${uv[@]}" pip install --python .venv-frameworks -r tests/frameworks/requirements.txt -e .
+  .venv-frameworks/bin/python -m pytest -p no:cacheprovider tests/frameworks "$@"
+}
+
 stage=${1:-all}
 [ $# -eq 0 ] || shift
 case $stage in
   lint) ./install.sh; lint ;;
   test) copy_server; ./install.sh; quick_tests "$@" ;;
   slow) copy_server; ./install.sh; slow_tests "$@" ;;
+  frameworks) copy_server; ./install.sh; framework_tests "$@" ;;
   all) copy_server; ./install.sh; lint; quick_tests; slow_tests ;;
-  *) echo "usage: check.sh [lint | test | slow] [pytest arguments]" >&2; exit 2 ;;
+  *) echo "usage: check.sh [lint | test | slow | frameworks] [pytest arguments]" >&2; exit 2 ;;
 esac

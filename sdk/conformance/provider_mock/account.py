@@ -73,7 +73,8 @@ class Account:
         for name, limit in self.limits.items():
             limit.charge(costs[name], now)
         self._cache.store(prompt, now)
-        usage.output = min(self._output(prompt, maximum, stream), maximum or LONGEST_OUTPUT)
+        if provider != "embeddings":
+            usage.output = min(self._output(prompt, maximum, stream), maximum or LONGEST_OUTPUT)
         return Admission(usage, counts == "usage", self._record(costs, now))
 
     def produce(self, admission: Admission, tokens: int) -> None:

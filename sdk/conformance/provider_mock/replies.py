@@ -34,9 +34,19 @@ def responses_reply(request: Json, texts: list[str], usage: Usage) -> tuple[Json
     counts = {"input_tokens": usage.input, "output_tokens": usage.output, "total_tokens": usage.input + usage.output}
     body = {**head, "status": "completed", "output": [item], "usage": counts}
     start = event({"type": "response.created", "response": {**head, "status": "in_progress", "output": []}})
+    empty = {**item, "status": "in_progress", "content": []}
+    start += event({"type": "response.output_item.added", "output_index": 0, "item": empty})
     delta = {"type": "response.output_text.delta", "item_id": "msg_1", "output_index": 0, "content_index": 0}
     parts = [event({**delta, "delta": t}) for t in texts]
-    return body, [start + parts[0], *parts[1:], event({"type": "response.completed", "response": body})]
+    end = event({"type": "response.output_item.done", "output_index": 0, "item": item})
+    return body, [start + parts[0], *parts[1:], end + event({"type": "response.completed", "response": body})]
+
+
+def embeddings_reply(request: Json, _: list[str], usage: Usage) -> tuple[Json, list[str]]:
+    inputs = request["input"] if isinstance(request.get("input"), list) else [""]
+    vectors = [{"object": "embedding", "index": n, "embedding": [0.6, 0.8]} for n in range(len(inputs))]
+    counts = {"prompt_tokens": usage.input, "total_tokens": usage.input}
+    return {"object": "list", "model": request.get("model"), "data": vectors, "usage": counts}, [""]
 
 
 def anthropic_reply(request: Json, texts: list[str], usage: Usage) -> tuple[Json, list[str]]:
@@ -61,19 +71,21 @@ def anthropic_reply(request: Json, texts: list[str], usage: Usage) -> tuple[Json
 
 
 def gemini_reply(request: Json, texts: list[str], usage: Usage) -> tuple[Json, list[str]]:
-    def candidates(text: str) -> Json:
-        return {"candidates": [{"content": {"role": "model", "parts": [{"text": text}]}}]}
+    def candidates(text: str, **fields: str) -> Json:
+        return {"candidates": [{"content": {"role": "model", "parts": [{"text": text}]}, **fields}]}
 
     total = usage.input + usage.output
     counts = {"promptTokenCount": usage.input, "candidatesTokenCount": usage.output, "totalTokenCount": total}
-    end = event({**candidates(""), "usageMetadata": counts})
-    return {**candidates("".join(texts)), "usageMetadata": counts}, [*(event(candidates(t)) for t in texts), end]
+    end = event({**candidates("", finishReason="STOP"), "usageMetadata": counts})
+    body = {**candidates("".join(texts), finishReason="STOP"), "usageMetadata": counts}
+    return body, [*(event(candidates(t)) for t in texts), end]
 
 
 REPLIES = {
     "openai": openai_reply,
     "azure": openai_reply,
     "responses": responses_reply,
+    "embeddings": embeddings_reply,
     "anthropic": anthropic_reply,
     "gemini": gemini_reply,
 }

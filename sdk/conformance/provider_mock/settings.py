@@ -23,6 +23,7 @@ PROVIDERS = {
     "openai": Provider(OPENAI_LIMITS, "bucket", "larger"),
     # In recordings, the Responses API charges the real input and does not reserve max_output_tokens.
     "responses": Provider(OPENAI_LIMITS, "bucket", "usage"),
+    "embeddings": Provider(OPENAI_LIMITS, "bucket", "usage"),
     "anthropic": Provider({"requests": 500, "input": 60_000, "output": 30_000}, "bucket", "usage"),
     # Azure and Gemini do not publish their algorithms. A sliding window is the strictest one.
     "azure": Provider(OPENAI_LIMITS, "window", "sum"),

@@ -11,9 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Callable, cast
 
+import provider
 import pytest
 from cluster import Cluster
 from nodes import AuthNode, TlsNode, with_auth, with_tls
+from setups import NewSetup, Setup
 
 import ratequeue
 from ratequeue.testing import Node, ratequeue_node
@@ -64,6 +66,18 @@ def make(client: ratequeue.Client) -> Callable[..., str]:
         return name
 
     return make
+
+
+@pytest.fixture(scope="module")
+def mock() -> Iterator[str]:
+    """The URL of the mock provider."""
+    with provider.serving() as url:
+        yield url
+
+
+@pytest.fixture
+def setup(mock: str, client: ratequeue.Client) -> NewSetup:
+    return lambda **settings: Setup(mock, client, **settings)
 
 
 @pytest.fixture

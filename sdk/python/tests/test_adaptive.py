@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any, Callable, Optional
 
 import httpx
-import provider
 import pytest
 from cluster import Cluster
 from gateway import Gateway, Reply, Seen, gateway, problem
-from test_wrap import CHAT, PATH, SDKS, NewSetup, Setup, chat
+from setups import NewSetup
+from test_wrap import CHAT, PATH, SDKS, chat
 from waiting import eventually
 
 import ratequeue
@@ -27,17 +27,6 @@ from ratequeue.testing import Node
 Make = Callable[..., str]
 TPM = {"tpm": {"kind": "rate", "quota": 10_000, "window_ms": 600_000}}
 SEEN: ratequeue.Observation = {"remaining": 1000, "limit": 5000, "reset_ms": 60_000}
-
-
-@pytest.fixture(scope="module")
-def mock() -> Iterator[str]:
-    with provider.serving() as url:
-        yield url
-
-
-@pytest.fixture
-def setup(mock: str, client: ratequeue.Client) -> NewSetup:
-    return lambda **settings: Setup(mock, client, **settings)
 
 
 @pytest.mark.parametrize(

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
 from typing import Any
 
 import httpx
-import provider
 import pytest
 import requests
 from cluster import nowhere
 from gateway import gateway, problem
 from requests.adapters import HTTPAdapter
-from test_wrap import CHAT, MESSAGES, PATH, SDKS, NewSetup, Sdk, Setup, chat, done, each_library, each_sdk
+from setups import NewSetup, Setup
+from test_wrap import CHAT, MESSAGES, PATH, SDKS, Sdk, chat, done, each_library, each_sdk
 from waiting import eventually
 
 import ratequeue
@@ -22,17 +21,6 @@ from ratequeue.testing import Node
 
 NO_TOKENS = {"input": 0, "output": 0}
 LONG = [{"role": "user", "content": "word" * 5000}]
-
-
-@pytest.fixture(scope="module")
-def mock() -> Iterator[str]:
-    with provider.serving() as url:
-        yield url
-
-
-@pytest.fixture
-def setup(mock: str, client: ratequeue.Client) -> NewSetup:
-    return lambda **settings: Setup(mock, client, **settings)
 
 
 def events(*data: Any, **headers: str) -> dict[str, Any]:

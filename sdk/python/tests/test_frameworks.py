@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
 from typing import Any
 
 import anthropic
@@ -43,12 +42,6 @@ def pydantic_ai(url: str, limit: Any) -> str:
             return (await agent.run("Hello")).output
 
     return asyncio.run(run())
-
-
-@pytest.fixture(scope="module")
-def mock() -> Iterator[str]:
-    with provider.serving() as url:
-        yield url
 
 
 @pytest.mark.parametrize("greet", [langchain, pydantic_ai])

@@ -23,12 +23,6 @@ HOURLY = {"calls": {"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost"
 MONTHLY = {"calls": {"kind": "rate", "quota": 2, "period": "month", "time_zone": "Asia/Tokyo", "cost": "one"}}
 
 
-@pytest.fixture(scope="module")
-def mock():
-    with provider.serving() as url:
-        yield url
-
-
 def test_a_new_lane_overtakes_a_backlog(ratequeue_node, client, make):
     name, order = make(), []
 

@@ -8,10 +8,8 @@ from __future__ import annotations
 import asyncio
 import gc
 import inspect
-import itertools
 import logging
 import pickle
-from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Any, Callable
@@ -20,12 +18,12 @@ import anthropic
 import httpx
 import httpx2
 import openai
-import provider
 import pytest
 import requests
 from cluster import nowhere
 from google import genai
 from requests.adapters import HTTPAdapter
+from setups import NewSetup, Setup
 from urllib3.util import Retry
 from waiting import eventually
 
@@ -41,48 +39,6 @@ CHAT = {"model": "m", "messages": MESSAGES, "max_tokens": 100}
 PATH = "/v1/chat/completions"
 BUSY = {"status": 503, "headers": {"retry-after-ms": "1"}}
 ONE_CALL = {"requests": 1, "input": 10, "output": 20}
-_numbers = itertools.count()
-
-
-@pytest.fixture(scope="module")
-def mock() -> Iterator[str]:
-    with provider.serving() as url:
-        yield url
-
-
-class Setup:
-    """A mock account that generates 20 tokens, and a resource whose limits record what was charged."""
-
-    def __init__(self, mock: str, client: ratequeue.Client, quota: int = 100, **settings: Any) -> None:
-        self.client = client
-        self.account = provider.Account(mock, **{"output": 20, "latency_s": 0, "token_s": 0, **settings})
-        self.url = self.account.url
-        self.name = f"wrap-{next(_numbers)}/m"
-        # Rate-limit headers do not apply to an hour's window, so these limits count only leases and usage.
-        limits: Any = {
-            name: {"kind": "rate", "quota": units, "window_ms": 3_600_001, "cost": cost}
-            for name, cost, units in (("requests", "one", quota), ("input", "input", 9999), ("output", "output", 9999))
-        }
-        client.resources.put(self.name, {"limits": limits})
-
-    def wrap(self, target: Any, **options: Any) -> Any:
-        return ratequeue.wrap(target, self.name.replace("/m", "/{model}"), client=self.client, **options)
-
-    def stats(self) -> Any:
-        return self.client.stats(self.name)
-
-    def charged(self) -> dict[str, int]:
-        stats = self.stats()
-        assert stats["held"] == 0
-        return {name: limit["used"] for name, limit in stats["limits"].items()}
-
-
-NewSetup = Callable[..., Setup]
-
-
-@pytest.fixture
-def setup(mock: str, client: ratequeue.Client) -> NewSetup:
-    return lambda **settings: Setup(mock, client, **settings)
 
 
 async def done(result: Any) -> Any:

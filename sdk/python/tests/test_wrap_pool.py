@@ -8,10 +8,9 @@ import asyncio
 import anthropic
 import httpx
 import openai
-import provider
 import pytest
 from cluster import nowhere
-from test_wrap import CHAT, ONE_CALL, SDKS, Setup, chat, close, done, drain
+from test_wrap import CHAT, ONE_CALL, SDKS, chat, close, done, drain
 
 import ratequeue
 from ratequeue._sync import pool as blocking
@@ -21,16 +20,9 @@ BROKEN = {"status": 500}
 POOLED = {name: sdk for name, sdk in SDKS.items() if "gemini" not in name}
 
 
-@pytest.fixture(scope="module")
-def mock():
-    with provider.serving() as url:
-        yield url
-
-
-@pytest.fixture
-def setup(mock, client, monkeypatch):
+@pytest.fixture(autouse=True)
+def short_backoff(monkeypatch):
     monkeypatch.setattr(blocking, "BACKOFF_MIN", 0.001)
-    return lambda **settings: Setup(mock, client, **settings)
 
 
 def pooled(*setups, make=SDKS["openai"].make, **options):

@@ -4,8 +4,9 @@ import type { Deployment } from "./deployments.js";
 import { Blocked, ConfigurationError } from "./errors.js";
 import { Estimator } from "./estimator.js";
 import { Fallback } from "./fallback.js";
-import { type Fetch, type FetchOptions, limitedFetch } from "./fetch.js";
+import { type Fetch, type FetchOptions, type Layer, limitedFetch } from "./fetch.js";
 import { Holder, holders } from "./holder.js";
+import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
 import { BackgroundReleases } from "./releases.js";
 import { Reports } from "./reports.js";
@@ -93,9 +94,19 @@ export class RateQueue implements AsyncDisposable {
    * on to another after a 408, 429, 5xx or connection error.
    */
   fetch(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions = {}): Fetch {
-    const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
-    const context = { acquire, cluster: this.#cluster, cache: this.#cache, estimator: this.#estimator };
-    return limitedFetch(context, resource, options);
+    const layer = this.#layer(resource, options);
+    return (input, init) => layer(globalThis.fetch, input, init);
+  }
+
+  /**
+   * Limits every request of the global `fetch` below some URLs, as `fetch` does. `resources` has the
+   * resource names by URL prefix, and the longest prefix wins.
+   *
+   * Call it before you create the clients of `openai` and `@anthropic-ai/sdk`, which keep the
+   * `fetch` that they find.
+   */
+  install(resources: Readonly<Record<string, string>>, options: FetchOptions = {}): Installation {
+    return install(resources, (resource) => this.#layer(resource, options));
   }
 
   /** Cancels waiting acquires, releases held leases and closes the connections. */
@@ -109,6 +120,12 @@ export class RateQueue implements AsyncDisposable {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  #layer(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions): Layer {
+    const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
+    const context = { acquire, cluster: this.#cluster, cache: this.#cache, estimator: this.#estimator };
+    return limitedFetch(context, resource, options);
   }
 
   async #open(resource: Target, options: AcquireOptions): Promise<Lease> {

@@ -12,6 +12,7 @@ import {
   Unavailable,
 } from "./errors.js";
 import { type Context, type Job, type Route, run } from "./job.js";
+import { marksOf, sendMarked } from "./marks.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
 import { detect, errorBody, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint } from "./providers/request.js";
@@ -33,12 +34,15 @@ const OPTIONS =
   "provider load fetch priority lane ttlMs timeoutMs metadata onUnavailable patienceMs onWait".split(" ");
 const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane"];
 
+/** A limited `fetch` that sends through `inner`, unless its options name another function. */
+export type Layer = (inner: Fetch, ...request: Parameters<Fetch>) => Promise<Response>;
+
 /** @internal */
 export function limitedFetch(
   context: Context,
   target: string | Readonly<Record<string, Deployment>>,
   options: FetchOptions,
-): Fetch {
+): Layer {
   checkOptions(options, OPTIONS);
   const members = isObject(target) ? membersOf(target) : [];
   const templates = isObject(target) ? Object.keys(target) : [checkTemplate(target)];
@@ -46,8 +50,14 @@ export function limitedFetch(
   const fixedProvider = name === undefined ? undefined : providerNamed(name);
   const needsModel = templates.some((template) => template.includes("{model}"));
 
-  return async (input, given = {}) => {
-    const send = customFetch ?? globalThis.fetch;
+  const leaseMarks = (resource: string) => context.cluster.settings.urls.map((node) => `${node} ${resource}`);
+
+  const layer: Layer = async (inner, input, maybeInit) => {
+    const given = maybeInit ?? {};
+    const outer = marksOf(given);
+    if (outer.includes(layer)) return inner(input, given);
+    const send = (to: Parameters<Fetch>[0], init: RequestInit, leased?: string) =>
+      sendMarked(customFetch ?? inner, to, init, [...outer, layer, ...(leased ? leaseMarks(leased) : [])]);
     const request = typeof input === "object" && "url" in input ? input : undefined;
     const url = new URL(request?.url ?? String(input));
     // The OpenAI and Anthropic SDKs fetch `data:,` to test for FormData support.
@@ -77,11 +87,16 @@ export function limitedFetch(
     if (needsModel && !model) return send(input, init);
 
     const fill = (template = "") => template.replaceAll("{model}", () => model?.name ?? "");
-    const route = (template: string | undefined, to: Endpoint, sendOnce: () => Promise<Response>): Route => ({
+    const route = (
+      template: string | undefined,
+      endpoint: Endpoint,
+      to: Parameters<Fetch>[0],
+      toInit: RequestInit,
+    ): Route => ({
       resource: fill(template),
-      endpoint: to,
-      prompt: to.prompt(body),
-      send: sendOnce,
+      endpoint,
+      prompt: endpoint.prompt(body),
+      send: () => send(to, toInit, fill(template)),
     });
     const load = typeof customLoad === "function" ? customLoad({ method, url, body: body.json }) : customLoad;
     const signal = given.signal ?? request?.signal;
@@ -107,20 +122,22 @@ export function limitedFetch(
       if (source) init.headers = source.adopt(source, url, headers).headers;
       if (!source || !endpoint.kind) {
         // A request that generates nothing may refer to a file or a batch of its deployment.
-        job.routes = [route(source?.template ?? templates[0], endpoint, () => send(input, init))];
+        job.routes = [route(source?.template ?? templates[0], endpoint, input, init)];
       } else {
         const repeatable = { ...init, method, body: init.body ?? body.text ?? null, signal: signal ?? null };
         job.routes = members.map((member) => {
           const moved = member.adopt(source, url, headers);
-          const sendOnce = () => send(moved.url.href, { ...repeatable, headers: moved.headers });
-          return route(member.template, endpointOf(moved.url), sendOnce);
+          const movedInit = { ...repeatable, headers: moved.headers };
+          return route(member.template, endpointOf(moved.url), moved.url.href, movedInit);
         });
       }
     } catch (error) {
       return reject(error);
     }
-    return run(context, job, reject);
+    const isLeased = ({ resource }: Route) => leaseMarks(resource).some((mark) => outer.includes(mark));
+    return job.routes.find(isLeased)?.send() ?? run(context, job, reject);
   };
+  return layer;
 }
 
 function checkTemplate(template: string): string {

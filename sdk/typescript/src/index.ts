@@ -17,6 +17,7 @@ export {
   WaitTimeout,
 } from "./errors.js";
 export type { Fetch, FetchOptions } from "./fetch.js";
+export type { Installation } from "./install.js";
 export type { Lease } from "./lease.js";
 export { presets } from "./presets.js";
 export type { Resources } from "./resources.js";

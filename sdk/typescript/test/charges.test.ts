@@ -143,17 +143,17 @@ describe("charges", { concurrency: 4 }, () => {
   test("attempts that were never sent use no tokens, but one without a response keeps its load", async (t) => {
     const { rq } = await setUp(t, "unsent");
     const fetch = rq.fetch("unsent");
-    const hangsUp = await serve(t, (request) => request.socket.destroy());
+    const disconnects = await serve(t, (request) => request.socket.destroy());
     // A closed port, a port that fetch does not allow, and TLS to a server that has none.
-    for (const base of ["http://127.0.0.1:2", NOWHERE, hangsUp.replace("http", "https")]) {
+    for (const base of ["http://127.0.0.1:2", NOWHERE, disconnects.replace("http", "https")]) {
       await assert.rejects(openai(fetch, base).chat.completions.create(chat), OpenAI.APIConnectionError);
     }
     assert.deepEqual(await usedWhenIdle(rq, "unsent"), { calls: 3, input: 0, output: 0 });
-    await assert.rejects(openai(fetch, hangsUp).chat.completions.create(chat), OpenAI.APIConnectionError);
+    await assert.rejects(openai(fetch, disconnects).chat.completions.create(chat), OpenAI.APIConnectionError);
     assert.deepEqual(await usedWhenIdle(rq, "unsent"), { calls: 4, input: 10, output: 200 });
   });
 
-  test("a rejected request uses no tokens, whoever gave its load", async (t) => {
+  test("a rejected request uses no tokens, with an estimated or an explicit load", async (t) => {
     const { rq } = await setUp(t, "rejected", { limits: { tokens: daily("load") } });
     const provider = await account("rejected", { script: [400, 401, 403].map((status) => ({ status })) });
     for (const load of [undefined, 700, { input: 300, output: 400 }]) {

@@ -22,8 +22,9 @@ async function join<T>(stream: AsyncIterable<T>, textOf: (chunk: T) => string | 
   return all;
 }
 
+/** Without a `fetch`, the SDK uses the global one. */
 type Generate = (
-  fetch: Fetch,
+  fetch: Fetch | undefined,
   baseURL: string,
   stream: boolean,
   maxTokens?: number,
@@ -43,7 +44,11 @@ const openai =
 const vercel =
   (sdk: typeof ai6, model: (fetch: Fetch, baseURL: string) => unknown): Generate =>
   async (fetch, base, stream, maxOutputTokens = 500) => {
-    const options = { model: model(fetch, `${base}/v1`) as ai6.LanguageModel, prompt, maxOutputTokens };
+    const options = {
+      model: model(fetch as Fetch, `${base}/v1`) as ai6.LanguageModel,
+      prompt,
+      maxOutputTokens,
+    };
     return stream ? join(sdk.streamText(options).textStream, String) : (await sdk.generateText(options)).text;
   };
 

@@ -2,7 +2,7 @@
 
     import ratequeue
 
-    openai_client = ratequeue.wrap(OpenAI(), "openai/gpt-4o")
+    ratequeue.install({"https://api.openai.com": "openai/{model}"})
 
     with ratequeue.acquire("partner-api") as lease:
         ...
@@ -39,6 +39,7 @@ from ._sync.lease import Acquire, Lease
 from ._version import __version__
 from ._wrap.clients import wrap, wrap_pool
 from ._wrap.context import options
+from ._wrap.install import Installation, install
 from .errors import (
     AuthError,
     ConfigurationError,
@@ -62,6 +63,7 @@ __all__ = [
     "Conflict",
     "Duration",
     "FeedbackSettings",
+    "Installation",
     "LaneChanges",
     "LaneSettings",
     "Lease",
@@ -89,6 +91,7 @@ __all__ = [
     "acquire",
     "current_lease",
     "exit_on_signals",
+    "install",
     "limited",
     "local",
     "options",

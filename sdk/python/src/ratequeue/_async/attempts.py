@@ -7,6 +7,7 @@ from typing import Any, Optional
 
 from .._core.log import warn_once
 from .._providers.response import ProviderResponse
+from .._wrap import context
 from .._wrap.policy import Attempt
 from ..errors import AuthError, LoadTooLarge, NotFound
 from .client import AsyncClient
@@ -17,7 +18,9 @@ RECAPS_MAX = 3
 
 
 async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
-    """Acquires the lease of an attempt. Returns None if the request is sent without one."""
+    """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
+    if context.is_leased(client._core.settings.urls, attempt.resource):
+        return None
     try:
         return (await acquire_any(client, [attempt], attempt.options))[1]
     except (NotFound, AuthError) as error:

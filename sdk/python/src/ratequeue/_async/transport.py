@@ -1,131 +1,24 @@
-"""Transports for httpx and httpx2 that hold a lease for each request."""
+"""The public transport for httpx and httpx2, which holds a lease for each request."""
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 
 import httpx
 
 from .. import _limited
 from .._core.wire import Load
-from .._providers.exchange import Ending
-from .._wrap import context, httpx_like
-from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
-from ..errors import ConfigurationError, RateQueueError
-from . import attempts
+from .._wrap import httpx_like
+from .._wrap.policy import Policy
+from ..errors import ConfigurationError
+from . import leased
 from .client import AsyncClient
-from .functions import shared
-from .lease import Lease
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 LoadOfRequest = Union[Load, Callable[[httpx.Request], Load]]
 """A load, or a function of the request that returns one."""
-
-
-class _LeasedStream:
-    """A response body that is inspected as it passes through, and releases its lease when it ends."""
-
-    def __init__(self, stream: Any, tee: httpx_like.Tee, attempt: Attempt, lease: Lease) -> None:
-        self._stream = stream
-        self._tee = tee
-        self._attempt = attempt
-        self._lease = lease
-        self._unread = True
-
-    async def __aiter__(self) -> AsyncIterator[bytes]:
-        self._unread = False
-        try:
-            async for part in self._stream:
-                self._tee.feed(part)
-                self._attempt.report_early(self._lease)
-                yield part
-        except Exception:
-            await self._release("broken")
-            raise
-        await self._release("eof")
-
-    async def aclose(self) -> None:
-        try:
-            try:
-                await self._read_discarded_error()
-            finally:
-                await self._stream.aclose()
-        finally:
-            await self._release("closed")
-
-    async def _read_discarded_error(self) -> None:
-        """Reads an error that an SDK closes unread before a retry: only its body shows whether to pause."""
-        response = self._attempt.exchange.response
-        if not (self._unread and response is not None and response.needs_error_body):
-            return
-        self._unread = False
-        size = 0
-        with contextlib.suppress(Exception):
-            async for part in self._stream:
-                self._tee.feed(part)
-                size += len(part)
-                if size > ERROR_BODY_MAX:
-                    break
-
-    async def _release(self, ending: Ending) -> None:
-        self._attempt.finish(self._lease, ending)
-        await self._lease._release(wait=False)
-
-
-async def _send(policy: Policy, transport: Any, request: Any) -> Any:
-    if policy.pooled and (handed := context.handed.get()):
-        planned, granted = handed.pop()
-        return await _exchange(policy.client(AsyncClient, shared), planned, granted, transport, request)
-    try:
-        attempt = httpx_like.attempt(policy, request)
-        lease = None if attempt is None else await attempts.acquire(policy.client(AsyncClient, shared), attempt)
-    except RateQueueError as error:
-        httpx_like.prevent_sdk_retry(error, policy, request)
-        raise
-    if attempt is None or lease is None:
-        return await transport.handle_async_request(request)
-    return await _exchange(policy.client(AsyncClient, shared), attempt, lease, transport, request)
-
-
-async def _exchange(client: AsyncClient, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
-    """Sends a request under a lease, which is released when the response ends."""
-    response = None
-    try:
-        response = await transport.handle_async_request(request)
-        reader = await attempts.receive(client, attempt, lease, response.status_code, response.headers)
-        if not response.is_closed:
-            stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).AsyncByteStream)
-            response.stream = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
-            return response
-        # The transport has already read the body, as caches and mock transports do.
-        reader.feed(response.content)
-    except BaseException as error:
-        attempt.finish(lease, httpx_like.ending(error, request))
-        await lease._release(wait=False)
-        if response is not None:
-            await response.aclose()
-        raise
-    attempt.finish(lease, "eof")
-    await lease._release(wait=False)
-    return response
-
-
-class AsyncLeasedTransport:
-    """Limits one transport of a wrapped client."""
-
-    def __init__(self, policy: Policy, transport: Any) -> None:
-        self._policy = policy
-        self._transport = transport
-
-    async def handle_async_request(self, request: Any) -> Any:
-        return await _send(self._policy, self._transport, request)
-
-    async def aclose(self) -> None:
-        await self._transport.aclose()
 
 
 class AsyncRateQueueTransport(httpx.AsyncBaseTransport):
@@ -137,6 +30,8 @@ class AsyncRateQueueTransport(httpx.AsyncBaseTransport):
     in responses is reported. ``transport``: sends the requests, so ``proxy``, ``verify``, ``http2`` and ``limits`` belong on
     it; the default honors the proxy environment variables. The other arguments are those of :func:`ratequeue.wrap`.
     """
+
+    _takes_leases = True
 
     def __init__(
         self,
@@ -156,7 +51,7 @@ class AsyncRateQueueTransport(httpx.AsyncBaseTransport):
         return {**vars(self), "_default_clients": {}}
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        response: httpx.Response = await _send(self._policy, self._inner(request), request)
+        response: httpx.Response = await leased.send(self._policy, self._inner(request), request)
         return response
 
     def _inner(self, request: Any) -> Any:

@@ -21,7 +21,7 @@ def error_in(event: Mapping[str, Any], status: int) -> Optional[Mapping[str, Any
 
 
 def status_of(error: Mapping[str, Any]) -> int:
-    """Returns the status that an error inside a 2xx response would have had by itself."""
+    """Returns the HTTP status that corresponds to an error inside a 2xx response."""
     shapes = data()["errors"]
     stated = (value for value in select(error, *shapes["status"]) if type(value) is int and 400 <= value < 600)
     named = (each["status"] for each in shapes["statuses"] if contains(error, shapes["names"], each["contains"]))

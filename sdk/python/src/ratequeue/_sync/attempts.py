@@ -8,6 +8,7 @@ from typing import Any, Optional
 
 from .._core.log import warn_once
 from .._providers.response import ProviderResponse
+from .._wrap import context
 from .._wrap.policy import Attempt
 from ..errors import AuthError, LoadTooLarge, NotFound
 from .client import Client
@@ -18,7 +19,9 @@ RECAPS_MAX = 3
 
 
 def acquire(client: Client, attempt: Attempt) -> Optional[Lease]:
-    """Acquires the lease of an attempt. Returns None if the request is sent without one."""
+    """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
+    if context.is_leased(client._core.settings.urls, attempt.resource):
+        return None
     try:
         return (acquire_any(client, [attempt], attempt.options))[1]
     except (NotFound, AuthError) as error:

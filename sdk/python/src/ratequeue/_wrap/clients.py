@@ -61,7 +61,7 @@ def wrap(
     if limit is None:
         raise ConfigurationError(
             f"cannot wrap {type(target).__module__}.{type(target).__qualname__}: expected a client of openai, anthropic, "
-            "google-genai, httpx or httpx2, or a requests.Session. For a framework, wrap the client that you pass to it"
+            "google-genai, httpx or httpx2, or a requests.Session. For a framework or boto3, use ratequeue.install"
         )
     wrapped: T = limit(target, policy)
     return wrapped
@@ -154,8 +154,8 @@ class _Borrowed:
 
 def _limit_httpx(original: Any, policy: Policy) -> Any:
     # Imported on first use, to keep httpx out of "import ratequeue".
-    from .._async.transport import AsyncLeasedTransport
-    from .._sync.transport import LeasedTransport
+    from .._async.leased import AsyncLeasedTransport
+    from .._sync.leased import LeasedTransport
 
     library = httpx_like.library(original)
     if library is None:
@@ -168,6 +168,7 @@ def _limit_httpx(original: Any, policy: Policy) -> Any:
     finalized = hasattr(original, "__del__") and not isinstance(original, _Borrowed)
     clone = shallow_copy(original, httpx_like.subclass(_Borrowed, type(original)) if finalized else None)  # type: ignore[arg-type]
     clone._ratequeue_original = original  # Its finalizer must not run while the copy is in use.
+    clone._ratequeue_policies = (policy, *getattr(original, "_ratequeue_policies", ()))
     clone._transport = leased(policy, original._transport)
     clone._mounts = {pattern: inner and leased(policy, inner) for pattern, inner in original._mounts.items()}
     clone._headers = original._headers.copy()
@@ -196,7 +197,21 @@ def _limit_requests(original: Any, policy: Policy) -> Any:
 
 def _limit_openai(original: Any, policy: Policy) -> Any:
     policy.sdk = "azure" if _is_instance(original, "openai", ("AzureOpenAI", "AsyncAzureOpenAI")) else "openai"
-    return _sdk_copy(original, http_client=_limit_httpx(original._client, policy))
+    return _limit_copies(_sdk_copy(original, http_client=_limit_httpx(original._client, policy)), policy)
+
+
+def _limit_copies(limited: Any, policy: Policy) -> Any:
+    """Keeps the copies of a limited SDK client limited, also those that get another HTTP client."""
+    plain_copy = limited.copy
+
+    def limited_copy(**changes: Any) -> Any:
+        http = changes.get("http_client")
+        if http is not None and policy not in getattr(http, "_ratequeue_policies", ()):
+            changes["http_client"] = _limit_httpx(http, policy)
+        return _limit_copies(plain_copy(**changes), policy)
+
+    limited.copy = limited.with_options = limited_copy
+    return limited
 
 
 def _sdk_copy(original: Any, **changes: Any) -> Any:
@@ -210,7 +225,7 @@ def _sdk_copy(original: Any, **changes: Any) -> Any:
 
 def _limit_anthropic(original: Any, policy: Policy) -> Any:
     policy.sdk = "anthropic"
-    return original.copy(http_client=_limit_httpx(original._client, policy))
+    return _limit_copies(original.copy(http_client=_limit_httpx(original._client, policy)), policy)
 
 
 def _limit_genai(original: Any, policy: Policy) -> Any:

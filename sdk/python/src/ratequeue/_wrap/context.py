@@ -1,8 +1,8 @@
-"""Acquire options that apply to the wrapped calls of the current thread or task."""
+"""The state of the current thread or task: its acquire options, and the leases of the request that it is sending."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from types import MappingProxyType
@@ -16,11 +16,12 @@ if TYPE_CHECKING:
 current: ContextVar[Mapping[str, Any]] = ContextVar("ratequeue_options", default=MappingProxyType({}))
 handed: ContextVar[Optional[list[Any]]] = ContextVar("ratequeue_handed", default=None)
 """The attempt and the lease that a pool has acquired for the next request. The transport takes them out of the list."""
+_passed: ContextVar[Sequence[object]] = ContextVar("ratequeue_passed", default=())
 
 
 @contextmanager
 def options(**overrides: Unpack[_limited.Options]) -> Iterator[None]:
-    """Overrides the acquire options of wrapped clients and adapters, for the requests sent inside the block.
+    """Overrides the acquire options of ``install``, wrapped clients and adapters, for the requests sent inside the block.
 
         with ratequeue.options(lane=tenant_id, priority=2):
             client.chat.completions.create(...)
@@ -32,3 +33,29 @@ def options(**overrides: Unpack[_limited.Options]) -> Iterator[None]:
         yield
     finally:
         current.reset(token)
+
+
+@contextmanager
+def sending(policy: object, nodes: Iterable[str] = (), resource: Optional[str] = None) -> Iterator[None]:
+    """Tells the inner layers of a request that ``policy`` has been applied, and which lease it took, if any.
+
+    One request may pass a wrapped client, the hook of httpx and the hook of aiohttp. Only the first takes a lease of a resource.
+    """
+    passed = [*_passed.get(), policy, *((node, resource) for node in nodes)]
+    token = _passed.set(passed)
+    try:
+        yield
+    finally:
+        _passed.reset(token)
+        # A task that was started meanwhile has inherited the list, and its later requests are its own.
+        passed.clear()
+
+
+def has_passed(policy: object) -> bool:
+    return policy in _passed.get()
+
+
+def is_leased(nodes: Iterable[str], resource: str) -> bool:
+    """Returns True if an outer layer holds a lease of this resource, from a cluster with one of these nodes."""
+    passed = _passed.get()
+    return any((node, resource) in passed for node in nodes)

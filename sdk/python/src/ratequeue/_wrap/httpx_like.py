@@ -28,10 +28,12 @@ def subclass(mixin: type[Any], base: type[Any]) -> type[Any]:
 
 
 def attempt(policy: Policy, request: Any) -> Optional[Attempt]:
+    httpx = library(request)
     try:
         body = request.content
-    except library(request).RequestNotRead:  # A streamed upload, which must not be consumed here.
-        body = b""
+    except httpx.RequestNotRead:
+        # A redirected request has its bytes only as a stream. Any other stream is an upload that must not be consumed here.
+        body = b"".join(request.stream) if isinstance(request.stream, httpx.ByteStream) else b""
     return policy.attempt(request, request.method, str(request.url), body, _form_model(request.stream))
 
 
@@ -46,7 +48,14 @@ def ending(error: BaseException, request: Any) -> Ending:
     """Returns how an exception from a transport ends an exchange."""
     httpx = library(request)
     unsent = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError, httpx.UnsupportedProtocol)
-    return "unsent" if isinstance(error, unsent) else "broken" if isinstance(error, Exception) else "closed"
+    # A RateQueueError is from the acquire of an inner layer.
+    return (
+        "unsent"
+        if isinstance(error, (*unsent, RateQueueError))
+        else "broken"
+        if isinstance(error, Exception)
+        else "closed"
+    )
 
 
 def prevent_sdk_retry(error: RateQueueError, policy: Policy, request: Any) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import io
+import re
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Optional
+from typing import Any, NamedTuple, Optional
 
 from .. import _limited
 from .._core.flows import Core
@@ -23,10 +25,29 @@ from . import context
 MODEL = "{model}"
 ERROR_BODY_MAX = 64 << 10
 """Bytes that are read of an error body that the application discards."""
+_SDK_AGENT = re.compile("(?:Async)?(?:Azure)?(OpenAI|Anthropic)")
+
+
+class Request(NamedTuple):
+    """The argument of a function for ``load`` or ``lane``, for the libraries that have no request object."""
+
+    method: str
+    url: str
+    headers: Mapping[str, Any]
+    content: bytes
+
+
+def content_of(body: Any) -> bytes:
+    """Returns a request body that is in memory. A file or an iterator must not be consumed, and counts as empty."""
+    if isinstance(body, io.BytesIO):
+        return body.getvalue()[body.tell() :]
+    if isinstance(body, str):
+        return body.encode("utf-8", "surrogatepass")
+    return bytes(body) if isinstance(body, (bytes, bytearray, memoryview)) else b""
 
 
 class Policy:
-    """The settings of one wrapped client or adapter."""
+    """The settings of one wrapped client, adapter or installed URL."""
 
     def __init__(
         self,
@@ -56,6 +77,8 @@ class Policy:
         """The provider of the wrapped SDK, if there is one."""
         self.pooled = False
         """True for a member of a pool, which may be handed the lease for a request."""
+        self.installed = False
+        """True for a URL of ``install``, where only a request's headers show which SDK sent it."""
 
     def client(self, kind: type[Any], shared: Any) -> Any:
         """Returns the RateQueue client of a kind, blocking or asyncio. ``shared`` returns that kind's shared client."""
@@ -65,10 +88,12 @@ class Policy:
             return self._client
         return self._client._as_async() if hasattr(self._client, "_as_async") else self._client._as_sync()
 
-    def provider(self, url: str) -> str:
+    def provider(self, url: str, user_agent: str = "") -> str:
         if self._provider is not None:
             return self._provider
         detected = profiles.detect(url)
+        if self.installed and detected == "http" and (sdk := _SDK_AGENT.match(user_agent)):
+            return sdk[1].lower()
         # The URL may refine an SDK's provider, as for Groq behind the OpenAI SDK.
         return detected if self.sdk is None or (self.sdk == "openai" and detected in ("azure", "groq")) else self.sdk
 
@@ -76,7 +101,8 @@ class Policy:
         self, original: Any, method: str, url: str, body: bytes, form_model: Optional[str] = None
     ) -> Optional[Attempt]:
         """Plans one HTTP attempt. Returns None if the resource name needs a model and the request has none."""
-        request = ProviderRequest(profiles.named(self.provider(url)), method, url, body, form_model)
+        profile = profiles.named(self.provider(url, str(original.headers.get("user-agent", ""))))
+        request = ProviderRequest(profile, method, url, body, form_model)
         resource = self._resource
         if MODEL in resource and not _has_model(request, resource):
             if method == "POST":
@@ -123,7 +149,7 @@ class Attempt:
         self.has_prompt = request.has_prompt
         self.estimated = load is None
         self.capped = False
-        self._finished = False
+        self.finished = False
 
     def again(self) -> Attempt:
         """Returns the next attempt of the same request."""
@@ -168,9 +194,9 @@ class Attempt:
 
     def finish(self, lease: BaseLease[Any], ending: Ending) -> None:
         """Leaves the usage, the outcome and the headers for the release. Only the first call has an effect."""
-        if self._finished:
+        if self.finished:
             return
-        self._finished = True
+        self.finished = True
         feedback = self.exchange.finish(ending)
         try:
             if feedback.used is not None:

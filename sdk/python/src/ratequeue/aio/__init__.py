@@ -24,6 +24,7 @@ from .._core.wire import Load
 from .._limited import current_lease
 from .._wrap.clients import wrap, wrap_pool
 from .._wrap.context import options
+from .._wrap.install import Installation, install
 from ..errors import (
     AuthError,
     ConfigurationError,
@@ -45,6 +46,7 @@ __all__ = [
     "AuthError",
     "ConfigurationError",
     "Conflict",
+    "Installation",
     "Lease",
     "LeaseLost",
     "Load",
@@ -62,6 +64,7 @@ __all__ = [
     "WaitTimeout",
     "acquire",
     "current_lease",
+    "install",
     "limited",
     "local",
     "options",

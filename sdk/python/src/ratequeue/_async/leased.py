@@ -1,0 +1,137 @@
+"""Sends a request of httpx or httpx2 under a lease. It imports neither, because a program may have only one."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from typing import Any
+
+from .._providers.exchange import Ending
+from .._wrap import context, httpx_like, routes
+from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
+from ..errors import RateQueueError
+from . import attempts
+from .client import AsyncClient
+from .functions import shared
+from .lease import Lease
+
+
+class _LeasedStream:
+    """A response body that is inspected as it passes through, and releases its lease when it ends."""
+
+    def __init__(self, stream: Any, tee: httpx_like.Tee, attempt: Attempt, lease: Lease) -> None:
+        self._stream = stream
+        self._tee = tee
+        self._attempt = attempt
+        self._lease = lease
+        self._unread = True
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        self._unread = False
+        try:
+            async for part in self._stream:
+                self._tee.feed(part)
+                self._attempt.report_early(self._lease)
+                yield part
+        except Exception:
+            await self._release("broken")
+            raise
+        await self._release("eof")
+
+    async def aclose(self) -> None:
+        try:
+            try:
+                await self._read_discarded_error()
+            finally:
+                await self._stream.aclose()
+        finally:
+            await self._release("closed")
+
+    async def _read_discarded_error(self) -> None:
+        """Reads an error that an SDK closes unread before a retry: only its body shows whether to pause."""
+        response = self._attempt.exchange.response
+        if not (self._unread and response is not None and response.needs_error_body):
+            return
+        self._unread = False
+        size = 0
+        with contextlib.suppress(Exception):
+            async for part in self._stream:
+                self._tee.feed(part)
+                size += len(part)
+                if size > ERROR_BODY_MAX:
+                    break
+
+    async def _release(self, ending: Ending) -> None:
+        self._attempt.finish(self._lease, ending)
+        await self._lease._release(wait=False)
+
+
+async def send(policy: Policy, transport: Any, request: Any) -> Any:
+    """Sends a request through a transport, under the policy's lease and that of any installed URL."""
+    if policy.pooled and (handed := context.handed.get()):
+        planned, granted = handed.pop()
+        return await _exchange(policy, planned, granted, transport, request)
+    try:
+        attempt = httpx_like.attempt(policy, request)
+        lease = None if attempt is None else await attempts.acquire(policy.client(AsyncClient, shared), attempt)
+    except RateQueueError as error:
+        httpx_like.prevent_sdk_retry(error, policy, request)
+        raise
+    if attempt is not None and lease is not None:
+        return await _exchange(policy, attempt, lease, transport, request)
+    with context.sending(policy):
+        return await _installed(transport, request.url).handle_async_request(request)
+
+
+async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, request: Any) -> Any:
+    """Sends a request under a lease, which is released when the response ends."""
+    client: AsyncClient = policy.client(AsyncClient, shared)
+    response = None
+    try:
+        with context.sending(policy, client._core.settings.urls, attempt.resource):
+            response = await _installed(transport, request.url).handle_async_request(request)
+        reader = await attempts.receive(client, attempt, lease, response.status_code, response.headers)
+        if not response.is_closed:
+            stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).AsyncByteStream)
+            response.stream = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
+            return response
+        # The transport has already read the body, as caches and mock transports do.
+        reader.feed(response.content)
+    except BaseException as error:
+        attempt.finish(lease, httpx_like.ending(error, request))
+        await lease._release(wait=False)
+        if response is not None:
+            await response.aclose()
+        raise
+    attempt.finish(lease, "eof")
+    await lease._release(wait=False)
+    return response
+
+
+class AsyncLeasedTransport:
+    """Limits one transport of a client."""
+
+    _takes_leases = True
+
+    def __init__(self, policy: Policy, transport: Any) -> None:
+        self._policy = policy
+        self._transport = transport
+
+    async def handle_async_request(self, request: Any) -> Any:
+        return await send(self._policy, self._transport, request)
+
+    async def aclose(self) -> None:
+        await self._transport.aclose()
+
+
+def hook(transport_for_url: Any) -> Any:
+    """Returns the replacement of a client's ``_transport_for_url`` for ``install``."""
+    return lambda client, url: _installed(transport_for_url(client, url), url)
+
+
+def _installed(transport: Any, url: Any) -> Any:
+    # A limited transport comes back here with its inner one. Its own policy is thus applied first, and its settings win.
+    if not routes.table or hasattr(type(transport), "_takes_leases"):
+        return transport
+    policy = routes.find(str(url))
+    return transport if policy is None else AsyncLeasedTransport(policy, transport)

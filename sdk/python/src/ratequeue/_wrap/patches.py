@@ -1,0 +1,58 @@
+"""Replacement of methods in other libraries."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import sys
+from collections.abc import Sequence
+from typing import Any, Callable
+
+from ..errors import ConfigurationError
+
+
+def unsupported(module: str, missing: str) -> ConfigurationError:
+    package = module.partition(".")[0]
+    version = getattr(sys.modules.get(package), "__version__", "of this version")
+    return ConfigurationError(
+        f"cannot limit {package} {version}: it lacks {missing}. Upgrade ratequeue, or use an earlier version of {package}"
+    )
+
+
+class Patch:
+    """A method and its replacement, which ``make`` derives from it.
+
+    ``path`` is ``Class.method`` in an imported module. ``parameters`` are those after ``self`` that the replacement relies on.
+    Raises :class:`ConfigurationError` if the library does not have that method.
+    """
+
+    def __init__(self, module: str, path: str, parameters: Sequence[str], make: Callable[[Any], Any]) -> None:
+        owner, self._name = path.split(".")
+        self._owner: Any = getattr(sys.modules[module], owner, None)
+        method = getattr(self._owner, self._name, None)
+        if not callable(method) or not _accepts(method, parameters):
+            raise unsupported(module, f"{path}({', '.join(parameters)})")
+        self.name = f"{module}.{path}"
+        self._make = make
+        self._original: Any = None
+        self._replacement: Any = None
+
+    def apply(self) -> None:
+        if self._replacement is None:
+            self._original = inspect.getattr_static(self._owner, self._name)
+            method = getattr(self._owner, self._name)
+            self._replacement = functools.wraps(method)(self._make(method))
+            setattr(self._owner, self._name, self._replacement)
+
+    def revert(self) -> None:
+        """Restores the method, unless another patch has been applied on top. The replacement then stays in use."""
+        if self._replacement is not None and vars(self._owner).get(self._name) is self._replacement:
+            setattr(self._owner, self._name, self._original)
+            self._replacement = None
+
+
+def _accepts(method: Any, parameters: Sequence[str]) -> bool:
+    found = list(inspect.signature(method).parameters.values())
+    # Instrumentation often replaces a method by one that passes any arguments on.
+    passes_on = any(each.kind is each.VAR_POSITIONAL for each in found)
+    return passes_on or [each.name for each in found[1 : len(parameters) + 1]] == list(parameters)

@@ -1,0 +1,252 @@
+"""Leases for the requests of urllib3, which requests and boto3 send through."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import ssl
+import weakref
+from collections.abc import Iterator
+from types import MappingProxyType
+from typing import Any, Optional
+
+from urllib3._collections import HTTPHeaderDict
+from urllib3.exceptions import ConnectTimeoutError, MaxRetryError
+from urllib3.util import Retry
+
+from .._providers.exchange import Ending
+from .._providers.response import ProviderResponse
+from .._sync import attempts
+from .._sync.client import Client
+from .._sync.functions import shared
+from .._sync.lease import Lease
+from ..errors import RateQueueError
+from . import routes
+from .clients import shallow_copy
+from .policy import ERROR_BODY_MAX, Attempt, Request, content_of
+
+WRAPPERS_MAX = 5
+"""Depth to which an exception is searched for its cause."""
+
+
+class Held:
+    """An attempt and its lease."""
+
+    def __init__(self, client: Client, attempt: Attempt, lease: Lease) -> None:
+        self._client = client
+        self._attempt = attempt
+        self._lease = lease
+
+    def receive(self, status: int, headers: Any) -> ProviderResponse:
+        return attempts.receive(self._client, self._attempt, self._lease, status, headers)
+
+    def report_early(self) -> None:
+        self._attempt.report_early(self._lease)
+
+    def release(self, ending: Ending) -> None:
+        self._attempt.finish(self._lease, ending)
+        self._lease._release(wait=False)
+
+    def release_dropped(self) -> None:
+        """Ends an attempt whose response was garbage collected. Never blocks."""
+        self._attempt.finish(self._lease, "closed")
+        self._lease.release_soon()
+
+    @property
+    def finished(self) -> bool:
+        return self._attempt.finished
+
+    def discard(self, response: Any, error: Optional[BaseException]) -> None:
+        """Ends an attempt whose urllib3 response, if it has one, never reaches the application."""
+        if response is not None:
+            reader = self.receive(response.status, response.headers)
+            if reader.needs_error_body:
+                with contextlib.suppress(Exception):
+                    reader.feed(response.read(ERROR_BODY_MAX, decode_content=True) or response.data)
+        self.release("broken" if error is None else ending(error))
+
+
+def ending(error: BaseException) -> Ending:
+    """Returns how an exception ends an exchange. requests and urllib3 each wrap the cause."""
+    cause: Any = error
+    for _ in range(WRAPPERS_MAX):
+        # A refused connection and a failed name lookup are kinds of ConnectTimeoutError.
+        if isinstance(cause, (ConnectTimeoutError, ssl.SSLCertVerificationError, RateQueueError)):
+            return "unsent"
+        arguments = getattr(cause, "args", ())
+        cause = getattr(cause, "reason", None) or next(
+            (each for each in arguments if isinstance(each, Exception)), None
+        )
+    return "broken" if isinstance(error, Exception) else "closed"
+
+
+class _DiscardingRetry(Retry):
+    """Ends an attempt that urllib3 gives up or retries. The retry calls ``urlopen`` again, and takes its own lease."""
+
+    held: weakref.ref[Held]
+    """Weak, because the response keeps its ``Retry``."""
+
+    def increment(
+        self, method: Any = None, url: Any = None, response: Any = None, error: Any = None, *args: Any, **kwargs: Any
+    ) -> Any:
+        held = self.held() if hasattr(self, "held") else None
+        try:
+            retry = super().increment(method, url, response, error, *args, **kwargs)
+        except MaxRetryError:
+            if held is not None and self.raise_on_status:
+                held.discard(response, error)
+            raise
+        if held is not None:
+            held.discard(response, error)
+        return retry
+
+
+@functools.cache
+def _discarding(kind: type[Retry]) -> type[Retry]:
+    if issubclass(kind, _DiscardingRetry):
+        return kind
+    return _DiscardingRetry if kind is Retry else type(kind.__name__, (_DiscardingRetry, kind), {})
+
+
+def hook(urlopen: Any) -> Any:
+    """Returns the replacement of ``HTTPConnectionPool.urlopen`` for ``install``."""
+
+    def limited(
+        pool: Any,
+        method: str,
+        url: str,
+        body: Any = None,
+        headers: Any = None,
+        retries: Any = None,
+        redirect: bool = True,
+        *args: Any,
+        **kwargs: Any,
+    ) -> Any:
+        held = _acquire(pool, method, url, body, pool.headers if headers is None else headers)
+        if held is None:
+            return urlopen(pool, method, url, body, headers, retries, redirect, *args, **kwargs)
+        try:
+            if not isinstance(retries, Retry):
+                retries = Retry.from_int(retries, redirect=redirect, default=pool.retries)
+            retries = shallow_copy(retries, _discarding(type(retries)))  # type: ignore[arg-type]
+            retries.held = weakref.ref(held)
+            response = urlopen(pool, method, url, body, headers, retries, redirect, *args, **kwargs)
+            if held.finished:  # The response is that of a later attempt.
+                return response
+            reader = held.receive(response.status, response.headers)
+            if not kwargs.get("preload_content", True) and response.length_remaining != 0:
+                release_with_body(response, reader, held)
+                return response
+            reader.feed(response.data or b"")
+        except BaseException as error:
+            held.release(ending(error))
+            raise
+        held.release("eof")
+        return response
+
+    return limited
+
+
+def _acquire(pool: Any, method: str, url: str, body: Any, headers: Any) -> Optional[Held]:
+    # Only a request to a forwarding proxy has an absolute URL.
+    if url.startswith("/"):
+        host = f"[{pool.host}]" if ":" in pool.host else pool.host
+        url = f"{pool.scheme}://{host}:{pool.port or ''}{url}"
+    policy = routes.find(url)
+    if policy is None:
+        return None
+    texts = {_text(name): _text(value) for name, value in headers.items()}
+    request = Request(method.upper(), url, HTTPHeaderDict(texts), content_of(body))
+    attempt = policy.attempt(request, request.method, url, request.content)
+    client: Client = policy.client(Client, shared)
+    lease = None if attempt is None else attempts.acquire(client, attempt)
+    return None if attempt is None or lease is None else Held(client, attempt, lease)
+
+
+def _text(value: Any) -> str:
+    return value.decode("latin-1") if isinstance(value, bytes) else str(value)
+
+
+def release_with_body(raw: Any, reader: ProviderResponse, held: Held) -> None:
+    """Inspects a streamed urllib3 response, and releases the lease when the body ends or the response is closed or dropped."""
+    body = _Body(raw, reader, held)
+    for name in _Body.METHODS:
+        if hasattr(raw, name):
+            setattr(raw, name, functools.partial(getattr(body, _Body.METHODS[name]), name))
+    body.dropped.atexit = False
+
+
+class _Body:
+    """Replaces the methods of one urllib3 response. It refers to the response weakly, so that dropping that is noticed at once."""
+
+    METHODS = MappingProxyType(
+        {
+            **dict.fromkeys(("read", "read1"), "read"),
+            **dict.fromkeys(("stream", "read_chunked"), "iterate"),
+            **dict.fromkeys(("release_conn", "drain_conn", "close"), "close"),
+        }
+    )
+
+    def __init__(self, raw: Any, reader: ProviderResponse, held: Held) -> None:
+        self._raw = weakref.ref(raw)
+        self._overridden = {name: vars(raw).get(name) for name in self.METHODS}
+        self._reader = reader
+        self._held = held
+        # The methods call each other, and urllib3 releases the connection before it returns the last chunk.
+        self._inside = False
+        self.dropped = weakref.finalize(raw, held.release_dropped)
+
+    def _original(self, name: str) -> Any:
+        raw = self._raw()
+        # The response's own finalizer calls close, after the reference has been cleared.
+        return self._overridden[name] or ((lambda: None) if raw is None else getattr(type(raw), name).__get__(raw))
+
+    def _call(self, function: Any, *args: Any, **kwargs: Any) -> Any:
+        self._inside = True
+        try:
+            chunk = function(*args, **kwargs)
+        except BaseException as error:
+            self._release(ending(error))
+            raise
+        finally:
+            self._inside = False
+        if chunk:
+            self._reader.feed(chunk)
+            self._held.report_early()
+        return chunk
+
+    def _release(self, how: Ending) -> None:
+        self._held.release(how)
+        self.dropped.detach()
+
+    def read(self, name: str, amt: Optional[int] = None, *args: Any, **kwargs: Any) -> Any:
+        if self._inside or self._held.finished:
+            return self._original(name)(amt, *args, **kwargs)
+        chunk = self._call(self._original(name), amt, *args, **kwargs)
+        raw: Any = self._raw()
+        # After the last byte has arrived, a decoder may still hold more than was asked for.
+        if raw.isclosed() and (len(chunk or b"") != amt or "content-encoding" not in raw.headers):
+            self._release("eof")
+        return chunk
+
+    def iterate(self, name: str, *args: Any, **kwargs: Any) -> Any:
+        chunks = self._original(name)(*args, **kwargs)
+        return chunks if self._inside else self._inspected(chunks)
+
+    def _inspected(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        while (chunk := self._call(next, chunks, None)) is not None:
+            yield chunk
+        self._release("eof")
+
+    def close(self, name: str) -> None:
+        if self._inside or self._held.finished or self._raw() is None:
+            self._original(name)()
+            return
+        try:
+            # Only the body of an error shows whether to pause.
+            if self._reader.needs_error_body:
+                with contextlib.suppress(Exception):
+                    self._call(self._original("read"), ERROR_BODY_MAX, decode_content=True)
+            self._call(self._original(name))
+        finally:
+            self._release("closed")

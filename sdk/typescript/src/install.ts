@@ -1,0 +1,95 @@
+/** `rq.install`: replaces the global `fetch` by one that limits the requests below some URLs. */
+
+import { ConfigurationError } from "./errors.js";
+import type { Fetch, Layer } from "./fetch.js";
+import { isObject } from "./validate.js";
+
+/** The URLs of one call of `install`. */
+export interface Installation extends Disposable {
+  /** Stops limiting these URLs, except those that a later call has replaced. */
+  uninstall(): void;
+}
+
+/** The layers of the whole process, by prefix. */
+const layers = new Map<string, Layer>();
+/** The function that each replacement has replaced. */
+const replaced = new WeakMap<Fetch, Fetch>();
+
+/** @internal */
+export function install(
+  resources: Readonly<Record<string, string>>,
+  layerOf: (resource: string) => Layer,
+): Installation {
+  if (!isObject(resources) || Object.keys(resources).length === 0) {
+    throw new ConfigurationError(
+      'install: expected an object such as { "https://api.openai.com": "openai/{model}" }.',
+    );
+  }
+  const own = new Map<string, Layer>();
+  for (const [url, resource] of Object.entries(resources)) {
+    const prefix = checkPrefix(url);
+    if (own.has(prefix))
+      throw new ConfigurationError(`install: ${url} is given twice, in different spellings.`);
+    if (typeof resource !== "string")
+      throw new ConfigurationError(`install: expected a resource name for ${url}.`);
+    own.set(prefix, layerOf(resource));
+  }
+  replaceFetch();
+  for (const [prefix, layer] of own) layers.set(prefix, layer);
+
+  const uninstall = () => {
+    for (const [prefix, layer] of own) if (layers.get(prefix) === layer) layers.delete(prefix);
+    // If another library has wrapped the replacement, that stays, and passes everything on.
+    const original = layers.size === 0 && replaced.get(globalThis.fetch);
+    if (original) globalThis.fetch = original;
+  };
+  return { uninstall, [Symbol.dispose]: uninstall };
+}
+
+function replaceFetch(): void {
+  const inner = globalThis.fetch;
+  if (replaced.has(inner)) return;
+  const limited: Fetch = (...request) => find(request[0])?.(inner, ...request) ?? inner(...request);
+  // Bun's `fetch` has properties, and frameworks mark the one that they have wrapped.
+  Object.assign(limited, inner);
+  if (typeof inner !== "function" || !Reflect.set(globalThis, "fetch", limited)) {
+    throw new ConfigurationError("install: cannot replace the global fetch. Pass rq.fetch to each client.");
+  }
+  replaced.set(limited, inner);
+}
+
+/** Returns the layer of the longest prefix of a request's URL. */
+function find(input: Parameters<Fetch>[0]): Layer | undefined {
+  const text = isObject(input) && "url" in input ? String(input.url) : String(input);
+  if (layers.size === 0 || !URL.canParse(text)) return undefined;
+  const url = normalized(new URL(text));
+  let longest = "";
+  for (const prefix of layers.keys())
+    if (url.startsWith(prefix) && prefix.length > longest.length) longest = prefix;
+  return layers.get(longest);
+}
+
+/** Returns the origin and the path, in one spelling and with a slash after each segment. */
+function normalized({ protocol, hostname, port, pathname }: URL): string {
+  const segments = pathname.split("/").filter(Boolean).map(normalizedSegment);
+  return [`${protocol}//${hostname.replace(/\.$/, "")}:${port}`, ...segments, ""].join("/");
+}
+
+function normalizedSegment(segment: string): string {
+  try {
+    return encodeURIComponent(decodeURIComponent(segment));
+  } catch {
+    return segment;
+  }
+}
+
+function checkPrefix(text: string): string {
+  if (/^https?:\/\/[^/@]+(\/|$)/i.test(text) && !/[?#*{ ]/.test(text) && URL.canParse(text)) {
+    return normalized(new URL(text));
+  }
+  // A query or user information may be a credential.
+  const shown = text.split("?")[0]?.split("@").pop();
+  throw new ConfigurationError(
+    `install: invalid URL "${shown}": expected a prefix such as https://api.openai.com, without a query, credentials or wildcards.`,
+  );
+}

@@ -1,0 +1,125 @@
+/** `rq.install` with the real SDK packages. The tests share the global `fetch`, so they run in order. */
+
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import { ConfigurationError, type Fetch, type Resource } from "../src/index.js";
+import { connect, NOWHERE, ONE_SLOT, startNode, startProvider, TOKENS, usedWhenIdle } from "./harness.js";
+import { chat, SDKS, text } from "./sdks.js";
+
+const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
+const native = globalThis.fetch;
+const post = { method: "POST", body: JSON.stringify(chat) };
+const COUNTED: Resource = {
+  limits: { ...TOKENS.limits, rpm: { kind: "rate", quota: 400, window_ms: 3_600_000, cost: "one" } },
+};
+
+async function setUp(t: TestContext, name: string, ...others: string[]) {
+  const { rq } = connect(t, url);
+  for (const each of [name, ...others]) await rq.resources.put(each, COUNTED);
+  const leases = () => Promise.all([name, ...others].map(async (each) => (await usedWhenIdle(rq, each)).rpm));
+  return { rq, leases, provider: await account(name.replace("/", "-")) };
+}
+
+/** With this profile, any path has a load that the token limits accept. */
+const openai = { provider: "openai" } as const;
+const send = async (target: string, via: Fetch = fetch) => (await via(target, post)).json();
+
+for (const [sdk, generate] of Object.entries(SDKS)) {
+  test(`${sdk}: leases equal the provider's requests`, async (t) => {
+    const { rq, provider } = await setUp(t, `${sdk}/m`);
+    using _ = rq.install({ [provider.url]: `${sdk}/{model}` });
+    for (const stream of [false, true]) assert.equal(await generate(undefined, provider.url, stream), text);
+    assert.deepEqual(await usedWhenIdle(rq, `${sdk}/m`), { rpm: 2, input: 20, output: 40 });
+    assert.equal((await provider.counts()).requests, 2);
+  });
+}
+
+test("the longest prefix wins, by origin and whole segments", async (t) => {
+  const { rq, leases, provider } = await setUp(t, "short", "long");
+  const base = provider.url;
+  using _ = rq.install(
+    { [`${base}/`]: "short", [`${base}/v%31/chat`]: "long", [NOWHERE]: "missing" },
+    openai,
+  );
+  for (const path of ["/v1/chat/completions", "/v1/chatter", "", "x/v1/chat/completions"])
+    await send(base + path);
+  await (await fetch(new Request(`${base}/v1/chat/completions`, post))).json();
+  assert.deepEqual(await leases(), [2, 2]);
+  assert.equal(await (await fetch("data:,text")).text(), "text");
+  await assert.rejects(fetch("/relative"), TypeError);
+});
+
+test("a second call replaces the same URL only, and uninstall restores fetch", async (t) => {
+  const { rq, leases, provider } = await setUp(t, "first", "second", "other");
+  const [a, b] = [`${provider.url}/a`, `${provider.url}/b`];
+  const older = rq.install({ [a]: "first", [b]: "other" }, openai);
+  const newer = rq.install({ [`${a}/`]: "second" }, openai);
+  const kept = globalThis.fetch;
+  const both = () => Promise.all([send(a, kept), send(b, kept)]).then(leases);
+  assert.deepEqual(await both(), [0, 1, 1]);
+  older.uninstall();
+  assert.deepEqual(await both(), [0, 2, 1]);
+  newer.uninstall();
+  assert.deepEqual(await both(), [0, 2, 1]);
+  assert.equal(globalThis.fetch, native);
+});
+
+test("a request takes one lease per resource, and the settings of rq.fetch win", async (t) => {
+  const { rq, leases, provider } = await setUp(t, "same", "distinct");
+  const target = `${provider.url}/v1/chat/completions`;
+  using _ = rq.install({ [provider.url]: "same" }, { lane: "installed" });
+  const wrappers: (Fetch | undefined)[] = [
+    undefined,
+    (input, init) => fetch(new Request(input, init)),
+    async (input, init) => fetch(await input, { ...init }),
+    rq.fetch("same"),
+  ];
+  for (const wrapper of wrappers) await send(target, rq.fetch("same", { lane: "own", fetch: wrapper }));
+  assert.deepEqual(await leases(), [4, 0]);
+  assert.equal((await rq.resources.stats("same")).lanes?.installed, undefined);
+  await send(target, rq.fetch("distinct"));
+  assert.deepEqual(await leases(), [5, 1]);
+});
+
+test("a wrapper around the global fetch survives, and nothing is limited twice", async (t) => {
+  const { rq, leases, provider } = await setUp(t, "stacked");
+  t.after(() => Object.assign(globalThis, { fetch: native }));
+  const first = rq.install({ [provider.url]: "stacked" });
+  const inner = globalThis.fetch;
+  const wrapper = t.mock.fn<Fetch>((input, init) => inner(input, init));
+  globalThis.fetch = wrapper;
+  first.uninstall();
+  assert.equal(globalThis.fetch, wrapper);
+  using _ = rq.install(
+    { [provider.url]: "stacked" },
+    { ...openai, fetch: (input, init) => fetch(input, init) },
+  );
+  await send(provider.url);
+  assert.deepEqual([await leases(), wrapper.mock.callCount()], [[1], 1]);
+});
+
+test("requests to the cluster are never limited", async (t) => {
+  const { rq } = connect(t, url);
+  using _ = rq.install({ [url]: "missing" });
+  await rq.resources.put("own", ONE_SLOT);
+  assert.equal(await rq.acquire("own", (lease) => lease.resource), "own");
+});
+
+test("invalid arguments change nothing, and no credential is quoted", (t) => {
+  const { rq } = connect(t, url);
+  const urls = ["127.0.0.1:1", `${NOWHERE}?key=secret`, "http://user:secret@127.0.0.1:1", `${NOWHERE}/*`];
+  const others = [
+    {},
+    NOWHERE,
+    { [NOWHERE]: "a b" },
+    { [NOWHERE]: {} },
+    { [NOWHERE]: "r", [`${NOWHERE}/`]: "s" },
+  ];
+  for (const resources of [...urls.map((each) => ({ [each]: "r" })), ...others]) {
+    assert.throws(
+      () => rq.install(resources as Record<string, string>),
+      (error) => error instanceof ConfigurationError && !error.message.includes("secret"),
+    );
+  }
+  assert.equal(globalThis.fetch, native);
+});
