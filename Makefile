@@ -134,13 +134,16 @@ check: ## Run everything that CI runs: lint, test and test-system
 # Tier 3: long runs.
 
 nightly: setup-system ## Run the long suites: upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
-	$(MAKE) --keep-going lint-docs test-install test-upgrade sim fuzz members chaos-night mutants
+	$(MAKE) --keep-going lint-docs test-install test-frameworks test-upgrade sim fuzz members chaos-night mutants
 
 lint-docs:
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --locked --no-deps --document-private-items
 
 test-install:
 	scripts/dist/check-git-install.sh
+
+test-frameworks: debug-build ## Test install() with LangChain, LlamaIndex, LiteLLM and other frameworks
+	sdk/python/check.sh frameworks
 
 test-upgrade: debug-build
 	scripts/members/upgrade.py --from 794779a

@@ -269,11 +269,13 @@ def main() -> int:
     # The OpenAI example talks to the mock provider.
     provider = subprocess.Popen([sys.executable, ROOT / "sdk/conformance/mock_provider.py"], stdout=subprocess.PIPE, text=True)
     atexit.register(provider.terminate)
-    env |= {"OPENAI_BASE_URL": f"{provider.stdout.readline().strip()}/readme/v1", "OPENAI_API_KEY": "test"}
+    account = f"{provider.stdout.readline().strip()}/readme"
+    env |= {"OPENAI_BASE_URL": f"{account}/v1", "OPENAI_API_KEY": "test"}
     for page in PAGES:
         with tempfile.TemporaryDirectory(prefix="readme-") as scratch:
             where = Path(scratch) / "ratequeue"
             copy(binary, where)
+            (where / page).write_text((where / page).read_text().replace("https://api.openai.com", account))
             try:
                 count = run(page, where, env, Path(scratch))
             except Wrong as wrong:

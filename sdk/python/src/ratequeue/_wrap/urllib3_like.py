@@ -47,11 +47,6 @@ class Held:
         self._attempt.finish(self._lease, ending)
         self._lease._release(wait=False)
 
-    def release_dropped(self) -> None:
-        """Ends an attempt whose response was garbage collected. Never blocks."""
-        self._attempt.finish(self._lease, "closed")
-        self._lease.release_soon()
-
     @property
     def finished(self) -> bool:
         return self._attempt.finished
@@ -173,11 +168,10 @@ def release_with_body(raw: Any, reader: ProviderResponse, held: Held) -> None:
     for name in _Body.METHODS:
         if hasattr(raw, name):
             setattr(raw, name, functools.partial(getattr(body, _Body.METHODS[name]), name))
-    body.dropped.atexit = False
 
 
 class _Body:
-    """Replaces the methods of one urllib3 response. It refers to the response weakly, so that dropping that is noticed at once."""
+    """Replaces the methods of one urllib3 response. It refers to that weakly, so dropping the response drops the lease at once."""
 
     METHODS = MappingProxyType(
         {
@@ -194,11 +188,10 @@ class _Body:
         self._held = held
         # The methods call each other, and urllib3 releases the connection before it returns the last chunk.
         self._inside = False
-        self.dropped = weakref.finalize(raw, held.release_dropped)
 
     def _original(self, name: str) -> Any:
         raw = self._raw()
-        # The response's own finalizer calls close, after the reference has been cleared.
+        # In a reference cycle, the response's finalizer calls close after the reference has been cleared.
         return self._overridden[name] or ((lambda: None) if raw is None else getattr(type(raw), name).__get__(raw))
 
     def _call(self, function: Any, *args: Any, **kwargs: Any) -> Any:
@@ -206,7 +199,7 @@ class _Body:
         try:
             chunk = function(*args, **kwargs)
         except BaseException as error:
-            self._release(ending(error))
+            self._held.release(ending(error))
             raise
         finally:
             self._inside = False
@@ -215,10 +208,6 @@ class _Body:
             self._held.report_early()
         return chunk
 
-    def _release(self, how: Ending) -> None:
-        self._held.release(how)
-        self.dropped.detach()
-
     def read(self, name: str, amt: Optional[int] = None, *args: Any, **kwargs: Any) -> Any:
         if self._inside or self._held.finished:
             return self._original(name)(amt, *args, **kwargs)
@@ -226,7 +215,7 @@ class _Body:
         raw: Any = self._raw()
         # After the last byte has arrived, a decoder may still hold more than was asked for.
         if raw.isclosed() and (len(chunk or b"") != amt or "content-encoding" not in raw.headers):
-            self._release("eof")
+            self._held.release("eof")
         return chunk
 
     def iterate(self, name: str, *args: Any, **kwargs: Any) -> Any:
@@ -236,10 +225,12 @@ class _Body:
     def _inspected(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         while (chunk := self._call(next, chunks, None)) is not None:
             yield chunk
-        self._release("eof")
+        self._held.release("eof")
 
     def close(self, name: str) -> None:
-        if self._inside or self._held.finished or self._raw() is None:
+        # A finalizer must not block. The lease has its own, which releases it in the background.
+        is_dropped = self._raw() is None or hasattr(self._raw(), "_finalizing")
+        if self._inside or self._held.finished or is_dropped:
             self._original(name)()
             return
         try:
@@ -249,4 +240,4 @@ class _Body:
                     self._call(self._original("read"), ERROR_BODY_MAX, decode_content=True)
             self._call(self._original(name))
         finally:
-            self._release("closed")
+            self._held.release("closed")
