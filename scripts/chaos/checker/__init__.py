@@ -57,7 +57,8 @@ def _check(folder: Folder, fork_from: int) -> Report:
     world = World(folder)
     both = cores.at_once if len(world.calls) >= fork_from else cores.in_turn
     report, merged = both(lambda: _of_calls(world), lambda: logs.Merged(folder, world))
-    compared, recounted = both(lambda: [logs.agree(merged), *told.checks(world, merged), left.check(world, merged)],
+    compared, recounted = both(lambda: [logs.agree(merged), *told.checks(world, merged), left.check(world, merged),
+                                        rate.delivery(world, merged)],
                                lambda: [*recount.checks(world, merged), idle.check(world, merged)])
     report.checks += [*compared, *recounted, end.verify(folder), end.final(folder)]
     fast.extend(report, world, merged)

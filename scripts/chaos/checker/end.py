@@ -140,12 +140,32 @@ def progress(report: Report, folder: Folder, merged: Merged) -> None:
             missing = fault.get("detail", {}).get("missing")
             why = f": it is not so that {missing}" if missing else ""
             weak(f"the fault {fault.get('fault')!r} at {fault.get('at', 0) / MS:.3f} ms was not confirmed{why}")
+    hindered = (_written_off(merged) | _throttled(merged)) & set(folder.notes.get("fast", ()))
     for resource in folder.notes.get("must_bind") or []:
         most = max(check.most.get(resource, 0.0) for check in report.checks)
-        # Blocks can reserve half of a fast resource, and those of a dead holder stay reserved.
-        if most < _BOUND_SHARE_MIN / (2 if resource in folder.notes.get("fast", ()) else 1):
+        # Blocks can reserve half of a fast resource, and those of a dead holder stay reserved. A fast resource is also
+        # saturated only in its few bursts, so a 429 that cuts its pace can keep it below the quota in all of them.
+        if most < _BOUND_SHARE_MIN / (2 if resource in hindered else 1):
             weak(f"{resource}: at most {most:.0%} of a quota was in use")
     if folder.final is None:
         weak("there is no final.json: nothing is known of the end of the run")
     if not merged.groups:
         weak("there is no decision in any log dump: nothing was compared with a log")
+
+
+def _written_off(merged: Merged) -> set[str]:
+    """Returns the resources with a block that was written off, or that ended in a gap of the dumps."""
+    resources: set[str] = set()
+    for group in merged.groups.values():
+        for _, decisions in group.spans:
+            resources |= {decision.resource for decision in decisions if decision.kind == "block_written_off"}
+        for _, decisions in group.spans[:-1]:
+            ended = {decision.number for decision in decisions if decision.kind == "block_ended"}
+            resources |= {each.resource for each in decisions if each.kind == "block_opened" and each.number not in ended}
+    return resources
+
+
+def _throttled(merged: Merged) -> set[str]:
+    """Returns the adaptive resources whose pace was cut by a 429."""
+    return {decision.resource for group in merged.groups.values() for _, decisions in group.spans
+            for decision in decisions if decision.kind == "paced" and decision.said == "throttled"}

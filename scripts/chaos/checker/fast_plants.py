@@ -103,3 +103,37 @@ def unsettled(run: Run) -> None:
 @plant("weak", "a fast resource without a fast grant")
 def never_fast(run: Run) -> None:
     _hand(run).held(10, 20, "a", 1)
+
+
+def waits_beside_a_block(run: Run, permits: int = 4) -> None:
+    """A request waits while a block has this many of the four slots. One of its permits has become a lease."""
+    hand = _hand(run)
+    _fast(hand, 10, "a", 1_000_001)
+    hand.acquire(20, None, "waiter", {}, wait_ms=5_000)
+    _log(
+        run,
+        {"decision": "limits_changed", "version": 1},
+        {"decision": "block_opened", "block": 1, "units": {"one": permits}, "first_token": 1_000_001},
+        _granted("a", 1, path="fast") | {"lease": "eu.hand-a"},
+        {"decision": "queued", "lease": "eu.log-waiter", "request": "key-waiter"},
+    )
+
+
+@plant("log-idle", "a waiter beside a block that leaves a slot free")
+def idle_beside_a_block(run: Run) -> None:
+    waits_beside_a_block(run, permits=3)
+
+
+def underused(run: Run, is_written_off: bool = True) -> None:
+    """A resource that the run should saturate reaches three of its four slots."""
+    hand = _hand(run)
+    for token, name in enumerate("abc", 1):
+        _fast(hand, 10 * token, name, token)
+    run.run["notes"] |= {"must_bind": ["by-hand"], "fast": ["by-hand"]}
+    write_off = [{"decision": "block_written_off", "block": 1}] if is_written_off else []
+    _log(run, {"decision": "block_opened", "block": 1}, *write_off, {"decision": "block_ended", "block": 1})
+
+
+@plant("weak", "a fast resource that stays at 75 % without a write-off")
+def underused_without_write_off(run: Run) -> None:
+    underused(run, is_written_off=False)

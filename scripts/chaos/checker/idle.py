@@ -53,8 +53,8 @@ class _Queue:
         # By priority and by arrival; those that have gone are still there.
         self._order: list[tuple[int, int, str]] = []
         self._told: set[str] = set()
-        # While a block is open, slots that look free may be reserved.
-        self._blocks: set[int] = set()
+        # The fencing tokens of each block's permits that are not leases yet. Each reserves a slot.
+        self._blocks: dict[int, set[int]] = {}
         self._paused_until_us = 0.0
 
     def take(self, decision: Decision) -> None:
@@ -66,13 +66,15 @@ class _Queue:
         elif decision.kind == "granted":
             self._waiting.pop(lease, None)
             self._held[lease] = decision.amount
+            for permits in self._blocks.values():
+                permits.discard(decision.number)
         elif decision.kind == "ended":
             self._waiting.pop(lease, None)
             self._held.pop(lease, None)
         elif decision.kind == "block_opened":
-            self._blocks.add(decision.number)
+            self._blocks[decision.number] = set(decision.amount)
         elif decision.kind == "block_ended":
-            self._blocks.discard(decision.number)
+            self._blocks.pop(decision.number, None)
         elif decision.kind == "paused":
             self._paused_until_us = math.inf if decision.amount is None else decision.time_us + decision.amount * 1_000
         elif decision.kind == "resumed":
@@ -83,7 +85,7 @@ class _Queue:
             self._rules = _exactly(self._world.limits, self._resource, self._rules, decision.number)
 
     def judge(self, result: Check, group: str, last: Decision) -> None:
-        if self._rules is None or self._blocks or not self._waiting or None in self._waiting.values():
+        if self._rules is None or not self._waiting or None in self._waiting.values():
             return
         if last.time_us < self._paused_until_us:
             return
@@ -92,7 +94,8 @@ class _Queue:
         result.looked += 1
         first = self._order[0][2]
         load = self._waiting[first].load
-        free = {limit: rule.quota - sum(cost_of(held, rule.cost) for held in self._held.values())
+        reserved = sum(map(len, self._blocks.values()))
+        free = {limit: rule.quota - reserved - sum(cost_of(held, rule.cost) for held in self._held.values())
                 for limit, rule in self._rules.items()}
         if first not in self._told and all(cost_of(load, self._rules[limit].cost) <= left for limit, left in free.items()):
             self._told.add(first)

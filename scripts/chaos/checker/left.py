@@ -10,6 +10,7 @@ from bisect import bisect_left
 from itertools import accumulate
 
 from .logs import Group, Merged
+from .rate import may_be_recharged
 from .report import Check
 from .world import CLOCK_PARTS, HELD, MS, Call, Lease, World
 
@@ -35,6 +36,7 @@ class _Lag:
 
 def check(world: World, merged: Merged) -> Check:
     result = Check("left", "answers of held leases")
+    result.why_skipped = "responses after a deferral that is in a gap of the dumps"
     for group in merged.groups.values():
         leases = [lease for lease in map(world.leases.get, group.granted) if lease and lease.told_held < math.inf]
         lag = _Lag(group, leases)
@@ -44,12 +46,9 @@ def check(world: World, merged: Merged) -> Check:
                 continue
             grant = group.granted[lease.id]
             deadline = grant.time_us * _US + lease.request.ttl_ms * MS
-            ended = group.ended.get(lease.id)
-            has_gap = not group.covers(grant.index, ended.index if ended else group.covered[-1][1])
             for call in _before_extends(lease):
-                # A response that reports a later charge may follow a deferral that is in a gap of the dumps.
-                charged = math.inf if call.age_ms is None else call.at - call.age_ms * MS
-                if has_gap and grant.time_us * _US + lag.at_most(call) < charged < math.inf:
+                if may_be_recharged(call, lease.request.ttl_ms) and group.has_gap_in(lease.id):
+                    result.skipped += 1
                     continue
                 # An adopted lease gets the time to live of its block.
                 if grant.path == "adopted" and call.do != "acquire":

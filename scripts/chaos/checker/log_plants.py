@@ -137,6 +137,40 @@ def _(run: Run) -> None:
                                  if record.get("lease") == lease and "expires_in_ms" in record else record for record in records]
 
 
+def read_across_a_gap(run: Run, age_ms: int = 700) -> None:
+    """A lease with a TTL of 10 s has 9 s left after 5 s, and the dumps have a gap behind its grant. By default its age shows
+    that it was deferred after 0.3 s."""
+    hand = Hand(run, {"slots": {"kind": "concurrency", "quota": 9}})
+    hand.held(10, 20, "a", 1_000_001, left_ms=10_000)
+    hand.look(5_010, 5_020, "a", "held", token=1_000_001, expires_in_ms=9_000, granted_ago_ms=age_ms)
+    hand.held(6_010, 6_020, "b", 1_000_002, left_ms=10_000)
+    start_us = max(record["time_us"] for record in run.logs[1, 1])
+    _append(run, _granted("a", 1, resource="by-hand", time_us=start_us + 15_000) | {"lease": "eu.hand-a"})
+    later = {"index": _last_index(run) + 5, "term": 1, "committed": True, "time_us": start_us + 6_015_000}
+    run.logs[1, 2] = [later | _granted("b", 2, resource="by-hand") | {"lease": "eu.hand-b"}]
+
+
+@plant("left", "four seconds more than are left, from a stale clock, behind a gap of the dumps")
+def _(run: Run) -> None:
+    read_across_a_gap(run, age_ms=1_000)
+
+
+def late_after_recharges(run: Run, recharges: int = 2) -> None:
+    """Each of two windows has its one grant. The first is delivered 2 s late, together with the second."""
+    limit = {"kind": "rate", "algorithm": "sliding_window", "quota": 1, "window_ms": 1_500, "cost": "one"}
+    hand = Hand(run, {"rpm": limit})
+    hand.acquire(10, 3_000, "a", hand.shown("a", 1_000_001, 57_000) | {"granted_ago_ms": 2_000})
+    hand.acquire(2_900, 3_010, "b", hand.shown("b", 1_000_002, 59_900) | {"granted_ago_ms": 0})
+    of_lease = {"resource": "by-hand", "lease": "eu.hand-a"}
+    steps = [{"decision": kind, "units": {"rpm": 1}} for kind in ("deferred", "recharged")] * recharges
+    _append(run, *(decision | of_lease for decision in (_granted("a", 1), *steps)))
+
+
+@plant("delivery", "a late grant that the server should have recharged a second time")
+def _(run: Run) -> None:
+    late_after_recharges(run, recharges=1)
+
+
 @plant("refused", "a lease of a key that was refused")
 def _(run: Run) -> None:
     Hand(run, SLOT).acquire(10, 20, "a", {"code": "no-quorum", "status": 503}, "refused")

@@ -37,7 +37,7 @@ class Decision(NamedTuple):
     lease: str
     # The key of a lease that was queued or granted; the state of one that ended.
     said: str | None
-    # The load of a grant; what an end gave back.
+    # The load of a grant; what an end gave back; the fencing tokens of a block's permits.
     amount: Any
     # The fencing token of a grant; the version of limits; the number of a block.
     number: int
@@ -72,6 +72,11 @@ class Group:
         """Whether all entries of a span are known."""
         at = bisect_right(self.covered, (first, 1 << 62)) - 1
         return at >= 0 and self.covered[at][0] <= first and last <= self.covered[at][1]
+
+    def has_gap_in(self, lease: str) -> bool:
+        """Returns true if some entries between the grant of a lease and its end are unknown."""
+        grant, ended = self.granted.get(lease), self.ended.get(lease)
+        return grant is None or not self.covers(grant.index, ended.index if ended else self.covered[-1][1])
 
     def settle(self, covered: list[tuple[int, int]]) -> None:
         for first, last in sorted(covered):
@@ -244,6 +249,10 @@ def _decision(line: str) -> Decision | None:
         return Decision(index, time_us, kind, resource, "", record["cause"], record["remaining_ms"], 0)
     if kind == "paced":
         return Decision(index, time_us, kind, resource, "", record["cause"], record["pace"], 0, limit=record["limit"])
+    if kind == "block_opened":
+        first = record.get("first_token") or 0
+        tokens = range(first, first + record.get("units", {}).get("one", 0))
+        return Decision(index, time_us, kind, resource, "", None, tokens, record["block"])
     if kind == "reported" and record["outcome"] == "throttled":
         return Decision(index, time_us, kind, resource, lease, None, None, 0)
     if kind in ("refused", "reported", "usage_warning"):

@@ -12,9 +12,11 @@ from __future__ import annotations
 import heapq
 import math
 from bisect import bisect_right, insort
+from collections import Counter
 from dataclasses import dataclass, replace
 
 from .limits import Bound, Rule
+from .logs import Merged
 from .oracle import oracle
 from .report import Check
 from .world import CLOCK_PARTS, HELD, MS, S, Call, Lease, World
@@ -26,6 +28,7 @@ _BEGINS_MAX = 4_096
 # A grant is charged again when its first delivery is later than the larger of these: docs/guarantees.md.
 _LATE_MS = 250
 _LATE_PARTS_OF_WINDOW = 20
+_RECHARGES_MAX = 2
 
 
 @dataclass
@@ -57,9 +60,9 @@ def _rate(world: World, result: Check) -> None:
         result.saw_in_use(resource, most)
 
 
-@oracle("delivery", "first deliveries", why_skipped="grants whose first response reported no age")
-def _delivery(world: World, result: Check) -> None:
+def delivery(world: World, merged: Merged) -> Check:
     """The rate limits also hold by the time at which clients first hear of their grants."""
+    result = Check("delivery", "first deliveries", why_skipped="grants whose first response reported no age")
     first: dict[str, list[tuple[Lease, Call]]] = {}
     for lease in world.leases.values():
         call = next((call for call in lease.calls if call.rank == HELD and call.is_ok), None)
@@ -71,14 +74,37 @@ def _delivery(world: World, result: Check) -> None:
             continue
         first.setdefault(lease.resource or "", []).append((lease, call))
 
+    recharges = Counter(decision.lease for group in merged.groups.values() for _, decisions in group.spans
+                        for decision in decisions if decision.kind == "recharged")
+    # The server delivers these however late they are, so they count from the charge that they report.
+    ages = {lease.id: (call.age_ms + 1) * MS for pairs in first.values() for lease, call in pairs
+            if recharges[lease.id] >= _RECHARGES_MAX or _hides_recharges(merged, lease, call)}
     for resource, limit, rule, bound in _sliding(world):
         late = max(_LATE_MS, rule.window_ms // _LATE_PARTS_OF_WINDOW) * MS
         grants = [replace(_grant(lease, limit, rule), until=int(call.until),
-                          since=int(max(lease.asked, world.margin.made_since(call) - late)))
+                          since=int(max(lease.asked, world.margin.made_since(call) - max(late, ages.get(lease.id, 0)))))
                   for lease, call in first.get(resource, ())]
         result.looked += len(grants)
         grants = sorted((grant for grant in grants if grant.units > 0), key=lambda grant: grant.until)
         (_window if rule.algorithm == "sliding_window" else _bucket)(result, f"{resource} {limit}", rule, bound, grants)
+    return result
+
+
+def _hides_recharges(merged: Merged, lease: Lease, call: Call) -> bool:
+    """Returns true if the dumps have a gap in a lease's life, and its TTL shows enough loss for every recharge."""
+    group = merged.groups.get(lease.group)
+    if group is None or lease.request is None or lease.request.ttl_ms is None:
+        return False
+    return may_be_recharged(call, lease.request.ttl_ms, _RECHARGES_MAX) and group.has_gap_in(lease.id)
+
+
+def may_be_recharged(call: Call, ttl_ms: int, times: int = 1) -> bool:
+    """Returns true if the times in a response fit a lease that was recharged this often.
+
+    A lease's age and its remaining time add up to its TTL, even by a stale clock. A recharge resets the age, but does not
+    restore the TTL that was spent before the deferral: at least _LATE_MS.
+    """
+    return call.age_ms is not None and (call.left or 0) + call.age_ms <= ttl_ms - times * _LATE_MS
 
 
 @oracle("refund", "refunds told", why_skipped="refunds of leases whose charges nobody was told")

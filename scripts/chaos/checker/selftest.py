@@ -84,6 +84,10 @@ def check_harmless(folder: Path, clean: Run) -> None:
         "a place in the gap between two dumps": log_plants.place_in_a_gap,
         "an answer that waited with its node": partial(late_answer, node=1, since_ms=500),
         "the weaker guarantees of fast grants": fast_plants.allowed,
+        "a deferral in a gap of the dumps": log_plants.read_across_a_gap,
+        "a late grant after the last recharge": log_plants.late_after_recharges,
+        "a waiter for slots that a block reserves": fast_plants.waits_beside_a_block,
+        "unused capacity after a write-off": fast_plants.underused,
         **TWINS,
     }
     for nth, (what, put) in enumerate(harmless.items()):
