@@ -20,6 +20,11 @@ use crate::node::{NodeOptions, Origin};
 const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
+/// Domains that no public DNS zone controls, such as that of `host.docker.internal`. All of `local`
+/// is not among them, because any machine on the link can claim such a name over multicast DNS.
+const PRIVATE_DOMAINS: [&str; 7] =
+    ["localhost", "localdomain", "internal", "test", "home.arpa", "svc", "cluster.local"];
+
 const CROSS_ORIGIN: &str = "Cross-origin request rejected. If the dashboard is behind a proxy, \
     start the node with --public-origin set to the URL that browsers use. To allow another web \
     application, use --cors-origin.";
@@ -60,14 +65,18 @@ pub fn check(options: &NodeOptions, parts: &Parts) -> Result<(), Failure> {
 /// Returns true if `authority` is a configured name, or one that no public DNS zone controls.
 fn is_own_name(options: &NodeOptions, authority_text: &str) -> bool {
     let name = host_of(authority_text);
-    let is_local = !name.contains('.')
-        || name.parse::<IpAddr>().is_ok()
-        || name.rsplit('.').next().is_some_and(|tld| tld.eq_ignore_ascii_case("localhost"));
+    let is_local = !name.contains('.') || name.parse::<IpAddr>().is_ok() || is_private(name);
     let is_in = |url: &str| host_of(authority(url).unwrap_or(url)).eq_ignore_ascii_case(name);
     is_local
         || options.web.origins().any(|origin| is_in(origin.as_str()))
         || is_in(&options.own.http)
         || options.cluster.views().any(|node| is_in(&node.http))
+}
+
+/// Returns true if `name` is under one of the [`PRIVATE_DOMAINS`].
+fn is_private(name: &str) -> bool {
+    let mut parents = name.match_indices('.').filter_map(|(dot, _)| name.get(dot + 1..));
+    parents.any(|parent| PRIVATE_DOMAINS.iter().any(|domain| parent.eq_ignore_ascii_case(domain)))
 }
 
 /// Strips the port, IPv6 brackets and a trailing dot.

@@ -1,5 +1,7 @@
-//! Rejects query parameters on API routes that take none, where ignoring them would hide a mistake
-//! such as `acquire?load=5000`. The other routes check theirs in `extract::QueryParams`.
+//! Rejects query parameters on writes that take none, where ignoring them would hide a mistake
+//! such as `acquire?load=5000`. A read that takes none ignores them, because clients add one to
+//! bypass caches, as in `stats?_=1700000000`. The other routes check theirs in
+//! `extract::QueryParams`.
 
 use std::sync::OnceLock;
 
@@ -12,7 +14,7 @@ use super::problem::Failure;
 /// Maximum number of characters of a parameter name that an error quotes.
 const NAME_CHARS_MAX: usize = 64;
 
-/// The method and path of each API route that declares no query parameter.
+/// The method and path of each write that declares no query parameter.
 static WITHOUT_QUERY: OnceLock<Vec<(Method, String)>> = OnceLock::new();
 
 /// Collects the routes to check from their description.
@@ -21,8 +23,6 @@ pub fn init(api: &OpenApi) {
         let mut routes = Vec::new();
         for (path, item) in api.paths.paths.iter().filter(|(path, _)| path.starts_with("/v1/")) {
             for (method, operation) in [
-                (Method::GET, &item.get),
-                (Method::HEAD, &item.get),
                 (Method::PUT, &item.put),
                 (Method::POST, &item.post),
                 (Method::PATCH, &item.patch),
@@ -44,7 +44,7 @@ pub fn init(api: &OpenApi) {
 /// Checks the query of a request.
 ///
 /// # Errors
-/// The request has a query parameter, and its route takes none.
+/// The request has a query parameter, and is a write that takes none.
 pub fn check(request: &Request) -> Result<(), Failure> {
     let mut parameters = request.uri().query().unwrap_or_default().split('&');
     let Some(parameter) = parameters.find(|parameter| !parameter.is_empty()) else { return Ok(()) };

@@ -7,17 +7,28 @@ use crate::calls::{ACQUIRE, node, raw, unchanged};
 use crate::harness::{Node, concurrency};
 
 #[tokio::test]
-async fn a_query_parameter_is_rejected_on_every_api_route_that_does_not_know_it() {
+async fn an_unknown_query_parameter_is_rejected_except_by_a_read_that_takes_none() {
     let (node, before) = node().await;
     let client = &node.client;
     let api = client.get("/openapi.json").await.body;
     for (path, operations) in api["paths"].as_object().unwrap() {
         let path = path.replace("{name}", "r").replace("{id}", "local.00000000000000000000");
-        let path = path.replace("{group}", "local") + "?load=5000";
-        for method in operations.as_object().unwrap().keys().filter(|_| path.starts_with("/v1/")) {
-            let method = method.to_uppercase().parse().unwrap();
+        let plain = path.replace("{group}", "local");
+        let path = format!("{plain}?load=5000");
+        let operations = operations.as_object().unwrap().iter();
+        for (method, operation) in operations.filter(|_| path.starts_with("/v1/")) {
+            let method: Method = method.to_uppercase().parse().unwrap();
+            let mut parameters = operation["parameters"].as_array().into_iter().flatten();
+            if method == Method::GET && !parameters.any(|parameter| parameter["in"] == "query") {
+                let expected = client.call(Method::HEAD, &plain, &[], None).await.status;
+                assert_eq!(client.call(Method::HEAD, &path, &[], None).await.status, expected);
+                continue;
+            }
             client.call(method, &path, &[], None).await.problem(400, "bad-request").says(&["load"]);
         }
+    }
+    for path in ["/v1/resources/r/stats?_=1700000000", "/v1/resources/r?t=1", "/v1/cluster?fresh"] {
+        client.get(path).await.is(200);
     }
     unchanged(client, &before).await;
     client.get("/healthz?verbose").await.is(200);

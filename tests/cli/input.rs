@@ -66,7 +66,7 @@ async fn an_invalid_resource_file_is_reported_with_its_cause_and_line() {
 }
 
 #[tokio::test]
-async fn a_directory_reports_skipped_entries_and_ignores_hidden_ones() {
+async fn a_directory_reports_skipped_entries() {
     let (node, tree) = (Node::start().await, Tree::new());
     // The layout of a mounted ConfigMap.
     for directory in ["..data", "sub"] {
@@ -76,6 +76,9 @@ async fn a_directory_reports_skipped_entries_and_ignores_hidden_ones() {
     std::os::unix::fs::symlink("..data/a.toml", tree.path().join("a.toml")).unwrap();
     tree.file("b.YAML", &YAML.replace("  a:", "  b:"));
     tree.file("._a.toml", "\0\u{5}");
+    tree.file(".#a.toml", "");
+    tree.file(".gitignore", "");
+    tree.file(".local.toml", TOML);
     tree.file("notes.txt", "");
     tree.file("none.yml", "resources: {}");
 
@@ -83,10 +86,51 @@ async fn a_directory_reports_skipped_entries_and_ignores_hidden_ones() {
     let warnings = said(
         &output,
         0,
-        &["notes.txt: it is not a", "sub: it is a directory", "none.yml: defines no"],
+        &[
+            "notes.txt: it is not a",
+            "sub: it is a directory",
+            "none.yml: defines no",
+            ".local.toml: it is hidden",
+        ],
     );
-    assert_eq!(warnings.lines().count(), 3, "{warnings}");
+    assert_eq!(warnings.lines().count(), 4, "{warnings}");
     assert!(["a: created", "b: created"].iter().all(|line| text(&output.stdout).contains(line)));
+}
+
+#[tokio::test]
+async fn a_directory_skips_the_yaml_of_other_tools_but_not_an_invalid_resource_file() {
+    let (node, tree) = (Node::start().await, Tree::new());
+    tree.file("a.toml", TOML);
+    for other in [
+        "configMapGenerator:\n- name: limits\n  files: [a.toml]\n",
+        "kind: Kustomization\nresources:\n- job.yaml\n",
+        "kind: Job\n---\nkind: ConfigMap\n",
+        "apiVersion: v2\nname: chart\n",
+        "image: app\nresources:\n  limits: {cpu: 1}\n  requests: {cpu: 1}\n",
+        "{{- if .Values.enabled }}\nkind: Job\n{{- end }}\n",
+        "Bucket: !Ref Name\n",
+        "- name: play\n  hosts: all\n",
+        "# nothing\n",
+    ] {
+        let file = tree.file("other.yaml", other);
+        let output = apply(&node.client, tree.path(), &[]).await;
+        said(&output, 0, &["skipped", "other.yaml: it is not a resource file"]);
+        assert!(text(&output.stdout).starts_with("a: "), "{other}");
+        said(&apply(&node.client, &file, &[]).await, 2, &["other.yaml"]);
+    }
+    for invalid in [
+        "resources:\n  b:\n    limts: {}\n",
+        "resources:\n  b: {limits: {\n",
+        "resources:\n- name: b\n  limits: {}\n",
+        "templates:\n  b: {match: 1}\n",
+        "limits: {}\n",
+        "- name: b\n  limits: 1\n",
+        "- name: b\n  limits: {\n",
+        "kind: Job\n---\nresources:\n  b: {limits: {}}\n",
+    ] {
+        tree.file("other.yaml", invalid);
+        said(&apply(&node.client, tree.path(), &[]).await, 2, &["other.yaml"]);
+    }
 }
 
 #[tokio::test]

@@ -152,7 +152,20 @@ async fn a_node_without_keys_serves_no_data_to_foreign_pages() {
     for host in ["127.0.0.1", "[::1]:1", "localhost:1", "rq.localhost", "rq", "Box.example:7600"] {
         get("/v1/resources", ("host", host)).await.is(200);
     }
-    get("/v1/resources", ("host", "localhost.page.example")).await.is(403);
+    for host in [
+        "host.docker.internal:7600",
+        "localhost.localdomain",
+        "rq.test",
+        "box.home.arpa",
+        "rq.default.svc",
+        "rq.default.svc.Cluster.Local.:7600",
+    ] {
+        get("/v1/resources", ("host", host)).await.is(200);
+    }
+    for host in ["localhost.page.example", "rq.svc.example", "page.notinternal", "mycluster.local"]
+    {
+        get("/v1/resources", ("host", host)).await.is(403);
+    }
     get("/v1/resources", ("sec-fetch-site", "same-origin")).await.is(200);
     get("/readyz", ("host", "page.example")).await.is(200);
 }

@@ -83,8 +83,8 @@ fn cannot(path: &Path, why: impl std::fmt::Display) -> Failed {
     Failed::new(Exit::Usage, printable(&format!("{name}: {why}")))
 }
 
-/// Returns the file itself, or a directory's resource files in name order. Hidden entries are
-/// ignored, and other entries that are not applied are reported.
+/// Returns the file itself, or a directory's resource files in name order. Reports the entries that
+/// are not applied, except for hidden ones that cannot be resource files.
 fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failed> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -97,9 +97,13 @@ fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failed> {
                 format!("directory has more than {ENTRIES_MAX} entries: split it into several");
             return Err(cannot(path, why));
         }
-        let entry = entry.map_err(|why| cannot(path, why))?;
-        if !entry.file_name().as_encoded_bytes().starts_with(b".") {
-            entries.push(entry.path());
+        let entry = entry.map_err(|why| cannot(path, why))?.path();
+        // `._*` is the metadata of macOS, and `.#*` is a lock of Emacs.
+        let is_noise = name_starts_with(&entry, "._")
+            || name_starts_with(&entry, ".#")
+            || (name_starts_with(&entry, ".") && Format::of_extension(&entry).is_none());
+        if !is_noise {
+            entries.push(entry);
         }
     }
     entries.sort();
@@ -107,15 +111,62 @@ fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failed> {
         let why = match Format::of_extension(entry) {
             _ if entry.is_dir() => "it is a directory; pass it as an argument to apply it",
             None => "it is not a .toml, .json, .yaml or .yml file",
+            Some(_) if name_starts_with(entry, ".") => {
+                "it is hidden; pass it as an argument to apply it"
+            }
+            Some(Format::Yaml) if is_unrelated_yaml(entry) => "it is not a resource file",
             Some(_) => return true,
         };
         warn(&format!("skipped {}: {why}", entry.display()));
         false
     });
     if entries.is_empty() {
-        return Err(cannot(path, "directory has no .toml, .json, .yaml or .yml files"));
+        return Err(cannot(path, "directory has no .toml, .json, .yaml or .yml files to apply"));
     }
     Ok(entries)
+}
+
+fn name_starts_with(path: &Path, prefix: &str) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+}
+
+/// Returns true for the YAML file of another tool, such as a `kustomization.yaml`. A resource file
+/// with a mistake must not pass as one, because it would be skipped instead of failing the command.
+fn is_unrelated_yaml(path: &Path) -> bool {
+    // A pipe can be read only once.
+    let Some(Ok((text, format))) = path.is_file().then(|| load(path)) else { return false };
+    let resembles_resources = match Document::parse_all(&text, format) {
+        Ok(documents) => documents.iter().any(|document| has_definitions(&document.root)),
+        // Other tools have tags and template syntax that do not parse here.
+        Err(_) => format != Format::Yaml || text.lines().any(opens_definitions),
+    };
+    !resembles_resources && parse(&text, format).is_err()
+}
+
+/// Returns true if a document has the shape of definitions, valid or not. In Kustomize, `resources`
+/// is a list of names, and in Helm values it holds the `limits` and `requests` of a container.
+fn has_definitions(root: &Value) -> bool {
+    let is_definition = |item: &Value| item.get("limits").is_some();
+    let has_section = |name| match root.get(name) {
+        Some(Value::Object(entries)) => entries.iter().any(|(name, value)| {
+            is_definition(value)
+                || (value.is_object() && !matches!(name.as_str(), "limits" | "requests"))
+        }),
+        Some(Value::Array(items)) => items.iter().any(is_definition),
+        _ => false,
+    };
+    is_definition(root)
+        || root.as_array().is_some_and(|items| items.iter().any(is_definition))
+        || has_section("resources")
+        || has_section("templates")
+}
+
+/// Returns true for a line of YAML with a top-level key of a resource file.
+fn opens_definitions(line: &str) -> bool {
+    let in_list = line.strip_prefix("- ").or_else(|| line.strip_prefix("  "));
+    let line = line.trim_start_matches(['{', '"', '\'']);
+    ["resources", "templates", "limits"].iter().any(|key| line.starts_with(key))
+        || in_list.is_some_and(|line| line.starts_with("limits:"))
 }
 
 fn load(path: &Path) -> Result<(String, Format), ReadError> {
