@@ -150,6 +150,9 @@ test-upgrade: debug-build
 	scripts/members/upgrade.py --from 082aae7
 	scripts/members/upgrade_66656ad.py
 
+test-released-clients: debug-build
+	tests/compat/released_suites.py
+
 mutants: setup-system ## Check that the tests catch each deliberate bug
 	scripts/chaos/mutants --all
 
