@@ -94,36 +94,55 @@ impl Estimate {
     }
 }
 
-/// One reaction to rejections, and what was true before it. Rejections of requests that were in
-/// flight arrive later, so the cut is computed again from this for each of them.
+/// One reaction to rejections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Round {
     pub at: LogTime,
     /// The end of its pause.
     pub resumes_at: LogTime,
     /// True if the provider asked for that pause.
-    has_delay: bool,
+    pub has_delay: bool,
     /// The requests that were granted since the previous reaction and not rejected; `None` for the
     /// first reaction.
     pub accepted: Option<u64>,
     /// The requests that were rejected in that time.
-    rejected: u64,
-    before: Option<Estimate>,
+    pub rejected: u64,
+}
+
+impl Round {
+    fn pause_us(&self) -> u64 {
+        self.resumes_at.since_us(self.at)
+    }
+
+    /// The pause that the provider asked for, or 0.
+    fn asked_us(&self) -> u64 {
+        if self.has_delay { self.pause_us() } else { 0 }
+    }
+}
+
+/// The state of one limit before a round. Rejections of requests that were in flight arrive later,
+/// so the cut is computed again from this for each of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Baseline {
+    estimate: Option<Estimate>,
     /// The units per window that were admitted, without the headroom.
     rate: u64,
     /// True if requests were sent at that rate.
     was_binding: bool,
 }
 
-impl Round {
+impl Baseline {
+    fn last_cut(&self) -> Option<Cut> {
+        self.estimate.as_ref()?.cut
+    }
+
     /// Returns true for a streak that is more likely chance than a lower quota: it came below a
     /// rate that the provider has accepted, after many successes. If the quota is lower, another
     /// one follows soon.
-    fn is_doubtful(&self) -> bool {
-        let last = self.before.as_ref().and_then(|before| before.cut);
-        !self.has_delay
-            && self.accepted.is_some_and(|accepted| accepted > self.rejected * CHANCE_ACCEPTED)
-            && last.is_some_and(|last| self.rate < last.quota.min(last.accepted))
+    fn is_doubtful(&self, round: &Round) -> bool {
+        !round.has_delay
+            && round.accepted.is_some_and(|accepted| accepted > round.rejected * CHANCE_ACCEPTED)
+            && self.last_cut().is_some_and(|last| self.rate < last.quota.min(last.accepted))
     }
 }
 
@@ -165,133 +184,146 @@ impl Gate {
         self.free(now) < cost.saturating_mul(BINDING_REQUESTS).saturating_add(per_second)
     }
 
-    /// Begins a reaction to the rejection of a request of this cost.
-    pub fn begin_round(
-        &self,
-        cost: u64,
-        (accepted, rejected): (Option<u64>, u64),
-        (resumes_at, has_delay): (LogTime, bool),
-        now: LogTime,
-    ) -> Round {
-        Round {
-            at: now,
-            resumes_at,
-            has_delay,
-            accepted,
-            rejected,
-            before: self.estimate.clone(),
+    /// Returns true if a round cuts this limit even if another is the likelier cause. Without a
+    /// number that is a guess, and a provider that asks for long pauses makes a wrong one costly.
+    pub fn is_suspect(&self, round: &Round) -> bool {
+        self.is_open() && !self.is_stated() && self.is_long(round.asked_us())
+    }
+
+    fn is_long(&self, pause_us: u64) -> bool {
+        pause_us >= self.window_us() / LONG_PAUSE_DIVISOR
+    }
+
+    /// The state before a round that the rejection of a request of this cost begins.
+    pub fn baseline(&self, cost: u64, now: LogTime) -> Baseline {
+        Baseline {
+            estimate: self.estimate.clone(),
             rate: self.admitting_rule().quota(),
             was_binding: self.is_binding(cost, now),
         }
     }
 
     /// Sets the pace that follows from a round. `cost` is that of a rejected request.
-    pub fn cut(&mut self, round: &Round, cost: u64, now: LogTime) {
+    pub fn cut(&mut self, round: &Round, before: &Baseline, cost: u64, now: LogTime) {
         let accepted = self.accepted(round.at).unwrap_or(0);
         let cut = if accepted == 0 {
             None
         } else if round.accepted == Some(0) {
-            self.cut_after_silence(round, accepted)
-        } else if round.is_doubtful() {
+            self.cut_after_silence(round, before, accepted)
+        } else if before.is_doubtful(round) {
             None
         } else {
-            Some(self.cut_after(round, accepted, cost))
+            Some(self.cut_after(round, before, accepted, cost))
         };
+        let admitted_percent = 100 - self.settings.headroom_percent;
         let estimate = cut.map(|cut| Estimate {
-            pace: scale(cut.quota, CUT_PERCENT, 100 - self.settings.headroom_percent).max(1),
+            pace: scale(cut.quota, CUT_PERCENT, admitted_percent).max(1),
             fraction: 0,
             cut: Some(cut),
         });
-        let mut estimate = estimate.or_else(|| round.before.clone());
-        if let (true, Some(Estimate { cut: Some(cut), .. })) = (round.is_doubtful(), &mut estimate)
-        {
-            cut.last_accepted = accepted;
-        }
-        // No window is full for a whole window, so the last cut came from an outage.
-        if let (0, Some(Estimate { pace, cut: Some(cut), .. })) = (accepted, &mut estimate) {
-            *pace = cut.replaced.max(*pace);
-            (cut.accepted, cut.last_accepted) = (*pace, *pace);
-            cut.quota =
-                cut.quota.max(scale(*pace, 100 - self.settings.headroom_percent, CUT_PERCENT));
-            cut.plateau_from = round.resumes_at;
+        let mut estimate = estimate.or_else(|| before.estimate.clone());
+        if let Some(Estimate { pace, cut: Some(cut), .. }) = &mut estimate {
+            if accepted == 0 {
+                // No window is full for a whole window, so the last cut came from an outage.
+                *pace = cut.replaced.max(*pace);
+                (cut.accepted, cut.last_accepted) = (*pace, *pace);
+                cut.quota = cut.quota.max(scale(*pace, admitted_percent, CUT_PERCENT));
+                cut.plateau_from = round.resumes_at;
+            } else if before.is_doubtful(round) {
+                cut.last_accepted = accepted;
+            }
         }
         let estimate = estimate.filter(|estimate| estimate.pace < self.ceiling());
         self.retune(Growth::Refills, now, |gate| gate.estimate = estimate);
     }
 
     /// The cut after a round in which the provider accepted something.
-    fn cut_after(&self, round: &Round, accepted: u64, cost: u64) -> Cut {
-        let (window_us, pause_us) = (self.window_us(), round.resumes_at.since_us(round.at));
-        let replaced = round.before.as_ref().map_or(self.ceiling(), |before| before.pace);
-        let asked_us = if round.has_delay { pause_us } else { 0 };
-        // What was accepted in a short burst, before a short pause, says little about a window.
-        let span_us = (self.busy_us(round.at) + pause_us).clamp(1, window_us);
-        let measured = scale(accepted, window_us, span_us);
-        // The average of the last window is too low if the pace has risen during it.
-        let percent = match round.accepted {
-            _ if !round.was_binding || asked_us >= window_us / LONG_PAUSE_DIVISOR => 0,
-            Some(0..=SHORT_ROUND) => SHORT_ROUND_PERCENT,
-            Some(_) | None => ROUND_PERCENT,
-        };
-        let quota = measured.max(scale(round.rate, percent, 100));
-        // A large bucket accepts more than its quota for a while, but not once it is empty.
-        let most = match round.accepted.filter(|_| round.was_binding) {
-            Some(count) => scale(100, count, count + round.rejected).max(SHORT_ROUND_PERCENT),
-            None => 100,
-        };
-        // A full window also rejects most requests, and then its content is the quota.
-        let least = scale(accepted, FULL_WINDOW_PERCENT, 100).min(round.rate);
-        let quota = quota.min(scale(round.rate, most, 100).max(least)).max(1);
+    fn cut_after(&self, round: &Round, before: &Baseline, accepted: u64, cost: u64) -> Cut {
+        let (window_us, last) = (self.window_us(), before.last_cut());
+        let replaced = before.estimate.as_ref().map_or(self.ceiling(), |estimate| estimate.pace);
+        let quota = self.estimate_quota(round, before, accepted);
 
-        let last = round.before.as_ref().and_then(|before| before.cut);
-        let is_recent = |last: &Cut| round.at < last.plateau_from.after_us(2 * window_us);
         // A handful of requests in a quiet hour says nothing about the quota.
         let is_quiet =
-            accepted < cost.saturating_mul(SHORT_ROUND) && !(round.was_binding && last.is_some());
+            accepted < cost.saturating_mul(SHORT_ROUND) && !(before.was_binding && last.is_some());
         if is_quiet {
-            let quota = quota.max(cost.saturating_mul(caps::START_PACE).min(round.rate));
-            return Cut {
-                replaced,
-                ..Cut::of(quota, round.resumes_at, window_us / PLATEAU_MIN_DIVISOR)
-            };
+            let quota = quota.max(cost.saturating_mul(caps::START_PACE).min(before.rate));
+            let cut = Cut::of(quota, round.resumes_at, window_us / PLATEAU_MIN_DIVISOR);
+            return Cut { replaced, ..cut };
         }
-        let confirms = |last: &Cut| {
+
+        let confirmed = last.filter(|last| {
+            let is_recent = round.at < last.plateau_from.after_us(2 * window_us);
             let agrees = (75..150).contains(&scale(quota, 100, last.quota));
-            round.was_binding && (is_recent(last) || agrees)
-        };
-        let confirmed_since = last.filter(confirms).map_or(round.at, |last| last.confirmed_since);
-        let for_evidence_us = round.at.since_us(confirmed_since).saturating_mul(3);
-        // Each probe costs several rejections, which a low quota must spread over a longer time.
-        let is_confirmed = last.is_some_and(|last| confirms(&last)) && accepted >= quota / 2;
-        let for_requests_us = scale(window_us, cost.saturating_mul(PLATEAU_REQUESTS), quota);
-        let for_evidence_us = for_evidence_us.max(if is_confirmed { for_requests_us } else { 0 });
-        // Few requests do not justify a long plateau.
-        let for_pause_us = asked_us.saturating_mul(PLATEAU_PAUSES);
-        let for_pause_us = for_pause_us.min(scale(accepted, window_us / 6, cost));
-        let plateau_us = for_evidence_us
-            .clamp(window_us / PLATEAU_MIN_DIVISOR, window_us * PLATEAU_MAX_WINDOWS)
-            .max(for_pause_us);
+            before.was_binding && (is_recent || agrees)
+        });
+        let confirmed_since = confirmed.map(|last| last.confirmed_since);
         Cut {
             quota,
             accepted,
             last_accepted: accepted,
             replaced,
-            confirmed_since,
+            confirmed_since: confirmed_since.unwrap_or(round.at),
             plateau_from: round.resumes_at,
-            plateau_us,
+            plateau_us: self.plateau_us(round, confirmed_since, (quota, accepted), cost),
         }
+    }
+
+    /// Estimates the provider's quota from the units that it accepted in the last window.
+    fn estimate_quota(&self, round: &Round, before: &Baseline, accepted: u64) -> u64 {
+        let window_us = self.window_us();
+        // What was accepted in a short burst, before a short pause, says little about a window.
+        let span_us = (self.busy_us(round.at) + round.pause_us()).clamp(1, window_us);
+        let measured = scale(accepted, window_us, span_us);
+        // The average of the last window is too low if the pace has risen during it.
+        let least_percent = match round.accepted {
+            _ if !before.was_binding || self.is_long(round.asked_us()) => 0,
+            Some(0..=SHORT_ROUND) => SHORT_ROUND_PERCENT,
+            Some(_) | None => ROUND_PERCENT,
+        };
+        // A large bucket accepts more than its quota for a while, but not once it is empty.
+        let most_percent = match round.accepted.filter(|_| before.was_binding) {
+            Some(count) => scale(100, count, count + round.rejected).max(SHORT_ROUND_PERCENT),
+            None => 100,
+        };
+        // A full window also rejects most requests, and then its content is the quota.
+        let content = scale(accepted, FULL_WINDOW_PERCENT, 100).min(before.rate);
+        let most = scale(before.rate, most_percent, 100).max(content);
+        measured.max(scale(before.rate, least_percent, 100)).min(most).max(1)
+    }
+
+    /// The length of the plateau: long if earlier rounds confirm the quota, or if a probe is costly.
+    fn plateau_us(
+        &self,
+        round: &Round,
+        confirmed_since: Option<LogTime>,
+        (quota, accepted): (u64, u64),
+        cost: u64,
+    ) -> u64 {
+        let window_us = self.window_us();
+        let for_evidence_us = confirmed_since.map_or(0, |since| {
+            // Each probe costs several rejections, which a low quota must spread over a longer time.
+            let for_requests_us = scale(window_us, cost.saturating_mul(PLATEAU_REQUESTS), quota);
+            let for_requests_us = if accepted >= quota / 2 { for_requests_us } else { 0 };
+            round.at.since_us(since).saturating_mul(3).max(for_requests_us)
+        });
+        // Few requests do not justify a long plateau.
+        let for_pause_us = round.asked_us().saturating_mul(PLATEAU_PAUSES);
+        let for_pause_us = for_pause_us.min(scale(accepted, window_us / 6, cost));
+        for_evidence_us
+            .clamp(window_us / PLATEAU_MIN_DIVISOR, window_us * PLATEAU_MAX_WINDOWS)
+            .max(for_pause_us)
     }
 
     /// The cut, if any, after a round in which the provider accepted nothing. It is down, or its
     /// window is full. If that lasts, what it accepted before is the best estimate in both cases.
-    fn cut_after_silence(&self, round: &Round, accepted: u64) -> Option<Cut> {
-        let (window_us, last) = (self.window_us(), round.before.as_ref()?.cut?);
-        let has_lasted = round.resumes_at.since_us(round.at) >= window_us / LONG_PAUSE_DIVISOR;
+    fn cut_after_silence(&self, round: &Round, before: &Baseline, accepted: u64) -> Option<Cut> {
+        let last = before.last_cut()?;
         // A window that holds little, as in a quiet hour, is not full.
-        (has_lasted && accepted >= last.last_accepted / 2).then(|| Cut {
+        (self.is_long(round.pause_us()) && accepted >= last.last_accepted / 2).then(|| Cut {
             quota: last.quota.min(last.last_accepted),
             plateau_from: round.resumes_at,
-            plateau_us: last.plateau_us.max(window_us * 2),
+            plateau_us: last.plateau_us.max(self.window_us() * 2),
             ..last
         })
     }

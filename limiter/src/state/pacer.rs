@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::limit::pace::Round;
+use crate::limit::pace::{Baseline, Round};
 use crate::model::time::LogTime;
 
 /// The outcomes that count as recent, out of the 128 that are kept.
@@ -41,9 +41,9 @@ pub(crate) struct Reaction {
     pub round: Round,
     /// The time of the reaction before it.
     pub began: LogTime,
-    /// The counter id of the limit that is cut; `None` if the provider's headers explain the
-    /// rejections.
-    pub limit: Option<u32>,
+    /// The limits that are cut, by counter id, with the likeliest cause of the rejections first.
+    /// Empty if the provider's headers explain the rejections.
+    pub cuts: Vec<(u32, Baseline)>,
     /// The units accepted in the last window by counter id, which describe the mix of loads.
     pub mix: Vec<(u32, u64)>,
 }

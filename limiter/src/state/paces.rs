@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use crate::caps;
 use crate::limit::Charge;
 use crate::limit::gate::Gate;
+use crate::limit::pace::Round;
 use crate::model::event::EventKind;
 use crate::model::feedback::PaceCause;
 use crate::model::load::Load;
@@ -67,8 +68,8 @@ impl ResourceRecord {
         false
     }
 
-    /// Reacts to a rejection whose pause has begun: cuts the limit that is closest to its pace, and
-    /// spaces out the grants after the pause.
+    /// Reacts to a rejection whose pause has begun: cuts the limit that is closest to its pace and
+    /// any other suspect, and spaces out the grants after the pause.
     pub(crate) fn react(&mut self, attempt: Attempt<'_>, has_delay: bool, now: LogTime) {
         let Some(pause) = &mut self.pause else { return };
         let Some(mut pacer) = pause.pacer.take() else { return };
@@ -86,17 +87,27 @@ impl ResourceRecord {
             .is_none_or(|last| last.round.resumes_at.after_ms(caps::REJECTION_REPEATS_MS) < now);
         let is_explained =
             is_explained || (is_first && metered.iter().any(|(_, gate, ..)| gate.is_stated()));
+        let round = Round {
+            at: now,
+            resumes_at,
+            has_delay,
+            accepted: pacer.last.is_some().then_some(pacer.accepted),
+            rejected: pacer.rejected,
+        };
         // If nothing has been accepted since the last reaction, this one concerns the same limit.
-        let same = pacer.last.as_ref().and_then(|last| last.limit).filter(|_| pacer.accepted == 0);
-        let busiest = metered.iter().copied().max_by_key(|(id, gate, accepted, _)| {
+        let last_cut = pacer.last.as_ref().and_then(|last| last.cuts.first());
+        let same = last_cut.map(|(id, _)| *id).filter(|_| pacer.accepted == 0);
+        let busiest = metered.iter().max_by_key(|(id, gate, accepted, _)| {
             (Some(*id) == same, (u128::from(*accepted) << 64) / u128::from(gate.pace()))
         });
-        if let Some((id, gate, _, cost)) = busiest {
-            let counts = (pacer.last.is_some().then_some(pacer.accepted), pacer.rejected);
+        if let Some(busiest) = busiest {
+            let suspects =
+                metered.iter().filter(|(id, gate, ..)| *id != busiest.0 && gate.is_suspect(&round));
+            let cuts = std::iter::once(busiest).chain(suspects).filter(|_| !is_explained);
             pacer.last = Some(Reaction {
-                round: gate.begin_round(cost, counts, (resumes_at, has_delay), now),
+                cuts: cuts.map(|(id, gate, _, cost)| (*id, gate.baseline(*cost, now))).collect(),
+                round,
                 began: pacer.last.as_ref().map_or(LogTime(0), |last| last.round.at),
-                limit: (!is_explained).then_some(id),
                 mix: metered.iter().map(|(id, _, accepted, _)| (*id, *accepted)).collect(),
             });
         }
@@ -112,11 +123,14 @@ impl ResourceRecord {
 
     fn cut(&mut self, load: &Load, now: LogTime) {
         let Some(last) = self.pacer().and_then(|pacer| pacer.last.clone()) else { return };
-        for limit in self.limits_mut().filter(|limit| Some(limit.counter.id) == last.limit) {
+        for limit in self.limits_mut() {
+            let Some((_, before)) = last.cuts.iter().find(|(id, _)| *id == limit.counter.id) else {
+                continue;
+            };
             let cost = limit.cost(load);
             // Headers that arrived after the rejection can explain it too.
             let gate = limit.counter.gate.as_mut().filter(|gate| !gate.is_low_since(last.round.at));
-            gate.into_iter().for_each(|gate| gate.cut(&last.round, cost, now));
+            gate.into_iter().for_each(|gate| gate.cut(&last.round, before, cost, now));
         }
     }
 
@@ -135,7 +149,7 @@ impl ResourceRecord {
         for limit in self.limits_mut() {
             let (id, cost) = (limit.counter.id, limit.cost(attempt.load));
             if let Some(gate) = &mut limit.counter.gate {
-                if doubted == Some(id) {
+                if doubted.contains(&id) {
                     gate.doubt(now);
                 }
                 gate.raise(cost, now);
@@ -143,23 +157,28 @@ impl ResourceRecord {
         }
     }
 
-    /// Returns the limit that was cut, once, if another one has since fallen to half its share of
+    /// Returns a limit that was cut, once, if another one has since fallen to half its share of
     /// the load. That other limit may have been the provider's reason to reject.
-    fn take_changed_mix(&mut self, now: LogTime) -> Option<u32> {
-        let last = self.pacer()?.last.as_ref()?;
+    fn take_changed_mix(&mut self, now: LogTime) -> Vec<u32> {
+        let Some(last) = self.pacer().and_then(|pacer| pacer.last.as_ref()) else {
+            return Vec::new();
+        };
         let then_and_now = |(id, then): &(u32, u64)| {
             let counter = self.counters.iter().find(|counter| counter.id == *id)?;
             Some((u128::from(*then), u128::from(counter.gate.as_ref()?.accepted(now)?)))
         };
-        let cut = last.mix.iter().find(|(id, _)| Some(*id) == last.limit)?;
-        let (cut_then, cut_now) = then_and_now(cut)?;
-        let mut others = last.mix.iter().filter_map(then_and_now);
-        others
-            .find(|(then, now)| now.saturating_mul(cut_then) < then.saturating_mul(cut_now) / 2)?;
+        let has_outgrown_another = |(cut_then, cut_now): (u128, u128)| {
+            let mut others = last.mix.iter().filter_map(then_and_now);
+            others
+                .any(|(then, now)| now.saturating_mul(cut_then) < then.saturating_mul(cut_now) / 2)
+        };
+        let cut = last.mix.iter().filter(|(id, _)| last.cuts.iter().any(|(cut, _)| cut == id));
+        let doubted = cut.filter(|cut| then_and_now(cut).is_some_and(has_outgrown_another));
+        let doubted: Vec<_> = doubted.map(|(id, _)| *id).collect();
 
-        let last = self.pacer_mut()?.last.as_mut()?;
-        last.mix.clear();
-        last.limit
+        let last = self.pacer_mut().and_then(|pacer| pacer.last.as_mut());
+        last.into_iter().filter(|_| !doubted.is_empty()).for_each(|last| last.mix.clear());
+        doubted
     }
 
     /// Forgets the pace and the debits from observations.

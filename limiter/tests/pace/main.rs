@@ -165,6 +165,28 @@ fn rejections_find_a_quota_without_numbers() {
     assert_rejections_find_the_quota(NO_NUMBERS);
 }
 
+/// Without numbers or headers, nothing shows whether the provider counts requests or tokens.
+#[test]
+fn a_small_quota_of_either_kind_is_found_when_each_rejection_costs_a_minute() {
+    for quotas in [[500.0, 24_000.0], [48.0, 1e10]] {
+        for minutes in [8, 30] {
+            let shares = (0..40).map(|seed| {
+                let provider = Provider::new(Fixed(1.5 * seed as f64), 0)
+                    .with(|it| (it.quotas, it.delay) = (quotas, Delay::Minute));
+                let spec = configured(&provider, NO_NUMBERS);
+                let history = run(&spec, provider, Workload::saturating(20, 2.0), minutes, seed);
+                assert!(history.rejected(&(2..minutes)) <= 4.0, "{quotas:?}, seed {seed}");
+                history.share(&(2..minutes)).round() as u32
+            });
+            let mut shares: Vec<_> = shares.collect();
+            shares.sort_unstable();
+            println!("{quotas:?}, {minutes} minutes: {shares:?}");
+            // One more rejection costs a short run a sixth of its time, so two of 40 may miss.
+            assert!(shares[2] >= 75, "{quotas:?}, {minutes} minutes: {shares:?}");
+        }
+    }
+}
+
 #[test]
 fn a_provider_without_any_burst_is_followed() {
     let mut verdicts = Verdicts::default();

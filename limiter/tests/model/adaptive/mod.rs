@@ -269,7 +269,7 @@ impl Run {
     }
 }
 
-/// The first waiter of a plain queue is told to retry when it fits, or at most a window later.
+/// The estimate for the first waiter of a plain queue is the time of its fit, or at most a window later.
 fn check_estimate(state: &State, name: &ResourceName, head: &QueueHead) -> Result<(), String> {
     let (lease, usage) = (state.lease(head.lease, state.now()), state.usage(name, state.now()));
     let (lease, usage) = (lease.unwrap(), usage.unwrap());
@@ -283,7 +283,9 @@ fn check_estimate(state: &State, name: &ResourceName, head: &QueueHead) -> Resul
         return Ok(());
     };
     let expected = fits_in_ms.min(caps::DURATION_MS_MAX)..=fits_in_ms.saturating_add(61_000);
-    ensure(expected.contains(&place.retry_after_ms), || format!("{head:?} is told {place:?}"))
+    ensure(expected.contains(&place.retry_after_ms), || {
+        format!("{head:?} has the estimate {place:?}")
+    })
 }
 
 /// The effect that a command has on a resource if it succeeds.
