@@ -236,6 +236,12 @@ impl Count {
         }
     }
 
+    /// Records a refund of more than its lease was charged.
+    pub fn excess_refund(&mut self, units: u64, charge: u64) -> Check {
+        self.most.breaches += 1;
+        Check::Breach(format!("{units} units were refunded of a charge of {charge}"))
+    }
+
     /// Adds usage without checking the bound.
     pub fn debit(&mut self, units: u64, at: LogTime) {
         self.add(None, units, at);

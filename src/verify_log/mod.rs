@@ -425,7 +425,8 @@ impl Ledger {
                 None => drop(self.limits.insert(name.to_string(), Count::new(limit))),
             }
         }
-        // The refunds of an adaptive resource include units that only its slower pace took back.
+        // The refunds of an adaptive resource include units that only its slower pace took back, so
+        // they are checked against the charge instead.
         if spec.feedback.adaptive {
             self.limits.values_mut().for_each(Count::resume);
         }
@@ -485,12 +486,18 @@ impl Ledger {
         units: &BTreeMap<String, u64>,
         at: LogTime,
     ) -> Vec<(String, String)> {
-        let granted = self.held.get(&id).map_or(at, |held| held.granted);
+        let held = self.held.get(&id);
+        let granted = held.map_or(at, |held| held.granted);
         let mut broken = Vec::new();
         for (name, units) in units {
-            if let Some(count) = self.limits.get_mut(name)
-                && let Check::Breach(detail) = count.refund(id, granted, *units, at)
-            {
+            let Some(count) = self.limits.get_mut(name) else { continue };
+            let limit = self.spec.limits.iter().find(|(own, _)| own.as_str() == name);
+            let charge = held.zip(limit).map(|(held, (_, limit))| held.load.cost(&limit.cost));
+            let check = match charge.filter(|_| self.spec.feedback.adaptive) {
+                Some(charge) if *units > charge => count.excess_refund(*units, charge),
+                Some(_) | None => count.refund(id, granted, *units, at),
+            };
+            if let Check::Breach(detail) = check {
                 broken.push((name.clone(), detail));
             }
         }

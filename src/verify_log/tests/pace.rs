@@ -73,6 +73,17 @@ fn assert_admits(most: u64, history: impl Fn() -> Group) {
     assert_eq!(history().force(most + 1).len(), 1);
 }
 
+#[test]
+fn a_refund_above_the_charge_is_a_breach() {
+    for (units, details) in [(30, &[][..]), (31, &["31 units were refunded of a charge of 30"])] {
+        let mut group = Group::adaptive(100, 1_000);
+        let lease = group.take(30);
+        group.take(50);
+        group.granted(EventKind::Deferred { lease, refunded: vec![(name("bucket"), units)] });
+        assert_eq!(group.details(), details);
+    }
+}
+
 /// A group that granted 80 of 100 units 0.9 s ago, so that its bucket has refilled.
 fn refilled() -> Group {
     let mut group = Group::adaptive(100, 1_000);
