@@ -3,10 +3,10 @@
 
     scripts/members/upgrade.py --from COMMIT [--binary target/debug/ratequeue]
 
-Builds the earlier version first, in target/upgrade. Nodes are upgraded one by one; before the last one they go back, as a
-person does who does not like what he sees, and then all the way. Every call has to be answered by somebody, no lease may
-be lost, and never may more be held than the limit admits. At the end the feature level rises, and a node with the earlier
-version is refused if it does not know that level. It ends with 1 on a breach.
+Builds the earlier version first, in target/upgrade. All nodes are upgraded one by one with the feature level held, rolled
+back, and upgraded again. Then the level rises, the earlier version must reject a data directory, and the whole cluster
+restarts from its disks. Every request must get a response, no lease or usage may be lost, and the limit must hold. Each
+version verifies a directory before it starts on it, because the peers would hide a loss. Exits with 1 on a breach.
 """
 from __future__ import annotations
 
@@ -29,6 +29,10 @@ NODES = (1, 2, 3)
 _RISE_MAX_S = 60.0
 # What a process ends with when its folder is not for it.
 _DATA = 78
+# Short, so that every version writes checkpoints and purges its log under load.
+_FLAGS = ["--checkpoint-interval", "1s"]
+_LIMITS = {"slots": {"kind": "concurrency", "quota": QUOTA},
+           "total": {"kind": "rate", "quota": 1_000_000, "window_ms": 3_600_000, "cost": "one"}}
 
 
 def build(commit: str) -> Path:
@@ -62,6 +66,7 @@ class Run:
     def all(self) -> None:
         cluster = self._cluster
         cluster.versions = dict.fromkeys(NODES, self._old)
+        cluster.flags = dict.fromkeys(NODES, _FLAGS)
         cluster.describe(REGION, *NODES)
         cluster.start(*NODES)
         code, text = cluster.command("init").wait()
@@ -69,14 +74,19 @@ class Run:
             raise Breach(f"`cluster init` has ended with {code}: {text}")
         self._leases = checks.hold(cluster, [REGION, GLOBAL])
         for placement in (REGION, GLOBAL):
-            checks.create(cluster, 1, f"load-{placement}", placement, {"slots": {"kind": "concurrency", "quota": QUOTA}})
+            checks.create(cluster, 1, f"load-{placement}", placement, _LIMITS)
             self.load.add(placement)
+        eventually("both groups have one feature level", lambda: len(set(self._levels().values())) == 1, _RISE_MAX_S)
+        self.load.goes_on(REGION, GLOBAL)
         levels = self._levels()
 
         self._take(self._new, 1, 2)
+        cluster.flags[3] = [*_FLAGS, "--feature-level-max", str(levels[GLOBAL])]
+        self._take(self._new, 3)
         if self._levels() != levels:
-            raise Breach(f"the feature levels were {levels}, and are {self._levels()} while a node is of before")
-        self._take(self._old, 2, 1)
+            raise Breach(f"the feature levels were {levels}, and are {self._levels()} although a node holds them")
+        cluster.flags[3] = _FLAGS
+        self._take(self._old, 3, 2, 1)
         self._take(self._new, *NODES)
 
         known = self._known()
@@ -84,9 +94,38 @@ class Run:
         self.load.goes_on(REGION, GLOBAL)
         if set(levels.values()) != {known}:
             self._is_refused(3)
+        self._restart_all()
         self.load.stop()
+        if self.load.breaches:
+            raise Breach("; ".join(self.load.breaches[:3]))
         checks.is_held(cluster, self._leases)
+        self._check_usage()
         self._run_old_cli()
+
+    def _restart_all(self) -> None:
+        """Kills all nodes at once, so that each starts from its own disk."""
+        for node in NODES:
+            self._cluster.kill(node)
+        for node in NODES:
+            self._verify(self._new, node)
+        self._cluster.start(*NODES)
+        checks.is_settled(self._cluster)
+        self.load.goes_on(REGION, GLOBAL)
+
+    def _verify(self, version: Path, node: int) -> None:
+        done = subprocess.run([version, "verify", "--data", self._cluster.folder / f"node-{node}"], capture_output=True,
+                              text=True, timeout=60)
+        if done.returncode != 0:
+            raise Breach(f"`{version.name} verify` of node {node} exited with {done.returncode}: {done.stdout}{done.stderr}")
+
+    def _check_usage(self) -> None:
+        """Every grant that a client received is still charged."""
+        for placement, granted in self.load.granted.items():
+            _, stats = self._cluster.get(1, f"/v1/resources/load-{placement}/stats")
+            used = stats["limits"]["total"]["used"]
+            print(f"{placement}: {granted} grants, {used} charged", flush=True)
+            if used < granted:
+                raise Breach(f"load-{placement} made {granted} grants, but only {used} are charged")
 
     def _run_old_cli(self) -> None:
         """The CLI of the earlier version works against the upgraded cluster."""
@@ -102,6 +141,7 @@ class Run:
         for node in nodes:
             if stops:
                 self._cluster.stop(node)
+            self._verify(version, node)
             self._cluster.versions[node] = version
             self._cluster.start(node)
             checks.is_settled(self._cluster)
