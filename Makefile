@@ -81,7 +81,9 @@ test-docs:
 
 test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, packages, chaos
 	$(MAKE) debug-build
+	scripts/test.sh timed
 	scripts/test.sh system
+	scripts/test.sh release
 	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim lint-extra
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
 	$(MAKE) --jobs 2 --output-sync test-browser test-packages

@@ -9,9 +9,9 @@
 //! # Invariants
 //! 1. Records are reported durable in order, after their fsync, and never after an fsync has failed
 //!    (`tests/log_faults.rs`).
-//! 2. A log that is corrupt, or shorter than its mark, does not open (`tests/log_damage.rs`).
+//! 2. A log that is corrupt, or shorter than its mark, does not open (`tests/log_corruption.rs`).
 //! 3. A checkpoint is used completely or not at all, and any corruption of sled's files is detected
-//!    (`tests/state_damage.rs`).
+//!    (`tests/state_corruption.rs`).
 //! 4. A data directory has one owner for life, and one process at a time (`tests/identity.rs`).
 //! 5. Every limit is in [`caps`], and every file name and key in [`keys`].
 //!

@@ -13,8 +13,8 @@ use ratequeue_api::event::EventKind;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+use super::metrics::sample;
 use crate::harness::{self, Answer, NodeInside, concurrency, eventually};
-use crate::metrics::sample;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const RESOURCES: [&str; 2] = ["a", "b"];

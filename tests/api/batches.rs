@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::calls::GRANTED;
+use super::requests::GRANTED;
 use crate::harness::{Answer, Client, NodeInside, concurrency};
 
 const ACQUIRE: &str = "/v1/acquire:batch";

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::calls::{keyed, node_with, open_call};
+use super::requests::{keyed, node_with, open_call};
 use crate::harness::{NodeInside, concurrency, eventually, rate};
 
 /// Twenty waiters are granted over two seconds while their clients are not polling.

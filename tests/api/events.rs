@@ -7,7 +7,7 @@ use ratequeue_api::event::{Event, EventKind};
 use reqwest::{Response, StatusCode};
 use serde_json::json;
 
-use crate::calls::node_with;
+use super::requests::node_with;
 use crate::harness::{Node, bare_client, concurrency};
 
 const PATIENCE: Duration = Duration::from_secs(10);

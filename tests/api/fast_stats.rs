@@ -6,8 +6,8 @@ use ratequeue_api::client::{Client, EventsRequest, StreamMessage};
 use ratequeue_api::event::EventType;
 use serde_json::json;
 
+use super::metrics::{sample, samples};
 use crate::harness::{NodeInside, concurrency, eventually, roomy};
-use crate::metrics::{sample, samples};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::calls::{becomes, node_with};
+use super::metrics::samples;
+use super::requests::{becomes, node_with};
 use crate::harness::{Client, NodeInside, bare_client, concurrency, eventually, rate};
-use crate::metrics::samples;
 
 const PAUSE: &str = "/v1/resources/r/pause";
 const RESUME: &str = "/v1/resources/r/resume";

@@ -5,8 +5,8 @@ use std::time::Duration;
 use ratequeue_api::client::{self, EventsRequest, StreamMessage};
 use serde_json::{Value, json};
 
+use super::metrics::{sample, samples};
 use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
-use crate::metrics::{sample, samples};
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::calls::{GRANTED, VIEW, WAITING, becomes, just_under, keyed, node_with, open_call};
+use super::requests::{GRANTED, VIEW, WAITING, becomes, just_under, keyed, node_with, open_call};
 use crate::harness::{Answer, concurrency, eventually, rate};
 
 #[tokio::test]

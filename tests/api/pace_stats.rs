@@ -7,8 +7,8 @@ use ratequeue_api::event::EventType;
 use ratequeue_limiter::caps::OPEN_QUOTA;
 use serde_json::{Value, json};
 
+use super::metrics::samples;
 use crate::harness::{Client, NodeInside, bare_client, eventually};
-use crate::metrics::samples;
 
 async fn put(client: &Client, name: &str, quota: u64, adaptive: bool) {
     let tpm =

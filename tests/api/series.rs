@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::calls::node_with;
+use super::requests::node_with;
 use crate::harness::{bare_client, concurrency, eventually};
 
 fn sum(row: &Value) -> u64 {

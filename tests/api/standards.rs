@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::calls::{keyed, node_with};
+use super::requests::{keyed, node_with};
 use crate::harness::{concurrency, rate};
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use super::metrics::{sample, samples};
 use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
-use crate::metrics::{sample, samples};
 
 const USERS: &str = "/v1/templates/users";
 const HOUR_MS: u64 = 3_600_000;

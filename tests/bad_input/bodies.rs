@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::calls::{ACQUIRE, MONTH_MS, node, raw, unchanged};
+use super::requests::{ACQUIRE, MONTH_MS, node, raw, unchanged};
 
 #[tokio::test]
 async fn acquires() {

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::calls::{ACQUIRE, node, unchanged};
+use super::requests::{ACQUIRE, node, unchanged};
 use crate::harness::{Answer, concurrency};
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::calls::{ACQUIRE, node, raw, unchanged};
+use super::requests::{ACQUIRE, node, raw, unchanged};
 use crate::harness::{Node, concurrency};
 
 #[tokio::test]

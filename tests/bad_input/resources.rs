@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::calls::{MONTH_MS, node, unchanged};
+use super::requests::{MONTH_MS, node, unchanged};
 use crate::harness::concurrency;
 
 /// A body, and words of the refusal.

@@ -183,7 +183,7 @@ async fn slow_senders_hold_up_nobody() {
 }
 
 #[tokio::test]
-async fn a_body_that_does_not_come_is_given_up() {
+async fn slow_an_incomplete_request_body_times_out() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

@@ -7,8 +7,8 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 
-use super::harness::{Client, Node, eventually, program_at_terminal, run};
 use super::{against, ended, held, node, said, signal, text};
+use crate::harness::{Client, Node, eventually, program_at_terminal, run};
 
 #[tokio::test]
 async fn acquire_passes_the_exit_code_on_and_releases() {
@@ -288,7 +288,7 @@ async fn acquire_says_why_it_fails_with_a_code_for_each_kind() {
 async fn a_load_that_can_never_fit_is_refused() {
     let node = Node::start().await;
     let client = &node.client;
-    client.create("tpm", super::harness::rate(60, 60_000)).await;
+    client.create("tpm", crate::harness::rate(60, 60_000)).await;
     let output =
         against(client, &["acquire", "tpm", "--load", "61", "--wait", "1m", "--", "true"]).await;
     said(&output, 65, &["load-exceeds-capacity", "60"]);
@@ -317,7 +317,7 @@ async fn a_time_to_live_that_is_lowered_is_not_lowered_silently() {
 #[tokio::test]
 async fn the_command_dies_with_acquire_unless_it_may_outlive_its_lease() {
     let node = Node::start().await;
-    node.client.create("r", super::harness::concurrency(2)).await;
+    node.client.create("r", crate::harness::concurrency(2)).await;
     for (on_lost, rest) in [("stop", ""), ("run", "survived\n")] {
         let script = "trap '' TERM; echo started; read line; echo survived";
         let mut command = super::program();
@@ -339,7 +339,7 @@ async fn the_command_dies_with_acquire_unless_it_may_outlive_its_lease() {
 async fn a_command_that_cannot_start_is_refunded() {
     let node = Node::start().await;
     let client = &node.client;
-    client.create("r", super::harness::rate(60, 3_600_000)).await;
+    client.create("r", crate::harness::rate(60, 3_600_000)).await;
     ended(&against(client, &["acquire", "r", "--", "/no/such/program"]).await, 127);
     assert_eq!(client.stats("r").await["limits"]["tpm"]["used"], 0);
     ended(&against(client, &["acquire", "r", "--", "sh", "-c", "exit 127"]).await, 127);

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use super::harness::{Client, Node, Terminal, program, program_in_session};
 use super::held::HeldNode;
 use super::{against, ended, fed, said};
+use crate::harness::{Client, Node, Terminal, program, program_in_session};
 
 async fn cli(client: &Client, line: &str) -> Output {
     against(client, &line.split(' ').collect::<Vec<_>>()).await

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::harness::{Node, run};
 use super::{ended, node, said, text};
+use crate::harness::{Node, run};
 
 /// A node that has decided some things and was killed, so that it wrote no checkpoint at the end.
 async fn stopped() -> (Node, Vec<String>) {

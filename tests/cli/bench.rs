@@ -5,8 +5,8 @@ use std::process::Stdio;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::harness::{Node, program, run};
 use super::{against, ended, said};
+use crate::harness::{Node, program, run};
 
 const SHORT: [&str; 7] =
     ["bench", "load", "--time", "300ms", "--warm-up", "50ms", "--connections=8"];

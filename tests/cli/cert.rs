@@ -7,8 +7,8 @@ use ratequeue_tls::{Certificates, Clients, Files, Role, Subject};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
+use super::{ended, said};
 use crate::harness::{Tree, run};
-use crate::{ended, said};
 
 const FILE: &str = r#"
 name = "demo"

@@ -8,9 +8,9 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::harness::{Node, concurrency, program, run};
 use super::resources::FILE;
 use super::{against, ended, node, said, text};
+use crate::harness::{Node, concurrency, program, run};
 
 /// Far less than the 10 s that a call is repeated for, and much more than the second that a dead
 /// node costs: the machine is shared.
@@ -73,7 +73,7 @@ async fn a_server_of_something_else_is_named() {
 }
 
 #[tokio::test]
-async fn a_connection_that_fails_names_its_cause() {
+async fn slow_a_failed_connection_reports_its_cause() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let not_http = format!("http://{}", listener.local_addr().unwrap());
     let other = tokio::spawn(async move {

@@ -5,8 +5,8 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::ended;
-use super::harness::{Node, eventually, program, roomy, run};
 use super::sharing::{apply, cli, fails, has};
+use crate::harness::{Node, eventually, program, roomy, run};
 use serde_json::json;
 
 #[tokio::test]

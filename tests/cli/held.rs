@@ -3,7 +3,7 @@
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
-use super::harness::{Client, Start, eventually, url_in};
+use crate::harness::{Client, Start, eventually, url_in};
 
 pub struct HeldNode {
     pub client: Client,

@@ -6,8 +6,8 @@ use std::process::Output;
 
 use serde_json::{Value, json};
 
-use super::harness::{Client, Node, Start, Tree, concurrency, run};
 use super::{against, ended, fed, node, said, text};
+use crate::harness::{Client, Node, Start, Tree, concurrency, run};
 
 const TOML: &str = "[resources.a.limits.tpm]\nkind = 'rate'\nquota = 900\nwindow_ms = 60000\n";
 const YAML: &str =

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::harness::{Node, concurrency};
 use super::{against, ended, node, said};
+use crate::harness::{Node, concurrency};
 
 /// The cells of each row of a table.
 fn rows(table: &str) -> Vec<Vec<&str>> {

@@ -13,8 +13,8 @@ use rustix::process::{Pid, Signal, test_kill_process};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::harness::{Client, Node, concurrency, eventually, program_at_terminal};
 use super::text;
+use crate::harness::{Client, Node, concurrency, eventually, program_at_terminal};
 
 /// Which instants; printed, and the same each time unless `RATEQUEUE_SEED` says otherwise.
 const SEED: u64 = 20_261_129;

@@ -7,8 +7,8 @@ use ratequeue_api::{AcquireRequest, Load};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::harness::{Node, eventually, program};
 use super::{against, ended, fed, node, said};
+use crate::harness::{Node, eventually, program};
 
 async fn cli(node: &Node, line: &str) -> Output {
     against(&node.client, &line.split(' ').collect::<Vec<_>>()).await
@@ -145,7 +145,7 @@ async fn pauses_and_resumes() {
 #[tokio::test]
 async fn a_report_of_the_rust_client_shows_in_stats_top_and_tail() {
     let node = Node::start().await;
-    node.client.create("r", super::harness::rate(1_000, 3_600_000)).await;
+    node.client.create("r", crate::harness::rate(1_000, 3_600_000)).await;
     let mut tail = program();
     let mut tail =
         tail.args(["tail", "--url", &node.url()]).stdout(Stdio::piped()).spawn().unwrap();

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::harness::{Node, Tree, concurrency, rate};
 use super::{against, ended, fed, said, text};
+use crate::harness::{Node, Tree, concurrency, rate};
 
 pub const FILE: &str = "
 [resources.openai.limits.tpm]

@@ -5,9 +5,9 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::harness::{Client, Node, concurrency, eventually, program, run};
 use super::held::HeldNode;
 use super::{against, ended, fed, node, said, text};
+use crate::harness::{Client, Node, concurrency, eventually, program, run};
 
 const FILE: &str = "
 templates:

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use super::harness::{Client, Node, Start, Terminal, Tree, concurrency, run};
 use super::{ended, said, text};
+use crate::harness::{Client, Node, Start, Terminal, Tree, concurrency, run};
 
 #[tokio::test]
 async fn every_command_has_help() {

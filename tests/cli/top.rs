@@ -3,8 +3,8 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::harness::{Client, Node, Terminal, program_in_session, run};
 use super::{against, ended, node, said};
+use crate::harness::{Client, Node, Terminal, program_in_session, run};
 
 const KEY_ENTER: &str = "\r";
 const KEY_ESCAPE: &str = "\x1b";
@@ -122,7 +122,7 @@ async fn without_a_terminal_it_says_what_to_use() {
         let depths = series["resources"]["r"]["queue_depth"].as_array().cloned();
         (depths?.last() == Some(&json!(1))).then_some(())
     };
-    super::harness::eventually("the last second has the queue", is_counted).await;
+    crate::harness::eventually("the last second has the queue", is_counted).await;
 
     let table = ended(&against(client, &["top", "--once"]).await, 0);
     let rows: Vec<Vec<&str>> =

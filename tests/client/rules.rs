@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::fake::{Request, conformance, listen, port};
+use super::fake::{Request, conformance, listen, port};
 
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Nothing more is to come in this time.

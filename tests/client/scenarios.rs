@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::fake::{Request, conformance, listen, port};
+use super::fake::{Request, conformance, listen, port};
 
 /// Longer than any scenario.
 const NO_END_MS: u64 = 15_000;

@@ -14,7 +14,7 @@ use ratequeue_api::key::CreateKeyRequest;
 use ratequeue_api::{AcquireRequest, ErrorCode, LeaseState, Load, Resource};
 use serde_json::{Value, json};
 
-use crate::fake::{Log, problem, serve};
+use super::fake::{Log, problem, serve};
 
 fn client(url: &str) -> Client {
     Client::new(url, None, Duration::from_secs(10)).unwrap()

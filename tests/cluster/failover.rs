@@ -34,7 +34,7 @@ struct Kill {
 }
 
 #[tokio::test]
-async fn the_loss_of_leaders_loses_and_exceeds_nothing() {
+async fn timed_leader_crashes_lose_no_lease_and_exceed_no_limit() {
     let _turn = Turn::alone();
     let mut cluster = Cluster::formed(3).await;
     let client = cluster.client();

@@ -16,7 +16,7 @@ async fn fast_cluster() -> (Cluster, u64, u64) {
 }
 
 #[tokio::test]
-async fn a_lease_outlives_a_holder_that_could_not_settle_it() {
+async fn timed_a_lease_outlives_a_holder_that_could_not_settle_it() {
     let _turn = Turn::alone();
     let (mut cluster, _, holder) = fast_cluster().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != holder).collect();
@@ -41,7 +41,7 @@ async fn a_lease_outlives_a_holder_that_could_not_settle_it() {
 }
 
 #[tokio::test]
-async fn a_change_is_answered_only_when_a_stalled_holder_cannot_grant() {
+async fn timed_a_change_returns_only_once_a_stalled_holder_cannot_grant() {
     let _turn = Turn::alone();
     let (cluster, leader, holder) = fast_cluster().await;
     cluster.at(holder).granted_fast("r", json!({})).await;
@@ -51,7 +51,7 @@ async fn a_change_is_answered_only_when_a_stalled_holder_cannot_grant() {
 }
 
 #[tokio::test]
-async fn a_repeated_change_also_waits_for_a_stalled_holder() {
+async fn timed_a_retried_change_also_waits_for_a_stalled_holder() {
     let _turn = Turn::alone();
     let (cluster, leader, holder) = fast_cluster().await;
     cluster.at(holder).granted_fast("r", json!({})).await;

@@ -23,7 +23,7 @@ pub async fn catch_up(admin: &Client) {
 }
 
 #[tokio::test]
-async fn a_revoked_key_counts_only_where_nobody_can_hear_of_it() {
+async fn timed_a_revoked_key_stays_valid_only_on_a_partitioned_node() {
     let _turn = Turn::alone();
     let Some(network) = network() else { return };
     let nodes = (1..=3).map(|id| {

@@ -245,7 +245,7 @@ async fn in_time(what: &str, within: Duration, mut is_so: impl AsyncFnMut() -> b
 /// The log is purged up to the older of two checkpoints. One is made at every clean stop, the other
 /// after a minute.
 #[tokio::test]
-async fn a_node_that_is_far_behind_catches_up() {
+async fn slow_a_node_that_is_far_behind_catches_up() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("kept", concurrency(1)).await;

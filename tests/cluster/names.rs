@@ -210,7 +210,7 @@ impl Worker {
 }
 
 #[tokio::test]
-async fn nodes_are_found_by_their_names_wherever_they_move() {
+async fn timed_nodes_are_found_by_host_name_after_their_addresses_change() {
     let _turn = Turn::alone();
     let Some(mut named) = Named::described(3) else { return };
 
@@ -283,7 +283,7 @@ async fn nodes_are_found_by_their_names_wherever_they_move() {
 
 /// As an orchestrator runs them: all with the same command line, and each replaced in its turn.
 #[tokio::test]
-async fn pods_form_a_cluster_and_are_replaced_one_by_one() {
+async fn timed_pods_form_a_cluster_and_are_replaced_one_by_one() {
     let _turn = Turn::alone();
     let Some(mut named) = Named::described(0) else { return };
     for member in named.cluster.members.values_mut() {

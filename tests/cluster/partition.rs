@@ -70,7 +70,7 @@ async fn knows(node: &Client) -> (Duration, Duration) {
 }
 
 #[tokio::test]
-async fn a_node_that_is_cut_off_and_returns_deposes_nobody() {
+async fn timed_a_node_returning_from_a_partition_does_not_depose_the_leader() {
     let _turn = Turn::alone();
     let Some(network) = network() else { return };
     let nodes = (1..=3).map(|id| {

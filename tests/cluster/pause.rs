@@ -25,7 +25,7 @@ const GAP_MAX: Duration = Duration::from_millis(2_500);
 const LOOKS: usize = 16;
 
 #[tokio::test]
-async fn a_leader_that_stood_still_grants_nothing_of_its_own() {
+async fn timed_a_paused_leader_makes_no_stale_grants() {
     let _turn = Turn::alone();
     let cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;

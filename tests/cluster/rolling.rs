@@ -41,7 +41,7 @@ async fn restart(cluster: &mut Cluster, id: u64) -> (Instant, Instant) {
 }
 
 #[tokio::test]
-async fn a_rolling_restart_fails_no_call() {
+async fn timed_a_rolling_restart_fails_no_request() {
     let _turn = Turn::alone();
     let mut cluster = Cluster::formed(3).await;
     cluster.at(1).create("work", LIMITS.json()).await;

@@ -14,7 +14,7 @@ impl Turn {
     pub fn alone() -> Self {
         // cargo-nextest runs tests of other programs beside this one, unless it is told not to.
         if let Ok(group) = std::env::var("NEXTEST_TEST_GROUP") {
-            assert_eq!(group, "alone", ".config/nextest.toml has to name this test");
+            assert_eq!(group, "alone", "start the name of this test with `timed_`");
         }
         let file = file();
         file.lock().unwrap();

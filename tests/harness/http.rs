@@ -9,7 +9,7 @@ use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::described;
+use super::openapi;
 use super::secrets::has_no_key;
 use super::wait::eventually;
 
@@ -278,7 +278,7 @@ impl Answer {
         answer: reqwest::Response,
     ) -> Result<Self, reqwest::Error> {
         let (status, headers) = (answer.status(), answer.headers().clone());
-        described::check(method.as_str(), path, status.as_u16(), &headers);
+        openapi::check(method.as_str(), path, status.as_u16(), &headers);
         let text = String::from_utf8_lossy(&answer.bytes().await?).into_owned();
         if !path.starts_with("/v1/keys") {
             has_no_key(&call, &text);

@@ -77,7 +77,7 @@ async fn idle_and_unread_connections_leave_room_for_callers() {
 }
 
 #[tokio::test]
-async fn a_response_that_nobody_reads_ends() {
+async fn slow_a_connection_with_an_unread_response_is_closed() {
     let node = node("true").await;
     let before = node.open_files();
     let connections = join_all((0..UNREAD).map(|_| unread(&node))).await;

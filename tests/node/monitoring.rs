@@ -4,8 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
+use super::secrets::started;
 use crate::harness::{Client, Node, Start, Tree, run};
-use crate::secrets::started;
 
 const DAY_S: f64 = 86_400.0;
 

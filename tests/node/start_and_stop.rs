@@ -214,7 +214,7 @@ async fn a_node_that_listens_on_a_name_requires_keys() {
 }
 
 #[tokio::test]
-async fn the_commands_in_the_start_up_text_work() {
+async fn the_commands_in_the_startup_banner_work() {
     let start = Start::dev();
     let mut child = start.process();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use ratequeue_api::caps::OPEN_QUOTA;
 use serde_json::json;
 
-use crate::setup::{Setup, USAGE, per_minute, rejected};
+use super::setup::{Setup, USAGE, per_minute, rejected};
 
 /// Starts a proxy for a resource like that of a preset without numbers.
 async fn without_numbers(flags: &[&str]) -> Setup {

@@ -3,7 +3,7 @@
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
-use crate::setup::{
+use super::setup::{
     CHAT, NOWHERE, ProxyProcess, STREAM_HEAD, Setup, USAGE, in_time, per_minute, rejected, send,
 };
 

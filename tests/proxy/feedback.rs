@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::setup::{RESOURCE, Setup, USAGE, per_minute, send};
+use super::setup::{RESOURCE, Setup, USAGE, per_minute, send};
 
 #[tokio::test]
 async fn reports_rate_limit_headers_while_the_stream_is_open() {

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::harness::{Node, Start, Tree, concurrency, run};
-use crate::setup::{
+use super::setup::{
     CHAT, NOWHERE, ProxyProcess, Setup, USAGE, Upstream, in_time, rejected, send, stats_at,
 };
+use crate::harness::{Node, Start, Tree, concurrency, run};
 
 #[tokio::test]
 async fn forwards_messages_unchanged_and_charges_the_usage() {

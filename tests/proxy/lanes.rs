@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::setup::{RESOURCE, Setup, USAGE, rejected, send};
+use super::setup::{RESOURCE, Setup, USAGE, rejected, send};
 
 #[tokio::test]
 async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {

@@ -1,7 +1,7 @@
 //! Start-up, shutdown, and an unavailable cluster.
 
+use super::setup::{NOWHERE, Setup, USAGE, Upstream, rejected, send};
 use crate::harness::run;
-use crate::setup::{NOWHERE, Setup, USAGE, Upstream, rejected, send};
 
 #[tokio::test]
 async fn rejects_invalid_flags_with_their_cause() {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use rustix::process::Signal;
 use serde_json::json;
 
+use super::setup::{NOWHERE, ProxyProcess, Setup, USAGE, Upstream, rejected, send, stats_at};
 use crate::harness::{Client, Tree, eventually, program, run};
-use crate::setup::{NOWHERE, ProxyProcess, Setup, USAGE, Upstream, rejected, send, stats_at};
 
 #[tokio::test]
 async fn deny_rejects_once_the_cluster_stays_unavailable() {

@@ -9,8 +9,8 @@ use ratequeue_limiter::{Command, Metadata};
 use ratequeue_raft::{DiskPressure, Group, SubmitError};
 use ratequeue_storage::SpaceProbe;
 
+use super::{reopened_is_equal, work};
 use crate::common::*;
-use crate::{reopened_is_equal, work};
 
 /// The size of a file of the log.
 const FILE_BYTES: u64 = ratequeue_storage::caps::LOG_CHUNK_BYTES_MAX as u64;

@@ -7,12 +7,12 @@ use futures::StreamExt;
 use ratequeue_raft::{Lane, NodeId};
 use tempfile::TempDir;
 
-use crate::alone::{files_are_removed, files_of_log, run};
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::folder::{cut_log_small, temporary};
+use crate::directory::{cut_log_small, temporary};
 use crate::points::Procedure;
 use crate::shim::{Ran, begin, child_folder, end, say};
+use crate::single_node::{files_are_removed, files_of_log, run};
 
 /// What the child needs beside the node's own files: what the leader has sent, and who it is.
 const FRAMES: &str = "frames";

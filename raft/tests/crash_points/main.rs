@@ -1,18 +1,19 @@
-//! The process dies at every step of what changes its files: before each call that writes, syncs,
-//! renames, makes or removes something, and in the middle of each write. Opened again, there is the
-//! state before or the one after, nothing that was acknowledged is lost, and the node works on.
+//! Kills a child process before each system call that writes, syncs, renames, creates or removes a
+//! file, and halfway through each write. After a restart the node must have the old state or the new
+//! one, keep everything that it acknowledged, and work.
 //!
 //! ```text
-//!   shim.c      a library that is compiled on the spot and preloaded into a child: this test binary
-//!   shim.rs     the child, and what came of it
-//!   points.rs   counts the steps of a procedure, then runs it anew once for each, to die there
-//!   folder.rs   copies of folders, and what their logs add up to
-//!   owner.rs    the identity and the founding of a data folder; the first start of a node
-//!   alone.rs    a checkpoint with all that follows it; a purge
-//!   install.rs  a snapshot from the leader
+//!   shim.c          a library that is compiled by the test and preloaded into the child
+//!   shim.rs         runs this test binary as the child
+//!   points.rs       counts the steps of a procedure, then reruns it to crash at each
+//!   directory.rs    copies data directories and replays their logs
+//!   owner.rs        the identity and bootstrap files; the first start of a node
+//!   single_node.rs  a checkpoint and a purge
+//!   install.rs      a snapshot from the leader
 //! ```
-//! A process that dies leaves its page cache behind, so this is about the order of steps; what a
-//! power cut leaves is another test (`scripts/powercut.sh`). It needs a C compiler.
+//!
+//! The page cache survives a process, so this tests the order of the steps. `scripts/powercut.sh`
+//! tests power loss. A C compiler is required.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -24,9 +25,9 @@
 #[path = "../common/mod.rs"]
 mod common;
 
-mod alone;
-mod folder;
+mod directory;
 mod install;
 mod owner;
 mod points;
 mod shim;
+mod single_node;

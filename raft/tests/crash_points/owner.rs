@@ -5,11 +5,11 @@ use std::path::Path;
 use ratequeue_storage::{DataDir, FORMAT, GroupName, Identity, OpenError};
 use tempfile::TempDir;
 
-use crate::alone::{run, work};
 use crate::common::*;
-use crate::folder::{once_unlocked, temporary};
+use crate::directory::{once_unlocked, temporary};
 use crate::points::Procedure;
 use crate::shim::{Ran, begin, child_folder, end, say};
+use crate::single_node::{run, work};
 
 const OLD: &str = "[1, 2, 3]";
 const NEW: &str = "[1, 2, 3, 4, 5]";

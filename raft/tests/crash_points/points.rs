@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use crate::common::copy;
-use crate::folder::temporary;
+use crate::directory::temporary;
 use crate::shim::{Point, Ran, Shim};
 
 /// Steps at each of which the process dies; of those after them a sample.

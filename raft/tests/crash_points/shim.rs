@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use tempfile::TempDir;
 
-use crate::folder::temporary;
+use crate::directory::temporary;
 
 /// The folder that a child works on. Set, it says that this process is one.
 const DIR: &str = "CRASH_DIR";

@@ -3,9 +3,9 @@
 use futures::{StreamExt, stream};
 use ratequeue_raft::{Lane, NodeId};
 
+use super::{acquire_anywhere, three};
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::{acquire_anywhere, three};
 
 #[tokio::test]
 async fn a_follower_catches_up_from_the_log() {
@@ -77,7 +77,7 @@ async fn one_left_behind() -> (Cluster, NodeId) {
 }
 
 #[tokio::test]
-async fn a_snapshot_whose_sender_falls_silent_gives_its_slot_back() {
+async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
     let (mut cluster, away) = one_left_behind().await;
     cluster.open(away).await;
     cluster.digests_are_equal().await;

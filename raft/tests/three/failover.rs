@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::{LeaseId, LeaseState, Phase, Reply};
 use ratequeue_raft::{Group, SubmitError, Woken};
 
+use super::{acquire_anywhere, three};
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::{acquire_anywhere, three};
 
 /// The caller is silent for 17 s, but between two leaders nobody could have heard it.
 #[tokio::test]
-async fn a_new_leader_gives_all_that_wait_time_to_come_back() {
+async fn slow_a_new_leader_gives_waiters_time_to_reconnect() {
     let mut cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     acquire_anywhere(&cluster, "held").await;
@@ -78,7 +78,7 @@ fn standing(group: &Group, leases: &[LeaseId]) -> Vec<(LeaseState, Option<u64>)>
 }
 
 #[tokio::test]
-async fn a_leader_that_is_cut_off_answers_in_time_and_its_calls_wait_on() {
+async fn timed_an_isolated_leader_fails_requests_promptly_and_keeps_its_waiters() {
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let held = acquire_anywhere(&cluster, "a").await;

@@ -12,9 +12,9 @@ use ratequeue_raft::{Address, ChangeError, Group, NodeRole, VoterChange};
 use ratequeue_storage::SpaceProbe;
 use tokio::task::JoinSet;
 
+use super::{acquire_anywhere, three};
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::{acquire_anywhere, three};
 
 /// Acquires at one node until it is over, and counts.
 async fn caller(group: Group, name: String, calls: Arc<AtomicU64>, is_over: Arc<AtomicBool>) {

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::{LogTime, Phase};
 use ratequeue_raft::Woken;
 
+use super::{acquire_anywhere, three};
 use crate::common::*;
-use crate::{acquire_anywhere, three};
 
 #[tokio::test]
 async fn log_time_runs_on_across_failovers_and_never_ahead_of_real_time() {

@@ -3,8 +3,8 @@
 use futures::FutureExt;
 use ratequeue_raft::{EntrySource, EventsError, Group, JournalEntry, NodeId};
 
+use super::{acquire_anywhere, three};
 use crate::common::*;
-use crate::{acquire_anywhere, three};
 
 /// All that a node's journal has.
 fn told(group: &Group) -> Vec<(u64, JournalEntry, EntrySource)> {

@@ -259,7 +259,7 @@ fn a_resource_that_is_deleted_meanwhile_is_said_to_be_gone() {
 }
 
 #[test]
-fn every_size_of_a_screen_will_do() {
+fn slow_renders_at_every_terminal_size() {
     let mut typing = busy();
     press(&mut typing, &[KeyCode::Char('/')]);
     for state in [&busy(), &near(), &typing, &State::new(overview(json!({})))] {

@@ -9,7 +9,7 @@ use crate::keys::catch_up;
 use crate::turn::Turn;
 
 #[tokio::test]
-async fn a_revoked_key_is_granted_only_what_a_region_that_is_cut_off_has_itself() {
+async fn timed_a_revoked_key_acquires_only_the_resources_of_a_partitioned_region() {
     let _turn = Turn::alone();
     let Some((wan, mut cluster)) = Wan::with_nodes() else { return };
     let key = cluster.start_with_keys().await;

@@ -23,7 +23,7 @@ const GLOBAL_GAP_MAX: Duration = Duration::from_millis(GLOBAL_ELECTION_MAX_MS * 
 const LOCAL_GAP_MAX: Duration = Duration::from_millis(1_500);
 
 #[tokio::test]
-async fn the_loss_of_a_region_is_survived() {
+async fn timed_the_cluster_survives_the_loss_of_a_region() {
     let _turn = Turn::alone();
     let Some((_wan, mut cluster)) = Wan::with_cluster().await else { return };
     let leader = cluster.leader_of(GLOBAL).await;

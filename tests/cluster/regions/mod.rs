@@ -1,20 +1,15 @@
-//! Several regions: resources where the workloads are, and global ones across regions.
+//! Clusters that span regions, with regional and global resources.
 //!
-//! ```text
-//!   wan.rs     the network: a namespace a region, distance between them, cuts
-//!   place.rs   where resources live, and that a worker need not know        creation.rs  creations that race or break off
-//!   cut.rs     regions that cannot reach each other                         loss.rs      a region that is gone
-//!   grow.rs    a region that comes later, nodes that come and go            keys.rs      API keys while a region is cut off
-//! ```
+//! `wan` builds the network: one namespace per region, with latency and partitions between them.
 
 mod creation;
-mod cut;
 mod delivery;
 mod fast_client;
 mod grow;
 mod keys;
 mod loss;
-mod place;
+mod partition;
+mod placement;
 mod wan;
 mod watching;
 

@@ -109,12 +109,12 @@ fn sequences(from: u64) {
 }
 
 #[test]
-fn a_slot_is_whole_whatever_happens_in_odd_sequences() {
+fn slow_one_slot_stays_intact_with_odd_seeds() {
     sequences(1);
 }
 
 #[test]
-fn a_slot_is_whole_whatever_happens_in_even_sequences() {
+fn slow_one_slot_stays_intact_with_even_seeds() {
     sequences(0);
 }
 

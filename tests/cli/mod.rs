@@ -1,11 +1,4 @@
 //! The command line, against real nodes.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    missing_docs
-)]
 
 mod acquire;
 mod adaptive;
@@ -14,8 +7,6 @@ mod bench;
 mod cert;
 mod errors;
 mod fast;
-#[path = "../harness/mod.rs"]
-mod harness;
 mod held;
 mod input;
 mod inspect;
@@ -28,7 +19,7 @@ mod top;
 
 use std::process::{Output, Stdio};
 
-use harness::{Client, Node, concurrency, program, run};
+use crate::harness::{Client, Node, concurrency, program, run};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;

@@ -1,18 +1,9 @@
 //! A group of one node, end to end: commands, waits, ticks and restarts over a real log and real
 //! checkpoints.
-#![allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
-
-mod common;
 
 use std::time::{Duration, Instant};
 
-use common::*;
+use crate::common::*;
 use ratequeue_limiter::{EventKind, LeaseState, LogTime, Refusal, Reply};
 use ratequeue_raft::{FormError, Health, NodeRole, SubmitError, Woken};
 

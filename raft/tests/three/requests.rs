@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use ratequeue_limiter::{LeaseId, Reply};
 use ratequeue_raft::{Group, NodeRole, SubmitError, Woken};
 
+use super::{acquire_anywhere, three};
 use crate::common::*;
-use crate::{acquire_anywhere, three};
 
 #[tokio::test]
 async fn commands_reach_all_nodes_and_only_the_leader_takes_them() {
@@ -124,7 +124,7 @@ async fn a_call_at_a_node_that_lags_keeps_its_place_and_wakes_once_it_has_caught
 }
 
 #[tokio::test]
-async fn every_call_is_answered_once_however_many_there_are() {
+async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     let cluster = three().await;
     cluster.submit(put("api", 1)).await.outcome.unwrap();
     let leader = cluster.leader().await;

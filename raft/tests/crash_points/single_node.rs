@@ -10,7 +10,7 @@ use ratequeue_storage::{GroupName, LogStore, Slot, StateStore};
 use tempfile::TempDir;
 
 use crate::common::*;
-use crate::folder::{cut_log_small, small, temporary, truth};
+use crate::directory::{cut_log_small, small, temporary, truth};
 use crate::points::Procedure;
 use crate::shim::{Ran, begin, child_folder, end, say};
 
@@ -132,7 +132,7 @@ fn a_checkpoint() {
 
     let prepared = prepared();
     let calls = &["write", "fdatasync", "fsync", "rename", "unlink"];
-    Procedure { test: "alone::a_checkpoint", prepared: prepared.path(), calls }
+    Procedure { test: "single_node::a_checkpoint", prepared: prepared.path(), calls }
         .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
 }
 
@@ -166,6 +166,6 @@ fn a_purge() {
 
     let prepared = prepared();
     let calls = &["write", "fdatasync", "unlink"];
-    Procedure { test: "alone::a_purge", prepared: prepared.path(), calls }
+    Procedure { test: "single_node::a_purge", prepared: prepared.path(), calls }
         .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
 }

@@ -10,7 +10,7 @@ use ratequeue_api::ReleaseRequest;
 use ratequeue_api::client::{Client, ClientError};
 use serde_json::{Value, json};
 
-use crate::rules::{Fake, call};
+use super::rules::{Fake, call};
 
 /// All of a test are played at once, and each has up to ten descriptors.
 const ROWS: u64 = 80;

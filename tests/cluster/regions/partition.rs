@@ -128,7 +128,7 @@ fn failed_for_a_reason(story: &Story) {
 }
 
 #[tokio::test]
-async fn with_all_links_cut_each_region_goes_on_by_itself() {
+async fn timed_fully_partitioned_regions_serve_their_own_resources() {
     let _turn = Turn::alone();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;
@@ -176,7 +176,7 @@ async fn with_all_links_cut_each_region_goes_on_by_itself() {
 }
 
 #[tokio::test]
-async fn global_resources_go_on_where_their_majority_is() {
+async fn timed_global_resources_stay_available_on_the_majority_side() {
     let _turn = Turn::alone();
     let Some((wan, cluster)) = Wan::with_cluster().await else { return };
     let locals = local_loads(&cluster).await;

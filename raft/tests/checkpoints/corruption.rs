@@ -6,9 +6,9 @@ use std::path::Path;
 use ratequeue_raft::OpenError;
 use ratequeue_storage::{Entry, GroupName, LogId, LogOptions, LogStore, Slot};
 
+use super::{reopened_is_equal, slots, work};
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::{reopened_is_equal, slots, work};
 
 /// Puts another record in the place of one, under a slot's header.
 fn damage(dir: &Path, slot: Slot) {
@@ -134,7 +134,7 @@ async fn without_a_whole_slot_the_state_comes_from_another_node() {
 /// Of three nodes, the file of one's checkpoints is damaged, at many places and in three ways. It
 /// comes back each time with the state that all have, and can make checkpoints again.
 #[tokio::test]
-async fn whatever_is_damaged_in_the_checkpoints_the_node_comes_back() {
+async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
     const PLACES: usize = 5;
     let mut cluster = Cluster::start(3, Opening::default()).await;
     // More than sled has in one segment, of half a MiB: what is cut off then is missed only when it

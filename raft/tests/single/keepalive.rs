@@ -1,18 +1,8 @@
-//! A lease for which nobody waits is cancelled after 15 s; one for which a call waits is not. The
-//! only test that takes long.
-#![allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
-
-mod common;
+//! A waiting lease is cancelled after 15 s unless a request is attached to it.
 
 use std::time::{Duration, Instant};
 
-use common::*;
+use crate::common::*;
 use ratequeue_limiter::{Call, Command, Detach, EventKind, LeaseState};
 use ratequeue_raft::caps;
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 #[test]
 fn readers_are_answered_and_depose_no_leader() {
-    let _alone = crate::ALONE.blocking_lock();
+    let _alone = super::ALONE.blocking_lock();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/bench/heavy-reads.py");
     let mut run = Command::new("python3");
     run.arg(script).args([

@@ -1,19 +1,9 @@
-//! What a node says is true at that moment, wherever it is asked: reads, what is held, and for how
-//! long.
-#![allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
-
-mod common;
+//! Reads, lease states and remaining lease times are current on whichever node serves them.
 
 use std::time::{Duration, Instant};
 
-use common::hub::Cluster;
-use common::*;
+use crate::common::hub::Cluster;
+use crate::common::*;
 use ratequeue_limiter::{
     Call, Command, Detach, LEVEL_MAX, LeaseId, LeaseState, LeaseView, Outcome, Phase, Reattach,
     Reply,
@@ -53,7 +43,7 @@ fn left(group: &Group, id: LeaseId) -> u64 {
 /// A leader reads under its lease while a voter that has acknowledged it was restarted: it has not
 /// voted for another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_read_after_a_voter_was_restarted_is_not_stale() {
+async fn slow_a_lease_read_after_a_voter_restarts_is_not_stale() {
     let (mut stale, mut written_in, mut reads) = (0, 0, 0);
     for attempt in 0..15u64 {
         let mut cluster = Cluster::start(3, Opening::default()).await;

@@ -7,9 +7,9 @@ use ratequeue_limiter::Command;
 use ratequeue_raft::CheckpointPolicy;
 use ratequeue_storage::GroupName;
 
+use super::{reopened_is_equal, slots_of, work};
 use crate::common::hub::Cluster;
 use crate::common::*;
-use crate::{reopened_is_equal, slots_of, work};
 
 #[tokio::test]
 async fn the_log_is_purged_up_to_the_older_checkpoint_and_restarts_are_equal() {

@@ -1,27 +1,12 @@
-//! Checkpoints, purging, and what becomes of damaged ones. Every restart must give the same state.
-//!
-//! ```text
-//!   made.rs       by work, by growth and by time
-//!   damaged.rs    slots and logs that are damaged or gone
-//!   full_disk.rs  no room for another one
-//! ```
-#![allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+//! Checkpoints, log purging and recovery from corruption. Every restart must give the same state.
 
-#[path = "../common/mod.rs"]
-mod common;
-mod damaged;
+mod corruption;
 mod full_disk;
-mod made;
+mod triggers;
 
 use std::path::Path;
 
-use common::*;
+use crate::common::*;
 use ratequeue_limiter::LeaseId;
 use ratequeue_raft::Group;
 use ratequeue_storage::{GroupName, Header, Slot, StateStore};

@@ -77,7 +77,7 @@ async fn work(client: &Client) {
 
 #[tokio::test]
 async fn an_idle_node_does_nothing() {
-    let _alone = crate::ALONE.lock().await;
+    let _alone = super::ALONE.lock().await;
     let idle = Node::start().await;
     work(&idle.client).await;
     // What is not counted cannot be too much.

@@ -1,0 +1,4 @@
+//! A group with a single member.
+
+mod commands;
+mod keepalive;

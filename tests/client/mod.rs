@@ -1,0 +1,13 @@
+//! The Rust client, against real nodes and against servers that misbehave.
+
+mod batch;
+mod credentials;
+mod fake;
+mod fast;
+mod queueing;
+mod randomized;
+mod rules;
+mod scenarios;
+mod sharing;
+mod urls;
+mod versions;

@@ -1,0 +1,12 @@
+//! Tests of a single node as a process.
+
+mod backup;
+mod bounds;
+mod configs;
+mod floods;
+mod monitoring;
+mod names;
+mod secrets;
+mod start_and_stop;
+mod tls;
+mod web;

@@ -1,0 +1,7 @@
+//! Tests that measure CPU use or latency, so each needs the machine to itself.
+
+mod heavy_reads;
+mod idle;
+
+/// Taken by each test for as long as it measures.
+static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
