@@ -17,8 +17,11 @@ help: ## List the targets
 setup: ## Check the prerequisites of a build
 	@scripts/setup.sh build
 
-setup-test: ## Check the prerequisites of lint and test
+setup-test: ## Check the prerequisites of test
 	@scripts/setup.sh test
+
+setup-lint: ## Check the prerequisites of lint
+	@scripts/setup.sh lint
 
 setup-system: ## Install the prerequisites of test-system (needs root)
 	@scripts/setup.sh system
@@ -35,12 +38,18 @@ cluster: setup ## Build and start three local nodes: CONFIG=cluster-configs/one-
 debug-build: setup-test
 	$(CARGO) build --workspace --locked
 
+test-build: debug-build
+	scripts/test.sh build
+
 release-build: setup
 	$(CARGO) build --release --locked
 
 # Tier 1: no privileges, no long waits.
 
-lint: setup-test ## Run the formatters, linters and type checkers, and check imports, links and mutants
+lint: lint-sources lint-clippy ## Run the formatters, linters and type checkers, and check imports, links and mutants
+
+# Compiles nothing, so CI runs it beside the build.
+lint-sources: setup-lint
 	$(CARGO) fmt --all --check
 	scripts/check/layering.sh
 	scripts/check/modules.sh
@@ -48,10 +57,13 @@ lint: setup-test ## Run the formatters, linters and type checkers, and check imp
 	scripts/check/links.py
 	scripts/check/names.py
 	scripts/check/mutants.sh
+	scripts/check/shell.sh
 	scripts/check/python.sh
 	sdk/python/check.sh lint
 	sdk/typescript/check.sh lint
 	dashboard/check.sh lint
+
+lint-clippy: setup
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 
 test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility tests
@@ -59,6 +71,7 @@ test: debug-build ## Run the quick Rust, Python, TypeScript and compatibility te
 	$(CARGO) test --workspace --locked --doc --quiet
 	$(MAKE) test-python
 	$(MAKE) --jobs 2 --output-sync test-typescript test-compat test-dashboard test-docs
+	$(MAKE) test-ci
 
 test-python:
 	sdk/python/check.sh test
@@ -77,19 +90,32 @@ test-docs:
 	sdk/python/install.sh
 	RATEQUEUE_BIN=$${RATEQUEUE_BIN:-target/debug/ratequeue} sdk/python/.venv/bin/python -B -m pytest -q -p no:cacheprovider tests/docs
 
-# Tier 2: slow tests, and those that need root or system packages.
+test-ci:
+	scripts/venv.sh
+	$(PYTEST) tests/ci
 
-test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, packages, chaos
+# Tier 2: slow tests, and those that need root or system packages. .ci/run schedules the same targets.
+
+test-system: setup-system ## Run the slow tests and those that need root: clusters, disks, browser, chaos
 	$(MAKE) debug-build
-	scripts/test.sh timed
-	scripts/test.sh system
-	scripts/test.sh release
-	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim lint-extra
+	$(MAKE) test-rust-timed
+	$(MAKE) test-python-timed
+	$(MAKE) test-rust-slow
+	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim test-sharing lint-extra lint-dependencies
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
-	$(MAKE) --jobs 2 --output-sync test-browser test-packages
+	$(MAKE) test-browser
+
+test-rust-timed:
+	scripts/test.sh timed
+
+test-rust-slow:
+	scripts/test.sh system
 
 test-chaos:
 	scripts/chaos/run --short --seed 1 --seconds 12 --binary target/debug/ratequeue
+
+test-sharing:
+	scripts/chaos/run --scenario sharing --seed 1 --binary target/debug/ratequeue
 
 test-full-disk:
 	scripts/full-disk.sh
@@ -104,11 +130,16 @@ test-sim:
 	scripts/sim/run --binary target/debug/ratequeue
 	scripts/sim/run --scenario steps --seeds 1 --twice --binary target/debug/ratequeue
 
-lint-extra:
+lint-dependencies:
 	scripts/check/deny.sh
+
+lint-extra:
 	scripts/check/prometheus.py
 	scripts/check/deploy.py
 	scripts/check/workflows.sh
+
+test-python-timed:
+	sdk/python/check.sh timed
 
 test-python-slow:
 	sdk/python/check.sh slow
@@ -116,27 +147,39 @@ test-python-slow:
 test-typescript-slow:
 	sdk/typescript/check.sh slow
 
+test-browser:
+	dashboard/e2e.sh
+
+check: ## Run what CI runs: lint, test and test-system, overlapped (needs root)
+	.ci/run
+
+# Tier 3: before a release, and after a change to packaging.
+
+test-release: setup-system ## Test the packages, the npm tarball on Node.js, Deno and Bun, and region outages
+	$(MAKE) debug-build
+	scripts/test.sh release
+	sdk/typescript/check.sh package
+	$(MAKE) static-build
+	$(MAKE) --jobs 2 --output-sync test-browser test-packages
+
 # This replaces target/debug/ratequeue, so no other test may be starting nodes meanwhile.
 static-build:
 	scripts/dist/program.sh --quick
 
-test-browser: static-build
-	dashboard/e2e.sh
-
-test-packages: static-build
+test-packages:
 	scripts/dist/build.sh --quick
 	scripts/dist/check.sh
 	scripts/dist/check-wheels.sh
 
-check: ## Run everything that CI runs: lint, test and test-system
-	$(MAKE) lint
-	$(MAKE) test
-	$(MAKE) test-system
+# Tier 4: long runs. .github/workflows/nightly.yml runs each of these targets as a job.
 
-# Tier 3: long runs.
+NIGHTLY = test-release lint-docs test-install test-frameworks test-upgrade sim fuzz members chaos-night mutants
 
-nightly: setup-system ## Run the long suites: upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
-	$(MAKE) --keep-going lint-docs test-install test-frameworks test-upgrade sim fuzz members chaos-night mutants
+nightly: setup-system ## Run the long suites: release, upgrade, simulation, fuzzing, membership, chaos, mutants (hours)
+	$(MAKE) --keep-going $(NIGHTLY)
+
+nightly-targets:
+	@echo $(NIGHTLY)
 
 lint-docs:
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --locked --no-deps --document-private-items

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks prerequisites: scripts/setup.sh build | test | system | browser | sdk | bench | providers
+# Checks prerequisites: scripts/setup.sh build | test | lint | system | browser | sdk | bench | providers
 # As root on Debian or Ubuntu it installs what is missing. Elsewhere it names the package and fails.
 set -euo pipefail
 
@@ -101,6 +101,10 @@ need_node() {
     { say "$(node --version) is too old: install Node.js 20.19 or newer"; exit 1; }
 }
 
+need_shellcheck() {
+  command -v shellcheck >/dev/null || install shellcheck shellcheck
+}
+
 need_browser() {
   [ -n "${CHROMIUM:-}" ] || command -v chromium >/dev/null || install chromium chromium
 }
@@ -146,9 +150,10 @@ need_system() {
 case "${1:-}" in
   build) need_cargo ;;
   test | sdk) need_cargo; need_python; need_node; need_curl ;;
+  lint) need_cargo; need_python; need_node; need_shellcheck ;;
   browser) need_cargo; need_node; need_browser; need_nginx ;;
   system) need_system; need_cargo; need_python; need_node ;;
   bench) need_cargo; need_peers ;;
   providers) need_python; need_node; need_nginx ;;
-  *) say "usage: scripts/setup.sh build|test|system|browser|sdk|bench|providers"; exit 2 ;;
+  *) say "usage: scripts/setup.sh build|test|lint|system|browser|sdk|bench|providers"; exit 2 ;;
 esac

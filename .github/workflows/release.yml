@@ -1,4 +1,5 @@
-# Builds and publishes a release when a tag such as v0.3.0 is pushed.
+# Builds and publishes a release when a tag such as v0.3.0 is pushed, once CI and the long suites
+# have passed on that commit.
 #
 # The `release` environment must be a trusted publisher of ratequeue and ratequeue-server on PyPI and
 # of ratequeue on npm. It also needs the variables IMAGE_REGISTRY and IMAGE_NAME and the secrets
@@ -13,6 +14,12 @@ permissions:
   contents: read
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   build:
     strategy:
       matrix:
@@ -45,7 +52,7 @@ jobs:
           path: target/dist/out
 
   publish:
-    needs: build
+    needs: [ci, nightly, build]
     runs-on: ubuntu-24.04
     environment: release
     permissions:

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Checks the Python package. Without an argument, runs the first three stages.
+# Checks the Python package. Without an argument, runs the first four stages.
 #
 #   check.sh lint    formatting, lints, types and generated code; needs no server
 #   check.sh test    the quick tests; needs no privileges
 #   check.sh slow    the tests marked slow; also needs redis-server, and Node.js for pyright
+#   check.sh timed   the tests marked timed; needs an otherwise idle machine
 #   check.sh frameworks    install() with the real frameworks, which it installs into .venv-frameworks
 #
 # Further arguments go to pytest. Needs CPython 3.11 or newer with venv, and PyPI when .venv is out of date.
@@ -37,12 +38,16 @@ copy_server() {
 
 # The tests mostly wait, so several run at a time. A file stays in one process, which shares its fixtures.
 quick_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m "not slow" --numprocesses 4 --dist loadfile "$@"
+  .venv/bin/python -m pytest -p no:cacheprovider -m "not slow and not timed" --numprocesses 4 --dist loadfile "$@"
 }
 
-# The timing-sensitive tests form one xdist_group, so that they do not compete with each other for CPU time.
 slow_tests() {
-  .venv/bin/python -m pytest -p no:cacheprovider -m slow --numprocesses 3 --dist loadgroup "$@"
+  .venv/bin/python -m pytest -p no:cacheprovider -m "slow and not timed" --numprocesses 3 --dist loadgroup "$@"
+}
+
+# Those that use much CPU time form one xdist_group, so that they do not compete with each other. The others only wait.
+timed_tests() {
+  .venv/bin/python -m pytest -p no:cacheprovider -m timed --numprocesses 2 --dist loadgroup "$@"
 }
 
 framework_tests() {
@@ -58,7 +63,8 @@ case $stage in
   lint) ./install.sh; lint ;;
   test) copy_server; ./install.sh; quick_tests "$@" ;;
   slow) copy_server; ./install.sh; slow_tests "$@" ;;
+  timed) copy_server; ./install.sh; timed_tests "$@" ;;
   frameworks) copy_server; ./install.sh; framework_tests "$@" ;;
-  all) copy_server; ./install.sh; lint; quick_tests; slow_tests ;;
-  *) echo "usage: check.sh [lint | test | slow | frameworks] [pytest arguments]" >&2; exit 2 ;;
+  all) copy_server; ./install.sh; lint; quick_tests; slow_tests; timed_tests ;;
+  *) echo "usage: check.sh [lint | test | slow | timed | frameworks] [pytest arguments]" >&2; exit 2 ;;
 esac

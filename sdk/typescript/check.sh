@@ -2,7 +2,8 @@
 # Checks the TypeScript client. Needs Node.js 20 or later, and python3 for the mock provider.
 #   lint   format, lint and types
 #   test   the quick tests
-#   slow   leader loss under load, and the packed tarball on Node.js, Deno and Bun
+#   slow   leader loss under load
+#   package  the packed tarball on Node.js, Deno and Bun
 #   build  compile the tests and bench/worker.ts into build/
 # The server binary is RATEQUEUE_BIN, or target/debug/ratequeue of this repository.
 set -euo pipefail
@@ -55,9 +56,14 @@ test)
 slow)
   require_binary
   build
-  install test/runtimes
   node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/slow/*.test.js
   ;;
+package)
+  require_binary
+  build
+  install test/runtimes
+  node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/package/*.test.js
+  ;;
 build) build ;;
-*) fail "usage: check.sh lint|test|slow|build" 2 ;;
+*) fail "usage: check.sh lint|test|slow|package|build" 2 ;;
 esac

@@ -16,7 +16,7 @@ import ratequeue
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import Node
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("timing")]
+pytestmark = [pytest.mark.timed, pytest.mark.xdist_group("waiting")]
 
 Make = Callable[..., str]
 # Far less than the wait: what a call that was cut took must not count as time in which no node decides.

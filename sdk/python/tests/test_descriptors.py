@@ -67,7 +67,7 @@ def test_all_waiters_finish(ratequeue_node: Node, make: Callable[..., str], kind
     run(kind, ratequeue_node, make(slots=10), waiters=100, descriptors=64, blocked_for=0.2)
 
 
-@pytest.mark.slow
+@pytest.mark.timed
 @pytest.mark.xdist_group("timing")
 @pytest.mark.parametrize("kind", PROGRAMS)
 def test_parked_waiters_keep_their_positions(ratequeue_node: Node, make: Callable[..., str], kind: str) -> None:

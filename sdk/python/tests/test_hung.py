@@ -15,7 +15,7 @@ import ratequeue
 from ratequeue.aio import AsyncClient
 from ratequeue.testing import Node
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("timing")]
+pytestmark = [pytest.mark.timed, pytest.mark.xdist_group("waiting")]
 
 SLOT: ratequeue.ResourceSettings = {
     "limits": {"slots": {"kind": "concurrency", "quota": 1}},
