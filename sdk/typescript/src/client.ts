@@ -12,18 +12,19 @@ import { BackgroundReleases } from "./releases.js";
 import { Reports } from "./reports.js";
 import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
-import { Settings } from "./settings.js";
+import { retryTimeoutOf, Settings } from "./settings.js";
 import { Templates } from "./templates.js";
 import { onAbort } from "./time.js";
 import type { AcquireOptions, ClientOptions, Target, TryAcquireOptions } from "./types.js";
-import { checkDuration, checkOnUnavailable, checkOptions } from "./validate.js";
+import { checkOnUnavailable, checkOptions } from "./validate.js";
 
 const TRY_PATIENCE_MS = 1000;
 /** Time that `close` waits for releases. */
 const CLOSE_MS = 2000;
-const TRY_OPTIONS = "load priority lane ttlMs idempotencyKey metadata signal onUnavailable patienceMs".split(
-  " ",
-);
+const TRY_OPTIONS =
+  "load priority lane ttlMs idempotencyKey metadata signal onUnavailable retryTimeoutMs patienceMs".split(
+    " ",
+  );
 const OPTIONS = [...TRY_OPTIONS, "timeoutMs", "onWait"];
 
 type Work<T> = (lease: Lease) => T | Promise<T>;
@@ -146,7 +147,7 @@ export class RateQueue implements AsyncDisposable {
   async #run(resource: Target, options: AcquireOptions, signal: AbortSignal): Promise<Lease> {
     const { settings } = this.#cluster;
     const choice = checkOnUnavailable(options.onUnavailable ?? settings.onUnavailable);
-    const patienceMs = checkDuration("patienceMs", options.patienceMs ?? settings.patienceMs, 1);
+    const patienceMs = retryTimeoutOf(options, settings.patienceMs);
     const acquisition = new Acquisition(this.#cluster, this.#polls, resource, options, signal);
     try {
       const grant = await (choice === "deny"

@@ -23,7 +23,7 @@ const ATTEMPT_MS = { min: 50, fair: 200, last: 1000, max: 4000 };
 const HUNG_MS = 500;
 
 export interface RetryOptions {
-  /** Time for all attempts, not counting the long poll. Default: the client's patience. */
+  /** Time for all attempts, not counting the long poll. Default: the client's retry timeout. */
   budgetMs?: number;
   /** A shorter budget that starts when a node responds with `feature-not-enabled`. */
   featureBudgetMs?: number;

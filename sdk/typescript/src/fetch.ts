@@ -31,7 +31,9 @@ export interface FetchOptions extends Omit<AcquireOptions, "load" | "idempotency
 }
 
 const OPTIONS =
-  "provider load fetch priority lane ttlMs timeoutMs metadata onUnavailable patienceMs onWait".split(" ");
+  "provider load fetch priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(
+    " ",
+  );
 const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane"];
 
 /** A limited `fetch` that sends through `inner`, unless its options name another function. */

@@ -13,6 +13,15 @@ const CA_FILE_MAX = 4 << 20;
 /** Well below the 60 s for which the server retains an idempotency key. */
 const PATIENCE_MS = 20_000;
 
+/** Reads `retryTimeoutMs`, or else its older name. */
+export function retryTimeoutOf(
+  options: Pick<ClientOptions, "retryTimeoutMs" | "patienceMs">,
+  defaultMs: number,
+): number {
+  const name = options.retryTimeoutMs == null ? "patienceMs" : "retryTimeoutMs";
+  return checkDuration(name, options[name] ?? defaultMs, 1);
+}
+
 export class Settings {
   readonly urls: readonly string[];
   readonly patienceMs: number;
@@ -22,14 +31,14 @@ export class Settings {
   readonly ca: Credential;
 
   constructor(options: ClientOptions) {
-    checkOptions(options, ["url", "apiKey", "ca", "patienceMs", "onUnavailable", "logger"]);
+    checkOptions(options, ["url", "apiKey", "ca", "retryTimeoutMs", "patienceMs", "onUnavailable", "logger"]);
     const ca = options.ca ?? variable("RATEQUEUE_CA");
     const key = options.apiKey ?? variable("RATEQUEUE_API_KEY");
     if (typeof (key ?? "") !== "string") throw new ConfigurationError("Invalid apiKey: expected a string.");
     if (typeof (ca ?? "") !== "string") throw new ConfigurationError("Invalid ca: expected a file path.");
 
     this.urls = parseUrls(options.url ?? variable("RATEQUEUE_URL"), ca !== undefined);
-    this.patienceMs = checkDuration("patienceMs", options.patienceMs ?? PATIENCE_MS, 1);
+    this.patienceMs = retryTimeoutOf(options, PATIENCE_MS);
     this.onUnavailable = checkOnUnavailable(options.onUnavailable ?? "deny");
     this.logger = options.logger ?? console;
     this.apiKey = new Credential(() => (key === undefined ? undefined : readKey(key.trim())));

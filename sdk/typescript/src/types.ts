@@ -28,6 +28,8 @@ export interface ClientOptions {
   /** Path of a PEM file with the only certificate authorities to trust. Default: `RATEQUEUE_CA`. */
   ca?: string | undefined;
   /** How long a request is retried while no node completes it. Default: 20 s. */
+  retryTimeoutMs?: Duration | undefined;
+  /** The older name of `retryTimeoutMs`, which wins if both are set. */
   patienceMs?: Duration | undefined;
   /** Default: `deny`. */
   onUnavailable?: OnUnavailable | undefined;
@@ -53,6 +55,8 @@ export interface TryAcquireOptions {
   /** Overrides the client's setting. */
   onUnavailable?: OnUnavailable | undefined;
   /** Overrides the client's setting. `tryAcquire` defaults to 1 s. */
+  retryTimeoutMs?: Duration | undefined;
+  /** The older name of `retryTimeoutMs`, which wins if both are set. */
   patienceMs?: Duration | undefined;
 }
 
