@@ -76,7 +76,7 @@ function Header({ view }: { view: Route["view"] }) {
 }
 
 function View({ of }: { of: Route }) {
-  // Another key begins everything anew, so that what was refused is read.
+  // A new key remounts the view, which retries the rejected requests.
   const key = keyVersion.value;
   switch (of.view) {
     case "overview":
@@ -118,7 +118,7 @@ export function App() {
   const shown = route.value;
   const first = useRef(true);
 
-  // Readers of the screen and the keyboard begin at the new view.
+  // Move screen reader and keyboard focus to the new view.
   useEffect(() => {
     document.title = title(shown);
     if (first.current) first.current = false;

@@ -1,4 +1,4 @@
-// Views by the part of the address after `#`, so that the server has one page only.
+// Routes by the URL fragment, so that the server needs to serve only one page.
 
 import { signal } from "@preact/signals";
 import { escapeBidi } from "./words/escape.ts";

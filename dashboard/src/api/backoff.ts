@@ -1,4 +1,4 @@
-/** Pauses that grow up to a bound and are spread by chance, so that many pages do not come back at once. */
+/** Capped exponential backoff with jitter, so that many tabs do not reconnect at the same moment. */
 export class Backoff {
   #attempt = 0;
 
@@ -12,7 +12,7 @@ export class Backoff {
     this.#attempt = 0;
   }
 
-  /** The next pause in ms: between half of the bound and all of it. */
+  /** Returns the next delay in ms: between half of the current cap and the full cap. */
   next(): number {
     const bound = Math.min(this.most, this.first * 2 ** this.#attempt);
     this.#attempt += 1;

@@ -1,4 +1,4 @@
-// Calls of the API: the key, percent-encoding, and problems as errors.
+// API requests: adds the API key, percent-encodes paths, and throws problem responses as errors.
 
 import { signal } from "@preact/signals";
 import { parseEscaped } from "../words/escape.ts";
@@ -6,33 +6,33 @@ import type { Problem } from "./types.ts";
 
 const KEY = "ratequeue-key";
 
-/** Where the paths of the node begin: behind a proxy that shows it below a path of its own, not at the root. */
+/** The node's base path, which is not the root if a reverse proxy serves the node under a prefix. */
 export const BASE = globalThis.location?.pathname.replace(/\/[^/]*$/, "") ?? "";
 
-/** How others reach the node. */
+/** The URL at which clients reach the node. */
 export const NODE_URL = (globalThis.location?.origin ?? "") + BASE;
 
-/** Whether the server refuses calls for want of a key, or of a better one. */
+/** True while the server rejects requests because the API key is missing or insufficient. */
 export const keyRefused = signal(false);
 
-/** Whether a key is being asked for. */
+/** True while the API key dialog is open. */
 export const keyWanted = signal(false);
 
-/** Rises when another key is given, so that what failed is tried again. */
+/** Incremented when the key changes, so that failed requests are retried. */
 export const keyVersion = signal(0);
 
 function session(): Storage | null {
   try {
     return globalThis.sessionStorage ?? null;
   } catch {
-    return null; // Storage is switched off in this browser.
+    return null; // Storage is disabled in this browser.
   }
 }
 
-// Where there is no storage the key lives as long as the page.
+// Without storage, the key lasts until the page is closed.
 let key = session()?.getItem(KEY) ?? null;
 
-/** Keeps a key for this browser session. */
+/** Stores a key for this browser session. */
 export function giveKey(given: string): void {
   key = given.trim() || null;
   if (key) session()?.setItem(KEY, key);
@@ -57,7 +57,7 @@ export class ApiError extends Error {
   }
 }
 
-/** What to tell people about a failure. */
+/** Returns the user-facing message for an error. */
 export function failureWords(error: unknown): string {
   if (error instanceof ApiError) return error.message;
   if (error instanceof TypeError) return "The node is unreachable.";
@@ -83,10 +83,10 @@ async function problemOf(response: Response): Promise<Problem> {
   }
 }
 
-/** Throws what the response says went wrong; asks for a key when that is it. */
+/** Throws the error of a failed response, and prompts for an API key if that is the cause. */
 export async function refuse(response: Response): Promise<never> {
   if (response.status === 401 && !keyRefused.value) {
-    // Once: who has said "not now" is not asked again at every attempt.
+    // Prompt only once, so that a user who chose "Not now" is not asked at every retry.
     keyRefused.value = true;
     keyWanted.value = true;
   }
@@ -105,7 +105,7 @@ interface Options {
   signal?: AbortSignal;
 }
 
-/** One call, and the log index at which it was decided. */
+/** Sends a request, and returns its result with the log index at which it was decided. */
 export async function call<T>(path: string, options: Options = {}): Promise<Answer<T>> {
   const more: Record<string, string> = { Accept: "application/json", ...options.headers };
   const init: RequestInit = { method: options.method ?? "GET", cache: "no-store" };
@@ -129,7 +129,7 @@ export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
 
 type Value = string | number | undefined | null;
 
-/** A query of those parameters that have a value, with a `?` when there is one. */
+/** Builds a query string from the parameters that have a value. It starts with `?` unless it is empty. */
 export function query(parameters: Record<string, Value | string[]>): string {
   const parts: string[] = [];
   for (const [name, value] of Object.entries(parameters)) {
@@ -152,7 +152,7 @@ export function leasePath(id: string, rest = ""): string {
   return `/v1/leases/${encodeURIComponent(id)}${rest}`;
 }
 
-/** A key for one call. `crypto.randomUUID` is missing where the page did not come over HTTPS. */
+/** Returns a new idempotency key. `crypto.randomUUID` is not available without HTTPS. */
 export function idempotencyKey(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   return `dash-${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;

@@ -1,4 +1,4 @@
-// The event stream: read by fetch, since an EventSource can send no Authorization header.
+// The event stream. It uses fetch, because EventSource cannot send an Authorization header.
 
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { parseEscaped } from "../words/escape.ts";
@@ -16,17 +16,17 @@ export interface StreamOptions {
   resources?: string[];
   region?: string | undefined;
   onEvent: (event: LogEvent) => void;
-  /** What was derived from earlier events no longer holds: read it again. Also at the first start. */
+  /** Called at the start, and whenever state derived from earlier events is stale and must be reloaded. */
   onReread: (why: "start" | "gap" | "lagged") => void;
   /** Receives the log index of each group after which a new stream begins. */
   onStart?: (at: Record<string, number>) => void;
   onLink: (link: Link) => void;
 }
 
-/** The server comments every 15 s. A stream that is silent for longer than two of them is dead. */
+/** The server sends a keepalive comment every 15 s. A stream that misses two of them is dead. */
 const SILENCE_MS = 35_000;
 
-/** Who is too slow does not get faster by coming back at once. */
+/** The delay after the server drops a slow reader, which an immediate reconnect would not help. */
 const LAGGED_PAUSE_MS = 1_000;
 
 /** A tab without a slot stays connected for `POLL_OPEN_MS`, and resumes after `POLL_PAUSE_MS`. */
@@ -77,11 +77,11 @@ export class EventStream {
     },
   ) {}
 
-  /** Runs until it is closed. */
+  /** Runs until the stream is closed. */
   async run(): Promise<void> {
     const { onLink } = this.options;
     onLink({ state: "connecting" });
-    // A new key is worth a new attempt at once.
+    // Retry at once with a new key.
     const unsubscribe = keyVersion.subscribe(() => this.#wake?.());
 
     const { slot } = this.host;
@@ -201,7 +201,7 @@ export class EventStream {
     }
     if (message.id) this.#lastId = message.id;
     if (message.event === "ready") {
-      // From here on nothing is missed, so what is read now and what follows join without a seam.
+      // No event is missed from here on, so state that is loaded now has no gap before the next event.
       if (!resumes) this.options.onReread(this.#restart);
       if (isNew) this.options.onStart?.(JSON.parse(message.data).at);
       return;
@@ -215,7 +215,7 @@ export class EventStream {
   }
 }
 
-/** An event, or null for a line that is none: a newer server may say more than this page knows. */
+/** Parses an event. Returns null for anything else, because a newer server may send unknown messages. */
 export function parse(data: string): LogEvent | null {
   try {
     const event = parseEscaped(data) as LogEvent;

@@ -9,7 +9,7 @@ export type Mode = "stream" | "poll" | "sleep";
 
 export interface Slot {
   readonly mode: Mode;
-  /** Calls `onChange` whenever the mode changes. Returns a function that gives the slot up. */
+  /** Calls `onChange` whenever the mode changes. Returns a function that releases the slot. */
   join(onChange: () => void): () => void;
 }
 

@@ -1,8 +1,8 @@
-// Fewer points for a chart: nine hundred seconds on four hundred pixels are noise. Everything here is pure.
+// Pure functions that downsample a series: 900 points on 400 pixels would only be noise.
 
 import type { Column } from "../api/types.ts";
 
-/** The mean of each bucket and those before it, `size` in all: single events make no peaks. */
+/** Returns the moving average over `size` buckets, so that single events cause no spikes. */
 export function trailing(column: Column, size: number): Column {
   let sum = 0;
   let known = 0;
@@ -20,7 +20,7 @@ export function trailing(column: Column, size: number): Column {
 
 export type Fold = "mean" | "most" | "last";
 
-/** How many buckets become one point, so that about `points` remain. */
+/** Returns the number of buckets per point that leaves about `points` points. */
 export function binSize(length: number, points = 180): number {
   return Math.max(1, Math.round(length / points));
 }
@@ -33,8 +33,9 @@ function fold(values: number[], how: Fold): number | null {
 }
 
 /**
- * Folds `size` buckets into one. `start` is the number of the first bucket since the epoch: bins are cut at multiples of
- * `size`, so that points keep their values while time moves on. The last bin may not be full yet.
+ * Merges every `size` buckets into one bin. `start` is the index of the first bucket since the epoch. Bins
+ * are aligned to multiples of `size`, so that points keep their values as time advances. The last bin may be
+ * partial.
  */
 export function bins(column: Column, size: number, start: number, how: Fold): Column {
   if (size === 1) return column;

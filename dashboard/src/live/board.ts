@@ -1,5 +1,6 @@
-// What the overview knows: one row a resource. Rows are plain objects that are changed in place; views look at them
-// when the ticker says so, so that a thousand events a second cost a thousand assignments and four paints.
+// The state of the overview, with one row per resource. Rows are plain objects that are updated in place, and
+// views read them on each tick. A thousand events per second therefore cost a thousand assignments and four
+// paints.
 
 import type { Head, LogEvent, Pause, Resource, Series, StatsRange } from "../api/types.ts";
 import { clock } from "./clock.ts";
@@ -10,9 +11,9 @@ export class Row {
   depth: number | null = null;
   held: number | null = null;
   utilization: { name: string; ratio: number } | null = null;
-  /** The first in the queue, as it was at the last poll that asked for this resource. */
+  /** The head of the queue at the last poll of this resource. */
   head: Head | null = null;
-  /** When the depth was so, by the node's clock. */
+  /** The time of the queue depth, by the node's clock. */
   atMs = 0;
   rejectedAtMs = 0;
   paused: Pause | null = null;
@@ -29,7 +30,7 @@ export class Row {
     this.lower = name.toLowerCase();
   }
 
-  /** Made when it is first needed: most of many resources are idle. */
+  /** Created lazily, because most resources are idle. */
   get ring(): Ring {
     this.#ring ??= new Ring();
     return this.#ring;
@@ -63,7 +64,7 @@ export class Row {
 
 const collator = new Intl.Collator("en", { numeric: true });
 
-/** `a-2` before `a-10`. Two names that the language takes for equal have an order all the same. */
+/** Sorts `a-2` before `a-10`. Names that compare equal in the locale still get a stable order. */
 export function compareNames(a: string, b: string): number {
   return collator.compare(a, b) || (a < b ? -1 : a > b ? 1 : 0);
 }
@@ -79,9 +80,9 @@ export class Board {
   /** The rows of instances. They have no `spec`. */
   readonly instances = new Set<Row>();
   readonly rows = new Map<string, Row>();
-  /** The same rows in the order of their names. */
+  /** The same rows, sorted by name. */
   readonly byName: Row[] = [];
-  /** Rises when rows come or go. */
+  /** Incremented when rows are added or removed. */
   shape = 0;
 
   upsert(spec: Resource): Row {
@@ -100,7 +101,7 @@ export class Board {
     return row;
   }
 
-  /** Sets the prefixes of the templates. Rows that came by events under a new one are its instances. */
+  /** Sets the template prefixes. Rows that events created under a new prefix become its instances. */
   setPrefixes(prefixes: Set<string>): void {
     this.prefixes = prefixes;
     for (const row of this.rows.values()) {
@@ -129,17 +130,17 @@ export class Board {
     this.instances.add(row);
   }
 
-  /** Removes the rows of idle instances, which the server forgets without an event. */
+  /** Removes the rows of idle instances, which the server evicts without an event. */
   dropIdleInstances(now: number): void {
     for (const row of this.instances) {
       if (!row.depth && !row.held && !row.paused && now - row.atMs > INSTANCE_IDLE_MS) this.remove(row.name);
     }
   }
 
-  /** Takes rows away that a fresh list no longer has. */
+  /** Removes the rows that a fresh list no longer contains. */
   keepOnly(names: Set<string>): void {
     for (const row of this.rows.values()) {
-      // A row without limits has come by an event, after the list was read.
+      // A row without limits was created by an event after the list was read.
       if (!names.has(row.name) && row.spec) this.remove(row.name);
     }
   }
@@ -153,7 +154,7 @@ export class Board {
     this.shape += 1;
   }
 
-  /** How many names come before this one. */
+  /** Returns the number of names that sort before this one. */
   #placeOf(name: string): number {
     let [from, to] = [0, this.byName.length];
     while (from < to) {
@@ -164,7 +165,7 @@ export class Board {
     return from;
   }
 
-  /** Answers the name of a resource whose limits have to be read: it is new, or they have changed. */
+  /** Returns the resource's name if its limits must be reloaded because it is new or has changed. */
   apply(event: LogEvent): string | null {
     clock.note(event.at_ms);
     const name = event.resource;
@@ -180,7 +181,7 @@ export class Board {
       known ??
       (isInstance ? this.#addInstance(name, event.group) : this.#add(new Row(name, event.group, null)));
     if (!row) return null;
-    // Two events of one resource come in the order of the log.
+    // The events of one resource arrive in log order.
     row.depth = event.queue_depth ?? row.depth;
     row.held = event.held ?? row.held;
     row.atMs = event.at_ms;
@@ -190,7 +191,7 @@ export class Board {
     return (!known && !isInstance) || event.kind === "limit_changed" ? name : null;
   }
 
-  /** Takes over what the server has counted. Where an event is newer than that, the event stands. */
+  /** Applies the server's counters, except where a newer event has arrived. */
   take(stats: StatsRange, first: boolean): void {
     const endSecond = Math.floor(stats.end_ms / 1_000) - 1;
     for (const [name, series] of Object.entries(stats.resources)) {
@@ -203,7 +204,7 @@ export class Board {
     }
   }
 
-  /** Takes over who is first in the queues of these resources. */
+  /** Applies the queue heads of these resources. */
   takeHeads(names: string[], heads: Record<string, Head>): void {
     for (const name of names) {
       const row = this.rows.get(name);
@@ -211,7 +212,7 @@ export class Board {
     }
   }
 
-  /** What the server does not follow is idle, unless it follows as many as it can. */
+  /** A resource without a series is idle, unless the server is already tracking its maximum. */
   settleIdle(groups: string[], followedAll: boolean): void {
     if (!followedAll) return;
     for (const row of this.rows.values()) {

@@ -1,6 +1,6 @@
-// The node's clock, as this page can tell: its own, moved by what the newest event or series said.
+// An estimate of the node's clock: the browser's clock plus an offset from the newest event or series.
 
-/** Follows the clock of the node that serves the page. Events come late, never early, so the largest lead counts. */
+/** Tracks the clock of the serving node. Events arrive late but never early, so the largest offset wins. */
 export class NodeClock {
   #offset = 0;
   #known = false;
@@ -10,7 +10,7 @@ export class NodeClock {
   note(atMs: number): void {
     const offset = atMs - this.local();
     if (!this.#known || offset > this.#offset) this.#offset = offset;
-    // Where the node's clock was set back, or another node answers, the lead is taken back slowly.
+    // Decay the offset, in case the node's clock was set back or another node is responding.
     else if (this.#offset - offset > 5_000) this.#offset = offset;
     this.#known = true;
   }

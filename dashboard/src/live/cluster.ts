@@ -1,4 +1,4 @@
-// Regions, nodes and leaders: read at the start, when a leader changes, and now and then.
+// Regions, nodes and leaders. They are loaded at the start, after a leader change, and periodically.
 
 import { signal } from "@preact/signals";
 import { failureWords, get } from "../api/client.ts";
@@ -6,10 +6,10 @@ import type { Link } from "../api/events.ts";
 import type { ClusterView, NodeItem } from "../api/types.ts";
 
 export const cluster = signal<ClusterView | null>(null);
-/** Null while it is not known. */
+/** Null until it is loaded. */
 export const nodes = signal<NodeItem[] | null>(null);
 export const clusterError = signal<string | null>(null);
-/** Whether the node answers, for views without an event stream. */
+/** The node's reachability, for views without an event stream. */
 export const clusterLink = signal<Link>({ state: "connecting" });
 
 let pollMs = 0;
@@ -30,7 +30,7 @@ async function read(): Promise<void> {
   }
 }
 
-/** Reads it; calls that come while it is read make it be read once more. */
+/** Loads the cluster view. Calls during a load cause one more load after it. */
 export function readCluster(): Promise<void> {
   if (reading) {
     again = true;
@@ -54,7 +54,7 @@ export async function readNodes(): Promise<void> {
   }
 }
 
-/** Reads every so often while something that shows it is on the screen. Answers how to stop. */
+/** Polls while a view that shows the cluster is mounted. Returns a function that stops polling. */
 export function watchCluster(everyMs: number, withNodes: boolean): () => void {
   pollMs = everyMs;
   let stopped = false;

@@ -1,4 +1,4 @@
-// Series of one resource for its charts: read once, then only what is new.
+// The chart series of one resource, loaded once and then updated incrementally.
 
 import { signal } from "@preact/signals";
 import { failureWords, get, query } from "../api/client.ts";
@@ -40,7 +40,9 @@ const COLUMNS = [
   "load_used",
 ] as const;
 
-/** `old` with the buckets of `fresh` after it, as long as before. Null when they do not join. */
+/**
+ * Appends the buckets of `fresh` to `old`, keeping its length. Returns null if there is a gap between them.
+ */
 export function join(old: History, fresh: History, length: number): History | null {
   const count = fresh.series.queue_depth.length;
   if (old.stepMs !== fresh.stepMs || fresh.endMs - count * fresh.stepMs !== old.endMs) return null;
@@ -50,7 +52,7 @@ export function join(old: History, fresh: History, length: number): History | nu
     series[name] = joinColumn(old.series[name] ?? [], fresh.series[name] ?? [], length);
   series.utilization = {};
   for (const [name, column] of Object.entries(fresh.series.utilization ?? {})) {
-    // A limit that has come since has no past.
+    // A newly added limit has no history.
     const before = old.series.utilization?.[name] ?? old.series.queue_depth.map(() => null);
     series.utilization[name] = joinColumn(before, column, length);
   }
@@ -60,7 +62,7 @@ export function join(old: History, fresh: History, length: number): History | nu
 export class HistoryReader {
   readonly history = signal<History | null>(null);
   readonly error = signal<string | null>(null);
-  /** True once it is known that the server follows no series of the resource. */
+  /** True once the server is known to have no series for the resource. */
   readonly unknown = signal(false);
 
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -100,7 +102,7 @@ export class HistoryReader {
     if (fresh.series.queue_depth.length === 0) return;
 
     const joined = old ? join(old, fresh, old.series.queue_depth.length) : fresh;
-    // A hole, after the page was hidden for long or another node answers: all of it is read again.
+    // Reload everything after a gap, which a long-hidden tab or a different node can cause.
     this.history.value = joined ?? (await this.#fetch(null));
   }
 

@@ -1,4 +1,4 @@
-// Which rows the overview shows, and in which order. Everything here is pure.
+// Pure functions that filter and sort the rows of the overview.
 
 import type { Row } from "./board.ts";
 
@@ -13,7 +13,7 @@ export interface Filter {
 
 const BUSY_MS = 10_000;
 
-/** Where a resource stands: somebody waits, a limit is full, it is in use, or nothing happens. */
+/** The status of a resource: it has waiters, has a full limit, is in use, or is idle. */
 export function stateOf(row: Row, now: number): Exclude<State, "all"> | "unknown" {
   if (row.depth === null) return "unknown";
   if (row.depth > 0) return "waiting";
@@ -63,8 +63,8 @@ function score(row: Row, sort: Sort, second: number): number {
 }
 
 /**
- * Rows in their order, the first of it first. `rows` come in the order of their names, which stays among equals: most of
- * many are idle, and only the others are sorted.
+ * Returns the rows in display order. `rows` must be sorted by name, which breaks ties. Most rows are idle, so
+ * only the others are sorted.
  */
 export function arrange(rows: readonly Row[], filter: Filter, sort: Sort, now: number): Row[] {
   const second = Math.floor(now / 1_000);

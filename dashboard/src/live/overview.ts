@@ -1,4 +1,4 @@
-// Keeps the board up to date: one list, one series, one stream, and a slow poll of what is on the screen.
+// Keeps the board up to date with one list, one series, one stream, and a slow poll of the visible rows.
 
 import { signal } from "@preact/signals";
 import { ApiError, failureWords, get, query, resourcePath } from "../api/client.ts";
@@ -13,7 +13,7 @@ import { changed } from "./ticker.ts";
 const POLL_MS = 2_000;
 const FIRST_POLL_MS = 300;
 const PAGE = 1_000;
-/** More names would make a long URL; nobody sees more rows at once. */
+/** More names would make the URL too long, and no screen shows more rows. */
 const POLLED_MOST = 60;
 
 /** Maps the error for a route that an older node lacks to null. */
@@ -36,11 +36,11 @@ export class Overview {
   #wanted = new Set<string>();
   #stop = new AbortController();
   #readAt = 0;
-  /** Up to when the series have been read. */
+  /** The end of the series that have been loaded. */
   #seriesEnd = 0;
-  /** Whether they have been read once more after the start. */
+  /** True once the series have been reloaded after the start. */
   #settled = true;
-  /** Up to when the series of other regions have been read. */
+  /** The end of the series that have been loaded from other regions. */
   #farEnds = new Map<string, number>();
   #round = 0;
   #templatesChanged = false;
@@ -82,7 +82,7 @@ export class Overview {
       this.#settled = false;
       this.#readAt = Date.now();
       this.error.value = null;
-      // Soon after the first rows are there, they say what fills their queues.
+      // Load the queue heads soon after the first rows appear.
       this.#later(FIRST_POLL_MS);
     } catch (error) {
       if (!this.#stop.signal.aborted) this.error.value = failureWords(error);
@@ -129,7 +129,7 @@ export class Overview {
       changed();
     } while (cursor);
 
-    // Those of a region that did not answer are still there.
+    // Keep the rows of a region that did not respond.
     for (const row of this.board.rows.values()) {
       if (this.unreachable.value.includes(row.placement)) names.add(row.name);
     }
@@ -157,10 +157,10 @@ export class Overview {
     this.#poll = setTimeout(() => void this.#refresh().finally(() => this.#later()), ms);
   }
 
-  /** None of it while the page is hidden or the stream is down: what is on the screen, and one of the other regions. */
+  /** Polls the visible rows and one other region, unless the tab is hidden or the stream is down. */
   async #refresh(): Promise<void> {
     if (document.hidden || this.link.value.state !== "live" || this.loading.value) return;
-    // What could not be read at the start is tried again.
+    // Retry an initial load that failed.
     if (this.error.value) return this.#read();
     try {
       if (this.#templatesChanged) await this.#readTemplates();
@@ -168,13 +168,13 @@ export class Overview {
       await this.#readVisible();
       await this.#readFar();
       this.board.dropIdleInstances(clock.now());
-      // The second in which the stream began was half over when the series were read.
+      // The first load saw only a part of the second in which the stream started.
       if (!this.#settled && Date.now() - this.#readAt > POLL_MS) {
         this.#settled = true;
         await this.#readSeries(this.#seriesEnd - 1_000);
       }
     } catch {
-      // The next round tries again; a node that is gone shows in the stream.
+      // The next poll retries, and the stream reports an unreachable node.
     }
     changed();
   }
@@ -186,7 +186,7 @@ export class Overview {
       range: "1m",
       resource: names,
       region: this.region,
-      // Two buckets are enough: only the newest figures are wanted.
+      // Two buckets are enough for the latest values.
       after_ms: Math.round(clock.now()) - 3_000,
     })}`;
     const stats = await get<StatsRange>(path, this.#stop.signal);
@@ -194,7 +194,7 @@ export class Overview {
     this.board.takeHeads(names, stats.heads ?? {});
   }
 
-  /** The node streams its own groups only. The other regions take turns. */
+  /** The node streams only its own groups, so the other regions are polled in turn. */
   async #readFar(): Promise<void> {
     const view = cluster.value;
     if (!view || this.region) return;
@@ -212,7 +212,7 @@ export class Overview {
     this.board.settleIdle([name], Object.keys(stats.resources).length < PAGE);
   }
 
-  /** Reads the limits of resources that have come or changed. Many at once are read as a list. */
+  /** Loads the limits of new or changed resources. If there are many, it loads the whole list. */
   async #readWanted(): Promise<void> {
     const wanted = [...this.#wanted];
     this.#wanted.clear();

@@ -1,4 +1,4 @@
-// What the page of a resource knows: its limits, who waits and holds, and its recent events.
+// The state of a resource's page: its limits, its waiting and held leases, and its recent events.
 
 import { batch, signal } from "@preact/signals";
 import {
@@ -19,15 +19,15 @@ import { cluster } from "./cluster.ts";
 import { Decisions } from "./decisions.ts";
 import { changed } from "./ticker.ts";
 
-/** Leases that a list shows at first. */
+/** The number of leases that a list shows initially. */
 export const LISTED = 100;
-/** The most that one page of a list has. */
+/** The maximum page size of a list. */
 export const LISTED_MOST = 1_000;
-/** How long after an event the lists are read again, so that what happens together is read together. */
+/** The delay from an event to the reload of the lists, which batches bursts of events. */
 const GATHER_MS = 100;
-/** The least time between two readings while something happens all the time. */
+/** The minimum interval between reloads under continuous events. */
 const BUSY_MS = 1_000;
-/** How often while somebody waits: rates get room without an event. */
+/** The poll interval while there are waiters, because rate limits refill without an event. */
 const WHILE_WAITING_MS = 2_000;
 const WHILE_IDLE_MS = 10_000;
 const RETRY_MS = 2_000;
@@ -36,7 +36,7 @@ export interface Snapshot {
   stats: ResourceStats;
   waiting: Page<Lease>;
   held: Page<Lease>;
-  /** When it was read, by this page's clock: what is left of a time is reckoned from then. */
+  /** The time of the read by the browser's clock. Countdowns start from it. */
   readAt: number;
 }
 
@@ -48,7 +48,7 @@ export class ResourceModel {
   /** The time of the newest known change of the definition. */
   readonly changedAt = signal<{ index: number; atMs: number } | null>(null);
   readonly decisions = new Decisions();
-  /** How many of each list are read. */
+  /** The number of leases to load for each list. */
   readonly limits = { waiting: LISTED, held: LISTED };
 
   #stream: EventStream | null = null;
@@ -64,7 +64,7 @@ export class ResourceModel {
     await this.readResource();
     if (this.#stop.signal.aborted || this.error.value?.missing) return;
     if (!this.resource.value) {
-      // Where it lives is not known yet, so neither is what to ask for.
+      // The resource's region is not known yet, so the stream cannot be requested.
       this.#timer = setTimeout(() => void this.start(), RETRY_MS);
       return;
     }
@@ -78,7 +78,7 @@ export class ResourceModel {
     clearTimeout(this.#timer);
   }
 
-  /** The region to ask for, when the node that serves the page does not hold the resource itself. */
+  /** The region to stream from, if the serving node does not host the resource. */
   get region(): string | undefined {
     const placement = this.resource.value?.placement;
     const groups = cluster.value?.groups;
@@ -88,11 +88,11 @@ export class ResourceModel {
   #open(): void {
     this.#stream = new EventStream({
       resources: [this.name],
-      // With a region, the stream also opens while an instance is forgotten.
+      // With a region, the stream also opens for an evicted instance.
       region: this.resource.value?.placement,
       onEvent: (event) => this.#apply(event),
       onReread: () => this.refresh(),
-      // History is optional, and a lost node shows in the stream.
+      // History is optional, and the stream reports an unreachable node.
       onStart: (at) => void this.#readPast(at).catch(() => {}),
       onLink: (link) => {
         this.link.value = link;
@@ -124,7 +124,7 @@ export class ResourceModel {
       this.close();
       return;
     }
-    // What is stale already is read soon.
+    // Reload soon if the result is already stale.
     if (!this.#stale && !this.#reading) this.#schedule(this.#untilNext());
     this.#stale = true;
     changed();
@@ -134,7 +134,7 @@ export class ResourceModel {
     return Math.max(GATHER_MS, this.#readAt + BUSY_MS - Date.now());
   }
 
-  /** Reads again at once, or as soon as the reading that is under way is over. */
+  /** Reloads now, or as soon as the current load has finished. */
   #now(): void {
     this.#stale = true;
     if (this.#reading) this.#readAt = 0;
@@ -200,11 +200,11 @@ export class ResourceModel {
   #fail(error: unknown): void {
     if (this.#stop.signal.aborted) return;
     const missing = error instanceof ApiError && error.problem.code === "resource-not-found";
-    // A node that is gone for a moment shows in the banner; what was read stays.
+    // Keep the last data. The banner reports an unreachable node.
     if (missing || this.snapshot.value === null) this.error.value = { text: failureWords(error), missing };
   }
 
-  /** Lists so many leases from now on. */
+  /** Sets the number of leases to list. */
   list(state: "waiting" | "held", count: number): void {
     const before = this.limits[state];
     this.limits[state] = Math.min(LISTED_MOST, count);
@@ -231,7 +231,7 @@ export class ResourceModel {
     this.#now();
   }
 
-  /** Gives up a waiting lease, or takes a held one back. */
+  /** Cancels a waiting lease, or revokes a held one. */
   async end(lease: Lease): Promise<void> {
     await call(leasePath(lease.id, "/release"), { method: "POST", body: {} });
     this.#now();

@@ -1,16 +1,16 @@
-/** Seconds over which grants are counted as a rate. */
+/** The window of the grant rate, in seconds. */
 const RATE_S = 10;
-/** A minute to draw, and what the rate of its first second needs. */
+/** One minute to draw, plus the rate window of its first second. */
 export const RING_S = 60 + RATE_S;
 
 /**
- * The last `size` seconds of two figures of a resource: how many waited at the end of each second, and how
- * many were granted in it. Seconds without an event cost nothing: they are filled in when somebody looks.
+ * A ring buffer with a resource's last `size` seconds: the queue depth at the end of each second, and the
+ * grants in it. Seconds without an event are filled in lazily.
  */
 export class Ring {
   readonly depth: Float32Array;
   readonly granted: Float32Array;
-  /** The newest second that is filled in; seconds before the first are not known. */
+  /** The newest second that is filled in. Seconds before the first one are unknown. */
   #last = Number.NaN;
   #first = Number.NaN;
 
@@ -23,7 +23,7 @@ export class Ring {
     return this.#last;
   }
 
-  /** Fills in the seconds up to `second`: the depth stays as it was, nothing is granted. */
+  /** Fills in the seconds up to `second` with the last queue depth and no grants. */
   advance(second: number): void {
     if (Number.isNaN(this.#last)) {
       this.#first = second;
@@ -33,7 +33,7 @@ export class Ring {
       return;
     }
     const depth = this.depth[this.#last % this.size] ?? 0;
-    // After a long silence once around is enough.
+    // After a long gap, one pass over the ring is enough.
     for (let at = Math.max(this.#last + 1, second - this.size + 1); at <= second; at++) {
       this.depth[at % this.size] = depth;
       this.granted[at % this.size] = 0;
@@ -41,21 +41,21 @@ export class Ring {
     if (second > this.#last) this.#last = second;
   }
 
-  /** Counts an event of a second. One that is older than the ring is left out. */
+  /** Records an event in its second. An event that is older than the ring is ignored. */
   record(second: number, depth: number, granted: number): void {
     if (!Number.isNaN(this.#last) && second <= this.#last - this.size) return;
     this.advance(second);
     if (second < this.#first) this.#first = second;
     this.granted[second % this.size] = (this.granted[second % this.size] ?? 0) + granted;
-    // An event that comes late in the order of seconds does not change what was so later.
+    // A late event does not change the depth of later seconds.
     if (second === this.#last) this.depth[second % this.size] = depth;
   }
 
-  /** Takes over seconds from the server's series, which is right where the two differ. */
+  /** Copies seconds from the server's series, which wins over the values from events. */
   fill(endSecond: number, depths: readonly (number | null)[], granted: readonly (number | null)[]): void {
     const firstEvent = this.#first;
     this.advance(Math.max(endSecond, Number.isNaN(this.#last) ? endSecond : this.#last));
-    // Between the end of the series and the first event nothing has changed.
+    // Nothing changed between the end of the series and the first event.
     for (let second = endSecond + 1; second < firstEvent; second++) {
       this.depth[second % this.size] = depths.at(-1) ?? 0;
       this.granted[second % this.size] = 0;
@@ -72,7 +72,7 @@ export class Ring {
     }
   }
 
-  /** Granted a second, over the `seconds` whole seconds before `now`. */
+  /** Returns the grants per second over the `seconds` whole seconds before `now`. */
   rate(now: number, seconds = RATE_S): number {
     if (Number.isNaN(this.#last)) return 0;
     const from = Math.max(now - seconds, this.#first, this.#last - this.size + 1);
@@ -82,7 +82,7 @@ export class Ring {
     return sum / seconds;
   }
 
-  /** Copies how many waited, or the rate of grants, for the seconds up to `now`; what is not known is NaN. */
+  /** Copies the queue depth or the grant rate of the seconds up to `now`. Unknown values are NaN. */
   copy(figure: "depth" | "granted", now: number, to: Float32Array): void {
     const before = now - to.length;
     for (let i = 0; i < to.length; i++) to[i] = this.#at(this.depth, before + 1 + i, true) ?? Number.NaN;
@@ -91,7 +91,7 @@ export class Ring {
     let granted = this.rate(before + 1) * RATE_S;
     for (let i = 0; i < to.length; i++) {
       const second = before + 1 + i;
-      // What is counted moves on by a second.
+      // Slide the window by one second.
       granted += (this.#at(this.granted, second) ?? 0) - (this.#at(this.granted, second - RATE_S) ?? 0);
       if (!Number.isNaN(to[i])) to[i] = granted / RATE_S;
     }

@@ -1,16 +1,16 @@
-// One pace for everything that moves: figures that change sixty times a second can not be read.
+// A shared repaint timer, because numbers that change sixty times per second are unreadable.
 
 import { signal } from "@preact/signals";
 
 export const PAINT_MS = 250;
 
-/** Rises at most four times a second, at an animation frame, after something has changed or a second has passed. */
+/** Incremented in an animation frame after a change or after a second, at most four times per second. */
 export const tick = signal(0);
 
 let dirty = false;
 let last = 0;
 
-/** Says that there is something new to paint. */
+/** Requests a repaint. */
 export function changed(): void {
   dirty = true;
 }

@@ -1,4 +1,4 @@
-// A chart with its figures as text above it. The text follows the cursor; without one it is the newest.
+// A chart with its values as text above it: those under the cursor, or else the latest.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
@@ -20,11 +20,11 @@ export interface Line {
 
 interface Props {
   title: string;
-  /** Unix seconds of the ends of the buckets. */
+  /** The end of each bucket, in Unix seconds. */
   times: number[];
   lines: Line[];
   format: (value: number | null | undefined) => string;
-  /** The largest value of the axis at least. */
+  /** The lower bound for the top of the y axis. */
   floor: number;
 }
 
@@ -41,7 +41,7 @@ function options(props: Props, width: number, onCursor: (index: number | null) =
   return {
     width,
     height: HEIGHT,
-    // Half of the last time stands beyond its point.
+    // Half of the last time label extends beyond its point.
     padding: [8, 24, 0, 0],
     legend: { show: false },
     cursor: { sync: { key: "resource" }, y: false, points: { size: 6 }, drag: { x: false, y: false } },
@@ -85,7 +85,7 @@ function shortTime(second: number): string {
   return second % 60 === 0 ? text.slice(0, 5) : text;
 }
 
-/** The newest that is known of the last points: the very last may not be full yet. */
+/** Returns the latest known value of the last points, because the very last may be incomplete. */
 function newest(column: Column): number | null {
   return column.slice(-3).findLast((value) => value !== null) ?? null;
 }

@@ -1,4 +1,4 @@
-// Dialogs on the browser's own element: it keeps the focus inside, and Escape closes it.
+// Dialogs built on the native element, which traps the focus and closes on Escape.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useRef, useState } from "preact/hooks";
@@ -20,7 +20,7 @@ export function Dialog({ title, onClose, children, wide }: DialogProps) {
     const before = document.activeElement;
     element.current?.showModal();
     return () => {
-      // The button that opened it may be gone with the row that it was in.
+      // The button that opened the dialog may have been removed with its row.
       if (before instanceof HTMLElement && before.isConnected) before.focus();
     };
   }, []);
@@ -45,12 +45,12 @@ interface ConfirmProps {
   title: string;
   action: string;
   onClose: () => void;
-  /** Does it; what it throws is shown and can be tried again. */
+  /** Performs the action. An error is shown, and the user can retry. */
   run: () => Promise<void>;
   children: ComponentChildren;
 }
 
-/** Asks before something that can not be taken back. */
+/** Asks for confirmation of an irreversible action. */
 export function Confirm({ title, action, onClose, run, children }: ConfirmProps) {
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState("");

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { giveKey, hasKey, keyRefused, keyWanted } from "../api/client.ts";
 import { Dialog } from "./dialog.tsx";
 
-/** Asks for an API key once the server has refused a call without one. */
+/** Prompts for an API key after the server has rejected a request without one. */
 export function KeyDialog() {
   const [key, setKey] = useState("");
   if (!keyWanted.value) return null;
@@ -46,7 +46,7 @@ export function KeyDialog() {
   );
 }
 
-/** The way back to the question, for who has put it off. */
+/** Reopens the API key dialog after the user has dismissed it. */
 export function KeyBanner() {
   if (!keyRefused.value || keyWanted.value) return null;
   const ask = () => {

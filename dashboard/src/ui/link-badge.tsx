@@ -1,4 +1,4 @@
-// Whether the page is live. A lost connection is said in words, and when the next attempt comes.
+// The connection status. After a disconnect, it also shows the time until the next attempt.
 
 import { signal } from "@preact/signals";
 import { keyRefused } from "../api/client.ts";
@@ -6,7 +6,7 @@ import type { Link } from "../api/events.ts";
 import { tick } from "../live/ticker.ts";
 import { duration } from "../words/format.ts";
 
-/** The stream of the view that is shown; null where a view has none. */
+/** The event stream of the current view, or null if the view has none. */
 export const shownLink = signal<Link | null>(null);
 
 export function LinkBadge() {
@@ -21,17 +21,17 @@ export function LinkBadge() {
   );
 }
 
-/** A connection that is back at once is not worth a banner. */
+/** A brief disconnect shows no banner. */
 const BANNER_AFTER_MS = 1_000;
 
 function seconds(ms: number): string {
   return duration(Math.max(1, Math.round(ms / 1_000)) * 1_000);
 }
 
-/** Says below the header what a lost connection means. */
+/** The banner below the header that explains a lost connection. */
 export function LostBanner() {
   const link = shownLink.value;
-  tick.value; // It counts the seconds.
+  tick.value; // Rerender to update the countdown.
   const now = Date.now();
   if (link?.state !== "lost" || keyRefused.value || now - link.since < BANNER_AFTER_MS) return null;
   const next = link.retryAt - now;
@@ -40,7 +40,7 @@ export function LostBanner() {
       <span role="status">
         <strong>Connection lost.</strong> {link.why}
       </span>{" "}
-      {/* Outside of what is read out: it changes every second. */}
+      {/* Outside the live region, because it changes every second. */}
       Lost {seconds(now - link.since)} ago. {next > 0 ? `Next attempt in ${seconds(next)}.` : "Trying again."}
     </div>
   );

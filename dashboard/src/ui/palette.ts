@@ -1,4 +1,4 @@
-// The colours of the style sheet, for what is drawn on a canvas.
+// The style sheet's colors, for drawing on a canvas.
 
 import { paletteVersion } from "./theme.ts";
 
@@ -26,7 +26,7 @@ export function palette(): Palette {
   return known.palette;
 }
 
-/** A colour with another opacity: computed colours are `rgb(r, g, b)`. */
+/** Changes the opacity of a computed color, which has the form `rgb(r, g, b)`. */
 export function faint(color: string, alpha: number): string {
   return color.replace(/^rgb\((.*)\)$/, `rgba($1, ${alpha})`);
 }

@@ -1,4 +1,4 @@
-// Small pieces that several views use.
+// Shared components.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
@@ -10,14 +10,14 @@ interface MeterProps {
   /** A further share, drawn in a lighter color after `ratio`. */
   extra?: number;
   label?: string;
-  /** In a table: what the column is called, where there is no head of columns. */
+  /** The column's label, shown when the table's headers are hidden. */
   name?: string;
   role?: "cell";
   /** Keeps the bar's color when it is nearly full, for a ratio that is no warning. */
   neutral?: boolean;
 }
 
-/** How full something is: the text says it, the bar below (in the style sheet) adds to it. */
+/** A utilization as text, with a bar below it that the style sheet draws. */
 export function Meter({ ratio, extra = 0, label, name, role, neutral }: MeterProps) {
   const share = Math.max(0, Math.min(1, ratio ?? 0));
   return (
@@ -73,11 +73,11 @@ async function copyText(text: string): Promise<boolean> {
     await navigator.clipboard.writeText(text);
     return true;
   } catch {
-    return false; // Browsers allow it over HTTPS and on localhost only.
+    return false; // The clipboard API needs HTTPS or localhost.
   }
 }
 
-/** Lines to copy, with a button that copies them where the browser lets it. */
+/** A code snippet, with a copy button if the browser supports it. */
 export function Code({ text, label }: { text: string; label: string }) {
   const [said, say] = useState("");
   useEffect(() => {
@@ -112,7 +112,7 @@ interface SegmentsProps<T extends string> {
   onChange: (value: T) => void;
 }
 
-/** One of a few: radio buttons that look like one control. */
+/** A segmented control, built from radio buttons. */
 export function Segments<T extends string>({ name, label, value, choices, onChange }: SegmentsProps<T>) {
   return (
     <fieldset class="segments">

@@ -1,17 +1,21 @@
-// A small chart beside a figure. The figure says it; the chart only adds to it.
+// A decorative sparkline beside a number.
 //
-// It is a path and no canvas: while a long list is scrolled, sixty canvases that come and go cost more than all else.
+// It uses an SVG path, because creating and destroying sixty canvases would dominate the cost of scrolling a
+// long list.
 
 import { useEffect, useRef } from "preact/hooks";
 import type { Row } from "../live/board.ts";
 import { clock } from "../live/clock.ts";
 
-/** In tenths of a pixel: whole numbers become text in no time, and a list has sixty charts that all move on at once. */
+/**
+ * Coordinates are in tenths of a pixel, because integers are fast to format and a list updates sixty charts
+ * at once.
+ */
 const WIDTH = 960;
 const HEIGHT = 240;
 const MARGIN = 15;
 const OUTSIDE = 30;
-/** A single grant is no peak: small figures stay near the ground. */
+/** The minimum scale, so that a single grant does not look like a peak. */
 const FLOOR = 4;
 const values = new Float32Array(60);
 
@@ -21,8 +25,8 @@ interface Drawing {
 }
 
 /**
- * The line through the values, and on around the area below it: right and bottom are outside of what is seen, and the left
- * side is not drawn, as the path is left open there. Values that are not known come first, and are left out.
+ * Returns the path through the values and around the area below them. Its right and bottom edges are outside
+ * the view box, and it is left open so that the left edge is not drawn. Leading unknown values are skipped.
  */
 export function draw(points: Float32Array): Drawing {
   let most = FLOOR;
@@ -42,7 +46,7 @@ export function draw(points: Float32Array): Drawing {
   for (let i = first + 1; i < points.length; i++) {
     const next = yOf(points[i] as number);
     if (next === y) continue;
-    // Where nothing changes there is one straight line.
+    // A run of equal values is one line segment.
     path += `H${xOf(i - 1)}L${xOf(i)} ${next}`;
     y = next;
   }
@@ -59,12 +63,12 @@ export function Spark({ row, figure, tone }: Props) {
   const path = useRef<SVGPathElement>(null);
   const drawn = useRef("");
 
-  // After the row is on the screen: while a list is scrolled, rows and charts together would hold up a frame.
+  // Draw after the row has been painted. Drawing both in one frame would make scrolling stutter.
   useEffect(() => {
     if (row.hasRing) row.ring.copy(figure, Math.floor(clock.now() / 1_000) - 1, values);
     else values.fill(row.depth === null ? Number.NaN : 0);
     const drawing = draw(values);
-    // Most rows look as they did a quarter of a second ago.
+    // Most rows have not changed since the last tick.
     if (drawing.path === drawn.current) return;
     drawn.current = drawing.path;
     path.current?.setAttribute("d", drawing.path);

@@ -1,4 +1,4 @@
-// Light or dark: as the system has it, or as was chosen here.
+// The light or dark theme, from the system setting or the user's choice.
 
 import { signal } from "@preact/signals";
 
@@ -17,7 +17,7 @@ function stored(): Theme {
 
 export const theme = signal<Theme>("system");
 
-/** Rises when colours change, for what is drawn by script. */
+/** Incremented when the colors change, so that canvases are redrawn. */
 export const paletteVersion = signal(0);
 
 function show(next: Theme): void {
@@ -32,7 +32,7 @@ export function chooseTheme(next: Theme): void {
     if (next === "system") localStorage.removeItem(KEY);
     else localStorage.setItem(KEY, next);
   } catch {
-    // It then lasts as long as the page.
+    // Without storage, the choice lasts until the page is closed.
   }
   show(next);
 }

@@ -1,17 +1,17 @@
-// Which rows of a long list are on the screen. All rows of a list are of one height, so this is a division.
+// List virtualization. All rows of a list have the same height, so the visible range is a division.
 
 import type { RefObject } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 
 export interface Range {
   first: number;
-  /** One past the last that there is room for: the list may be shorter, and grow. */
+  /** One past the last row that fits. The list itself may be shorter. */
   end: number;
 }
 
 /**
- * The rows that a window of the list touches, and one on both sides of it: a slow wheel shows no holes, and the keyboard finds
- * a next link. More would make each frame of a fast wheel longer by as much.
+ * Returns the visible rows and one more on each side, so that slow scrolling shows no gaps and the keyboard
+ * finds a next link. More rows would slow down every frame of fast scrolling.
  */
 export function rangeOf(top: number, height: number, row: number, count: number, spare = 1): Range {
   const first = Math.max(0, Math.min(count, Math.floor(top / row) - spare));
@@ -19,7 +19,7 @@ export function rangeOf(top: number, height: number, row: number, count: number,
   return { first, end };
 }
 
-/** Follows the page as it scrolls past a list in it. */
+/** Tracks the visible rows of a list that scrolls with the page. */
 export function useWindowRange(list: RefObject<HTMLElement | null>, row: number, count: number): Range {
   const [range, setRange] = useState<Range>({ first: 0, end: 40 });
 
@@ -42,7 +42,7 @@ export function useWindowRange(list: RefObject<HTMLElement | null>, row: number,
   return range;
 }
 
-/** Follows a box that scrolls by itself. */
+/** Tracks the visible rows of a list in its own scroll container. */
 export function useBoxRange(box: RefObject<HTMLElement | null>, row: number, count: number): Range {
   const [range, setRange] = useState<Range>({ first: 0, end: 20 });
 
@@ -65,7 +65,7 @@ export function useBoxRange(box: RefObject<HTMLElement | null>, row: number, cou
   return range;
 }
 
-/** Whether a media query holds, as it changes. */
+/** Tracks whether a media query matches. */
 export function useMedia(query: string): boolean {
   const [holds, setHolds] = useState(() => matchMedia(query).matches);
   useLayoutEffect(() => {

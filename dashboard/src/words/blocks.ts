@@ -1,11 +1,11 @@
-// Why somebody waits, in words. Everything here is pure.
+// Pure functions that explain why a lease is waiting.
 
 import type { Head, Lease, Limit, LimitStats, Pause, Resource, ResourceStats } from "../api/types.ts";
 import { count, countdown, plural } from "./format.ts";
 import { reserved } from "./lanes.ts";
 import { isUnknown } from "./pace.ts";
 
-/** A piece of a sentence; `code` is a name of the user's. */
+/** A fragment of a sentence. `code` is a user-defined name. */
 export type Piece = string | { code: string };
 export type Sentence = Piece[];
 
@@ -34,7 +34,9 @@ function names(limits: string[]): Sentence {
   });
 }
 
-/** The most that a limit admits at once. Older servers do not say it, but it follows from the limit. */
+/**
+ * Returns the largest load that a limit admits at once. It is derived if an older server does not report it.
+ */
 export function capacity(stats: LimitStats, limit: Limit | undefined): number {
   return (
     stats.capacity ??
@@ -73,16 +75,19 @@ function when(head: Head, limits: Record<string, Limit>, inBlocks: boolean): str
   return head.fits_in_ms === 0 ? ", fits any moment now" : `, fits in ${countdown(head.fits_in_ms)}`;
 }
 
-/** The same in a few words, for a row of a list. */
+/** Returns the short form, for a row of a list. */
 export function briefly(head: Head): Sentence {
   if (head.violated.length === 0) return ["about to be granted"];
   const full: Sentence = [...names(head.violated), head.violated.length === 1 ? " is full" : " are full"];
   if (head.fits_in_ms == null) return [...full, ", next at a release"];
-  // Less than a second is over before it is read.
+  // A wait of less than a second ends before it can be read.
   return head.fits_in_ms < 1_000 ? full : [...full, `, next in ${countdown(head.fits_in_ms)}`];
 }
 
-/** What keeps the first in the queue from being granted. One sentence a limit; the last says when it ends. */
+/**
+ * Explains what blocks the head of the queue, in one sentence per limit. The last sentence says when that
+ * ends.
+ */
 export function blocking(
   stats: ResourceStats,
   limits: Record<string, Limit>,
@@ -146,8 +151,8 @@ export function idle(stats: ResourceStats, limits: Record<string, Limit>): Sente
 }
 
 /**
- * About when a lease gets its turn. Only where rates alone decide: nobody knows when a holder releases.
- * `passed`: milliseconds since the lease was read.
+ * Estimates when a lease will be granted. This needs rate limits alone, because releases cannot be predicted.
+ * `passed` is the time since the lease was read, in ms.
  */
 export function turn(lease: Lease, head: Head | null | undefined, passed: number): string {
   if (!head || head.fits_in_ms == null || lease.id === head.id || lease.retry_after_ms == null) return "";
@@ -155,7 +160,7 @@ export function turn(lease: Lease, head: Head | null | undefined, passed: number
   return left < 1_000 ? "" : `about ${countdown(Math.ceil(left / 1_000) * 1_000)}`;
 }
 
-/** What the others wait for, and how long the last of them may. `last`: the end of the queue, where it is known. */
+/** Describes the waiters behind the head, and the wait of `last`, the end of the queue, if it is known. */
 export function behindHead(depth: number, last: string, hasLanes = false): string {
   if (depth < 2) return "";
   if (hasLanes)
@@ -164,7 +169,7 @@ export function behindHead(depth: number, last: string, hasLanes = false): strin
   return last ? `${said}; the last gets its turn in ${last}.` : `${said}.`;
 }
 
-/** Why a waiting lease waits, as it stands in the queue. `queue` is the queue in its order, as far as it is known. */
+/** Explains why a lease waits at its position. `queue` is the loaded part of the queue, in order. */
 export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | undefined): Sentence {
   const position = lease.position ?? queue.indexOf(lease) + 1;
   const hasLanes = queue.some((other) => other.lane !== lease.lane);

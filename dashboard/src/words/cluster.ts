@@ -1,9 +1,9 @@
-// What is wrong with a node, in words. Everything here is pure.
+// Pure functions that describe a node's problems.
 
 import type { ClusterView, GroupView, NodeItem } from "../api/types.ts";
 import { plural } from "./format.ts";
 
-/** Entries that a healthy node may be behind for a moment. */
+/** The number of entries by which a healthy node may briefly lag. */
 export const LAG_SEEN = 100;
 
 const ROOM: Record<string, string> = {
@@ -17,7 +17,7 @@ export interface Verdict {
   words: string[];
 }
 
-/** What each node tells of the groups that it is in; of the asked one also without its report. */
+/** Returns each node's status in each of its groups. The serving node is included even without a report. */
 export type Told = Map<number, Record<string, GroupView>>;
 
 export function toldBy(view: ClusterView, items: NodeItem[] | null): Told {
@@ -27,8 +27,8 @@ export function toldBy(view: ClusterView, items: NodeItem[] | null): Told {
 }
 
 /**
- * How many entries a member is behind: those that it has still to apply, or those that its leader knows it lacks. Log
- * indexes of two nodes are never compared: they were read at different moments, and between them a busy log grows.
+ * Returns a member's lag: the entries that it has yet to apply, or those that its leader knows it lacks. The
+ * log indexes of two nodes are never compared, because they were read at different times.
  */
 export function lagOf(told: Told, group: string, node: number): number | null {
   const own = told.get(node)?.[group]?.lag;

@@ -1,4 +1,4 @@
-// Events in words. Everything here is pure.
+// Pure functions that describe events.
 
 import type { EventKind, LogEvent } from "../api/types.ts";
 import { pauseWords } from "./blocks.ts";

@@ -1,11 +1,11 @@
-// Figures as people read them. Everything here is pure.
+// Pure functions that format numbers and times.
 
 import type { Load } from "../api/types.ts";
 
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
 
-/** Stands for a figure that is not known. */
+/** The placeholder for an unknown value. */
 export const NONE = "–";
 
 export function count(n: number | null | undefined): string {
@@ -27,7 +27,7 @@ export function rate(perSecond: number | null | undefined): string {
 export function percent(ratio: number | null | undefined): string {
   if (ratio == null || Number.isNaN(ratio)) return NONE;
   const value = ratio * 100;
-  // What is nearly full is not full.
+  // Never round up to 100 %.
   if (value > 99 && value < 100) return "99%";
   return `${value > 0 && value < 1 ? "<1" : Math.round(value)}%`;
 }
@@ -56,7 +56,7 @@ export function duration(ms: number | null | undefined): string {
   return `${Math.round(ms / 1_000)} s`;
 }
 
-/** `a minute`, `10 s`: what stands after "a window of" or "in". */
+/** `a minute`, `10 s`: the text after "a window of" or "in". */
 export function window(ms: number): string {
   const names: Record<number, string> = {
     1000: "a second",
@@ -67,13 +67,13 @@ export function window(ms: number): string {
   return names[ms] ?? `in ${duration(ms)}`;
 }
 
-/** What is left of a time that runs down: `0.6 s`, `4.1 s`, `2 min 5 s`. Never less than is left. */
+/** Formats a countdown, rounded up: `0.6 s`, `4.1 s`, `2 min 5 s`. */
 export function countdown(ms: number): string {
   const tenths = Math.ceil(Math.max(0, ms) / 100);
   return tenths < 10 ? `${(tenths / 10).toFixed(1)} s` : duration(tenths * 100);
 }
 
-/** How long something has been so, in whole seconds. */
+/** Formats an elapsed time in whole seconds. */
 export function age(ms: number | null | undefined): string {
   if (ms == null) return NONE;
   return ms < 1_000 ? "0 s" : duration(Math.floor(ms / 1_000) * 1_000);
@@ -112,7 +112,7 @@ export function moment(ms: number, now = Date.now()): string {
   return isToday ? clockTime(ms) : `${day.format(ms)}, ${clockTime(ms)}`;
 }
 
-/** The part of a lease id that tells it apart: all ids of a group begin alike. */
+/** Returns the distinguishing part of a lease id. All ids of a group share a prefix. */
 export function shortId(id: string): string {
   const text = id.slice(id.lastIndexOf(".") + 1);
   return text.replace(/^0{4,}/, "…");

@@ -1,4 +1,4 @@
-// The common shapes of a resource, and what a form makes of them. Everything here is pure.
+// The common shapes of a resource, and pure functions that turn a form into a definition.
 
 import type { Feedback, Grants, Limit } from "../api/types.ts";
 import { parseAmount, parseDuration } from "./input.ts";
@@ -133,7 +133,7 @@ export function adaptiveOf(shape: Shape, draft: Draft): boolean | null {
   return draft.adaptive ?? shape.settings !== undefined;
 }
 
-/** What a form asks the server for, and which of its fields are wrong. */
+/** Returns the request that a form describes, and the errors by field. */
 export function make(shape: Shape, draft: Draft): Made {
   const errors: Record<string, string> = {};
   const wrong = nameError(draft.name);

@@ -1,8 +1,8 @@
-// Lines to copy: how to create a resource, and how to use it. Everything here is pure.
+// Pure functions that generate the snippets to create and use a resource.
 
 import type { Load } from "../api/types.ts";
 
-/** Text as one word of a POSIX shell. */
+/** Quotes text as one POSIX shell word. */
 export function shellWord(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

@@ -1,4 +1,4 @@
-// Each group as a table of its members: what each node tells of itself, side by side.
+// A table for each group, with the status that each member reports.
 
 import type { ClusterView, NodeItem } from "../../api/types.ts";
 import { LAG_SEEN, lagOf, membersWords, type Told, toldBy } from "../../words/cluster.ts";

@@ -1,4 +1,4 @@
-// Nodes and groups: who leads, who is behind, and how much room there is.
+// The cluster page: nodes and groups, with their leaders, replication lag and free space.
 
 import { useEffect } from "preact/hooks";
 import { cluster, clusterError, clusterLink, nodes, watchCluster } from "../../live/cluster.ts";

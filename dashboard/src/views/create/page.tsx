@@ -1,4 +1,4 @@
-// A new resource from one of the common shapes, with the lines that create and use it.
+// Creates a resource from a common shape, and shows the snippets that create and use it.
 
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, failureWords, NODE_URL } from "../../api/client.ts";

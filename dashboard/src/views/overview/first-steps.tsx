@@ -3,7 +3,7 @@ import { Code, Empty } from "../../ui/parts.tsx";
 import { EMPTY_DRAFT, FIRST_SHAPE, make } from "../../words/shapes.ts";
 import { curlPut } from "../../words/snippets.ts";
 
-/** What to do when there is nothing yet. */
+/** Getting-started instructions for a cluster without resources. */
 export function FirstSteps() {
   const line = curlPut(NODE_URL, FIRST_SHAPE.name, make(FIRST_SHAPE, EMPTY_DRAFT).body);
   return (

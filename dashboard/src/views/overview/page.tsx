@@ -1,4 +1,4 @@
-// Everything at a glance: regions, then every resource, the hottest first.
+// The overview: the regions, then all resources with the busiest first.
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { cluster, watchCluster } from "../../live/cluster.ts";
@@ -13,7 +13,7 @@ import { Table } from "./table.tsx";
 import { Toolbar } from "./toolbar.tsx";
 import { Totals } from "./totals.tsx";
 
-// A visit to a resource and back finds the list as it was.
+// The list keeps its state while the user visits a resource's page.
 let remembered: { filter: Filter; sort: Sort } = {
   filter: { text: "", region: "", state: "all" as State },
   sort: "hottest",
@@ -24,7 +24,7 @@ export function OverviewPage() {
   const [sort, setSort] = useState(remembered.sort);
   remembered = { filter, sort };
 
-  // The node streams its own groups; those of another region have to be asked for.
+  // The node streams its own groups. Those of another region must be requested.
   const groups = cluster.value?.groups;
   const elsewhere = filter.region !== "" && groups !== undefined && !(filter.region in groups);
   const region = elsewhere ? filter.region : "";

@@ -11,7 +11,7 @@ interface Card {
   bad: boolean;
 }
 
-/** Who leads a group: as this node knows, else as a member of it has told. Undefined: nobody has told. */
+/** Returns a group's leader according to this node, or else to a member. Undefined if none has reported. */
 function leaderOf(view: ClusterView, items: NodeItem[], group: string): number | null | undefined {
   const own = view.groups[group];
   if (own) return own.leader ?? null;

@@ -1,4 +1,4 @@
-// Every resource as a row. Only the rows on the screen are in the document.
+// The table of resources. Only the visible rows are rendered.
 
 import type { RefObject } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
@@ -15,10 +15,10 @@ import { useMedia, useWindowRange } from "../../ui/virtual.ts";
 import { briefly, pauseWords } from "../../words/blocks.ts";
 import { compact, count, duration, rate } from "../../words/format.ts";
 
-/** As in the style sheet. */
+/** Must match the style sheet. */
 const ROW = 56;
 const ROW_NARROW = 152;
-/** Rows that change places under the eye can not be read. */
+/** Rows are reordered only at this interval, because moving rows are hard to read. */
 const REORDER_MS = 2_000;
 
 const STATE_WORDS = {
@@ -69,11 +69,11 @@ interface RowProps {
   row: Row;
   index: number;
   height: number;
-  /** Whether it says where it lives: there is more than one place. */
+  /** True if the row shows its placement, because the cluster has more than one. */
   placed: boolean;
 }
 
-/** A row has few elements, and no state of its own: a fast wheel shows hundreds of rows in a second. */
+/** A row has few elements and no state, because fast scrolling renders hundreds of rows per second. */
 function ResourceRow({ row, index, height, placed }: RowProps) {
   const now = clock.now();
   const state = stateOf(row, now);
@@ -154,7 +154,7 @@ interface Props {
   loading: boolean;
 }
 
-/** The rows in their order. It is kept while the pointer or the focus is in the list. */
+/** Returns the sorted rows. The order is frozen while the pointer or the focus is in the list. */
 function useArranged({ overview, filter, sort, loading }: Props, body: RefObject<HTMLElement | null>): Row[] {
   const { board } = overview;
   const last = useRef({ at: 0, shape: -1 });
@@ -162,7 +162,7 @@ function useArranged({ overview, filter, sort, loading }: Props, body: RefObject
   const now = tick.value;
 
   useEffect(() => {
-    // Who has pressed a button means the row that was there.
+    // A click must hit the row that was under the pointer when the button went down.
     if (body.current?.matches(":active")) return;
     const reshaped = board.shape !== last.current.shape;
     const held = body.current?.matches(":hover, :focus-within");
@@ -178,11 +178,11 @@ function useArranged({ overview, filter, sort, loading }: Props, body: RefObject
   );
 }
 
-/** Rows on the screen are used again for other resources. The focus stays with its own, or ends with it. */
+/** Row elements are reused for other resources, so the focus has to follow its resource or be dropped. */
 function useFocusKept(body: RefObject<HTMLDivElement | null>): void {
   const resourceOf = (element: Element | null) =>
     element?.closest<HTMLElement>("[data-resource]")?.dataset.resource;
-  // Whose it is before the rows change: the one that has it may be taken away.
+  // Record the focused resource before the rows change, because its row may be removed.
   const active = document.activeElement;
   const focused = body.current?.contains(active) ? resourceOf(active) : undefined;
 

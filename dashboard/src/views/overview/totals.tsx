@@ -3,7 +3,7 @@ import type { Overview } from "../../live/overview.ts";
 import { tick } from "../../live/ticker.ts";
 import { compact, rate } from "../../words/format.ts";
 
-/** The sums over the rows that are known. */
+/** The totals of the loaded rows. */
 export function Totals({ overview, region }: { overview: Overview; region: string }) {
   tick.value;
   const second = Math.floor(clock.now() / 1_000);

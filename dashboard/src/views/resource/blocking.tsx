@@ -1,4 +1,4 @@
-// The answer to the question that everybody asks: why is my call waiting?
+// Explains why requests are waiting.
 
 import type { Resource, ResourceStats } from "../../api/types.ts";
 import type { ResourceModel } from "../../live/resource.ts";
@@ -19,7 +19,7 @@ function title(stats: ResourceStats): string {
 }
 
 export function Blocking({ model, resource }: Props) {
-  tick.value; // What is left of a time runs on between two readings.
+  tick.value; // Rerender to update countdowns between reads.
   const snapshot = model.snapshot.value;
   if (!snapshot) return <section class="card blocking" aria-label="Why requests wait" />;
 

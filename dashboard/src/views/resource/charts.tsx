@@ -12,7 +12,7 @@ const LEAST_BUCKETS = 30;
 const RATE_MS = 10_000;
 const LIMIT_COLORS: ColorName[] = ["accent", "warm", "violet", "green", "red"];
 
-/** As rates of the last 10 s, like those of the overview. */
+/** Rates are averaged over 10 s, as in the overview. */
 function perSecond(column: Column, stepMs: number): Column {
   return trailing(column, RATE_MS / stepMs).map((n) => (n === null ? null : (n * 1_000) / stepMs));
 }
@@ -31,7 +31,7 @@ interface Figures {
   throttled: Line[];
 }
 
-/** A young node knows only the end of a range: the charts begin there. */
+/** A recently started node has only the end of a range, so the charts start there. */
 function knownLength({ series, stepMs, endMs, sinceMs }: History): number {
   const known = Math.ceil((endMs - sinceMs) / stepMs);
   return Math.min(series.queue_depth.length, Math.max(known, LEAST_BUCKETS));
@@ -71,7 +71,7 @@ function figures(history: History): Figures {
   };
 }
 
-// The next resource is shown over the same time.
+// Keep the time range for the next resource.
 let remembered: Range = "5m";
 
 export function Charts({ name, region }: { name: string; region: string | undefined }) {

@@ -16,7 +16,7 @@ const COLUMNS: Column[] = [
   { label: "Expires in", right: true },
 ];
 
-/** Who holds, since when, and until when. */
+/** The held leases, with their grant and expiry times. */
 export function Holders({ model }: { model: ResourceModel }) {
   const [ending, setEnding] = useState<Lease | null>(null);
   tick.value;

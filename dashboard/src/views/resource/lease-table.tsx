@@ -1,4 +1,4 @@
-// A list of leases in a box that scrolls. Only the rows in sight are in the document, so a queue may be long.
+// A scrolling list of leases. Only the visible rows are rendered, so a queue may be long.
 
 import type { ComponentChildren } from "preact";
 import { useRef } from "preact/hooks";
@@ -7,7 +7,7 @@ import { LISTED_MOST, type ResourceModel } from "../../live/resource.ts";
 import { useBoxRange, useMedia } from "../../ui/virtual.ts";
 import { count } from "../../words/format.ts";
 
-/** As in the style sheet. */
+/** Must match the style sheet. */
 const ROW = 32;
 const ROW_NARROW = 96;
 const BOX_MAX = 16 * ROW;
@@ -33,7 +33,8 @@ export function LeaseTable({ label, columns, leases, cells }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const narrow = useMedia("(max-width: 760px)");
   const height = narrow ? ROW_NARROW : ROW;
-  // The box grows but never shrinks, so that the page below it keeps still while leases come and go.
+  // The box grows but never shrinks, so that the content below it does not move as leases are added and
+  // removed.
   const tallest = useRef(0);
   tallest.current = Math.max(tallest.current, leases.length);
   const boxHeight = Math.min(BOX_MAX, tallest.current * height) + (narrow ? 0 : ROW);
@@ -74,7 +75,7 @@ export function LeaseTable({ label, columns, leases, cells }: Props) {
   );
 }
 
-/** The way to the rest of a list, as far as this page reads it. */
+/** The control that loads more of a list, up to the dashboard's maximum. */
 export function More({ model, of }: { model: ResourceModel; of: "waiting" | "held" }) {
   const shown = model.limits[of];
   if (shown >= LISTED_MOST) return <p class="note">The first {count(shown)} are shown.</p>;

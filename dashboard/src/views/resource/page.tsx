@@ -1,4 +1,4 @@
-// One resource: why callers wait, how full its limits are, who holds, who waits, and what was decided.
+// The page of one resource: why requests wait, its usage, its held and waiting leases, and its recent events.
 
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { resourcePath } from "../../api/client.ts";
@@ -23,7 +23,7 @@ function useModel(name: string): ResourceModel {
   const model = useMemo(() => new ResourceModel(name), [name]);
 
   useEffect(() => {
-    // Whether the node holds the resource's group decides what is asked of it.
+    // The requests depend on whether the serving node hosts the resource's group.
     void (cluster.value ? Promise.resolve() : readCluster()).then(() => model.start());
     const follow = model.link.subscribe((link) => {
       shownLink.value = link;

@@ -19,7 +19,7 @@ const COLUMNS: Column[] = [
   { label: "Waiting for", right: true },
 ];
 
-/** Whether a lease is looked for: by its id, or by what came with it. */
+/** Returns true if the search text matches a lease's id or tags. */
 function isFound(lease: Lease, text: string): boolean {
   const words = [lease.id, ...tagsOf(lease).flat()];
   return words.some((word) => word.toLowerCase().includes(text));
@@ -49,7 +49,7 @@ export function QueueList({ model }: { model: ResourceModel }) {
               type="search"
               placeholder="Id, lane or metadata"
               value={text}
-              // The one that is looked for may be far behind.
+              // A match may be far back in the queue.
               onFocus={() => model.list("waiting", LISTED_MOST)}
               onBlur={() => text || model.list("waiting", LISTED)}
               onInput={(event) => setText(event.currentTarget.value.trim().toLowerCase())}

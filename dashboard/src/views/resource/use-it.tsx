@@ -3,7 +3,10 @@ import type { Load, Resource } from "../../api/types.ts";
 import { Code } from "../../ui/parts.tsx";
 import { curlAcquire, python, pythonWrap } from "../../words/snippets.ts";
 
-/** A load that the resource takes: a number for each dimension that a limit counts, or one. */
+/**
+ * Returns an example load for the resource: a number for each dimension that a limit counts, or a single
+ * number.
+ */
 export function exampleLoad(resource: Pick<Resource, "limits">): Load {
   const limits = Object.values(resource.limits);
   const dimensions = limits
@@ -11,7 +14,7 @@ export function exampleLoad(resource: Pick<Resource, "limits">): Load {
     .filter((cost) => cost && cost !== "one" && cost !== "load");
   if (dimensions.length > 0) return Object.fromEntries(dimensions.map((name) => [name, 100]));
   const weighed = limits.filter((limit) => limit.kind === "rate" && (limit.cost ?? "load") === "load");
-  // The load of a call stands for something, such as tokens, where a limit counts many of it.
+  // A large quota suggests that the load counts something like tokens.
   const many =
     weighed.length > 0 &&
     weighed.every((limit) => (limit.overdraft ? limit.quota : (limit.burst ?? limit.quota)) >= 10_000);

@@ -22,7 +22,7 @@ async function readPage(prefix: string, cursor: string | undefined, signal: Abor
   if (prefix !== "" && !NAME.test(prefix)) return { items: [], next_cursor: null };
   const page = await get<Page<Resource>>(`/v1/resources${query({ prefix, limit: PAGE, cursor })}`, signal);
   const items = page.items.map(async (resource): Promise<Instance> => {
-    // An idle instance may be forgotten between the two requests.
+    // An idle instance may be evicted between the two requests.
     const stats = await get<ResourceStats>(resourcePath(resource.name, "/stats"), signal).catch(() => null);
     return { resource, stats };
   });
