@@ -1,4 +1,4 @@
-//! Calls over HTTP, and answers that say what was wrong with them.
+//! An HTTP client, and responses with assertions that show the request when they fail.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,36 +13,36 @@ use super::openapi;
 use super::secrets::has_no_key;
 use super::wait::eventually;
 
-/// Longer than any call is held open by the server.
+/// Longer than the server's longest long poll.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The highest feature level.
 pub const LEVEL: u64 = 5;
 
-/// A client of one node. It follows the node to the port of its next start.
+/// A client of one node. It follows the node to its new port after a restart.
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
     url: Arc<Mutex<String>>,
 }
 
-/// One answer.
+/// A response, with a description of its request in `call`.
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub call: String,
     pub status: u16,
     pub headers: HeaderMap,
     pub text: String,
-    /// The body as JSON; `null` when it is none.
+    /// The body as JSON, or `null` if it is not JSON.
     pub body: Value,
 }
 
-/// A client for calls that a test makes by hand, in plain text.
+/// Returns a plain HTTP client, for requests that a test builds itself.
 pub fn bare_client() -> reqwest::Client {
     builder([]).build().unwrap()
 }
 
-/// Without the authorities of the system, which take longer to read than most tests take to run.
+/// Skips the system's root certificates, which take longer to load than most tests take to run.
 fn builder(ca: impl IntoIterator<Item = reqwest::Certificate>) -> reqwest::ClientBuilder {
     let _ = ratequeue_tls::cryptography().install_default();
     reqwest::Client::builder().no_proxy().tls_certs_only(ca)
@@ -50,21 +50,21 @@ fn builder(ca: impl IntoIterator<Item = reqwest::Certificate>) -> reqwest::Clien
 
 impl Client {
     pub fn new(url: String) -> Self {
-        Self::believing(url, [])
+        Self::with_roots(url, [])
     }
 
-    /// A client that believes the certificates that the CA in a file has signed.
+    /// Returns a client that trusts the CA certificate in a file.
     pub fn trusting(url: String, ca: &Path) -> Self {
         let ca = reqwest::Certificate::from_pem(&std::fs::read(ca).unwrap()).unwrap();
-        Self::believing(url, [ca])
+        Self::with_roots(url, [ca])
     }
 
-    fn believing(url: String, ca: impl IntoIterator<Item = reqwest::Certificate>) -> Self {
+    fn with_roots(url: String, ca: impl IntoIterator<Item = reqwest::Certificate>) -> Self {
         let http = builder(ca).timeout(TIMEOUT);
         Self { http: http.build().unwrap(), url: Arc::new(Mutex::new(url)) }
     }
 
-    /// The same node, called with this API key.
+    /// Returns a client of the same node that sends this API key.
     pub fn with_key(&self, key: &str) -> Self {
         let value = HeaderValue::from_str(&format!("Bearer {key}")).unwrap();
         let headers = HeaderMap::from_iter([(AUTHORIZATION, value)]);
@@ -76,7 +76,7 @@ impl Client {
         self.url.lock().clone()
     }
 
-    /// Where the node listens, as `host:port`.
+    /// The node's address, as `host:port`.
     pub fn address(&self) -> String {
         self.url().split_once("://").unwrap().1.to_owned()
     }
@@ -85,7 +85,7 @@ impl Client {
         *self.url.lock() = url;
     }
 
-    /// A call that may fail to reach the node.
+    /// Sends a request, and returns an error if the node is unreachable.
     pub async fn try_call(
         &self,
         method: Method,
@@ -120,7 +120,7 @@ impl Client {
             .unwrap_or_else(|error| panic!("{shown}: {error:?}"))
     }
 
-    /// A body that is sent as it is.
+    /// Sends a body unchanged.
     pub async fn raw(
         &self,
         method: Method,
@@ -165,8 +165,8 @@ impl Client {
         self.call(Method::POST, path, &[("Idempotency-Key", key)], Some(body)).await
     }
 
-    /// A call that is repeated, as clients do, while the node says that nothing happened for want of
-    /// a quorum: on a machine that is busy, a leader may not hear of the others for a moment.
+    /// Sends a request and retries it on `no-quorum`, as clients do. On a busy machine, a leader
+    /// can briefly lose contact with its followers.
     pub async fn decided(
         &self,
         method: Method,
@@ -198,14 +198,14 @@ impl Client {
         self.decided(Method::POST, &path, &[], Some(body)).await
     }
 
-    /// Acquires, and must be granted.
+    /// Acquires a lease, and asserts that it is granted.
     pub async fn granted(&self, resource: &str, body: Value) -> Answer {
         let answer = self.acquired(resource, body).await;
         answer.is(200);
         answer
     }
 
-    /// Acquires, and must be put in the queue.
+    /// Acquires a lease, and asserts that it is queued.
     pub async fn waiting(&self, resource: &str, mut body: Value) -> Answer {
         body["hold_ms"] = json!(0);
         if body["wait_ms"].is_null() {
@@ -235,7 +235,7 @@ impl Client {
         answer.body
     }
 
-    /// The leases of a resource in one state, all of them.
+    /// Returns all leases of a resource that are in `state`.
     pub async fn leases(&self, resource: &str, state: &str) -> Vec<Value> {
         let path = format!("/v1/resources/{resource}/leases?state={state}&limit=1000");
         let answer = self.decided(Method::GET, &path, &[], None).await;
@@ -244,8 +244,8 @@ impl Client {
         answer.body["items"].as_array().unwrap().clone()
     }
 
-    /// Whether its groups are at the highest feature level. To raise it is the first thing that a
-    /// new leader does, and an entry of the log.
+    /// Returns true if the node's groups are at the highest feature level. A new leader first
+    /// appends an entry that raises the level.
     pub async fn is_at_the_level(&self) -> bool {
         let Ok(view) = self.try_call(Method::GET, "/v1/cluster", &[], None).await else {
             return false;
@@ -287,18 +287,18 @@ impl Answer {
         Ok(Self { call, status: status.as_u16(), headers, text, body })
     }
 
-    /// It has this status.
+    /// Asserts the status.
     #[track_caller]
     pub fn is(&self, status: u16) -> &Self {
-        assert_eq!(self.status, status, "{}\nanswered {}", self.call, self.text);
+        assert_eq!(self.status, status, "{}\nreturned {}", self.call, self.text);
         self
     }
 
-    /// It is a problem with this status and code, and in the form that every problem has.
+    /// Asserts a well-formed problem response with this status and code.
     #[track_caller]
     pub fn problem(&self, status: u16, code: &str) -> &Self {
         self.is(status);
-        let shown = format!("{}\nanswered {}", self.call, self.text);
+        let shown = format!("{}\nreturned {}", self.call, self.text);
         assert_eq!(self.body["code"], code, "{shown}");
         assert_eq!(self.header("content-type"), Some("application/problem+json"), "{shown}");
         assert_eq!(self.body["type"], format!("/problems/{code}"), "{shown}");
@@ -312,17 +312,17 @@ impl Answer {
         self
     }
 
-    /// The text that says what is wrong has these words.
+    /// Asserts that the problem's `detail` contains each of these words.
     #[track_caller]
     pub fn says(&self, words: &[&str]) -> &Self {
         let detail = self.body["detail"].as_str().unwrap_or_default();
         for word in words {
-            assert!(detail.contains(word), "{}\nmust say {word:?}, and says {detail:?}", self.call);
+            assert!(detail.contains(word), "{}\nexpected {word:?} in {detail:?}", self.call);
         }
         self
     }
 
-    /// It has these fields, and they alone.
+    /// Asserts that the body has exactly these fields.
     #[track_caller]
     pub fn has_fields(&self, fields: &[&str]) -> &Self {
         let mut found: Vec<&str> =
@@ -330,7 +330,7 @@ impl Answer {
         let mut fields = fields.to_vec();
         found.sort_unstable();
         fields.sort_unstable();
-        assert_eq!(found, fields, "{}\nanswered {}", self.call, self.text);
+        assert_eq!(found, fields, "{}\nreturned {}", self.call, self.text);
         self
     }
 
@@ -338,7 +338,7 @@ impl Answer {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// The log index at which it took effect.
+    /// The log index at which the request took effect.
     #[track_caller]
     pub fn log_index(&self) -> u64 {
         let text = self.header("ratequeue-log-index");
@@ -360,7 +360,7 @@ impl Answer {
             .unwrap_or_else(|| panic!("{}\nhas no {field}: {}", self.call, self.text))
     }
 
-    /// The id of the lease that it shows.
+    /// The id of the lease in the body.
     #[track_caller]
     pub fn id(&self) -> String {
         self.str("id").to_owned()
@@ -371,12 +371,12 @@ impl Answer {
     }
 }
 
-/// A limit on what is held at once.
+/// A concurrency limit named `slots`.
 pub fn concurrency(quota: u64) -> Value {
     json!({"slots": {"kind": "concurrency", "quota": quota}})
 }
 
-/// A limit on the load in a sliding window.
+/// A sliding-window limit named `tpm`.
 pub fn rate(quota: u64, window_ms: u64) -> Value {
     json!({"tpm": {"kind": "rate", "quota": quota, "window_ms": window_ms}})
 }

@@ -1,18 +1,8 @@
-//! The harness of the integration tests: real nodes, spoken to over HTTP.
+//! The harness of the integration tests, which starts real nodes and sends them HTTP requests.
 //!
-//! ```text
-//!   node.rs    a node as a process: started, killed, started again in the same folder
-//!   in_process.rs  a node in the process of the test, for tests that ask nothing of a process
-//!   openapi.rs  answers against docs/openapi.json
-//!   fast.rs    fast resources and their grants
-//!   http.rs    calls, and answers that say what was wrong with them
-//!   proxy.rs   a load balancer before a node, which delays, swallows and cuts
-//!   terminal.rs  a program in a terminal, as a person sees it
-//!   wait.rs    waiting for a condition, with a deadline
-//! ```
-//! Ports are 0 and folders temporary. Nothing here sleeps but in [`wait`].
+//! Ports are 0 and directories are temporary. To wait for something, use [`eventually`].
 
-// Each test file compiles this module for itself, and none uses all of it.
+// Each test binary compiles this module, and none uses all of it.
 #![allow(dead_code, unused_imports)]
 
 mod fast;

@@ -1,4 +1,4 @@
-//! A node as a process.
+//! A node as a child process, which a test can kill and restart in the same directory.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -15,15 +15,15 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::http::Client;
 use super::secrets::has_no_key;
 
-/// How long a process may take to come up or to end, on a machine that has much else to do.
+/// The time that a process may take to start or to exit on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(120);
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ratequeue");
 
-/// Pause between two looks whether it is ready.
+/// The interval between readiness checks.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A temporary folder that lives as long as someone uses it.
+/// A temporary directory that is removed when its last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Tree(Arc<TempDir>);
 
@@ -36,7 +36,7 @@ impl Tree {
         self.0.path()
     }
 
-    /// A file with this content.
+    /// Writes a file and returns its path.
     pub fn file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path().join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -45,27 +45,27 @@ impl Tree {
     }
 }
 
-/// How a node is started.
+/// A builder for a node's command line.
 #[derive(Debug, Clone)]
 pub struct Start {
-    /// Everything of this node is in here.
+    /// Holds all files of this node.
     tree: Tree,
     pub data: PathBuf,
     args: Vec<String>,
     env: Vec<(String, String)>,
-    /// What the shell runs before it becomes the node.
+    /// A shell command to run before the shell executes the node.
     shell: Option<String>,
-    /// The CA of its certificates, if it has some.
+    /// The CA certificate, if the node uses TLS.
     ca: Option<PathBuf>,
 }
 
 impl Start {
-    /// `ratequeue dev` in a folder of its own.
+    /// Runs `ratequeue dev` in a new directory.
     pub fn dev() -> Self {
         Self::with(&["dev"])
     }
 
-    /// Another command, to which `--http` and `--data` are added.
+    /// Runs another command, with `--http` and `--data` appended.
     pub fn with(args: &[&str]) -> Self {
         let tree = Tree::new();
         let data = tree.path().join("data");
@@ -84,7 +84,7 @@ impl Start {
         self
     }
 
-    /// Has a shell set limits before it becomes the node: `ulimit -n 256`.
+    /// Runs a shell command first, such as `ulimit -n 256`.
     pub fn after(mut self, shell: &str) -> Self {
         self.shell = Some(shell.to_owned());
         self
@@ -95,7 +95,7 @@ impl Start {
         self
     }
 
-    /// Gives it the certificates in a folder.
+    /// Uses the certificates in a directory.
     pub fn certs(mut self, certs: &Path) -> Self {
         self.ca = Some(certs.join("ca.crt"));
         self.env("RATEQUEUE_CERTS", certs.to_str().unwrap())
@@ -125,12 +125,12 @@ impl Start {
         command
     }
 
-    /// Starts it, and leaves it to its caller what comes of it.
+    /// Spawns the process without waiting for it to be ready.
     pub fn process(&self) -> Child {
         self.command().spawn().unwrap()
     }
 
-    /// What it has written to stderr, over all of its starts.
+    /// Returns the node's stderr from all of its runs.
     pub fn stderr(&self) -> String {
         fs::read_to_string(self.stderr_path()).unwrap_or_default()
     }
@@ -149,7 +149,7 @@ impl Start {
         (child, stdout, url)
     }
 
-    /// Starts it, and waits until it is ready.
+    /// Starts the node and waits until it is ready.
     pub async fn run(self) -> Node {
         let (child, stdout, url) = self.spawn().await;
         let client = match &self.ca {
@@ -171,20 +171,19 @@ pub fn url_in(line: &str) -> Option<String> {
     Some(format!("{scheme}://{}", rest.get(..end)?.trim_end_matches('.')))
 }
 
-/// The program, with nothing of this process's own settings.
+/// Returns a command for the binary, without this process's `RATEQUEUE_*` variables.
 pub fn program() -> Command {
     clean(PROGRAM.as_ref())
 }
 
-/// The program as a terminal starts it: SIGHUP is not ignored, also when the tests run under
-/// `nohup`.
+/// Like [`program`], with SIGHUP not ignored even if the tests run under `nohup`.
 pub fn program_at_terminal() -> Command {
     let mut command = clean("env".as_ref());
     command.arg("--default-signal=HUP").arg(PROGRAM);
     command
 }
 
-/// The program in a session of its own, whose terminal is its standard input.
+/// Like [`program`], in a new session whose controlling terminal is its standard input.
 pub fn program_in_session() -> Command {
     let mut command = clean("setsid".as_ref());
     command.args(["--ctty", "env", "--default-signal=HUP", PROGRAM]);
@@ -202,26 +201,26 @@ fn clean(program: &OsStr) -> Command {
     command
 }
 
-/// Runs the program with these arguments until it ends.
+/// Runs the binary with these arguments until it exits.
 pub async fn run(args: &[&str], env: &[(&str, &str)]) -> Output {
     let mut command = program();
     command.args(args).envs(env.iter().copied());
     let output = tokio::time::timeout(DEADLINE, command.output()).await;
-    output.unwrap_or_else(|_| panic!("ratequeue {args:?} did not end")).unwrap()
+    output.unwrap_or_else(|_| panic!("ratequeue {args:?} did not exit")).unwrap()
 }
 
-/// A running node. Dropping it kills it; if the test fails, what it wrote to stderr is shown.
+/// A running node. Dropping it kills the process, and prints its stderr if the test is failing.
 #[derive(Debug)]
 pub struct Node {
     start: Start,
     child: Child,
-    /// Kept open, so that the node can go on to print.
+    /// Kept open, so that the node can keep writing to stdout.
     stdout: Lines<BufReader<ChildStdout>>,
     pub client: Client,
 }
 
 impl Node {
-    /// A new node, ready.
+    /// Starts a node and waits until it is ready.
     pub async fn start() -> Self {
         Start::dev().run().await
     }
@@ -242,19 +241,19 @@ impl Node {
         self.child.id().expect("the node runs")
     }
 
-    /// How much memory it has now, in MiB, without the pages of its program.
+    /// Returns the node's anonymous resident memory in MiB.
     pub fn memory_mib(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         line.split_whitespace().next().unwrap().parse::<u64>().unwrap() / 1_024
     }
 
-    /// How many files and connections it has open now.
+    /// Returns the number of the node's open file descriptors.
     pub fn open_files(&self) -> usize {
         fs::read_dir(format!("/proc/{}/fd", self.pid())).unwrap().count()
     }
 
-    /// What it has written to stderr, over all of its starts.
+    /// Returns the node's stderr from all of its runs.
     pub fn stderr(&self) -> String {
         self.start.stderr()
     }
@@ -264,25 +263,25 @@ impl Node {
         kill_process(pid, signal).unwrap();
     }
 
-    /// Kills it, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&mut self) {
         self.signal(Signal::KILL);
         self.child.wait().await.unwrap();
     }
 
-    /// Waits until it ends by itself.
+    /// Waits for the process to exit.
     pub async fn ended(&mut self) -> ExitStatus {
         let ended = tokio::time::timeout(DEADLINE, self.child.wait()).await;
-        ended.expect("the node ends in time").unwrap()
+        ended.expect("the node exits in time").unwrap()
     }
 
-    /// Stops it, and checks that it ended well.
+    /// Sends SIGTERM and asserts a clean exit.
     pub async fn stop(&mut self) {
         self.signal(Signal::TERM);
-        assert_eq!(self.ended().await.code(), Some(0), "SIGTERM is a clean end");
+        assert_eq!(self.ended().await.code(), Some(0), "the node exits cleanly on SIGTERM");
     }
 
-    /// Starts it again in the same folder. Its clients follow.
+    /// Restarts the node in the same directory. Its clients follow it to the new port.
     pub async fn start_again(&mut self) {
         assert!(self.child.id().is_none(), "the node still runs");
         let (child, stdout, url) = self.start.spawn().await;
@@ -301,7 +300,7 @@ impl Node {
                 return;
             }
             if let Some(status) = self.child.try_wait().unwrap() {
-                panic!("the node ended before it was ready: {status}");
+                panic!("the node exited before it was ready: {status}");
             }
             assert!(start.elapsed() < DEADLINE, "the node is not ready");
             tokio::time::sleep(PAUSE).await;
@@ -311,7 +310,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.start_kill();
         if !std::thread::panicking() {
             has_no_key("the log of a node", &self.stderr());

@@ -1,5 +1,4 @@
-//! Every answer that a test sees must be one that docs/openapi.json describes: path, method, status
-//! and headers.
+//! Checks the path, method, status and headers of every response against docs/openapi.json.
 
 use std::sync::LazyLock;
 
@@ -12,22 +11,22 @@ static DESCRIPTION: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_slice(&text).unwrap()
 });
 
-/// Headers of answers that mean something to a caller; with them all that begin with `ratequeue-`.
+/// The response headers that must be documented, in addition to `ratequeue-*`.
 const HEADERS: [&str; 5] = ["retry-after", "location", "etag", "ratelimit", "ratelimit-policy"];
 
-/// The answer is described, or the test fails. What does not say which node it is from, like one of
-/// a proxy, is not looked at.
+/// Asserts that a response is documented. Responses that no node served, such as a proxy's, are
+/// ignored.
 pub fn check(method: &str, path: &str, status: u16, headers: &HeaderMap) {
     if !headers.contains_key("ratequeue-served-by") {
         return;
     }
     let path = path.split('?').next().unwrap_or_default();
-    let what = format!("{method} {path} answered {status}, and docs/openapi.json");
+    let what = format!("{method} {path} returned {status}, and docs/openapi.json");
     let Some(item) = described_path(path) else {
         assert!([400, 404, 429, 503].contains(&status), "{what} has no such path");
         return;
     };
-    // What there is to GET there is to HEAD.
+    // Every GET route also serves HEAD.
     let name = if method == "HEAD" { "get".to_owned() } else { method.to_ascii_lowercase() };
     let Some(operation) = item.get(name.as_str()) else {
         assert!([400, 405, 429, 503].contains(&status), "{what} has no such method");
@@ -37,9 +36,9 @@ pub fn check(method: &str, path: &str, status: u16, headers: &HeaderMap) {
     let response = &operation["responses"][status.to_string()];
     assert!(!response.is_null(), "{what} does not list the status");
     let response = match response["$ref"].as_str() {
-        Some(place) => DESCRIPTION
-            .pointer(place.trim_start_matches('#'))
-            .expect("what is referred to is there"),
+        Some(place) => {
+            DESCRIPTION.pointer(place.trim_start_matches('#')).expect("the reference resolves")
+        }
         None => response,
     };
     for header in headers.keys().map(|name| name.as_str()) {
@@ -51,7 +50,7 @@ pub fn check(method: &str, path: &str, status: u16, headers: &HeaderMap) {
     }
 }
 
-/// What is described for the template that a path fits.
+/// Returns the path item whose template matches `path`.
 fn described_path(path: &str) -> Option<&'static Value> {
     let fits = |template: &str| {
         let (parts, wanted) =

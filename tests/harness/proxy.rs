@@ -1,5 +1,5 @@
-//! A load balancer between a client and a node: forwards bytes, and cuts calls that are quiet for
-//! too long.
+//! A load balancer between a client and a node, which can delay or drop responses and close idle
+//! connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,25 +11,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
 
-/// Bytes that are forwarded at once.
+/// The size of the forwarding buffer.
 const BUFFER: usize = 16 * 1024;
 
-/// What is seen of a call that the proxy cuts.
+/// The way in which the proxy ends an idle request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cut {
     /// The connection is closed.
     Close,
     /// The connection is reset.
     Reset,
-    /// The call is answered in the place of the node: 504.
+    /// The proxy responds with 504 in place of the node.
     GatewayTimeout,
 }
 
-/// How the proxy treats connections from now on.
+/// The faults that currently apply to connections.
 #[derive(Debug, Clone, Copy, Default)]
 struct Rules {
     idle_max: Option<(Duration, Cut)>,
-    answer_delay: Duration,
+    response_delay: Duration,
     is_mute: bool,
 }
 
@@ -50,7 +50,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// A proxy before the node at this URL, that forwards everything.
+    /// Starts a proxy that forwards everything to the node at this URL.
     pub async fn start(node: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -69,32 +69,32 @@ impl Proxy {
         format!("http://{}", self.address)
     }
 
-    /// Forwards to the node at this URL from the next connection on.
+    /// Forwards new connections to the node at this URL.
     pub fn moved(&self, node: String) {
         *self.shared.node.lock() = node;
     }
 
-    /// Cuts connections on which nothing moved for so long.
+    /// Ends connections that have been idle for `idle_max`.
     pub fn cut_idle(&self, idle_max: Duration, cut: Cut) {
         self.shared.rules.lock().idle_max = Some((idle_max, cut));
     }
 
-    /// Holds every answer back for so long.
+    /// Delays every response.
     pub fn delay_answers(&self, delay: Duration) {
-        self.shared.rules.lock().answer_delay = delay;
+        self.shared.rules.lock().response_delay = delay;
     }
 
-    /// Swallows the answers of the node, or no longer.
+    /// Starts or stops dropping the node's responses.
     pub fn mute(&self, is_mute: bool) {
         self.shared.rules.lock().is_mute = is_mute;
     }
 
-    /// Calls that were forwarded.
+    /// Returns the number of forwarded requests.
     pub fn calls(&self) -> usize {
         self.shared.calls.load(Ordering::SeqCst)
     }
 
-    /// Calls that were cut before they were answered.
+    /// Returns the number of requests that were ended before their response.
     pub fn cuts(&self) -> usize {
         self.shared.cuts.load(Ordering::SeqCst)
     }
@@ -111,13 +111,13 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
     while let Ok((client, _)) = listener.accept().await {
         let shared = Arc::clone(&shared);
         connections.spawn(async move {
-            // Whoever hangs up ends the connection.
+            // A disconnect on either side ends the connection.
             let _ = forward(client, &shared).await;
         });
     }
 }
 
-/// Forwards one connection. Without a node every call is answered 502.
+/// Forwards one connection. Responds with 502 if the node is unreachable.
 async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let address = shared.node.lock().trim_start_matches("http://").to_owned();
     let Ok(mut node) = TcpStream::connect(address).await else {
@@ -129,7 +129,7 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
     };
 
     let (mut call, mut reply) = (vec![0; BUFFER], vec![0; BUFFER]);
-    let mut is_answered = true;
+    let mut has_response = true;
     loop {
         let idle_max = shared.rules.lock().idle_max;
         tokio::select! {
@@ -138,8 +138,8 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
                 if read == 0 {
                     return Ok(());
                 }
-                shared.calls.fetch_add(usize::from(is_answered), Ordering::SeqCst);
-                is_answered = false;
+                shared.calls.fetch_add(usize::from(has_response), Ordering::SeqCst);
+                has_response = false;
                 node.write_all(&call[..read]).await?;
             }
             read = node.read(&mut reply) => {
@@ -147,19 +147,19 @@ async fn forward(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> 
                 if read == 0 {
                     return Ok(());
                 }
-                let Rules { answer_delay, is_mute, .. } = *shared.rules.lock();
-                tokio::time::sleep(answer_delay).await;
+                let Rules { response_delay, is_mute, .. } = *shared.rules.lock();
+                tokio::time::sleep(response_delay).await;
                 if !is_mute {
                     client.write_all(&reply[..read]).await?;
-                    is_answered = true;
+                    has_response = true;
                 }
             }
             cut = idle(idle_max) => {
-                shared.cuts.fetch_add(usize::from(!is_answered), Ordering::SeqCst);
+                shared.cuts.fetch_add(usize::from(!has_response), Ordering::SeqCst);
                 return match cut {
                     Cut::Close => Ok(()),
                     Cut::Reset => client.set_zero_linger(),
-                    Cut::GatewayTimeout if is_answered => Ok(()),
+                    Cut::GatewayTimeout if has_response => Ok(()),
                     Cut::GatewayTimeout => answer(&mut client, "504 Gateway Timeout").await,
                 };
             }
@@ -177,7 +177,7 @@ async fn idle(idle_max: Option<(Duration, Cut)>) -> Cut {
     }
 }
 
-/// Answers as proxies do: in HTML, and with the end of the connection.
+/// Responds as proxies do: with HTML, and by closing the connection.
 async fn answer(client: &mut TcpStream, status: &str) -> std::io::Result<()> {
     let body = format!("<html><h1>{status}</h1></html>");
     let head = format!("HTTP/1.1 {status}\r\ncontent-type: text/html\r\nconnection: close");

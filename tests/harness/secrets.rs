@@ -1,4 +1,4 @@
-//! API keys in what a test sees: none belongs there, but in the answer that tells a new one.
+//! Detects leaked API keys. Only the response that creates a key may contain it.
 
 const PREFIX: &str = "rq_";
 /// An id and its separator.

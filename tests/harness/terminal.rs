@@ -1,4 +1,4 @@
-//! A program in a terminal of its own, as a person sees it.
+//! Runs a program in a pseudo-terminal and reads its screen.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -16,13 +16,13 @@ use tokio::process::{Child, Command};
 
 use super::wait::eventually;
 
-/// How long the program may take to end.
+/// The time that the program may take to exit.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// The terminal, and the program in it. Dropping it kills the program.
+/// A pseudo-terminal with a program in it. Dropping it kills the program.
 pub struct Terminal {
     keys: File,
-    /// What the program has as its terminal: its modes can be read after the end.
+    /// The program's side of the terminal, kept so that its modes can be read after the exit.
     line: OwnedFd,
     seen: Arc<Mutex<vt100::Parser>>,
     child: Child,
@@ -41,7 +41,8 @@ impl Terminal {
         let end = || line.try_clone().unwrap();
         let child = command.env("TERM", "xterm-256color").stdin(end()).stdout(end()).stderr(end());
         let child = child.spawn().unwrap();
-        // It holds ends of the line too, and nobody would read that the program has ended.
+        // The command also holds the program's side open, which would hide the exit from the
+        // reader.
         drop(command);
 
         let (keys, seen) = (
@@ -51,7 +52,7 @@ impl Terminal {
         let (mut reader, screen) = (keys.try_clone().unwrap(), Arc::clone(&seen));
         std::thread::spawn(move || {
             let mut bytes = [0; 4_096];
-            // It fails once the last end of the line is closed.
+            // The read fails once the program's side has been closed.
             while let Ok(read @ 1..) = reader.read(&mut bytes) {
                 screen.lock().process(&bytes[..read]);
             }
@@ -73,12 +74,12 @@ impl Terminal {
         tcsetwinsize(&self.keys, size(columns, lines)).unwrap();
     }
 
-    /// What is on the screen, line by line.
+    /// Returns the lines on the screen.
     pub fn lines(&self) -> Vec<String> {
         self.seen.lock().screen().contents().lines().map(str::to_owned).collect()
     }
 
-    /// Waits until a line has these words, whatever blanks are between them.
+    /// Waits until a line contains these words, ignoring the amount of whitespace between them.
     pub async fn shows(&self, words: &str) -> String {
         let is_it = |line: &String| {
             let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -90,17 +91,17 @@ impl Terminal {
         shown.unwrap_or_else(|_| panic!("no {words:?} on the screen:\n{}", self.lines().join("\n")))
     }
 
-    /// Waits until the program ends by itself.
+    /// Waits for the program to exit.
     pub async fn ended(&mut self) -> ExitStatus {
         let ended = tokio::time::timeout(DEADLINE, self.child.wait()).await;
-        ended.expect("the program ends in time").unwrap()
+        ended.expect("the program exits in time").unwrap()
     }
 
-    /// It is as a shell needs it: lines are edited and seen, and so is the cursor.
+    /// Asserts that line editing, echo, signals, the main screen and the cursor are restored.
     pub async fn is_restored(&self) {
         let modes = tcgetattr(&self.line).unwrap().local_modes;
         assert!(modes.contains(LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG));
-        eventually("the first screen is back, with its cursor", || async {
+        eventually("the main screen and the cursor are restored", || async {
             let seen = self.seen.lock();
             let screen = seen.screen();
             (!screen.alternate_screen() && !screen.hide_cursor()).then_some(())

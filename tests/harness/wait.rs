@@ -1,16 +1,15 @@
-//! Waiting for a condition, with a deadline that is generous: it is there to end a test that fails,
-//! not to time one.
+//! Polls for a condition. The deadline is generous, because it only has to end a failing test.
 
 use std::time::{Duration, Instant};
 
-/// How long anything may take that is expected to happen at once.
+/// The deadline for something that should happen immediately.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// Pause between two looks.
+/// The interval between polls.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Looks until there is something to see. `what` is what the failure says was waited for.
+/// Polls until `poll` returns a value. `what` describes the condition in the failure message.
 #[track_caller]
-pub fn eventually<T, F>(what: &str, mut look: impl FnMut() -> F) -> impl Future<Output = T>
+pub fn eventually<T, F>(what: &str, mut poll: impl FnMut() -> F) -> impl Future<Output = T>
 where
     F: Future<Output = Option<T>>,
 {
@@ -19,7 +18,7 @@ where
     async move {
         let start = Instant::now();
         loop {
-            if let Some(seen) = look().await {
+            if let Some(seen) = poll().await {
                 return seen;
             }
             assert!(start.elapsed() < DEADLINE, "{caller}: waited {DEADLINE:?} for this: {what}");
@@ -28,7 +27,7 @@ where
     }
 }
 
-/// Returns at this instant.
+/// Sleeps until this instant.
 pub async fn until(at: Instant) {
     tokio::time::sleep_until(at.into()).await;
 }
