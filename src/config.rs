@@ -310,7 +310,7 @@ mod tests {
     const NODE: &str = "{ id = 1, http = '127.0.0.1:1', peer = '127.0.0.1:2' }";
 
     #[test]
-    fn a_typing_error_names_its_line_and_the_allowed_keys() {
+    fn a_misspelled_key_is_reported_with_its_line_and_the_allowed_keys() {
         let error = error(&format!("name = 'a'\n[regions.b]\nnodse = [{NODE}]\n"));
         assert!(error.contains("line 3") && error.contains("expected `nodes`"), "{error}");
     }
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn rejects_invalid_cluster_files() {
         for (text, part) in [
             (format!("name = 'A'\n[regions.b]\nnodes = [{NODE}]"), "name"),
             ("name = 'a'\nregions = {}".to_owned(), "regions"),

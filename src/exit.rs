@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_end_is_in_the_table_of_its_command() {
+    fn every_exit_code_is_in_the_table_of_its_command() {
         let is_in = |table: &[(&str, &str)], exit: Exit| {
             table.iter().any(|(code, _)| *code == exit.code().to_string())
         };

@@ -118,7 +118,7 @@ mod tests {
     use crate::{ErrorCode, LeaseState, Released};
 
     #[test]
-    fn an_item_is_read_as_strictly_as_the_call_alone() {
+    fn a_batch_item_is_validated_like_a_single_request() {
         let read = |json: &str| serde_json::from_str::<AcquireItem>(json);
         let item = read(r#"{"resource":"r"}"#).unwrap();
         let alone = AcquireRequest { hold_ms: 0, ..AcquireRequest::default() };
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_has_the_fields_of_the_answer_beside_its_status() {
+    fn an_outcome_flattens_the_response_beside_its_status() {
         let released = Released {
             id: "a.1".to_owned(),
             state: LeaseState::Released,

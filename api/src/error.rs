@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_distinct_and_read_back() {
+    fn error_codes_are_distinct_and_round_trip() {
         for code in ErrorCode::ALL {
             assert_eq!(ErrorCode::parse(code.as_str()), Some(*code));
             let json = serde_json::to_value(code).ok();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_that_is_not_known_counts_by_its_status() {
+    fn an_unknown_code_is_classified_by_its_status() {
         for (status, no_effect) in [(429, true), (403, true), (500, false), (503, false)] {
             let body = serde_json::json!({
                 "type": "/problems/made-up", "title": "Made up", "status": status, "code": "made-up", "detail": "d"
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unknown_outcome_and_a_stopping_node_leave_doubt() {
+    fn only_unknown_outcome_and_shutting_down_may_have_had_an_effect() {
         let doubtful: Vec<_> = ErrorCode::ALL.iter().filter(|code| !code.no_effect()).collect();
         assert_eq!(doubtful, [&ErrorCode::UnknownOutcome, &ErrorCode::ShuttingDown]);
     }

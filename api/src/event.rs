@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_are_read_as_they_are_written() {
+    fn event_kinds_round_trip() {
         for kind in EventType::ALL {
             assert_eq!(kind.as_str().parse(), Ok(*kind));
             assert_eq!(serde_json::to_value(kind).ok(), Some(kind.as_str().into()));

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn an_invalid_acquire_request_names_its_error() {
         for (json, part) in [
             (r#"{"load":-1}"#, "0 to 9007199254740992"),
             (r#"{"load":1.5}"#, "0 to 9007199254740992"),

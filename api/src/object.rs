@@ -120,7 +120,7 @@ mod tests {
     use super::Object;
 
     #[test]
-    fn an_array_is_no_object() {
+    fn rejects_an_array_in_place_of_an_object() {
         assert!(serde_json::from_str::<Object<AcquireRequest>>("{}").is_ok());
         assert!(serde_json::from_str::<Object<AcquireRequest>>("[]").is_err());
         let limit = r#"{"kind":"concurrency","quota":1}"#;

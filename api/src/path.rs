@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_a_meaning_of_its_own_is_encoded() {
+    fn percent_encodes_reserved_characters() {
         assert_eq!(segment("openai-eu_1.2~x"), "openai-eu_1.2~x");
         assert_eq!(segment("azure/gpt-4.1"), "azure%2Fgpt-4.1");
         assert_eq!(segment("a+b=c~[1]:@?#&%"), "a%2Bb%3Dc~%5B1%5D%3A%40%3F%23%26%25");

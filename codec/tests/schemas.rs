@@ -87,7 +87,7 @@ fn every_schema_has_its_golden_bytes() {
 }
 
 #[test]
-fn values_come_back() {
+fn values_round_trip() {
     for schema in SCHEMAS {
         let bytes = encode(schema, &sample()).unwrap();
         assert_eq!(verify(&bytes).unwrap(), schema);
@@ -96,7 +96,7 @@ fn values_come_back() {
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_seen() {
+fn detects_every_flipped_bit_and_truncation() {
     let bytes = encode(schema::LEASE, &sample()).unwrap();
     for at in 0..bytes.len() {
         for bit in 0..8 {
@@ -119,7 +119,7 @@ fn forge(mut bytes: Vec<u8>, at: usize, value: u8) -> Vec<u8> {
 }
 
 #[test]
-fn each_error_says_what_is_wrong() {
+fn each_kind_of_invalid_envelope_has_its_own_error() {
     let bytes = encode(schema::META, &sample()).unwrap();
     let error = |bytes: &[u8], schema: Schema| decode::<Sample>(schema, bytes).unwrap_err();
     assert_eq!(
@@ -137,7 +137,7 @@ fn each_error_says_what_is_wrong() {
 }
 
 #[test]
-fn a_payload_may_not_have_anything_behind_it() {
+fn rejects_trailing_bytes_in_a_payload() {
     let bytes = encode(schema::META, &(1_u8, 2_u8)).unwrap();
     let error = decode::<u8>(schema::META, &bytes).unwrap_err();
     assert!(matches!(error, CodecError::Payload { .. }), "{error}");

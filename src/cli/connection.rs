@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_tells_never_leads_from_tls_to_plain_text() {
+    fn an_advertised_url_never_downgrades_tls() {
         for (source, url, called) in [
             ("https://a:1", "http://b:1", "https://b:1"),
             ("https://a:1", "https://b:1", "https://b:1"),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_of_a_file_are_called_over_tls_when_it_says_so_or_a_ca_is_given() {
+    fn a_cluster_file_uses_tls_if_it_sets_https_or_a_ca_is_given() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cluster.toml");
         let nodes = "[[regions.eu.nodes]]\nid = 1\nhttp = \"a:1\"\npeer = \"a:2\"\n";

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shown_is_read_back() {
+    fn formatted_durations_parse_back() {
         for (ms, text) in [
             (0, "0ms"),
             (999, "999ms"),
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rough_time_has_two_units() {
+    fn an_approximate_duration_has_two_units() {
         let times = [999, 200_000, 25_559_000, 90_000_000].map(rough);
         assert_eq!(times, ["0s", "3m20s", "7h05m", "1d01h"]);
     }
@@ -97,13 +97,13 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_of_utc() {
+    fn dates_are_in_utc() {
         assert_eq!(date(1_797_638_399_999), "2026-12-18");
         assert_eq!(date(u64::MAX), "after 9999");
     }
 
     #[test]
-    fn units_are_needed_and_known() {
+    fn a_duration_needs_a_known_unit() {
         assert_eq!(parse("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse("5s"), Ok(Duration::from_secs(5)));
         assert_eq!(parse("2m"), Ok(Duration::from_secs(120)));

@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scopes_are_read_as_they_are_shown() {
+    fn scopes_round_trip() {
         for text in ["read", "acquire:openai-*,azure", "cluster"] {
             let Scope(scope) = text.parse().unwrap();
             assert_eq!(format_scopes(&[scope]), text);

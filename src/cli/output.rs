@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_steer_a_terminal_is_escaped() {
+    fn escapes_terminal_control_characters() {
         let rows = ["\x1b[2J\u{9b}", "a\nb"].map(str::to_owned).to_vec();
         assert_eq!(table(&["A", "B"], &[rows]), "A                B\n\\u{1b}[2J\\u{9b}  a\\nb\n");
     }

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_what_happened_and_how_it_stands() {
+    fn formats_an_event_as_one_line() {
         let event: EventDetail = serde_json::from_value(serde_json::json!({
             "kind": "granted", "group": "eu", "log_index": 7, "ordinal": 1, "at_ms": 45_296_789,
             "resource": "a", "id": "eu.1", "load": 3, "priority": 5, "fencing_token": 9,

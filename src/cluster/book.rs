@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_stays_when_a_node_moves() {
+    fn a_pending_membership_change_survives_an_address_change() {
         let elsewhere =
             NodeView { http: "http://i:1".to_owned(), peer: "q:2".to_owned(), ..node() };
         for word in ["", " joining,4", " leaving,gone,shrink", " sleeping at night"] {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_of_a_later_version_is_passed_over() {
+    fn ignores_an_unknown_word_from_a_later_version() {
         let book = AddressBook::of(&[(7, Address::from("p:2 http://h:1 eu sleeping"))].into());
         assert_eq!(book.get(7), Some(&Entry::settled(node())));
     }

@@ -193,7 +193,7 @@ mod tests {
     /// Node 6 replaces node 1, and the leader died during joint consensus. Removing one of the six
     /// voters costs no fault tolerance, but removing one of the final five does.
     #[test]
-    fn what_a_request_costs_is_not_told_half_way() {
+    fn a_removal_is_not_judged_during_joint_consensus() {
         let nodes = names(1..=6);
         let members = nodes.iter().map(|node| (node.id, Entry::settled(node.clone()).address()));
         let book = AddressBook::of(&members.collect());

@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_request_needs_what_a_get_needs() {
+    fn head_requires_the_same_permission_as_get() {
         assert_eq!(Needs::of(&Method::HEAD, "/metrics"), Some(Needs::Metrics));
         assert_eq!(Needs::of(&Method::TRACE, "/metrics"), None);
     }

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_relayed_call_is_answered_by_the_routes() {
+    async fn a_relayed_request_is_served_by_the_router() {
         let headers = HeaderMap::from_iter([
             (header::CONTENT_TYPE, HeaderValue::from_static("a")),
             (header::HOST, HeaderValue::from_static("not passed on")),

@@ -324,7 +324,7 @@ mod tests {
 
     /// Simulates creations that were interrupted after the reservation.
     #[tokio::test]
-    async fn claims_without_a_resource_are_taken_back_when_they_are_old() {
+    async fn old_name_reservations_without_a_resource_are_released() {
         let folder = tempfile::tempdir().unwrap();
         let http: ratequeue_link::HostPort = "127.0.0.1:7600".parse().unwrap();
         let options = NodeOptions::alone(&http, Scheme::Http, tokio::runtime::Handle::current());

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_get_what_is_left() {
+    fn connections_get_the_remaining_descriptors() {
         let connections = |limit, others| Descriptors::share(limit, others).unwrap().connections;
         assert_eq!(connections(None, 0), 20_000);
         assert_eq!(connections(Some(65_536), 63), 20_000);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn too_low_a_limit_says_what_is_needed() {
+    fn too_low_a_limit_reports_the_required_minimum() {
         assert_eq!(Descriptors::share(Some(113), 0).unwrap().connections, 16);
         let text = Descriptors::share(Some(112), 0).unwrap_err().to_string();
         assert!(

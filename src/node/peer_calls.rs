@@ -398,7 +398,7 @@ mod tests {
 
     /// To be changed only together with a new schema ordinal, once a version has been released.
     #[test]
-    fn calls_have_their_golden_bytes() {
+    fn peer_requests_match_their_golden_bytes() {
         let name = ResourceName::new("a").unwrap();
         let call = ApiCall {
             method: "PUT".to_owned(),
@@ -445,7 +445,7 @@ mod tests {
 
     /// As above.
     #[test]
-    fn answers_have_their_golden_bytes() {
+    fn peer_responses_match_their_golden_bytes() {
         let reply =
             ApiReply { status: 201, headers: vec![("b".to_owned(), b"c".to_vec())], body: vec![1] };
         let relayed = |verdict| RelayAnswer { verdict, handled_us: 3, reply: reply.clone() };

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn one_answer_that_is_late_makes_no_node_silent() {
+    fn one_missed_response_does_not_mark_a_node_unreachable() {
         let near = Some(Duration::from_millis(1));
         let well = Contact::default().after(&[(1, near), (2, near)]);
         assert_eq!((well.via, well.lost, well.missed.len()), (Some(1), false, 0));

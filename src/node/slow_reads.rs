@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn reads_take_turns_and_too_many_are_refused() {
+    async fn reads_run_one_at_a_time_from_a_bounded_queue() {
         let aside = Arc::new(SlowReadQueue::new(Duration::ZERO));
         let (begun, begins) = mpsc::channel();
         let (let_go, held) = mpsc::channel::<()>();
@@ -117,14 +117,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_panics_stops_no_other() {
+    async fn a_read_that_panics_does_not_stop_the_queue() {
         let aside = SlowReadQueue::new(Duration::ZERO);
         assert_eq!(aside.run(|| panic!("it dies")).await, Err::<(), _>(NotRead::Died));
         assert_eq!(aside.run(|| 1).await, Ok(1));
     }
 
     #[tokio::test]
-    async fn after_a_read_comes_a_rest() {
+    async fn the_queue_pauses_after_each_read() {
         let read = Duration::from_millis(30);
         let aside = SlowReadQueue::new(Duration::ZERO);
         let ended = aside.run(move || (std::thread::sleep(read), Instant::now()).1).await.unwrap();

@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn the_regions_that_count_are_those_with_members() {
+    fn only_regions_with_members_count_for_the_global_voters() {
         for (counts, voters) in [
             (vec![1], vec![1]),
             (vec![5], vec![1, 2, 3]),
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn no_region_has_half_of_the_votes_that_need_not() {
+    fn no_region_gets_half_of_the_votes_if_that_is_avoidable() {
         for (counts, per_region, voters) in [
             (vec![3, 3, 3], 2, vec![1, 2, 11, 12, 21, 22]),
             (vec![2, 1, 1], 2, vec![1, 11, 21]),

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_is_not_where_it_listens() {
+    fn listen_and_advertise_flags_are_independent() {
         let file = "file:7600 file:7700 file:7600 file:7700";
         for (args, expected) in [
             (&[][..], file),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_connect_to_is_not_told() {
+    fn rejects_unreachable_advertised_addresses() {
         for (text, words) in [
             ("0.0.0.0", "every interface"),
             ("0.0.0.0:7600", "every interface"),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_finds_itself_by_its_name() {
+    fn finds_the_node_id_by_host_name() {
         let nodes = [(1, "a-0.b:1"), (2, "a-1.b:1"), (3, "c.d:1"), (4, "c.e:1"), (5, "10.0.0.1:1")];
         let line = |(id, http)| format!("{{ id = {id}, http = \"{http}\", peer = \"p{id}:2\" }},");
         let text = nodes.map(line).concat();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_on_every_interface_is_found_at_the_loopback() {
+    fn a_wildcard_listener_is_reached_on_loopback() {
         for (listen, bound, found) in [
             (":0", "[::]:7600", "localhost:7600"),
             ("localhost:0", "127.0.0.1:7600", "localhost:7600"),

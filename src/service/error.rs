@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_an_effect_nobody_is_told_that_nothing_happened() {
+    fn an_error_after_an_effect_becomes_an_unknown_outcome() {
         for error in [
             SubmitError::NoQuorum,
             SubmitError::NotLeader { leader: None },

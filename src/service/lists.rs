@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_no_pattern_covers_are_passed_over() {
+    fn skips_names_that_no_pattern_covers() {
         let patterns = ["b*", "d-*-x", "f"].map(|text| NamePattern::new(text).unwrap());
         let name = |text: &str| ResourceName::new(text).unwrap();
         let next = |at: &str| first_covered(Bound::Excluded(name(at)), &patterns);

@@ -342,7 +342,7 @@ mod tests {
     /// Both are polled by one task, as the link polls them. Each blocks its thread until the other
     /// is there too.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-    async fn a_call_that_blocks_its_thread_does_not_stop_another() {
+    async fn a_request_that_blocks_its_thread_does_not_block_another() {
         let barrier = Arc::new(Barrier::new(2));
         let service = service(move || {
             let (met, meets) = mpsc::channel();
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_ends_one_call_and_leaves_its_outcome_unknown() {
+    async fn a_panic_fails_one_request_with_an_unknown_outcome() {
         let dies = std::sync::atomic::AtomicBool::new(true);
         let service = service(move || {
             let dies = dies.swap(false, std::sync::atomic::Ordering::Relaxed);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_whose_caller_leaves_is_dropped() {
+    async fn a_request_is_cancelled_when_its_client_disconnects() {
         let (dropped, is_dropped) = tokio::sync::oneshot::channel::<()>();
         let dropped = Arc::new(parking_lot::Mutex::new(Some(dropped)));
         let (begun, mut begins) = tokio::sync::mpsc::channel(1);

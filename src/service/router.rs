@@ -371,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_and_calls_that_wait_are_told_by_kind() {
+    fn the_request_kind_decides_whether_it_reads_and_may_wait() {
         let of = |kind: RequestKind| (kind.is_read(), kind.may_wait());
         assert_eq!(of(RequestKind::Read), (true, true));
         assert_eq!(of(RequestKind::Acquire), (false, true));

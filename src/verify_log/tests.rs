@@ -235,7 +235,7 @@ fn assert_feedback_holds_every_bound(level: u32) {
 }
 
 #[test]
-fn what_the_limiter_decides_holds_every_bound() {
+fn the_limiters_decisions_satisfy_every_bound() {
     assert_bounds_are_reached_and_hold(LEVEL_KEYS, 300);
     // Level 4 also debits the usage of expired leases, so fewer histories fill the slots.
     assert_bounds_are_reached_and_hold(LEVEL_MAX, 400);
@@ -327,7 +327,7 @@ fn a_fencing_token_that_does_not_grow_is_a_breach() {
 }
 
 #[test]
-fn a_refund_of_what_has_drained_is_a_breach() {
+fn refunding_drained_units_is_a_breach() {
     let mut count = Count::new(&limit(rules(QUOTA, 1_000)[2]));
     let lease = LeaseId { seq: 1, tag: 0 };
     assert_eq!(count.charge(lease, QUOTA, 1, LogTime(1), true), Check::Ok);

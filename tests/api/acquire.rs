@@ -8,7 +8,7 @@ use super::requests::{GRANTED, WAITING, becomes, just_under, keyed, node_with, o
 use crate::harness::{Answer, concurrency, rate};
 
 #[tokio::test]
-async fn granted_has_its_fields_and_headers() {
+async fn a_grant_has_the_documented_fields_and_headers() {
     let limits = json!({
         "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 90000, "window_ms": 60000},
         "slots": {"kind": "concurrency", "quota": 20}
@@ -99,7 +99,7 @@ async fn load_zero_is_charged_nothing() {
 }
 
 #[tokio::test]
-async fn still_waiting_after_hold_ms_is_202_with_its_place() {
+async fn a_request_still_waiting_after_hold_ms_gets_202_with_its_position() {
     let node =
         node_with(json!({"slots": {"kind": "concurrency", "quota": 10, "cost": "load"}})).await;
     let client = &node.client;
@@ -124,7 +124,7 @@ async fn still_waiting_after_hold_ms_is_202_with_its_place() {
 }
 
 #[tokio::test]
-async fn a_waiting_call_is_answered_when_it_is_granted() {
+async fn a_long_poll_returns_when_its_lease_is_granted() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
@@ -141,7 +141,7 @@ async fn a_waiting_call_is_answered_when_it_is_granted() {
 }
 
 #[tokio::test]
-async fn without_a_wait_it_is_429_with_what_stands_in_the_way() {
+async fn a_request_that_cannot_wait_gets_429_with_the_violated_limits() {
     let node = node_with(json!({
         "tpm": {"kind": "rate", "quota": 10, "window_ms": 60000},
         "rpm": {"kind": "rate", "quota": 100, "window_ms": 60000, "cost": "one"},
@@ -178,7 +178,7 @@ async fn without_a_wait_it_is_429_with_what_stands_in_the_way() {
 }
 
 #[tokio::test]
-async fn nobody_overtakes_and_the_line_is_named() {
+async fn a_request_cannot_overtake_the_queue_at_the_same_priority() {
     let node =
         node_with(json!({"slots": {"kind": "concurrency", "quota": 10, "cost": "load"}})).await;
     let client = &node.client;
@@ -194,7 +194,7 @@ async fn nobody_overtakes_and_the_line_is_named() {
 }
 
 #[tokio::test]
-async fn lower_priority_numbers_go_first_and_then_first_come_first_served() {
+async fn grants_by_priority_and_then_in_arrival_order() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let mut holder = client.granted("r", json!({})).await.id();
@@ -227,7 +227,7 @@ async fn lower_priority_numbers_go_first_and_then_first_come_first_served() {
 }
 
 #[tokio::test]
-async fn the_wait_can_run_out() {
+async fn an_expired_wait_is_429() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     client.granted("r", json!({})).await;
@@ -251,7 +251,7 @@ async fn the_wait_can_run_out() {
 }
 
 #[tokio::test]
-async fn a_full_line_is_429() {
+async fn a_full_queue_is_429() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     client.patch("/v1/resources/r", json!({"queue": {"max_waiting": 2}})).await.is(200);
@@ -352,7 +352,7 @@ async fn the_same_key_means_the_same_lease() {
 }
 
 #[tokio::test]
-async fn all_calls_of_one_waiting_key_are_answered() {
+async fn all_long_polls_with_one_idempotency_key_get_the_grant() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
@@ -381,7 +381,7 @@ async fn all_calls_of_one_waiting_key_are_answered() {
 }
 
 #[tokio::test]
-async fn a_rejection_is_decided_anew() {
+async fn a_rejected_request_is_decided_again_on_retry() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
@@ -392,7 +392,7 @@ async fn a_rejection_is_decided_anew() {
 }
 
 #[tokio::test]
-async fn without_a_key_every_call_is_another() {
+async fn requests_without_an_idempotency_key_get_separate_leases() {
     let node = node_with(concurrency(2)).await;
     let first = node.client.granted("r", json!({})).await;
     let second = node.client.granted("r", json!({})).await;

@@ -203,7 +203,7 @@ fn agrees(source: &str, resource: &str, counted: &Figures, seen: &Figures) {
 }
 
 #[tokio::test]
-async fn callers_events_stats_series_and_metrics_agree() {
+async fn clients_events_stats_series_and_metrics_agree() {
     let node = NodeInside::start().await;
     let client = &node.client;
     for resource in RESOURCES {

@@ -24,7 +24,7 @@ async fn node() -> NodeInside {
 }
 
 #[tokio::test]
-async fn each_item_is_answered_for_itself_and_in_order() {
+async fn each_item_gets_its_own_result_in_order() {
     let node = node().await;
     let asked = json!({"items": [
         {"resource": "two", "metadata": {"job": "7"}},
@@ -77,7 +77,7 @@ async fn the_same_key_means_the_same_leases() {
 }
 
 #[tokio::test]
-async fn what_may_wait_has_its_place_at_once() {
+async fn an_item_that_may_wait_is_queued_and_returns_at_once() {
     let node = node().await;
     let asked = json!({"items": [
         {"resource": "one", "key": "first"},
@@ -99,7 +99,7 @@ async fn what_may_wait_has_its_place_at_once() {
 }
 
 #[tokio::test]
-async fn a_batch_has_a_bound_and_a_form() {
+async fn rejects_oversized_and_malformed_batches() {
     let node = node().await;
     let of = |n: usize| json!({"items": vec![json!({"resource": "nowhere"}); n]});
     let full = node.client.post(ACQUIRE, of(256)).await;
@@ -113,7 +113,7 @@ async fn a_batch_has_a_bound_and_a_form() {
 }
 
 #[tokio::test]
-async fn each_item_counts_against_what_a_key_may_do() {
+async fn each_item_counts_against_the_rate_limit_of_the_api_key() {
     let node = NodeInside::with_keys().await;
     node.client.create("a", concurrency(100)).await;
     let body = json!({"name": "slow", "scopes": [{"action": "acquire"}], "requests_per_s": 3});
@@ -125,7 +125,7 @@ async fn each_item_counts_against_what_a_key_may_do() {
 }
 
 #[tokio::test]
-async fn each_item_needs_what_its_call_needs_alone() {
+async fn each_item_needs_the_scope_of_a_single_request() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "b1"] {

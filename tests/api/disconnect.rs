@@ -66,7 +66,7 @@ async fn depth(client: &Client) -> u64 {
 }
 
 #[tokio::test]
-async fn without_a_key_its_place_is_gone_at_once() {
+async fn a_disconnect_without_an_idempotency_key_cancels_the_wait_at_once() {
     let (node, held) = node().await;
     let client = &node.client;
     let (gone, id) = in_queue(client, None).await;
@@ -84,7 +84,7 @@ async fn without_a_key_its_place_is_gone_at_once() {
 }
 
 #[tokio::test]
-async fn with_a_key_it_costs_the_next_one_no_more_than_the_time_to_claim() {
+async fn a_disconnected_waiter_with_a_key_delays_the_next_by_at_most_claim_ms() {
     let (node, held) = node().await;
     let client = &node.client;
     // Its connection ends when it does, and not when the client comes to it.
@@ -115,7 +115,7 @@ async fn with_a_key_it_costs_the_next_one_no_more_than_the_time_to_claim() {
 }
 
 #[tokio::test]
-async fn who_comes_back_in_time_has_what_it_was_granted() {
+async fn a_client_that_reconnects_in_time_gets_its_grant() {
     let (node, held) = node().await;
     let client = &node.client;
     let (gone, id) = in_queue(client, Some("back")).await;
@@ -130,7 +130,7 @@ async fn who_comes_back_in_time_has_what_it_was_granted() {
 }
 
 #[tokio::test]
-async fn a_look_claims_it_too() {
+async fn reading_a_lease_claims_its_grant() {
     let (node, held) = node().await;
     let client = &node.client;
     let (gone, id) = in_queue(client, Some("looks")).await;
@@ -147,7 +147,7 @@ async fn a_look_claims_it_too() {
 
 /// The answer to one of two calls of the same key is worth as much as if it were the only one.
 #[tokio::test]
-async fn the_end_of_one_call_does_not_harm_another_of_the_same_key() {
+async fn a_disconnect_does_not_affect_another_request_with_the_same_key() {
     let (node, held) = node().await;
     let client = &node.client;
     let (first, id) = in_queue(client, Some("twice")).await;
@@ -162,7 +162,7 @@ async fn the_end_of_one_call_does_not_harm_another_of_the_same_key() {
 
 /// Who holds it works on: the key named one call for two jobs, and the second one died.
 #[tokio::test]
-async fn a_second_caller_that_dies_does_not_take_it_from_the_first() {
+async fn a_duplicate_request_that_disconnects_does_not_release_the_lease() {
     let (node, held) = node().await;
     let client = &node.client;
     release(client, &held).await.is(200);
@@ -178,7 +178,7 @@ async fn a_second_caller_that_dies_does_not_take_it_from_the_first() {
 /// At any instant, also while it is being decided: nothing is left of callers who never said how
 /// they are called.
 #[tokio::test]
-async fn nothing_is_left_of_calls_without_a_key() {
+async fn disconnected_requests_without_a_key_leave_no_lease() {
     let (node, held) = node().await;
     let client = &node.client;
     for delay_us in (0..40).map(|n| n * 500) {

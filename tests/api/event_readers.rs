@@ -60,7 +60,7 @@ async fn read(mut stream: Response, grants: usize) {
 }
 
 #[tokio::test]
-async fn whoever_reads_no_events_costs_callers_nothing_and_is_given_up() {
+async fn a_stalled_event_reader_is_disconnected_and_blocks_no_client() {
     let node = Node::start().await;
     node.client.create("r", concurrency(1_000)).await;
     let address: SocketAddr = node.client.address().parse().unwrap();

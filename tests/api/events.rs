@@ -39,7 +39,7 @@ fn resource(name: &str) -> EventsRequest {
 }
 
 #[tokio::test]
-async fn what_happens_is_told_in_order_with_how_the_resource_stands() {
+async fn events_arrive_in_order_with_the_state_of_the_resource() {
     let node = node_with(concurrency(1)).await;
     let mut events = reader(&node.url(), &EventsRequest::default()).await;
     let held = node.client.granted("r", json!({"load": 3})).await;
@@ -84,7 +84,7 @@ async fn what_happens_is_told_in_order_with_how_the_resource_stands() {
 }
 
 #[tokio::test]
-async fn only_what_is_asked_for_is_told() {
+async fn events_are_filtered_by_kind_and_resource() {
     let node = node_with(concurrency(1)).await;
     node.client.create("other%2Fone", concurrency(1)).await.is(201);
     let kinds = vec![EventKind::Released];
@@ -107,7 +107,7 @@ async fn only_what_is_asked_for_is_told() {
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_off_goes_on_where_it_was() {
+async fn an_interrupted_stream_resumes_at_its_last_event() {
     let mut node = Node::start().await;
     node.client.create("r", concurrency(1)).await.is(201);
     let mut events = reader(&node.url(), &EventsRequest::default()).await;
@@ -135,7 +135,7 @@ async fn a_stream_that_breaks_off_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn a_reader_that_is_told_nothing_knows_how_far_the_stream_is() {
+async fn a_stream_without_matching_events_reports_its_progress() {
     let node = node_with(concurrency(1)).await;
     let kinds = vec![EventKind::Deleted];
     let request = EventsRequest { kinds, ..EventsRequest::default() };
@@ -198,7 +198,7 @@ impl Wire {
 }
 
 #[tokio::test]
-async fn a_place_in_another_log_is_a_gap_after_which_events_go_on() {
+async fn a_cursor_from_another_log_yields_a_gap_and_then_events() {
     let node = node_with(concurrency(1)).await;
     let mut events = Resumed { url: node.url(), id: "local:1000000:0".to_owned() }.open().await;
     assert_eq!(events.read("event: ", 2).await, ["ready", "gap"]);
@@ -207,7 +207,7 @@ async fn a_place_in_another_log_is_a_gap_after_which_events_go_on() {
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_off_before_its_first_event_loses_nothing() {
+async fn a_stream_interrupted_before_its_first_event_loses_nothing() {
     let node = node_with(concurrency(1)).await;
     let mut events = Resumed { url: node.url(), id: "local:1000000:0".to_owned() };
     let ids = events.open().await.read("id: ", 2).await;
@@ -224,7 +224,7 @@ async fn a_stream_that_breaks_off_before_its_first_event_loses_nothing() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_told_is_refused() {
+async fn rejects_invalid_filters_and_cursors() {
     let node = node_with(concurrency(1)).await;
     node.client.get("/v1/events?kinds=grant").await.problem(400, "bad-request").says(&["granted"]);
     node.client.get("/v1/events?resource=a%20b").await.problem(400, "bad-request");
@@ -241,7 +241,7 @@ async fn what_cannot_be_told_is_refused() {
 }
 
 #[tokio::test]
-async fn there_are_so_many_streams_and_each_gives_its_place_back() {
+async fn streams_are_bounded_and_free_their_slots_on_close() {
     let node = node_with(concurrency(1)).await;
     let http = bare_client();
     let url = format!("{}/v1/events", node.url());

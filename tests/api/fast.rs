@@ -98,7 +98,7 @@ async fn a_batch_mixes_fast_and_committed_items() {
 }
 
 #[tokio::test]
-async fn a_change_binds_from_its_response() {
+async fn a_change_is_in_effect_once_its_response_arrives() {
     let node = fast_node(concurrency(1_000)).await;
     let client = &node.client;
 

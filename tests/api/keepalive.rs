@@ -44,7 +44,7 @@ async fn node() -> NodeInside {
 }
 
 #[tokio::test]
-async fn who_hangs_up_loses_the_place_and_who_comes_back_keeps_it() {
+async fn a_disconnected_waiter_is_cancelled_unless_it_reconnects() {
     let node = node().await;
     let client = &node.client;
     let (gone, gone_id) = in_queue(client, "gone").await;
@@ -93,7 +93,7 @@ async fn who_hangs_up_loses_the_place_and_who_comes_back_keeps_it() {
 }
 
 #[tokio::test]
-async fn who_stays_attached_keeps_the_place() {
+async fn a_connected_waiter_keeps_its_position() {
     let node = node().await;
     let client = &node.client;
     let (first, _) = in_queue(client, "first").await;

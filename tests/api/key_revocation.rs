@@ -23,7 +23,7 @@ async fn revoke(admin: &Client, id: &str) {
 }
 
 #[tokio::test]
-async fn who_holds_the_end_of_a_body_back_acts_as_nobody() {
+async fn a_key_revoked_while_the_body_is_sent_is_rejected() {
     let node = NodeInside::with_keys().await;
     let (id, key) = key(&node.client, "cluster").await;
     let body = r#"{"name": "thief", "scopes": [{"action": "cluster"}]}"#;
@@ -46,7 +46,7 @@ async fn who_holds_the_end_of_a_body_back_acts_as_nobody() {
 }
 
 #[tokio::test]
-async fn a_stream_of_events_ends_with_its_key() {
+async fn an_event_stream_ends_when_its_key_is_revoked() {
     let node = NodeInside::with_keys().await;
     let (id, key) = key(&node.client, "read").await;
     let url = format!("{}/v1/events", node.url());
@@ -58,7 +58,7 @@ async fn a_stream_of_events_ends_with_its_key() {
 }
 
 #[tokio::test]
-async fn who_waits_is_granted_nothing_after_its_key_has_ended() {
+async fn a_waiter_gets_no_grant_after_its_key_is_revoked() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;
     admin.create("r", concurrency(1)).await;
@@ -80,7 +80,7 @@ async fn who_waits_is_granted_nothing_after_its_key_has_ended() {
 
 /// A caller that has gone leaves its place to others, whoever has looked at it.
 #[tokio::test]
-async fn who_only_reads_keeps_no_lease_alive() {
+async fn a_read_only_key_does_not_claim_a_grant() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;
     let short = json!({"limits": concurrency(1), "queue": {"claim_ms": 1_000}});
@@ -108,7 +108,7 @@ async fn who_only_reads_keeps_no_lease_alive() {
 }
 
 #[tokio::test]
-async fn somebody_can_always_administer() {
+async fn the_last_permanent_admin_key_cannot_be_revoked() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;
     let own = admin.get("/v1/keys/self").await.str("id").to_owned();
@@ -128,7 +128,7 @@ async fn somebody_can_always_administer() {
 
 /// A browser adds these headers by itself: no page of elsewhere calls through who may call.
 #[tokio::test]
-async fn a_page_of_elsewhere_may_not_call() {
+async fn rejects_cross_origin_requests() {
     let node = NodeInside::start().await;
     node.client.create("r", concurrency(1)).await;
     let acquire = async |headers: &[(&str, &str)]| {

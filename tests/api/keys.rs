@@ -105,7 +105,7 @@ fn refusal(needs: &str, caller: &Caller) -> Option<u16> {
 }
 
 #[tokio::test]
-async fn every_route_asks_every_caller_for_what_it_needs() {
+async fn every_route_enforces_its_documented_scope() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;
     admin.create("a1", json!({"slots": {"kind": "concurrency", "quota": 1000}})).await;
@@ -214,7 +214,7 @@ async fn a_key_has_its_own_leases_and_idempotency_keys() {
 }
 
 #[tokio::test]
-async fn lists_series_and_events_speak_of_what_a_key_may_read() {
+async fn lists_series_and_events_show_only_readable_resources() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;
     for name in ["a1", "a2", "b1", "c1"] {
@@ -247,7 +247,7 @@ async fn lists_series_and_events_speak_of_what_a_key_may_read() {
 }
 
 #[tokio::test]
-async fn a_rotated_key_counts_until_its_time_is_over() {
+async fn a_rotated_secret_stays_valid_until_the_overlap_ends() {
     let node = NodeInside::with_keys().await;
     let admin = &node.client;
     let made = create(admin, &[("read", "*")], None).await;
@@ -272,7 +272,7 @@ async fn a_rotated_key_counts_until_its_time_is_over() {
 }
 
 #[tokio::test]
-async fn a_key_calls_as_often_as_it_may() {
+async fn a_key_is_limited_to_its_request_rate() {
     let node = NodeInside::with_keys().await;
     let body = json!({"name": "slow", "scopes": [{"action": "read"}], "requests_per_s": 3});
     let made = node.client.post("/v1/keys", body).await;
@@ -343,7 +343,7 @@ async fn the_stream_limit_of_a_key_is_named() {
 }
 
 #[tokio::test]
-async fn a_key_may_come_in_x_api_key() {
+async fn accepts_a_key_in_the_x_api_key_header() {
     let node = NodeInside::with_keys().await;
     let made = create(&node.client, &[("read", "*")], None).await;
     let (client, key) = (Client::new(node.url()), made.str("key"));

@@ -8,7 +8,7 @@ use super::requests::{GRANTED, VIEW, WAITING, becomes, just_under, keyed, node_w
 use crate::harness::{Answer, concurrency, eventually, rate};
 
 #[tokio::test]
-async fn a_look_shows_the_lease_in_each_state() {
+async fn get_shows_the_lease_in_each_state() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let asked =
@@ -57,7 +57,7 @@ async fn a_look_shows_the_lease_in_each_state() {
 }
 
 #[tokio::test]
-async fn a_look_shows_how_a_lease_ended_by_itself() {
+async fn get_shows_expired_and_rejected_leases_and_wait_timeouts() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let expired = client.granted("r", json!({"ttl_ms": 50})).await;
@@ -73,7 +73,7 @@ async fn a_look_shows_how_a_lease_ended_by_itself() {
 
 /// Whoever is told that a lease is held, and acts on it, has some time for it.
 #[tokio::test]
-async fn what_is_told_to_be_held_has_time_left() {
+async fn a_lease_reported_as_held_has_time_left() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let key = "about-to-end";
@@ -93,7 +93,7 @@ async fn what_is_told_to_be_held_has_time_left() {
 }
 
 #[tokio::test]
-async fn a_look_with_wait_ms_answers_when_the_wait_is_over() {
+async fn get_with_wait_ms_returns_on_the_grant_or_the_timeout() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let held = client.granted("r", json!({})).await;
@@ -119,7 +119,7 @@ async fn a_look_with_wait_ms_answers_when_the_wait_is_over() {
 }
 
 #[tokio::test]
-async fn release_corrects_the_charge_to_what_was_used() {
+async fn release_corrects_the_charge_to_the_usage() {
     let node = node_with(json!({
         "tpm": {"kind": "rate", "quota": 1000, "window_ms": 3_600_000},
         "input": {"kind": "rate", "quota": 1000, "window_ms": 3_600_000, "cost": "input_tokens"},
@@ -159,7 +159,7 @@ async fn release_corrects_the_charge_to_what_was_used() {
 }
 
 #[tokio::test]
-async fn release_twice_gives_the_same_answer() {
+async fn release_is_idempotent() {
     let node = node_with(rate(1000, 3_600_000)).await;
     let client = &node.client;
     let lease = client.granted("r", json!({"load": 100})).await;
@@ -175,7 +175,7 @@ async fn release_twice_gives_the_same_answer() {
 }
 
 #[tokio::test]
-async fn release_of_a_waiting_lease_gives_its_place_up() {
+async fn release_of_a_waiting_lease_cancels_it() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     client.granted("r", json!({})).await;
@@ -197,7 +197,7 @@ async fn release_of_a_waiting_lease_gives_its_place_up() {
 }
 
 #[tokio::test]
-async fn release_of_an_expired_lease_is_410_and_frees_nobodys_slot() {
+async fn release_of_an_expired_lease_is_410_and_frees_no_slot() {
     let node = node_with(concurrency(1)).await;
     let client = &node.client;
     let lease = client.granted("r", json!({"ttl_ms": 50})).await;
@@ -270,7 +270,7 @@ async fn extend_needs_a_held_lease() {
 }
 
 #[tokio::test]
-async fn the_lists_show_who_holds_and_who_waits_in_order() {
+async fn lists_held_and_waiting_leases_in_order() {
     let node = node_with(concurrency(2)).await;
     let client = &node.client;
     let mut held = Vec::new();
@@ -317,7 +317,7 @@ async fn the_lists_show_who_holds_and_who_waits_in_order() {
 }
 
 #[tokio::test]
-async fn capacity_that_time_frees_grants_the_line() {
+async fn a_waiter_is_granted_once_expiry_and_refill_free_capacity() {
     let node = node_with(json!({
         "slots": {"kind": "concurrency", "quota": 1},
         "rpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 1, "window_ms": 700, "cost": "one"}
@@ -333,7 +333,7 @@ async fn capacity_that_time_frees_grants_the_line() {
 }
 
 #[tokio::test]
-async fn ends_for_which_nobody_waits_are_noted_together() {
+async fn expiries_without_waiters_are_batched() {
     const LEASES: u64 = 50;
     let node = node_with(concurrency(LEASES)).await;
     let client = &node.client;

@@ -114,7 +114,7 @@ async fn no_decision_after_the_change_follows_the_old_quota() {
 }
 
 #[tokio::test]
-async fn raising_a_quota_grants_the_line_at_once() {
+async fn raising_a_quota_grants_waiters_at_once() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", concurrency(5)).await;
@@ -159,7 +159,7 @@ async fn raising_a_quota_grants_the_line_at_once() {
 }
 
 #[tokio::test]
-async fn a_lowered_rate_counts_what_was_used_before() {
+async fn a_lowered_rate_limit_counts_earlier_usage() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", rate(1_000_000, 3_600_000)).await;

@@ -92,7 +92,7 @@ async fn metrics_with(node: &NodeInside, name: &str, labels: &[&str]) -> String 
 }
 
 #[tokio::test]
-async fn metrics_say_what_limits_have_left_and_how_charges_were_corrected() {
+async fn metrics_show_remaining_capacity_refunds_and_debits() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", rate(100, 600_000)).await;
@@ -117,7 +117,7 @@ async fn metrics_say_what_limits_have_left_and_how_charges_were_corrected() {
 }
 
 #[tokio::test]
-async fn metrics_say_how_long_decisions_and_the_disk_take() {
+async fn metrics_show_decision_and_disk_latency() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", concurrency(100)).await;
@@ -144,7 +144,7 @@ async fn metrics_say_how_long_decisions_and_the_disk_take() {
 }
 
 #[tokio::test]
-async fn metrics_show_the_busiest_resources_and_say_how_many_they_leave_out() {
+async fn metrics_show_the_busiest_resources_and_count_the_omitted() {
     let node = NodeInside::pinning(&["zzz-pinned", "not-there"]).await;
     let client = &node.client;
     let idle: Vec<String> = (0..1_004).map(|n| format!("idle-{n:04}")).collect();

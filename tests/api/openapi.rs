@@ -37,7 +37,7 @@ const CODES: [&str; 27] = [
 ];
 
 #[tokio::test]
-async fn the_description_is_the_checked_in_one() {
+async fn the_served_openapi_document_matches_the_checked_in_file() {
     let node = NodeInside::start().await;
     let served = node.client.get("/openapi.json").await;
     assert_eq!(served.is(200).header("content-type"), Some("application/json"));
@@ -61,7 +61,7 @@ fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
 }
 
 #[tokio::test]
-async fn the_description_has_every_call_of_the_contract() {
+async fn the_openapi_document_has_every_route_and_error_code() {
     let node = NodeInside::start().await;
     let description = node.client.get("/openapi.json").await.body;
     for (path, methods) in [

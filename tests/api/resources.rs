@@ -61,7 +61,7 @@ async fn put_creates_then_replaces_and_shows_the_resource() {
 }
 
 #[tokio::test]
-async fn what_is_absent_has_its_default() {
+async fn omitted_fields_get_their_defaults() {
     let node = NodeInside::start().await;
     let bucket =
         json!({"kind": "rate", "algorithm": "token_bucket", "quota": 10, "window_ms": 1000});
@@ -188,7 +188,7 @@ async fn patch_is_a_json_merge_patch() {
 }
 
 #[tokio::test]
-async fn a_patch_that_makes_no_sense_changes_nothing() {
+async fn an_invalid_patch_changes_nothing() {
     let node = NodeInside::start().await;
     let client = &node.client;
     let created = client.create("r", concurrency(1)).await;
@@ -280,7 +280,7 @@ async fn lists_page_through_all_resources_in_name_order() {
 }
 
 #[tokio::test]
-async fn delete_answers_204_and_then_404() {
+async fn delete_returns_204_and_then_404() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -302,7 +302,7 @@ async fn delete_answers_204_and_then_404() {
 }
 
 #[tokio::test]
-async fn delete_ends_the_line_and_forgets_the_held() {
+async fn delete_rejects_waiters_and_drops_held_leases() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -332,7 +332,7 @@ async fn delete_ends_the_line_and_forgets_the_held() {
 }
 
 #[tokio::test]
-async fn repeating_a_change_with_its_key_repeats_the_answer() {
+async fn retrying_a_change_with_its_key_returns_the_same_response() {
     let node = NodeInside::start().await;
     let client = &node.client;
     let (put, patch) = ([(KEY, "put")], [(KEY, "patch")]);
@@ -379,7 +379,7 @@ async fn every_name_in_the_grammar_is_allowed() {
 }
 
 #[tokio::test]
-async fn changing_a_limit_carries_over_what_is_used() {
+async fn changing_a_limit_keeps_its_usage() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", rate(10, 3_600_000)).await;

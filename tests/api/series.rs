@@ -10,7 +10,7 @@ fn sum(row: &Value) -> u64 {
 }
 
 #[tokio::test]
-async fn a_rate_that_is_full_says_when_the_head_fits() {
+async fn stats_show_when_the_head_of_the_queue_fits_a_full_rate_limit() {
     let node = node_with(json!({
         "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 100, "window_ms": 10_000}
     }))
@@ -36,7 +36,7 @@ async fn a_rate_that_is_full_says_when_the_head_fits() {
 }
 
 #[tokio::test]
-async fn ranges_are_bounded_and_what_is_new_can_be_asked_for() {
+async fn ranges_are_bounded_and_after_ms_returns_only_new_buckets() {
     let node = node_with(concurrency(1)).await;
     for (query, words) in [
         ("range=7h", "1m to 6h"),
@@ -83,7 +83,7 @@ async fn ranges_are_bounded_and_what_is_new_can_be_asked_for() {
 }
 
 #[tokio::test]
-async fn the_page_is_served_with_its_policy() {
+async fn the_dashboard_is_served_with_its_content_security_policy() {
     let node = node_with(concurrency(1)).await;
     let http = bare_client();
     let page = http.get(node.url()).send().await.unwrap();

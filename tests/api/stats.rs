@@ -6,7 +6,7 @@ use serde_json::json;
 const MONTH_MS: u64 = 2_678_400_000;
 
 #[tokio::test]
-async fn stats_show_how_a_resource_stands() {
+async fn stats_show_the_queue_and_the_usage_of_each_limit() {
     let node = NodeInside::start().await;
     let client = &node.client;
     let limits = json!({
@@ -76,7 +76,7 @@ async fn stats_show_the_last_seconds() {
 }
 
 #[tokio::test]
-async fn the_oldest_wait_is_the_one_of_the_longest_in_queue() {
+async fn the_oldest_wait_ignores_priority() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

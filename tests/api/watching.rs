@@ -34,14 +34,14 @@ async fn the_cluster_view_shows_regions_nodes_and_groups() {
 }
 
 #[tokio::test]
-async fn health_and_readiness() {
+async fn a_running_node_is_healthy_and_ready() {
     let node = NodeInside::start().await;
     assert_eq!(node.client.get("/healthz").await.is(200).text, "alive\n");
     assert_eq!(node.client.get("/readyz").await.is(200).text, "ready\n");
 }
 
 #[tokio::test]
-async fn every_answer_says_who_served_it_and_who_leads() {
+async fn every_response_names_the_serving_node_and_the_leader() {
     let node = NodeInside::start().await;
     let client = &node.client;
     client.create("r", rate(1, 60000)).await;
@@ -75,7 +75,7 @@ async fn every_answer_says_who_served_it_and_who_leads() {
 
 /// Refusals are decisions too: they have their place in the log.
 #[tokio::test]
-async fn every_answer_of_a_write_has_its_log_index() {
+async fn every_write_response_has_its_log_index() {
     let node = NodeInside::start().await;
     let client = &node.client;
     let limits = json!({"limits": concurrency(1)});

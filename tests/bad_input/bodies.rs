@@ -6,7 +6,7 @@ use serde_json::json;
 use super::requests::{ACQUIRE, MONTH_MS, node, raw, unchanged};
 
 #[tokio::test]
-async fn acquires() {
+async fn rejects_invalid_acquire_bodies() {
     let (node, before) = node().await;
     let client = &node.client;
     let many = (0..17).map(|n| (format!("k{n}"), json!("v"))).collect::<serde_json::Map<_, _>>();
@@ -56,7 +56,7 @@ async fn acquires() {
 }
 
 #[tokio::test]
-async fn releases_and_extends() {
+async fn rejects_invalid_release_extend_and_get_requests() {
     let (node, _) = node().await;
     let client = &node.client;
     let lease = client.granted("r", json!({})).await.id();
@@ -100,7 +100,7 @@ async fn releases_and_extends() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_no_json() {
+async fn rejects_bodies_that_are_not_json() {
     let (node, before) = node().await;
     let client = &node.client;
     let deep = |open: &str, levels: usize| format!("{{\"load\":{}", open.repeat(levels));
@@ -141,7 +141,7 @@ async fn bodies_that_are_no_json() {
 }
 
 #[tokio::test]
-async fn bodies_that_are_too_large() {
+async fn rejects_oversized_bodies() {
     let (node, before) = node().await;
     let client = &node.client;
     let text = |bytes: usize| format!("{{\"metadata\":{{\"k\":\"{}\"}}}}", "x".repeat(bytes - 21));
@@ -165,7 +165,7 @@ async fn bodies_that_are_too_large() {
 
 /// Of two values with one name only one would count.
 #[tokio::test]
-async fn names_that_are_there_twice() {
+async fn rejects_duplicate_json_keys() {
     let (node, before) = node().await;
     let client = &node.client;
     let limit = r#"{"kind":"concurrency","quota":1}"#;

@@ -64,7 +64,7 @@ fn fill(path: &Path, left: u64) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_new_work_and_recovers() {
+async fn a_full_disk_rejects_new_work_and_recovers() {
     if std::env::var_os("RATEQUEUE_TEST_NO_MOUNT").is_some_and(|set| set == "1") {
         return;
     }

@@ -7,7 +7,7 @@ use super::requests::{ACQUIRE, node, unchanged};
 use crate::harness::{Answer, concurrency};
 
 #[tokio::test]
-async fn content_types() {
+async fn accepts_only_json_content_types() {
     let (node, before) = node().await;
     let client = &node.client;
     for kind in [
@@ -41,7 +41,7 @@ fn has_made_up_id(answer: &Answer) {
 }
 
 #[tokio::test]
-async fn idempotency_keys() {
+async fn rejects_invalid_idempotency_keys() {
     let (node, before) = node().await;
     let client = &node.client;
     let long = "k".repeat(129);
@@ -70,7 +70,7 @@ async fn idempotency_keys() {
 }
 
 #[tokio::test]
-async fn conditions() {
+async fn rejects_invalid_conditional_headers() {
     let (node, before) = node().await;
     let client = &node.client;
     let limits = json!({"limits": concurrency(2)});

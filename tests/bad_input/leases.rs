@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::harness::{Node, concurrency, eventually};
 
 #[tokio::test]
-async fn unknown_resources() {
+async fn an_unknown_resource_is_404_on_every_route() {
     let node = Node::start().await;
     let client = &node.client;
     for answer in [
@@ -23,7 +23,7 @@ async fn unknown_resources() {
 }
 
 #[tokio::test]
-async fn lease_ids_that_were_made_up_or_cut() {
+async fn a_forged_or_truncated_lease_id_is_404() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -70,7 +70,7 @@ async fn lease_ids_that_were_made_up_or_cut() {
 }
 
 #[tokio::test]
-async fn refusals_leave_no_trace_in_the_state() {
+async fn rejected_requests_do_not_change_the_state() {
     let node = Node::start().await;
     let client = &node.client;
     let limits = json!({
@@ -107,7 +107,7 @@ async fn refusals_leave_no_trace_in_the_state() {
 }
 
 #[tokio::test]
-async fn leases_that_are_over() {
+async fn ended_leases_cannot_be_extended() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

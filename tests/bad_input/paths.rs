@@ -7,7 +7,7 @@ use super::requests::{ACQUIRE, node, unchanged};
 use crate::harness::concurrency;
 
 #[tokio::test]
-async fn names() {
+async fn rejects_invalid_resource_names() {
     let (node, before) = node().await;
     let client = &node.client;
     let long = "x".repeat(257);
@@ -42,7 +42,7 @@ async fn names() {
 }
 
 #[tokio::test]
-async fn queries() {
+async fn rejects_invalid_query_parameters() {
     let (node, before) = node().await;
     let client = &node.client;
     let long = format!("/v1/resources?cursor={}", "x".repeat(257));
@@ -76,7 +76,7 @@ async fn queries() {
 }
 
 #[tokio::test]
-async fn methods_and_paths() {
+async fn rejects_unknown_methods_and_paths() {
     let (node, before) = node().await;
     let client = &node.client;
     for (method, path, allowed) in [

@@ -86,7 +86,7 @@ fn incomplete_resources() -> [Wrong; 4] {
 }
 
 #[tokio::test]
-async fn resources_with_wrong_types_or_values() {
+async fn rejects_resources_with_invalid_types_or_values() {
     let (node, before) = node().await;
     let client = &node.client;
     let both = &[Method::PUT, Method::PATCH][..];
@@ -106,7 +106,7 @@ async fn resources_with_wrong_types_or_values() {
 }
 
 #[tokio::test]
-async fn resources_that_make_no_sense_as_a_whole() {
+async fn rejects_inconsistent_resource_definitions() {
     let (node, before) = node().await;
     let client = &node.client;
     let limits = |count: usize| {

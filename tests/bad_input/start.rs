@@ -23,7 +23,7 @@ async fn dev(data: &Path) -> Output {
 }
 
 #[tokio::test]
-async fn a_folder_of_something_else_is_left_alone() {
+async fn a_foreign_directory_is_rejected_and_left_unchanged() {
     let tree = Tree::new();
     tree.file("photos/holiday.jpg", "not ours");
     let folder = tree.path().join("photos");
@@ -38,7 +38,7 @@ async fn a_folder_of_something_else_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_file_in_the_place_of_the_folder() {
+async fn rejects_a_file_as_the_data_directory() {
     let tree = Tree::new();
     let file = tree.file("data", "x");
     let output = dev(&file).await;
@@ -48,7 +48,7 @@ async fn a_file_in_the_place_of_the_folder() {
 }
 
 #[tokio::test]
-async fn a_folder_in_use_names_the_process() {
+async fn a_locked_directory_names_the_process_that_uses_it() {
     let node = Node::start().await;
     let pid = node.pid().to_string();
     failed(&dev(node.data()).await, 78, &["in use by another process", &pid, "Stop that process"]);
@@ -56,7 +56,7 @@ async fn a_folder_in_use_names_the_process() {
 }
 
 #[tokio::test]
-async fn a_damaged_identity_is_not_trusted() {
+async fn rejects_a_corrupt_identity_file() {
     let mut node = Node::start().await;
     node.stop().await;
     let path = node.data().join("identity.json");
@@ -82,7 +82,7 @@ async fn a_damaged_identity_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn a_purged_log_without_its_checkpoints_is_not_trusted() {
+async fn rejects_a_purged_log_without_its_checkpoints() {
     let mut node = Node::start().await;
     // A copy takes a checkpoint, after which the log is purged up to the one before.
     let copy = format!("{}/v1/cluster/groups/local/copy", node.url());
@@ -99,7 +99,7 @@ async fn a_purged_log_without_its_checkpoints_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn a_folder_of_another_node_is_refused() {
+async fn rejects_the_directory_of_another_node() {
     let mut node = Node::start().await;
     node.stop().await;
     let file = node.tree().file("cluster.toml", &cluster("other", 1));
@@ -117,7 +117,7 @@ async fn a_folder_of_another_node_is_refused() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_says_what_to_do() {
+async fn a_port_in_use_is_reported_with_the_flag_to_change() {
     let node = Node::start().await;
     let tree = Tree::new();
     let (address, data) = (node.client.address(), tree.path().join("data"));
@@ -127,7 +127,7 @@ async fn a_port_in_use_says_what_to_do() {
 }
 
 #[tokio::test]
-async fn wrong_flags() {
+async fn rejects_invalid_flags() {
     for (args, words) in [
         (&["dev", "--prot", "1"][..], &["--prot"][..]),
         (&["dev", "--http", "nowhere"], &["--http", "nowhere", "host:port"]),
@@ -187,7 +187,7 @@ fn cluster(name: &str, id: u64) -> String {
 }
 
 #[tokio::test]
-async fn cluster_files_with_mistakes() {
+async fn rejects_invalid_cluster_files() {
     let tree = Tree::new();
     let good = cluster("demo", 1);
     for (text, words) in [
@@ -230,7 +230,7 @@ async fn cluster_files_with_mistakes() {
 }
 
 #[tokio::test]
-async fn a_folder_that_was_left_by_a_start_that_broke_off_is_used() {
+async fn starts_in_a_directory_left_by_an_interrupted_first_start() {
     let start = Start::dev();
     fs::create_dir_all(start.data.join("lost+found")).unwrap();
     fs::write(start.data.join("lock"), "12345\n").unwrap();

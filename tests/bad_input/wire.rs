@@ -28,7 +28,7 @@ async fn send(client: &Client, bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn what_is_no_http_is_answered_400_and_closed() {
+async fn malformed_http_is_rejected_and_the_connection_closed() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -60,7 +60,7 @@ async fn what_is_no_http_is_answered_400_and_closed() {
 }
 
 #[tokio::test]
-async fn headers_that_are_too_large_or_too_many() {
+async fn rejects_oversized_or_too_many_headers() {
     let node = Node::start().await;
     let client = &node.client;
     let large =
@@ -79,7 +79,7 @@ async fn headers_that_are_too_large_or_too_many() {
 
 /// hyper refuses a head by itself; its answer has what every answer has.
 #[tokio::test]
-async fn a_head_that_is_refused_is_explained() {
+async fn a_rejected_request_head_gets_a_problem_response() {
     let node = Node::start().await;
     let many: String = (0..65).map(|n| format!("h{n}: x\r\n")).collect();
     let many = format!("GET /healthz HTTP/1.1\r\n{many}\r\n");
@@ -109,7 +109,7 @@ async fn a_head_that_is_refused_is_explained() {
 }
 
 #[tokio::test]
-async fn garbage_after_a_request_does_not_touch_its_answer() {
+async fn garbage_after_a_request_does_not_affect_its_response() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(2)).await;
@@ -154,7 +154,7 @@ async fn half_a_request_does_nothing() {
 }
 
 #[tokio::test]
-async fn slow_senders_hold_up_nobody() {
+async fn slow_senders_do_not_block_other_clients() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -210,7 +210,7 @@ async fn one_answer(stream: &mut TcpStream) -> String {
 }
 
 #[tokio::test]
-async fn a_body_that_is_announced_as_too_large_is_refused_at_once() {
+async fn an_oversized_content_length_is_rejected_at_once() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -240,7 +240,7 @@ async fn a_body_that_is_announced_as_too_large_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_body_that_grows_too_large_is_refused_before_its_end() {
+async fn an_oversized_chunked_body_is_rejected_before_its_end() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;
@@ -258,7 +258,7 @@ async fn a_body_that_grows_too_large_is_refused_before_its_end() {
 
 /// Who sends on for a while, and looks at the answer only then, is not cut off before.
 #[tokio::test]
-async fn a_sender_that_does_not_look_gets_to_see_the_refusal() {
+async fn a_client_that_keeps_sending_still_receives_the_413() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

@@ -31,7 +31,7 @@ async fn acquire_passes_the_exit_code_on_and_releases() {
 }
 
 #[tokio::test]
-async fn acquire_says_which_signal_ended_the_command() {
+async fn acquire_exits_with_128_plus_the_signal_that_killed_the_command() {
     let node = node().await;
     for (signal, code) in [("KILL", 137), ("TERM", 143), ("SEGV", 139)] {
         let script = format!("kill -{signal} $$");
@@ -42,7 +42,7 @@ async fn acquire_says_which_signal_ended_the_command() {
 }
 
 #[tokio::test]
-async fn acquire_tells_the_command_its_lease() {
+async fn acquire_exports_the_lease_to_the_command() {
     let node = node().await;
     let client = &node.client;
 
@@ -66,7 +66,7 @@ async fn acquire_tells_the_command_its_lease() {
 }
 
 #[tokio::test]
-async fn acquire_asks_for_what_its_flags_say() {
+async fn acquire_sends_the_load_and_priority_of_its_flags() {
     let node = Node::start().await;
     let client = &node.client;
     let limits = json!({
@@ -126,7 +126,7 @@ async fn acquire_exits_with_75_when_the_wait_ran_out() {
 }
 
 #[tokio::test]
-async fn acquire_waits_in_queue() {
+async fn acquire_waits_in_the_queue() {
     let node = node().await;
     let client = &node.client;
     let first = client.granted("r", json!({})).await;
@@ -224,7 +224,7 @@ async fn acquire_passes_sigterm_and_sighup_on_to_the_command() {
 }
 
 #[tokio::test]
-async fn acquire_gives_its_place_up_at_a_signal() {
+async fn acquire_leaves_the_queue_on_a_signal() {
     let node = node().await;
     let client = &node.client;
     client.granted("r", json!({"ttl_ms": 600_000})).await;
@@ -261,7 +261,7 @@ async fn under_nohup_acquire_outlives_its_terminal() {
 }
 
 #[tokio::test]
-async fn acquire_says_why_it_fails_with_a_code_for_each_kind() {
+async fn acquire_has_an_exit_code_and_a_message_for_each_failure() {
     let node = node().await;
     let client = &node.client;
     let folder = node.tree().path().to_str().unwrap().to_owned();
@@ -285,7 +285,7 @@ async fn acquire_says_why_it_fails_with_a_code_for_each_kind() {
 }
 
 #[tokio::test]
-async fn a_load_that_can_never_fit_is_refused() {
+async fn rejects_a_load_that_can_never_fit() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("tpm", crate::harness::rate(60, 60_000)).await;
@@ -295,7 +295,7 @@ async fn a_load_that_can_never_fit_is_refused() {
 }
 
 #[tokio::test]
-async fn a_quiet_acquire_says_nothing_while_it_waits() {
+async fn a_quiet_acquire_prints_nothing_while_it_waits() {
     let node = node().await;
     let client = &node.client;
     client.granted("r", json!({"ttl_ms": 1_000})).await;
@@ -306,7 +306,7 @@ async fn a_quiet_acquire_says_nothing_while_it_waits() {
 }
 
 #[tokio::test]
-async fn a_time_to_live_that_is_lowered_is_not_lowered_silently() {
+async fn warns_when_the_ttl_is_capped() {
     let node = node().await;
     let output = against(&node.client, &["acquire", "r", "--ttl", "2h", "--", "true"]).await;
     said(&output, 0, &["900 s, not 2h", "the maximum for r"]);

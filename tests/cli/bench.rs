@@ -22,7 +22,7 @@ fn report(text: &str) -> Value {
 }
 
 #[tokio::test]
-async fn every_kind_of_call_is_measured_and_leaves_nothing_behind() {
+async fn measures_every_kind_of_request_and_deletes_its_resource() {
     let node = Node::start().await;
     for call in ["acquire", "release", "wait"] {
         let args = [&SHORT[..], &["--json", "--call", call]].concat();
@@ -49,7 +49,7 @@ async fn sends_distinct_keys_to_an_existing_resource() {
 }
 
 #[tokio::test]
-async fn a_server_that_costs_nothing_is_the_yardstick() {
+async fn measures_the_null_server_as_a_baseline() {
     let mut null = program().args(["bench", "null"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(null.stdout.take().unwrap()).lines();
     let line = lines.next_line().await.unwrap().unwrap();
@@ -63,7 +63,7 @@ async fn a_server_that_costs_nothing_is_the_yardstick() {
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_or_is_not_there_ends_it() {
+async fn fails_on_rejections_unreachable_servers_and_invalid_urls() {
     let node = Node::start().await;
     let args = [&SHORT[..], &["--call", "null"]].concat();
     said(&against(&node.client, &args).await, 1, &["status 404", "resource-not-found"]);

@@ -20,7 +20,7 @@ nodes = [
 "#;
 
 #[tokio::test]
-async fn three_commands_make_the_certificates_of_a_cluster() {
+async fn three_commands_create_the_certificates_of_a_cluster() {
     let tree = Tree::new();
     let file = tree.file("cluster.toml", FILE);
     let (file, certs) = (file.to_str().unwrap(), tree.path().join("certs"));

@@ -17,7 +17,7 @@ use crate::harness::{Node, concurrency, program, run};
 const SOON: Duration = Duration::from_secs(5);
 
 #[tokio::test]
-async fn without_a_server_the_error_says_what_to_do() {
+async fn an_unreachable_server_is_reported_promptly() {
     let mut node = node().await;
     let url = node.url();
     node.kill().await;
@@ -51,7 +51,7 @@ async fn without_a_server_the_error_says_what_to_do() {
 
 /// What answers is no RateQueue.
 #[tokio::test]
-async fn a_server_of_something_else_is_named() {
+async fn reports_a_server_that_is_not_ratequeue() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let other = tokio::spawn(async move {
@@ -120,7 +120,7 @@ async fn one_dead_node_of_several_costs_about_a_second() {
 }
 
 #[tokio::test]
-async fn what_is_said_speaks_of_commands_and_not_of_http() {
+async fn error_messages_contain_no_http_details() {
     let node = Node::start().await;
     let client = &node.client;
     client.create("r", concurrency(1)).await;

@@ -11,7 +11,7 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
 }
 
 #[tokio::test]
-async fn stats_show_who_holds_who_waits_and_what_is_used() {
+async fn stats_show_holders_waiters_and_usage() {
     let node = node().await;
     let client = &node.client;
     client.create("idle", json!({"tpm": {"kind": "rate", "quota": 90, "window_ms": 60000}})).await;
@@ -92,7 +92,7 @@ async fn leases_are_listed_shown_and_released() {
 }
 
 #[tokio::test]
-async fn a_lease_is_released_with_what_was_used() {
+async fn lease_release_reports_the_usage() {
     let node = Node::start().await;
     let client = &node.client;
     client

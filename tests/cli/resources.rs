@@ -22,7 +22,7 @@ limits.rpm = { kind = 'rate', quota = 60, window_ms = 60000 }
 ";
 
 #[tokio::test]
-async fn resource_apply_makes_and_changes_what_a_file_says() {
+async fn resource_apply_creates_and_updates_resources_from_a_file() {
     let node = Node::start().await;
     let client = &node.client;
     let file = node.tree().file("limits.toml", FILE);
@@ -67,7 +67,7 @@ async fn resource_apply_makes_and_changes_what_a_file_says() {
 }
 
 #[tokio::test]
-async fn resource_apply_takes_a_folder() {
+async fn resource_apply_accepts_a_directory() {
     let node = Node::start().await;
     let client = &node.client;
     let tree = Tree::new();
@@ -117,7 +117,7 @@ async fn resource_apply_takes_a_folder() {
 }
 
 #[tokio::test]
-async fn resource_apply_goes_on_past_a_bad_resource_and_sums_up() {
+async fn resource_apply_continues_after_an_invalid_resource_and_summarizes() {
     let node = Node::start().await;
     let client = &node.client;
     let bad = "[resources.aa]\nlimits = {}\n[resources.zz]\nplacement = 'mars'\nlimits = {}\n";
@@ -154,7 +154,7 @@ async fn resource_apply_reads_standard_input_as_toml_and_as_json() {
 }
 
 #[tokio::test]
-async fn what_get_and_list_print_as_json_applies_back() {
+async fn the_json_output_of_get_and_list_can_be_applied() {
     let node = Node::start().await;
     let client = &node.client;
     ended(&fed(client, &["resource", "apply", "-"], FILE).await, 0);
@@ -190,7 +190,7 @@ async fn what_get_and_list_print_as_json_applies_back() {
 }
 
 #[tokio::test]
-async fn resource_apply_refuses_what_it_would_have_to_cut() {
+async fn resource_apply_rejects_oversized_directories_and_duplicate_names() {
     let node = Node::start().await;
     let client = &node.client;
     let tree = Tree::new();

@@ -254,7 +254,7 @@ async fn lanes_appear_in_leases_stats_and_events() {
 }
 
 #[tokio::test]
-async fn a_pool_tells_the_command_which_resource_won() {
+async fn a_pool_exports_the_granting_resource_to_the_command() {
     let node = node().await;
     let client = &node.client;
     client.create("s", concurrency(1)).await;

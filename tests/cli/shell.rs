@@ -61,7 +61,7 @@ async fn every_command_has_help() {
 }
 
 #[tokio::test]
-async fn completions_and_the_description_are_printed() {
+async fn prints_completions_and_the_openapi_document() {
     for shell in ["bash", "zsh", "fish"] {
         let script = ended(&run(&["completions", shell], &[]).await, 0);
         assert!(
@@ -144,7 +144,7 @@ async fn bash_completes_commands_flags_and_resource_names() {
 }
 
 #[tokio::test]
-async fn a_log_filter_with_a_typing_error_is_refused() {
+async fn rejects_a_misspelled_log_filter() {
     let tree = Tree::new();
     let data = tree.path().join("data");
     for filter in ["inof", "foo", "warn,bar"] {
@@ -155,7 +155,7 @@ async fn a_log_filter_with_a_typing_error_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_open_to_all_says_so_and_how_to_call_it() {
+async fn an_insecure_server_warns_and_prints_a_usable_url() {
     let tree = Tree::new();
     let data = tree.path().join("data");
     let stderr = tree.path().join("stderr");

@@ -24,7 +24,7 @@ async fn node_in_use() -> Node {
 }
 
 #[tokio::test]
-async fn a_queue_is_seen_to_grow_with_what_blocks_it() {
+async fn shows_a_growing_queue_and_its_blocker() {
     let node = node_in_use().await;
     let client = &node.client;
     let mut terminal = top(client);
@@ -66,7 +66,7 @@ async fn a_right_to_left_override_in_metadata_is_escaped() {
 }
 
 #[tokio::test]
-async fn keys_that_come_with_a_new_size_count() {
+async fn key_presses_during_a_resize_are_not_lost() {
     let node = node_in_use().await;
     let mut terminal = top(&node.client);
     terminal.shows(">r 0 1").await;
@@ -81,7 +81,7 @@ async fn keys_that_come_with_a_new_size_count() {
 }
 
 #[tokio::test]
-async fn whatever_ends_it_the_terminal_is_restored() {
+async fn the_terminal_is_restored_on_every_exit() {
     let node = node_in_use().await;
     type End = fn(&mut Terminal);
     let ends: [(&str, End); 4] = [
@@ -100,7 +100,7 @@ async fn whatever_ends_it_the_terminal_is_restored() {
 }
 
 #[tokio::test]
-async fn a_lost_node_is_said_in_the_picture() {
+async fn shows_an_unresponsive_node_and_keeps_the_last_data() {
     let mut node = node_in_use().await;
     let terminal = top(&node.client);
     terminal.shows(">r 0 1").await;
@@ -110,7 +110,7 @@ async fn a_lost_node_is_said_in_the_picture() {
 }
 
 #[tokio::test]
-async fn without_a_terminal_it_says_what_to_use() {
+async fn without_a_terminal_top_needs_once_or_json() {
     let node = node_in_use().await;
     let client = &node.client;
     said(&against(client, &["top"]).await, 2, &["needs a terminal", "ratequeue stats", "--once"]);

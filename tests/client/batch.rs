@@ -23,7 +23,7 @@ async fn client(slots: u64) -> (Client, Proxy, NodeInside) {
 }
 
 #[tokio::test]
-async fn calls_that_begin_together_go_as_one() {
+async fn concurrent_requests_are_batched() {
     let (client, proxy, node) = client(100).await;
     let request = AcquireRequest { ttl_ms: Some(600_000), ..AcquireRequest::default() };
     let keys: Vec<_> = (0..300).map(|_| Client::new_key()).collect();
@@ -47,7 +47,7 @@ async fn calls_that_begin_together_go_as_one() {
 }
 
 #[tokio::test]
-async fn a_call_is_sent_when_the_first_of_its_turn_is_dropped() {
+async fn a_batch_is_sent_even_if_its_first_request_is_dropped() {
     let (client, proxy, _node) = client(3).await;
     let request = AcquireRequest::default();
     let mut first = client.acquire("r", &request, "first", |_| ()).boxed();
@@ -65,7 +65,7 @@ async fn a_call_is_sent_when_the_first_of_its_turn_is_dropped() {
 /// A call that was given up is asked for again, to release what it has got. Before it is decided that
 /// would find nothing.
 #[tokio::test]
-async fn a_call_is_not_repeated_while_its_request_is_under_way() {
+async fn a_dropped_request_is_not_retried_while_its_batch_is_in_flight() {
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", node.local_addr().unwrap());
     let log = Arc::new(Mutex::new(Vec::new()));

@@ -80,7 +80,7 @@ fn waits(wait_ms: u64, hold_ms: u64) -> AcquireRequest {
 }
 
 #[tokio::test]
-async fn a_place_outlives_a_proxy_that_cuts_after_three_seconds() {
+async fn a_waiter_survives_a_proxy_with_a_three_second_idle_timeout() {
     let (node, holder) = taken().await;
     let proxy = Proxy::start(&node.url()).await;
     proxy.cut_idle(Duration::from_secs(3), Cut::Close);
@@ -98,7 +98,7 @@ async fn a_place_outlives_a_proxy_that_cuts_after_three_seconds() {
 }
 
 #[tokio::test]
-async fn a_cut_call_is_repeated_for_longer_than_the_patience() {
+async fn an_interrupted_long_poll_is_retried_beyond_the_retry_timeout() {
     let all = [Cut::Close, Cut::Reset, Cut::GatewayTimeout]
         .map(|cut| tokio::spawn(is_repeated_after(cut)));
     for one in all {
@@ -126,7 +126,7 @@ async fn is_repeated_after(cut: Cut) {
 }
 
 #[tokio::test]
-async fn a_place_outlives_a_node_that_is_away_for_longer_than_the_patience() {
+async fn a_waiter_survives_an_outage_longer_than_the_retry_timeout() {
     let (mut node, holder) = taken().await;
     let proxy = Proxy::start(&node.url()).await;
 
@@ -145,7 +145,7 @@ async fn a_place_outlives_a_node_that_is_away_for_longer_than_the_patience() {
 }
 
 #[tokio::test]
-async fn without_a_node_a_client_that_is_not_in_queue_loses_its_patience() {
+async fn a_request_that_is_not_queued_fails_after_the_retry_timeout() {
     let (mut node, _) = taken().await;
     let proxy = Proxy::start(&node.url()).await;
     node.kill().await;
@@ -160,7 +160,7 @@ async fn without_a_node_a_client_that_is_not_in_queue_loses_its_patience() {
 }
 
 #[tokio::test]
-async fn a_signal_in_queue_gives_the_place_up() {
+async fn a_signal_while_waiting_cancels_the_wait() {
     for (sent, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let (node, _) = taken().await;
         let proxy = Proxy::start(&node.url()).await;
@@ -180,7 +180,7 @@ async fn a_signal_in_queue_gives_the_place_up() {
 }
 
 #[tokio::test]
-async fn a_signal_before_the_first_answer_gives_up_what_the_key_got() {
+async fn a_signal_before_the_first_response_releases_the_lease() {
     for (sent, expected) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         for held in [1, 0] {
             let (node, holder) = taken().await;
@@ -209,7 +209,7 @@ async fn a_signal_before_the_first_answer_gives_up_what_the_key_got() {
 }
 
 #[tokio::test]
-async fn a_signal_in_the_moment_of_the_grant_leaves_no_lease_behind() {
+async fn a_signal_that_races_with_the_grant_leaks_no_lease() {
     let (node, mut holder) = taken().await;
     let client = &node.client;
     for nth in 0..8_u64 {
@@ -240,7 +240,7 @@ async fn a_signal_in_the_moment_of_the_grant_leaves_no_lease_behind() {
 }
 
 #[tokio::test]
-async fn an_acquire_that_is_dropped_gives_its_place_up() {
+async fn dropping_an_acquire_cancels_the_wait() {
     let (node, _) = taken().await;
     let (client, key) = (impatient(&node.url()), client::Client::new_key());
     let waiting =
@@ -306,7 +306,7 @@ async fn the_command_never_runs_without_the_lease() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_hold_calls_pauses_between_them() {
+async fn a_client_without_long_polls_pauses_between_polls() {
     let (node, _) = taken().await;
     let before = node.client.applied_index().await;
     let key = client::Client::new_key();
@@ -318,7 +318,7 @@ async fn a_client_that_does_not_hold_calls_pauses_between_them() {
 /// Answers take a second, and the last one is believed for no longer than from when its call was
 /// sent.
 #[tokio::test]
-async fn a_lease_is_trusted_from_when_its_call_was_sent() {
+async fn the_ttl_counts_from_when_the_request_was_sent() {
     let node = Node::start().await;
     node.client.create("r", concurrency(1)).await;
     let proxy = Proxy::start(&node.url()).await;
@@ -338,7 +338,7 @@ async fn a_lease_is_trusted_from_when_its_call_was_sent() {
 }
 
 #[tokio::test]
-async fn a_lease_that_was_granted_late_in_a_held_call_is_held() {
+async fn a_lease_granted_late_in_a_long_poll_is_not_considered_lost() {
     let (node, holder) = taken().await;
     let (client, key) = (impatient(&node.url()), client::Client::new_key());
     let request = AcquireRequest { ttl_ms: Some(1_000), ..waits(60_000, 30_000) };
@@ -373,7 +373,7 @@ async fn loses_its_lease(args: &[&str], script: &str) -> (Option<i32>, String, D
 }
 
 #[tokio::test]
-async fn a_command_whose_lease_is_lost_is_ended() {
+async fn a_command_is_terminated_when_its_lease_is_lost() {
     let gentle = "trap 'echo gentle; exit 0' TERM; touch READY; while :; do sleep 0.05; done";
     let (code, output, _) = loses_its_lease(&[], gentle).await;
     assert_eq!(code, Some(76), "{output}");
@@ -387,7 +387,7 @@ async fn a_command_whose_lease_is_lost_is_ended() {
 }
 
 #[tokio::test]
-async fn a_command_whose_lease_is_lost_may_run_on() {
+async fn on_lost_run_lets_the_command_outlive_its_lease() {
     let script = "touch READY; sleep 2; echo done; exit 7";
     let (code, output, _) = loses_its_lease(&["--on-lost", "run"], script).await;
     assert_eq!(code, Some(7), "{output}");

@@ -79,7 +79,7 @@ async fn check(seed: u64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_nodes_reply_the_caller_is_told_the_truth() {
+async fn an_acquire_reports_its_true_outcome_for_random_responses() {
     let rows = (0..ROWS).map(|seed| tokio::spawn(check(seed)));
     let outcomes = futures::future::try_join_all(rows).await.unwrap();
     assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 3, "every outcome has come");
@@ -114,7 +114,7 @@ async fn check_release(seed: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_nodes_reply_to_a_release_the_caller_is_told_the_truth() {
+async fn a_release_reports_its_true_outcome_for_random_responses() {
     let rows = (0..ROWS).map(|seed| tokio::spawn(check_release(seed)));
     let doubts = futures::future::try_join_all(rows).await.unwrap();
     assert!(doubts.contains(&true) && doubts.contains(&false), "every outcome has come");

@@ -255,7 +255,7 @@ async fn check(row: Value) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_rule_holds() {
+async fn follows_the_shared_retry_rules() {
     let rows = conformance("rules.json");
     assert!(rows.len() >= 60);
     let begin = Instant::now();

@@ -227,7 +227,7 @@ async fn play(scenario: &Value) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_scenario_is_played_as_it_says() {
+async fn passes_the_shared_scenarios() {
     let scenarios = conformance("scenarios.json");
     assert!(scenarios.len() >= 50);
     let plays = scenarios.into_iter().map(|scenario| {

@@ -9,7 +9,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn nodes_are_asked_without_the_proxy_of_the_environment() {
+async fn ignores_the_proxy_environment_variables() {
     let node = Node::start().await;
     let url = node.url();
     let nowhere = "http://127.0.0.1:9";
@@ -24,7 +24,7 @@ async fn nodes_are_asked_without_the_proxy_of_the_environment() {
 }
 
 #[tokio::test]
-async fn a_url_that_can_lead_to_no_node_is_refused_at_once() {
+async fn rejects_an_invalid_url_at_once() {
     for (url, words) in [
         ("ftp://127.0.0.1:7600", &["ftp://127.0.0.1:7600", "http://"][..]),
         ("http://127.0.0.1:7600/v1/keys", &["/v1", "path"]),

@@ -97,7 +97,7 @@ fn log_time(text: &str) -> Option<i64> {
 }
 
 #[test]
-fn log_times_are_read() {
+fn parses_log_timestamps() {
     assert_eq!(log_time("1970-01-01T00:00:01.5Z"), Some(1));
     assert_eq!(log_time("2024-02-29T12:00:00.000000Z"), Some(1_709_208_000));
     assert_eq!(log_time("2000-03-01T00:00:00Z"), Some(951_868_800));
@@ -176,18 +176,18 @@ async fn nothing_happens(jumps: [i64; 2]) {
 }
 
 #[tokio::test]
-async fn the_wall_clock_jumps_ahead() {
+async fn a_forward_jump_of_the_wall_clock_has_no_effect() {
     nothing_happens([HOUR_S, 2 * HOUR_S]).await;
 }
 
 #[tokio::test]
-async fn the_wall_clock_jumps_back() {
+async fn a_backward_jump_of_the_wall_clock_has_no_effect() {
     nothing_happens([-HOUR_S, -2 * HOUR_S]).await;
 }
 
 /// While it is down the wall clock moves, too.
 #[tokio::test]
-async fn a_start_after_a_jump_ends_nothing() {
+async fn a_restart_after_a_clock_jump_expires_nothing() {
     let mut moved = Moved::start().await;
     let client = moved.node.client.clone();
     create(&client).await;

@@ -133,7 +133,7 @@ async fn until_done(turns: &mut JoinSet<Turn>, seen: &mut Vec<Turn>, count: usiz
 }
 
 #[tokio::test]
-async fn two_hundred_callers_are_granted_in_order_while_the_node_is_killed() {
+async fn two_hundred_clients_are_granted_in_order_across_crashes() {
     let mut node = node_with(u64::try_from(SLOTS).unwrap()).await;
     let gate = Gate::default();
     let closed = gate.write().await;
@@ -195,7 +195,7 @@ fn check_overlap(turns: &[Turn]) {
 }
 
 #[tokio::test]
-async fn a_killed_node_comes_back_with_leases_line_and_keys() {
+async fn a_crash_keeps_leases_the_queue_and_idempotency_keys() {
     let mut node = node_with(2).await;
     let client = node.client.clone();
     let keyed = |key: String| {
@@ -231,7 +231,7 @@ async fn a_killed_node_comes_back_with_leases_line_and_keys() {
 }
 
 #[tokio::test]
-async fn resources_and_the_memory_of_requests_survive() {
+async fn resources_and_idempotency_records_survive_a_crash() {
     let mut node = node_with(2).await;
     let client = node.client.clone();
     let limits = json!({"limits": {"tpm": {"kind": "rate", "quota": 100, "window_ms": 3_600_000}}});
@@ -313,7 +313,7 @@ async fn log_index_and_fencing_tokens_keep_rising() {
 }
 
 #[tokio::test]
-async fn a_clean_stop_answers_the_waiting_and_keeps_their_places() {
+async fn a_clean_stop_ends_long_polls_and_keeps_the_queue() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut node = node_with(1).await;
         let client = node.client.clone();
@@ -365,7 +365,7 @@ async fn a_clean_stop_answers_the_waiting_and_keeps_their_places() {
 /// Callers that hang in the middle of a kill either get what they were answered, or learn it by
 /// repeating their call.
 #[tokio::test]
-async fn no_acknowledged_lease_is_lost_and_none_is_made_twice() {
+async fn no_acknowledged_lease_is_lost_or_duplicated() {
     let mut node = node_with(1_000_000).await;
     let acknowledged = Arc::new(parking_lot::Mutex::new(Vec::new()));
     for round in 0..3 {

@@ -47,7 +47,7 @@ fn newcomer(node: &Node) -> Client {
 }
 
 #[tokio::test]
-async fn idle_and_unread_connections_leave_room_for_callers() {
+async fn idle_and_unread_connections_do_not_lock_out_new_clients() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
     let node = node(&format!("ulimit -n {FILES}")).await;
@@ -106,7 +106,7 @@ async fn wait(client: Client) {
 }
 
 #[tokio::test]
-async fn health_is_answered_while_all_connections_are_busy() {
+async fn health_checks_succeed_while_all_connections_are_busy() {
     // Leaves 31 connections.
     let node = Start::dev().after("ulimit -n 128").run().await;
     node.client.create("r", concurrency(1)).await;
@@ -164,7 +164,7 @@ async fn the_soft_limit_is_raised() {
 }
 
 #[tokio::test]
-async fn too_low_a_limit_is_refused_with_what_to_do() {
+async fn too_low_a_descriptor_limit_is_rejected_with_advice() {
     let start = Start::dev().after("ulimit -n 100");
     let ended = timeout(PROMPT, start.process().wait()).await.expect("it ends").unwrap();
     assert_eq!(ended.code(), Some(2));
@@ -174,7 +174,7 @@ async fn too_low_a_limit_is_refused_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_node_outlives_a_lack_of_descriptors() {
+async fn a_node_survives_running_out_of_descriptors() {
     let node = node("true").await;
     let pid = Pid::from_raw(i32::try_from(node.pid()).unwrap());
     let limit = getrlimit(Resource::Nofile);

@@ -77,7 +77,7 @@ async fn flood(first: Vec<u8>, mut next: impl FnMut() -> Vec<u8> + Send + 'stati
 }
 
 #[tokio::test]
-async fn calls_that_are_reset_at_once_cost_little() {
+async fn rapidly_reset_http_2_streams_use_bounded_resources() {
     let mut stream = 3;
     let calls = move || {
         let mut calls = Vec::new();
@@ -92,7 +92,7 @@ async fn calls_that_are_reset_at_once_cost_little() {
 }
 
 #[tokio::test]
-async fn a_head_without_an_end_ends_its_connection() {
+async fn endless_continuation_frames_close_the_connection() {
     let more = frame(CONTINUATION, 0, 3, &[0x82; 16 * 1024]);
     let is_ended = flood(frame(HEADERS, 0, 3, HEAD), move || more.clone()).await;
     assert!(is_ended, "the node reads the head for ever");

@@ -24,7 +24,7 @@ async fn node() -> Node {
 }
 
 #[tokio::test]
-async fn every_call_takes_a_name_that_is_encoded() {
+async fn every_route_accepts_a_percent_encoded_name() {
     let node = node().await;
     let client = &node.client;
     for name in NAMES {
@@ -81,7 +81,7 @@ async fn pages(client: &Client) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn the_client_encodes_them() {
+async fn the_rust_client_encodes_names() {
     let node = node().await;
     let client = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
     let resource = serde_json::from_value(json!({"limits": concurrency(2)})).unwrap();
@@ -114,7 +114,7 @@ async fn the_client_encodes_them() {
 }
 
 #[tokio::test]
-async fn the_command_line_encodes_them() {
+async fn the_cli_encodes_names() {
     let node = node().await;
     let tables = NAMES.map(|name| {
         format!("[resources.\"{name}\".limits]\nslots = {{ kind = \"concurrency\", quota = 1 }}\n")
@@ -152,7 +152,7 @@ async fn the_command_line_encodes_them() {
 }
 
 #[tokio::test]
-async fn what_is_no_name_is_told_why() {
+async fn an_invalid_name_is_rejected_with_its_cause() {
     let node = node().await;
     let limits = json!({"limits": concurrency(1)});
     for (path, status, code, words) in [
@@ -178,7 +178,7 @@ async fn what_is_no_name_is_told_why() {
 /// A call of a name that nobody knows is no work for the log, unless its key may be remembered from
 /// when there was one.
 #[tokio::test]
-async fn an_unknown_name_is_answered_by_a_read() {
+async fn an_unknown_name_adds_no_log_entry_without_an_idempotency_key() {
     let node = node().await;
     let indexes = || async {
         let groups = node.client.get("/v1/cluster").await.body["groups"].clone();

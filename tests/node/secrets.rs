@@ -29,7 +29,7 @@ pub async fn started(start: &Start) -> (Child, String, String) {
 }
 
 #[tokio::test]
-async fn a_key_that_was_lost_is_made_anew_and_revoked() {
+async fn a_lost_admin_key_can_be_replaced_and_revoked() {
     let start = Start::with(&["dev", "--auth=on"]);
     let (mut node, _, lost) = started(&start).await;
     node.kill().await.unwrap();

@@ -63,7 +63,7 @@ fn address(line: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn health_is_answered_while_the_folder_is_opened() {
+async fn health_checks_succeed_while_the_data_directory_is_opened() {
     let Opening { start, mut child, client, pipe, identity } = opening().await;
     client.get("/healthz").await.is(200);
     for path in ["/readyz", "/startupz", "/v1/resources", "/v1/cluster", "/metrics", "/none"] {
@@ -87,7 +87,7 @@ async fn health_is_answered_while_the_folder_is_opened() {
 }
 
 #[tokio::test]
-async fn sigterm_while_the_folder_is_opened_is_a_clean_end() {
+async fn sigterm_while_the_data_directory_is_opened_exits_cleanly() {
     for ending in [Signal::TERM, Signal::INT] {
         let Opening { start, mut child, client, .. } = opening().await;
         client.get("/healthz").await.is(200);
@@ -131,7 +131,7 @@ async fn a_node_that_stops_is_unready_before_it_closes() {
 }
 
 #[tokio::test]
-async fn a_second_signal_ends_a_node_at_once() {
+async fn a_second_signal_stops_a_draining_node_at_once() {
     let mut node = draining("1h").await;
     let lease = node.client.granted("r", json!({})).await;
     node.signal(Signal::TERM);
@@ -165,7 +165,7 @@ async fn says_it_is_at(client: &Client, url: &str) {
 }
 
 #[tokio::test]
-async fn a_node_says_where_it_is_now_and_not_where_it_was() {
+async fn a_restarted_node_advertises_its_new_address() {
     let mut node = Node::start().await;
     let client = node.client.clone();
     client.create("r", concurrency(1)).await;
@@ -180,7 +180,7 @@ async fn a_node_says_where_it_is_now_and_not_where_it_was() {
 }
 
 #[tokio::test]
-async fn a_node_says_what_it_is_told_to_say() {
+async fn a_node_advertises_the_configured_address() {
     let start = Start::with(&["dev", "--advertise", "Box.example:7600"]);
     let node = start.run().await;
     node.client.create("r", concurrency(1)).await;

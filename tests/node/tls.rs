@@ -41,7 +41,7 @@ async fn start(certs: &Path) -> Node {
 }
 
 #[tokio::test]
-async fn new_certificates_count_for_new_connections() {
+async fn reloaded_certificates_apply_to_new_connections() {
     let tree = Tree::new();
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;
@@ -66,7 +66,7 @@ async fn new_certificates_count_for_new_connections() {
 }
 
 #[tokio::test]
-async fn a_node_is_measured_over_tls_by_who_trusts_it() {
+async fn bench_uses_tls_and_verifies_the_certificate() {
     let (tree, other) = (Tree::new(), Tree::new());
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;
@@ -86,7 +86,7 @@ async fn a_node_is_measured_over_tls_by_who_trusts_it() {
 }
 
 #[tokio::test]
-async fn handshakes_that_stop_take_nothing_from_others() {
+async fn stalled_handshakes_do_not_lock_out_other_clients() {
     let tree = Tree::new();
     let certs = certify(&tree, false).await;
     let node = Start::dev().certs(&certs).after("ulimit -n 256").run().await;
@@ -114,7 +114,7 @@ async fn handshakes_that_stop_take_nothing_from_others() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_has_expired_is_named_to_callers_and_in_the_log() {
+async fn an_expired_certificate_is_reported_to_clients_and_in_the_log() {
     let tree = Tree::new();
     let certs = certify(&tree, false).await;
     let read = |name: &str| std::fs::read_to_string(certs.join(name)).unwrap();
@@ -145,7 +145,7 @@ async fn a_certificate_that_has_expired_is_named_to_callers_and_in_the_log() {
 }
 
 #[tokio::test]
-async fn plain_text_is_told_to_come_over_tls() {
+async fn plain_http_on_a_tls_port_gets_an_error_that_suggests_https() {
     let tree = Tree::new();
     let certs = certify(&tree, false).await;
     let node = start(&certs).await;

@@ -38,7 +38,7 @@ async fn call(
 }
 
 #[tokio::test]
-async fn calls_share_a_connection_over_http_2() {
+async fn requests_share_a_connection_over_http_2() {
     let node = Start::dev().run().await;
     node.client.create("one", concurrency(1)).await;
     let held = node.client.granted("one", json!({})).await;
@@ -75,7 +75,7 @@ async fn calls_share_a_connection_over_http_2() {
 }
 
 #[tokio::test]
-async fn calls_that_do_not_wait_for_answers_are_decided_in_their_order() {
+async fn pipelined_requests_are_decided_in_order() {
     const ROOM: u64 = 20;
     let node = Start::dev().run().await;
     node.client.create("r", concurrency(ROOM)).await;
@@ -100,7 +100,7 @@ async fn calls_that_do_not_wait_for_answers_are_decided_in_their_order() {
 }
 
 #[tokio::test]
-async fn a_proxy_may_show_it_below_a_path() {
+async fn serves_the_api_under_a_base_path() {
     let node = Start::with(&["dev", "--base-path", "/rate/queue/"]).run().await;
     let below = Client::new(format!("{}/rate/queue", node.client.url()));
     below.create("r", rate(5, 60_000)).await;
@@ -122,7 +122,7 @@ async fn a_proxy_may_show_it_below_a_path() {
 }
 
 #[tokio::test]
-async fn only_web_pages_that_are_named_may_call() {
+async fn only_configured_cors_origins_are_allowed() {
     let origin = "https://admin.example";
     let node = Start::with(&["dev", "--cors-origin", origin]).run().await;
     let allowed = "access-control-allow-origin";

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-fn readers_are_answered_and_depose_no_leader() {
+fn heavy_readers_are_served_and_cause_no_leader_change() {
     let _alone = super::ALONE.blocking_lock();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/bench/heavy-reads.py");
     let mut run = Command::new("python3");

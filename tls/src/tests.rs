@@ -296,7 +296,7 @@ async fn a_valid_certificate_is_replaced_only_by_a_valid_one() {
 }
 
 #[test]
-fn all_keys_are_of_p256() {
+fn all_generated_keys_are_p256() {
     let directory = Directory::new("demo");
     let client = directory.authority.client("ci", DAYS).unwrap();
     for issued in [authority("demo", DAYS).unwrap(), directory.node(1, DAYS), client] {
@@ -305,7 +305,7 @@ fn all_keys_are_of_p256() {
 }
 
 #[tokio::test]
-async fn records_that_came_together_are_all_read_while_nothing_more_comes() {
+async fn buffered_records_are_read_without_further_input() {
     let node = Directory::new("demo").peer(1, DAYS);
     let (left, right) = sockets().await;
     let (mut server, mut client) =

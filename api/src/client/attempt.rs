@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_answers_in_the_place_of_a_node_counts_by_its_status() {
+    fn a_gateway_response_is_classified_by_its_status() {
         for (status, cause) in [
             (500, Cause::Gateway),
             (502, Cause::Gateway),

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_left_by_all_it_led() {
+    fn an_unresponsive_node_is_dropped_for_all_its_subjects() {
         let nodes = nodes();
         nodes.prefer("resource x", "http://a");
         nodes.silent("http://a");
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_no_leader_for_a_while_whoever_says_so() {
+    fn leader_hints_for_an_unresponsive_node_are_ignored_until_it_is_up() {
         let nodes = nodes();
         nodes.silent("http://a");
         nodes.prefer("resource x", "http://a");
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_say_what_they_are_about() {
+    fn derives_the_subject_from_the_path() {
         assert_eq!(subject_of("/v1/resources/a/acquire").as_deref(), Some("resource a"));
         assert_eq!(subject_of("/v1/resources/a?x=1").as_deref(), Some("resource a"));
         assert_eq!(

@@ -243,7 +243,7 @@ mod tests {
     use crate::error::Problem;
 
     #[test]
-    fn a_call_is_repeated_as_the_table_says() {
+    fn each_failure_cause_has_its_retry_target() {
         let (short, long) = (Duration::from_millis(10), Duration::from_secs(5));
         let (same, other, silent) =
             (Some(RetryTarget::Same), Some(RetryTarget::Other), Some(RetryTarget::Silent));
@@ -286,7 +286,7 @@ mod tests {
 
     /// Whatever comes after it: all sequences of three attempts.
     #[tokio::test]
-    async fn an_attempt_that_may_have_had_an_effect_is_not_forgotten() {
+    async fn one_attempt_with_an_unknown_outcome_makes_the_result_unknown() {
         let passing = |no_effect| Cause::Transient { no_effect, is_busy: false };
         let causes =
             [Cause::NotConnected, Cause::TimedOut, Cause::Gateway, passing(true), passing(false)];
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_never_takes_the_whole_time() {
+    fn an_attempt_gets_a_bounded_share_of_the_remaining_time() {
         let ms = Duration::from_millis;
         for (share, hold, left, timeout) in [
             (TimeShare::Half, 0, 10_000, 4_000),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_makes_the_next_hold_shorter_and_never_longer() {
+    fn a_disconnect_shortens_the_next_long_poll_and_never_lengthens_it() {
         let ms = Duration::from_millis;
         for (hold, elapsed, next) in [
             (30_000, 10_000, 7_500),
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_a_second() {
+    fn backoff_doubles_up_to_a_second_with_jitter() {
         let mut backoff = Backoff(BACKOFF_MIN);
         for nth in 0..12 {
             let whole = (BACKOFF_MIN * (1 << nth)).min(BACKOFF_MAX);

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_forms_of_the_other_clients_are_accepted() {
+    fn accepts_the_same_url_forms_as_the_other_clients() {
         for urls in ["a:1", "http://a:1/v1/", "http://a:1,", " a:1,,A:1\n"] {
             assert_eq!(parse(urls).unwrap(), ["http://a:1"], "{urls}");
         }
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_of_nodes_are_taken() {
+    fn accepts_and_normalizes_node_urls() {
         let urls = parse("http://127.0.0.1:7600/, http://node-1:80,http://[::1]:7600").unwrap();
         assert_eq!(urls, ["http://127.0.0.1:7600", "http://node-1:80", "http://[::1]:7600"]);
         assert_eq!(parse("https://node-1:7600/").unwrap(), ["https://node-1:7600"]);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leads_to_no_node_is_refused_with_what_to_do() {
+    fn rejects_invalid_urls_with_a_suggestion() {
         for (url, words) in [
             ("", &["not a URL", "http://127.0.0.1:7600"][..]),
             (",", &["not a URL"]),

@@ -124,7 +124,7 @@ mod tests {
     use crate::cluster::{FollowerView, Role};
 
     #[test]
-    fn what_a_leader_reports_is_read_back() {
+    fn a_group_report_round_trips_through_json() {
         let followers = BTreeMap::from([(2, FollowerView { matched_index: Some(8), lag: 1 })]);
         let view = GroupView {
             role: Role::Leader,

@@ -128,7 +128,7 @@ fn every_table_has_a_test() {
 }
 
 #[test]
-fn detection() {
+fn detection_matches_the_shared_cases() {
     for case in cases("detect") {
         let url = Url::parse(text(case, "url")).unwrap();
         let detected = Provider::detect(url.host_str().unwrap(), url.path(), "");
@@ -138,7 +138,7 @@ fn detection() {
 }
 
 #[test]
-fn requests() {
+fn request_estimates_match_the_shared_cases() {
     for case in cases("requests") {
         let request = request(case, &body(case, "body"));
         let seen = json!([request.load(first_estimate(&request)), request.model]);
@@ -147,7 +147,7 @@ fn requests() {
 }
 
 #[test]
-fn usage() {
+fn usage_matches_the_shared_cases() {
     for case in cases("usage") {
         for feedback in feedback(case, JSON) {
             assert_eq!(used(feedback.used), case["used"], "{case}");
@@ -156,7 +156,7 @@ fn usage() {
 }
 
 #[test]
-fn streams() {
+fn stream_feedback_matches_the_shared_cases() {
     for case in cases("streams") {
         for feedback in feedback(case, STREAM) {
             assert_eq!(
@@ -169,7 +169,7 @@ fn streams() {
 }
 
 #[test]
-fn responses() {
+fn response_feedback_matches_the_shared_cases() {
     let limits = from_value(FILE["limits"].clone()).unwrap();
     for case in cases("responses") {
         for feedback in feedback(case, "") {
@@ -185,7 +185,7 @@ fn responses() {
 }
 
 #[test]
-fn caps() {
+fn load_caps_match_the_shared_cases() {
     for case in cases("caps") {
         let caps = Caps::default().with_limits(&from_value(case["limits"].clone()).unwrap());
         assert_eq!(caps.apply(tokens(&case["load"])), tokens(&case["capped"]), "{case}");
@@ -193,7 +193,7 @@ fn caps() {
 }
 
 #[test]
-fn too_large() {
+fn caps_learned_from_rejections_match_the_shared_cases() {
     for case in cases("too_large") {
         let (mut estimates, load) = (Estimates::default(), tokens(&case["load"]));
         let start = Instant::now();
@@ -204,7 +204,7 @@ fn too_large() {
 }
 
 #[test]
-fn exchanges() {
+fn exchanges_match_the_shared_cases() {
     for case in cases("exchanges") {
         let resource = from_value::<Option<_>>(case["resource"].clone()).unwrap();
         let (resource, mut estimates) = (resource.unwrap_or_default(), Estimates::default());

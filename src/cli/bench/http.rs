@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_whole_once_its_body_is_there() {
+    fn parses_a_response_head_once_it_is_complete() {
         let response = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc";
         assert_eq!(head(&response[..20]).unwrap(), None);
         assert_eq!(head(response).unwrap(), Some((200, 38..41)));

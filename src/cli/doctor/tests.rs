@@ -109,7 +109,7 @@ fn reports_each_problem_with_its_fix() {
 }
 
 #[test]
-fn a_group_without_a_leader_and_a_cluster_that_is_not_formed_are_bad() {
+fn reports_a_leaderless_group_and_an_unformed_cluster() {
     let view = |probe: &mut NodeProbe, change: fn(&mut ClusterView)| {
         probe.view.as_mut().map(change).unwrap();
     };

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_limit_is_named_with_when_it_ends() {
+    fn names_a_full_limit_and_the_time_of_the_next_grant() {
         assert_eq!(
             said(&["tpm"], Some(4_100), [("tpm", 89_400), ("rpm", 3), ("slots", 3)]),
             ["tpm is full: 89,400 of 90,000 used, next waiter needs 2,000; next grant in 4.1 s"]
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn that_nothing_blocks_is_said_too() {
+    fn explains_a_resource_that_is_not_blocked() {
         let free = [("tpm", 0), ("rpm", 0), ("slots", 0)];
         assert_eq!(
             said(&[], Some(0), free),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_said_as_people_say_them() {
+    fn describes_limits_in_plain_words() {
         let bucket = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 25,
             "window_ms": 10_000, "burst": 100});
         let bucket: LimitDetail = serde_json::from_value(bucket).unwrap();

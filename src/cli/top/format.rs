@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_two_units_at_most() {
+    fn durations_have_at_most_two_units() {
         let times = [0, 340, 4_100, 5_000, 9_970, 59_400, 60_000, 125_000, 12_000_000, 90_000_000];
         assert_eq!(
             times.map(duration),

@@ -103,7 +103,7 @@ fn the_overview_has_a_row_for_each_resource() {
 }
 
 #[test]
-fn what_is_wrong_with_the_cluster_comes_first() {
+fn the_header_shows_cluster_problems() {
     let mut state = busy();
     let cluster = &mut state.overview.cluster;
     cluster.groups.get_mut("global").unwrap().leader = None;
@@ -118,7 +118,7 @@ fn what_is_wrong_with_the_cluster_comes_first() {
 }
 
 #[test]
-fn rows_keep_their_places_for_a_while_and_the_choice_its_resource() {
+fn rows_are_resorted_after_a_delay_and_the_selection_follows_its_resource() {
     let mut state = busy();
     assert_eq!(names(&state), ["openai", "pdf-re", "a-reso"]);
     press(&mut state, &[KeyCode::Down]);
@@ -146,7 +146,7 @@ fn rows_keep_their_places_for_a_while_and_the_choice_its_resource() {
 }
 
 #[test]
-fn a_filter_is_typed_kept_and_taken_away() {
+fn a_filter_can_be_typed_applied_and_cleared() {
     let mut state = busy();
     // While it is typed, `q` is a letter.
     press(&mut state, &['/', 'q'].map(KeyCode::Char));
@@ -223,7 +223,7 @@ fn near() -> State {
 }
 
 #[test]
-fn a_resource_from_near_says_what_blocks_who_waits_and_who_holds() {
+fn the_detail_view_shows_blockers_waiters_and_holders() {
     let mut state = near();
     let seen = lines(&state);
     assert_eq!(
@@ -252,7 +252,7 @@ fn a_resource_from_near_says_what_blocks_who_waits_and_who_holds() {
 }
 
 #[test]
-fn a_resource_that_is_deleted_meanwhile_is_said_to_be_gone() {
+fn the_detail_view_reports_a_deleted_resource() {
     let mut state = near();
     state.apply(Update::Detail("openai/gpt-5".to_owned(), Ok(None)));
     assert_eq!(lines(&state)[1], "This resource was deleted.");
@@ -272,7 +272,7 @@ fn slow_renders_at_every_terminal_size() {
 }
 
 #[test]
-fn without_colour_the_same_is_said() {
+fn the_text_is_the_same_without_color() {
     let text =
         |buffer: &Buffer| -> String { buffer.content.iter().map(|cell| cell.symbol()).collect() };
     let (color, none) = (drawn(&near(), true, 80, 24), drawn(&near(), false, 80, 24));
@@ -282,7 +282,7 @@ fn without_colour_the_same_is_said() {
 }
 
 #[test]
-fn resources_that_were_never_used_are_listed_where_they_live() {
+fn unused_resources_are_listed_in_their_own_region() {
     let mut state = busy();
     let listed = [("idle", "eu"), ("elsewhere", "us")];
     let resources = Vec::from(listed.map(|(name, group)| {

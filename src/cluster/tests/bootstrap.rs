@@ -222,9 +222,9 @@ impl World {
 }
 
 #[test]
-fn forming_makes_one_cluster_whatever_the_files_are() {
+fn bootstrap_forms_one_cluster_even_from_conflicting_files() {
     let enough = ["formed", "formed at once", "init broken off", "init refused", "joining"];
-    sequences("forming_makes_one_cluster", &enough, |random, seen| {
+    sequences("bootstrap_forms_one_cluster", &enough, |random, seen| {
         let mut world = World::new(random);
         let mut count = |what| *seen.entry(what).or_default() += 1;
         let all: Vec<NodeId> = world.founders.keys().copied().collect();

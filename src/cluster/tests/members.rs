@@ -167,9 +167,9 @@ fn come_to_the_end(cluster: &mut Cluster) {
 }
 
 #[test]
-fn changes_of_members_cost_nothing_that_was_not_asked_for() {
+fn membership_changes_never_reduce_fault_tolerance_unasked() {
     let enough = ["added", "removed", "removed with shrink", "replaced", "lost", "half way"];
-    sequences("changes_of_members", &enough, |random, seen| {
+    sequences("membership_changes_never", &enough, |random, seen| {
         let mut cluster = Cluster::new(random);
         for _ in 0..STEPS {
             if let Some(what) = step(&mut cluster, random) {

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_below_it_are_as_at_the_root() {
+    fn strips_the_base_path_from_requests() {
         for (base, uri, left) in [
             ("", "/v1/stats?range=1m", "/v1/stats?range=1m"),
             ("/rq", "/rq/v1/stats?range=1m", "/v1/stats?range=1m"),

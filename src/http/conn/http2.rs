@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_ends_with_its_answers_whatever_its_client_wants() {
+    async fn a_connection_drains_without_waiting_for_its_client_to_close() {
         let began = Instant::now();
         assert_eq!(ask(true, 50_000, std::future::pending()).await, LENGTH);
         assert_eq!(ask(false, 50_000, sleep(DRAIN_INTERVAL)).await, LENGTH);
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_takes_nothing_is_given_up() {
+    async fn detects_a_client_that_stops_reading() {
         let tracker = Arc::new(Tracker::default());
         let late = Instant::now().checked_sub(CHUNK_TIMEOUT).unwrap();
         let number = tracker.begin();

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_longest_idle_makes_room() {
+    async fn evicts_the_connection_that_has_been_idle_longest() {
         let idle = Arc::default();
         let [first, second, third] = std::array::from_fn(|_| Connection::new(&idle));
         let activity = [first.begin_request(), first.begin_request(), third.begin_request()];
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_new_one_has_time_for_its_request() {
+    async fn a_new_connection_is_not_evicted_before_its_first_request() {
         let idle = Arc::default();
         let new = Connection::new(&idle);
         let mut evicting = Box::pin(idle.evict());

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_ends_stands_for_nobody_on_a_connection_that_goes_on() {
+    fn a_client_certificate_expires_on_an_open_connection() {
         let ends = SystemTime::UNIX_EPOCH + Duration::from_secs(100);
         let client = ClientCertificate(Role::Client("ci".to_owned()));
         let shown = PresentedCertificate { client: client.clone(), ends };
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_carry_whom_the_certificate_of_the_client_names() {
+    async fn requests_carry_the_subject_of_the_client_certificate() {
         let _ = ratequeue_tls::cryptography().install_default();
         let folder = tempfile::tempdir().unwrap();
         let at = |name| folder.path().join(name);

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_loads_only_what_is_there() {
+    fn every_asset_of_the_dashboard_is_embedded_and_none_is_inline() {
         let page = Dist::get("index.html").unwrap();
         let text = String::from_utf8(page.data.into_owned()).unwrap();
         let loaded: Vec<_> = text

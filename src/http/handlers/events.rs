@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_brings_back_to_the_place_of_every_group() {
+    fn an_event_id_resumes_every_group() {
         let mut cursors = Cursors::default();
         let at = BTreeMap::from([("eu".to_owned(), 7), ("global".to_owned(), 3)]);
         cursors.begin(&at, &[]);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_told_with_the_place_of_each_and_of_the_other_groups() {
+    fn each_event_id_has_the_cursors_of_all_groups() {
         let mut cursors =
             Cursors(BTreeMap::from([("eu".to_owned(), (7, 0)), ("global".to_owned(), (3, 0))]));
         let event = |index, ordinal| PublishedEvent {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read_and_what_is_wrong_is_named() {
+    fn parses_filter_lists_and_rejects_invalid_ones() {
         let kinds: BTreeSet<EventType> = list(Some("granted,released")).unwrap();
         assert_eq!(
             kinds.into_iter().collect::<Vec<_>>(),

@@ -26,7 +26,7 @@ fn markdown() -> String {
 }
 
 #[test]
-fn the_page_of_the_metrics_has_the_table() {
+fn the_metrics_reference_matches_the_table() {
     let page = docs("reference/metrics.md");
     let found = fs::read_to_string(&page).unwrap();
     let (before, rest) = found.split_once(BEGIN).unwrap();
@@ -44,7 +44,7 @@ fn the_page_of_the_metrics_has_the_table() {
 }
 
 #[test]
-fn a_name_says_what_kind_it_is_and_stands_once() {
+fn metric_names_are_unique_and_follow_the_conventions() {
     let names: BTreeSet<&str> = TABLE.iter().map(|metric| metric.name).collect();
     assert_eq!(names.len(), TABLE.len());
     for metric in TABLE {
@@ -74,7 +74,7 @@ fn names_in(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn the_dashboard_and_the_alerts_use_what_there_is() {
+fn the_grafana_dashboard_and_the_alerts_use_only_existing_metrics() {
     let told: BTreeSet<String> = TABLE
         .iter()
         .flat_map(|metric| match metric.kind {

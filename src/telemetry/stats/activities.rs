@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_busiest_are_chosen_and_then_the_first_by_name() {
+    fn chooses_resources_by_activity_and_then_by_name() {
         let mut activities = Activities::default();
         for (name, times) in [("a", 0), ("b", 0), ("c", 0), ("d", 1), ("e", 5)] {
             happen(&mut activities, name, times, 0);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_listed_and_active_stays_until_another_is_far_busier() {
+    fn a_listed_resource_stays_until_another_is_far_busier() {
         let mut activities = Activities::default();
         happen(&mut activities, "m", 10, 0);
         assert_eq!(chosen(&mut activities, 1, 0), ["m"]);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn pinned_ones_are_always_chosen() {
+    fn pinned_resources_are_always_chosen() {
         let pinned = Pinned::new(vec![name("z"), name("y")]).unwrap();
         let mut activities = Activities::new(pinned);
         for (name, times) in [("a", 9), ("b", 5), ("y", 0), ("z", 1)] {
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_never_fall_and_their_sum_has_everything() {
+    fn counters_are_monotonic_and_unlisted_resources_are_summed() {
         let mut activities = Activities::default();
         let grant = |activities: &mut Activities, text: &str, times: usize| {
             happen(activities, text, times, 0);
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_had_no_room_get_series_when_others_are_deleted() {
+    fn untracked_resources_get_series_when_others_are_deleted() {
         let mut activities = Activities::default();
         let names: Vec<_> = (0..SERIES_MAX + 500).map(|n| name(&format!("n{n:04}"))).collect();
         names.iter().for_each(|name| activities.add(name, None, 0));
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn when_there_are_too_many_the_busy_ones_are_kept() {
+    fn eviction_keeps_the_busy_resources() {
         let mut activities = Activities::default();
         happen(&mut activities, "zzz", 1, 0);
         for n in 0..RESOURCES_MAX {

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_is_given_back_once_nothing_happens_any_more() {
+    fn an_idle_resource_frees_its_old_buckets() {
         let mut activity = Activity::default();
         (0..10_000).for_each(|ms| activity.waited(5, ms));
         assert!(activity.prune(5 + RECENT_S - 1), "the waits are recent still");
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn business_halves_and_is_forgotten() {
+    fn the_activity_score_decays_to_zero() {
         let mut busy = Score::default();
         (0..600).for_each(|second| busy.add(second));
         let before = busy.at(599);

@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_limits_take_the_places_of_those_that_were_corrected_long_ago() {
+    fn a_new_limit_evicts_the_least_recently_corrected() {
         let name = |n: usize| LimitName::new(&format!("l{n}")).unwrap();
         let one = |n| Corrections { refunded: vec![(name(n), 2)], debited: vec![(name(n), 1)] };
         let mut corrected = Corrected::default();

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_does_not_grow_with_what_is_recorded() {
+    fn memory_is_bounded_for_any_values() {
         let mut histogram = Histogram::default();
         (0..10_000).for_each(|n| histogram.record(n * n * n));
         assert!(histogram.buckets.len() <= 240, "{}", histogram.buckets.len());

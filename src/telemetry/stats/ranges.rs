@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_in_front() {
+    fn a_short_series_is_padded_at_the_front() {
         let row = |len, values: &[u32]| last(len, 0, values.iter().map(|value| Some(*value)));
         assert_eq!(row(3, &[1]), [None, None, Some(1)]);
         assert_eq!(row(2, &[1, 2, 3]), [Some(2), Some(3)]);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_that_comes_while_they_are_read_is_left_out() {
+    fn buckets_after_the_end_of_the_range_are_omitted() {
         let usage = |held| ResourceUsage {
             queue_depth: 0,
             queue_load: 0,

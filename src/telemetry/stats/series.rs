@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_add_up_to_coarse_buckets_and_old_ones_go() {
+    fn seconds_roll_up_into_coarse_buckets_and_old_ones_expire() {
         let mut series = Series::default();
         for second in 0..COARSE_S + 100 {
             let mut happened = Second::default();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_goes_takes_its_row_and_what_is_unknown_is_none() {
+    fn a_removed_limit_loses_its_series_and_unknown_values_are_none() {
         let mut series = Series::default();
         series.add(0, &usage(0, 1), None);
         assert_eq!(series.fine.buckets[0].wait_p99_ms(), None);
