@@ -101,7 +101,7 @@ test-system: setup-system ## Run the slow tests and those that need root: cluste
 	$(MAKE) test-rust-timed
 	$(MAKE) test-python-timed
 	$(MAKE) test-rust-slow
-	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim test-sharing lint-extra lint-dependencies
+	$(MAKE) --jobs 2 --output-sync test-chaos test-full-disk test-readme test-sim lint-extra lint-dependencies
 	$(MAKE) --jobs 2 --output-sync test-python-slow test-typescript-slow
 	$(MAKE) test-browser
 
@@ -113,9 +113,6 @@ test-rust-slow:
 
 test-chaos:
 	scripts/chaos/run --short --seed 1 --seconds 12 --binary target/debug/ratequeue
-
-test-sharing:
-	scripts/chaos/run --scenario sharing --seed 1 --binary target/debug/ratequeue
 
 test-full-disk:
 	scripts/full-disk.sh

@@ -48,6 +48,13 @@ stage() {
     "$(minutes $((SECONDS - start)))" "${cpu%[.,]*}" "$result" >"$stages_dir/$name.row"
 }
 
+# await_output NAME REGEX: waits until a background stage has printed a matching line, or has ended.
+await_output() {
+  until grep -qsE "$2" "$stages_dir/$1.log" || [ -z "$(jobs -pr)" ] || [ -e "$stages_dir/$1.row" ]; do
+    sleep 0.1
+  done
+}
+
 passed() {
   grep -qs ' ok$' "$stages_dir/$1.row"
 }

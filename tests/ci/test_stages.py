@@ -65,6 +65,23 @@ def test_a_required_stage_that_has_not_passed_ends_the_run(stages, required):
     assert (done.returncode, summary(done)) == (1, {"build": "FAILED"})
 
 
+def test_await_output_returns_while_the_stage_is_still_running(stages):
+    done = stages("""
+        mkfifo pipe
+        stage first sh -c 'sleep 0.3; touch started; echo ready; cat pipe' &
+        await_output first ^ready
+        stage second sh -c 'test -e started; status=$?; echo > pipe; exit $status'
+        finish
+    """)
+    assert summary(done) == {"first": "ok", "second": "ok"}
+
+
+@pytest.mark.parametrize("command", ["false", "sh -c 'kill -KILL $PPID'"])
+def test_await_output_returns_when_the_stage_ends_without_the_line(stages, command):
+    done = stages(f"stage first {command} & await_output first ready; stage second true; finish")
+    assert (done.returncode, summary(done)["second"]) == (1, "ok")
+
+
 def test_a_background_stage_receives_sigint(stages):
     done = stages("stage interrupted sh -c 'kill -INT $$; echo ignored' & finish")
     assert "ignored" not in done.stdout
