@@ -222,7 +222,7 @@ def fetch_wheels() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         subprocess.run([sys.executable, "-m", "venv", scratch], check=True)
         pip = [f"{scratch}/bin/python", "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
-        subprocess.run([*pip, "--dest", str(WHEELS), "-c", str(constraints), "httpx", "hatchling", "openai"], check=True)
+        subprocess.run([*pip, "--dest", str(WHEELS), "-c", str(constraints), str(constraints.parent), "hatchling", "openai"], check=True)
     done.write_text(wanted)
 
 
