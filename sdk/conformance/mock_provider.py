@@ -14,7 +14,7 @@ a test can show where the two differ.
 
 "charges" lists what each admitted request was charged, as {"at", "requests", "tokens", "input", "output"}, with times
 in seconds since the account's first request. Its "produced" has the part that was charged after arrival, as
-[time, output tokens]. "last" is the latest request as {"method", "target", "headers", "body"}.
+[time, output tokens]. "last" is the latest request as {"method", "target", "headers", "body", "sha256"}.
 A request for an absolute URL is served like any other and counted as "proxied"; nothing is ever forwarded.
 """
 
@@ -22,8 +22,10 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import base64
 import contextlib
 import gzip
+import hashlib
 import json
 import time
 from typing import Any
@@ -63,8 +65,9 @@ class Connection:
                 first, *lines = (await self._reader.readuntil(b"\r\n\r\n")).decode("latin-1").strip().split("\r\n")
                 method, target, _ = first.split()
                 headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
-                body = (await self._read_body(headers)).decode(errors="replace")
-                await self._route({"method": method, "target": target, "headers": headers, "body": body})
+                body = await self._read_body(headers)
+                content = {"body": body.decode(errors="replace"), "sha256": hashlib.sha256(body).hexdigest()}
+                await self._route({"method": method, "target": target, "headers": headers, **content})
                 await self._writer.drain()
 
     async def _read_body(self, headers: dict[str, str]) -> bytes:
@@ -99,8 +102,7 @@ class Connection:
         account.counts["proxied"] += not request["target"].startswith("/")
         account.counts["last"] = request
         if account.settings.script:
-            reply = account.settings.script.pop(0)
-            return self._send(reply["status"], reply.get("headers", {}), reply.get("body", ""), account.settings.gzip)
+            return await self._play(account.settings.script.pop(0), account.settings.gzip)
         provider = provider_of(path)
         if provider is None or request["method"] != "POST":
             return self._list(account, rest)
@@ -113,6 +115,22 @@ class Connection:
             return await self._generate(account, provider, body, bool(body.get("stream")) or ":stream" in path)
         finally:
             account.counts["active"] -= 1
+
+    async def _play(self, reply: Json, compress: bool) -> None:
+        """Send one entry of a script."""
+        if "chunks" not in reply and "end" not in reply:
+            return self._send(reply["status"], reply.get("headers", {}), reply.get("body", ""), compress)
+        if "status" in reply:
+            self._send_head(reply["status"], {**reply.get("headers", {}), "transfer-encoding": "chunked"})
+        for chunk in reply.get("chunks", ()):
+            data = base64.b64decode(chunk["base64"]) if "base64" in chunk else chunk["text"].encode()
+            self._send_chunk(data * chunk.get("times", 1))
+            await self._writer.drain()
+        if "end" not in reply:
+            return self._send_chunk("")
+        if reply["end"] == "hang":
+            await self._reader.read()
+        raise ConnectionAbortedError
 
     def _control(self, request: Json, name: str) -> None:
         if request["method"] == "PUT":
@@ -156,8 +174,8 @@ class Connection:
         self._send_chunk(parts[-1])
         return self._send_chunk("")
 
-    def _send_chunk(self, text: str) -> None:
-        data = text.encode()
+    def _send_chunk(self, part: str | bytes) -> None:
+        data = part.encode() if isinstance(part, str) else part
         self._writer.write(b"%x\r\n%s\r\n" % (len(data), data))
 
 

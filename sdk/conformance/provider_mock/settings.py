@@ -66,7 +66,11 @@ class Settings:
     reject_after_s: float | None = None
     """From this many seconds after the first request, respond with 429 and a Retry-After of one second."""
     script: list[Json] = field(default_factory=list)
-    """Responses for the next requests, which charge nothing: {"status", "headers", "body": JSON or text}."""
+    """Responses for the next requests, which charge nothing: {"status", "headers", "body": JSON or text}.
+
+    In place of "body", "chunks" lists the parts of a chunked body as {"text" or "base64", "times"}. With "end", the response
+    stops there, or before its head if it has no "status": "cut" closes the connection, and "hang" leaves it open.
+    """
 
     output: int | None = None
     """Output tokens of every response. Default: 100 to max_tokens, or for streams log-normal with a mean of 400."""

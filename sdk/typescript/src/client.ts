@@ -8,6 +8,8 @@ import { type Fetch, type FetchOptions, type Layer, limitedFetch } from "./fetch
 import { Holder, holders } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
+import type { Memory } from "./pool.js";
+import { Recent } from "./recent.js";
 import { BackgroundReleases } from "./releases.js";
 import { Reports } from "./reports.js";
 import { ResourceCache } from "./resource-cache.js";
@@ -37,6 +39,7 @@ export class RateQueue implements AsyncDisposable {
   readonly #cache: ResourceCache;
   readonly #fallback: Fallback;
   readonly #estimator: Estimator;
+  readonly #deployments = new Recent<Memory>();
   readonly #reports: Reports;
   readonly #releases: BackgroundReleases;
   readonly #polls = new LongPolls();
@@ -92,7 +95,8 @@ export class RateQueue implements AsyncDisposable {
    * provider's rate limits. `{model}` in the resource name is filled from the request body.
    *
    * Given deployments by resource name, it sends each request to the first that is free, and moves
-   * on to another after a 408, 429, 5xx or connection error.
+   * on to another after a 401 to 404, 408, 429, 5xx or connection error. A deployment that fails twice
+   * in a row comes last until a probe succeeds.
    */
   fetch(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions = {}): Fetch {
     const layer = this.#layer(resource, options);
@@ -125,7 +129,13 @@ export class RateQueue implements AsyncDisposable {
 
   #layer(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions): Layer {
     const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
-    const context = { acquire, cluster: this.#cluster, cache: this.#cache, estimator: this.#estimator };
+    const context = {
+      acquire,
+      cluster: this.#cluster,
+      cache: this.#cache,
+      estimator: this.#estimator,
+      deployments: this.#deployments,
+    };
     return limitedFetch(context, resource, options);
   }
 

@@ -1,5 +1,6 @@
 /** Several deployments of one API, and the rewriting of a request from one to another. */
 
+import { PROVIDERS } from "./data.generated.js";
 import { ConfigurationError } from "./errors.js";
 import { checkOptions, checkTarget, isObject } from "./validate.js";
 
@@ -13,6 +14,21 @@ export interface Deployment {
 /** Headers that identify an account, and so never go to another deployment. */
 const ACCOUNT_HEADERS =
   "authorization cookie api-key x-api-key x-goog-api-key openai-organization openai-project".split(" ");
+
+/** No list can name every credential, so isolation lets only these headers and parameters through. */
+const SHARED = {
+  header: new RegExp(`^(${PROVIDERS.pools.shared_headers})$`, "i"),
+  parameter: new RegExp(`^(${PROVIDERS.pools.shared_parameters})$`, "i"),
+};
+const CREDENTIAL = new RegExp(PROVIDERS.pools.credentials, "i");
+
+/** A request after its rewriting. */
+interface Adopted {
+  url: URL;
+  headers: Headers;
+  /** Descriptions of the likely credentials that it takes to another origin. */
+  exposed: string[];
+}
 
 /** @internal */
 export class Member {
@@ -50,7 +66,7 @@ export class Member {
   }
 
   /** Rewrites a request that was addressed to `source` for this deployment. */
-  adopt(source: Member, url: URL, given: Headers): { url: URL; headers: Headers } {
+  adopt(source: Member, url: URL, given: Headers, isolate = false): Adopted {
     const target = new URL(
       this.#base.origin + this.#path + url.pathname.slice(source.#path.length) + url.search,
     );
@@ -59,9 +75,21 @@ export class Member {
       for (const name of [...ACCOUNT_HEADERS, "host", ...source.#headers.keys()]) headers.delete(name);
       for (const name of ["key", ...source.#base.searchParams.keys()]) target.searchParams.delete(name);
     }
+    const exposed: string[] = [];
+    const screen = (kind: keyof typeof SHARED, fields: Headers | URLSearchParams, own: typeof fields) => {
+      for (const name of [...fields.keys()]) {
+        if (SHARED[kind].test(name) || own.has(name)) continue;
+        if (isolate) fields.delete(name);
+        else if (CREDENTIAL.test(name)) exposed.push(`${kind} ${JSON.stringify(name)}`);
+      }
+    };
+    if (source.#base.origin !== this.#base.origin) {
+      screen("header", headers, this.#headers);
+      screen("parameter", target.searchParams, this.#base.searchParams);
+    }
     for (const [name, value] of this.#headers) headers.set(name, value);
     for (const [name, value] of this.#base.searchParams) target.searchParams.set(name, value);
-    return { url: target, headers };
+    return { url: target, headers, exposed };
   }
 }
 

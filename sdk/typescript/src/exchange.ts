@@ -64,6 +64,11 @@ export class Exchange {
     return result;
   }
 
+  /** True if the response has paused the resource. */
+  get isThrottled(): boolean {
+    return this.#attempt.outcome === "throttled";
+  }
+
   get #view() {
     return this.context.cache.known(this.lease.resource);
   }

@@ -11,8 +11,9 @@ import {
   Rejected,
   Unavailable,
 } from "./errors.js";
-import { type Context, type Job, type Route, run } from "./job.js";
+import { type Context, type Route, run } from "./job.js";
 import { marksOf, sendMarked } from "./marks.js";
+import { Choice, runPool } from "./pool.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
 import { detect, errorBody, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint } from "./providers/request.js";
@@ -28,10 +29,12 @@ export interface FetchOptions extends Omit<AcquireOptions, "load" | "idempotency
   load?: Load | ((request: { method: string; url: URL; body: unknown }) => Load) | undefined;
   /** Sends the request. Default: the global `fetch`. */
   fetch?: Fetch | undefined;
+  /** In a pool, sends only protocol and tracing headers to another origin, and none of the SDK's own query. */
+  isolate?: boolean | undefined;
 }
 
 const OPTIONS =
-  "provider load fetch priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(
+  "provider load fetch isolate priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(
     " ",
   );
 const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane"];
@@ -43,12 +46,12 @@ export type Layer = (inner: Fetch, ...request: Parameters<Fetch>) => Promise<Res
 export function limitedFetch(
   context: Context,
   target: string | Readonly<Record<string, Deployment>>,
-  options: FetchOptions,
+  settings: FetchOptions,
 ): Layer {
-  checkOptions(options, OPTIONS);
+  checkOptions(settings, OPTIONS);
   const members = isObject(target) ? membersOf(target) : [];
   const templates = isObject(target) ? Object.keys(target) : [checkTemplate(target)];
-  const { provider: name, load: customLoad, fetch: customFetch, ...acquireOptions } = options;
+  const { provider: name, load: customLoad, fetch: customFetch, isolate, ...acquireOptions } = settings;
   const fixedProvider = name === undefined ? undefined : providerNamed(name);
   const needsModel = templates.some((template) => template.includes("{model}"));
 
@@ -88,25 +91,26 @@ export function limitedFetch(
     const model = needsModel ? endpoint.model(body) : undefined;
     if (needsModel && !model) return send(input, init);
 
-    const fill = (template = "") => template.replaceAll("{model}", () => model?.name ?? "");
+    const fill = (template = "", name = model?.name ?? "") => template.replaceAll("{model}", () => name);
     const route = (
-      template: string | undefined,
+      resource: string,
       endpoint: Endpoint,
       to: Parameters<Fetch>[0],
       toInit: RequestInit,
     ): Route => ({
-      resource: fill(template),
+      resource,
       endpoint,
       prompt: endpoint.prompt(body),
-      send: () => send(to, toInit, fill(template)),
+      send: () => send(to, toInit, resource),
     });
     const load = typeof customLoad === "function" ? customLoad({ method, url, body: body.json }) : customLoad;
     const signal = given.signal ?? request?.signal;
-    const job: Job = { routes: [], options: { ...acquireOptions, load, signal } };
+    const options: AcquireOptions = { ...acquireOptions, load, signal };
+    let routes: Route[] = [];
+    let choices: Choice[] = [];
 
     const reject = (error: unknown) => {
-      const isMissing =
-        error instanceof NotFound || job.routes.some(({ resource }) => !isResourceName(resource));
+      const isMissing = error instanceof NotFound || routes.some(({ resource }) => !isResourceName(resource));
       if (model?.optional && isMissing) {
         const message = `a request's model has no resource ${templates.join(", ")}, so it is not limited`;
         context.cluster.warnOnce(`${message}: ${messageOf(error)}`, message);
@@ -118,26 +122,38 @@ export function limitedFetch(
     };
     try {
       if (priority != null && !/^\d$/.test(priority)) throw invalid("RateQueue-Priority", priority, "0 to 9");
-      if (priority) job.options.priority = Number(priority);
-      if (lane) job.options.lane = lane;
+      if (priority) options.priority = Number(priority);
+      if (lane) options.lane = lane;
       const source = members.length > 0 ? addressed(members, url) : undefined;
       if (source) init.headers = source.adopt(source, url, headers).headers;
       if (!source || !endpoint.kind) {
         // A request that generates nothing may refer to a file or a batch of its deployment.
-        job.routes = [route(source?.template ?? templates[0], endpoint, input, init)];
+        routes = [route(fill(source?.template ?? templates[0]), endpoint, input, init)];
       } else {
         const repeatable = { ...init, method, body: init.body ?? body.text ?? null, signal: signal ?? null };
-        job.routes = members.map((member) => {
-          const moved = member.adopt(source, url, headers);
-          const movedInit = { ...repeatable, headers: moved.headers };
-          return route(member.template, endpointOf(moved.url), moved.url.href, movedInit);
+        choices = members.map((member) => {
+          const moved = member.adopt(source, url, headers, isolate);
+          for (const field of moved.exposed) {
+            const message = `the ${field} also goes to ${member.template}, at another origin. Pass isolate: true to prevent that.`;
+            context.cluster.warnOnce(message, `exposed ${field}`);
+          }
+          const there = endpointOf(moved.url);
+          const named = (name: string) =>
+            route(name, there, moved.url.href, { ...repeatable, headers: moved.headers });
+          const bySource = named(fill(member.template));
+          const ownName = fill(member.template, there.model(body)?.name);
+          return new Choice(context, bySource, ownName === bySource.resource ? bySource : named(ownName));
         });
+        routes = choices.map((choice) => choice.route);
       }
     } catch (error) {
       return reject(error);
     }
-    const isLeased = ({ resource }: Route) => leaseMarks(resource).some((mark) => outer.includes(mark));
-    return job.routes.find(isLeased)?.send() ?? run(context, job, reject);
+    const leased = routes.find(({ resource }) => leaseMarks(resource).some((mark) => outer.includes(mark)));
+    if (leased) return leased.send();
+    if (choices.length === 0) return run(context, routes[0] as Route, options, reject);
+    const mayProbe = !Number(headers.get("x-stainless-retry-count"));
+    return runPool(context, { choices, options, mayProbe }, reject);
   };
   return layer;
 }

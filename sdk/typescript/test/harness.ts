@@ -136,7 +136,7 @@ export async function serve(t: TestContext, listener: RequestListener): Promise<
 interface Counts {
   requests: number;
   active: number;
-  last: { target: string; headers: Record<string, string>; body: string };
+  last: { target: string; headers: Record<string, string>; body: string; sha256: string };
 }
 
 export async function startProvider() {

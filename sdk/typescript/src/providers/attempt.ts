@@ -117,6 +117,11 @@ export class Attempt {
     return { used: isEmpty ? {} : used, feedback: { ...this.#result, ...observations(this.#quotas, view) } };
   }
 
+  /** Known after `finish`. Undefined stands for `ok`. */
+  get outcome(): Feedback["outcome"] {
+    return this.#result.outcome;
+  }
+
   /** True if a complete, successful response should have had usage. */
   get lacksUsage(): boolean {
     const { meter, plan } = this;

@@ -51,11 +51,13 @@ class ProviderRequest:
         self.has_prompt = self.generates or self._is(self.format.get("embed", ()))
         self.may_have_usage = self._post and bool(self.format) and not self._is(data()["usage"]["not_after"])
 
-    def at(self, profile: Profile, url: str) -> ProviderRequest:
+    def at(self, profile: Profile, url: str, own_model: bool = False) -> ProviderRequest:
         """Returns this request, which :attr:`has_prompt`, for another deployment of the same API."""
         prompt = self.prompt  # Measured once for all deployments.
         other = copy.copy(self)
         other.profile, other.host, other.prompt = profile, urlsplit(url).hostname, prompt
+        if own_model:
+            other.model = self._model_at(unquote(urlsplit(url).path)) or self.model
         return other
 
     def _is(self, suffixes: Iterable[str]) -> bool:
@@ -73,11 +75,12 @@ class ProviderRequest:
 
     @functools.cached_property
     def model(self) -> Optional[Model]:
-        if not self._post:
-            return None
+        return self._model_at(self._path) if self._post else None
+
+    def _model_at(self, path: str) -> Optional[Model]:
         rules, skipped = data()["estimate"], False
         for prefix in rules["model_after"]:
-            if found := re.search(re.escape(prefix) + "([^/:]+)", self._path):
+            if found := re.search(re.escape(prefix) + "([^/:]+)", path):
                 if prefix != "/models/" or found[1] not in rules["not_models"]:
                     return Model(found[1])
                 skipped = True

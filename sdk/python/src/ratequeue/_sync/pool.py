@@ -5,20 +5,23 @@ from __future__ import annotations
 
 import copy
 import random
+from collections.abc import Mapping, Sequence
 from typing import Any, Optional
 
 from .._core.effects import Flow, Sleep
 from .._wrap import context, sdk_errors
-from .._wrap.deployments import Deployments
+from .._wrap.deployments import Candidate, Deployments, preferred
 from .._wrap.policy import Attempt
-from ..errors import LoadTooLarge, QueueFull, RateQueueError, Rejected, WaitTimeout
+from ..errors import LoadTooLarge, NotFound, QueueFull, RateQueueError, Rejected, WaitTimeout
 from . import attempts
 from .client import Client
 from .functions import shared
+from .lease import Lease
 
 BACKOFF_MIN = 0.5
 BACKOFF_MAX = 8.0
 """Range of the seconds between two rounds, as between the retries of the SDKs."""
+_NOT_GRANTED = (Rejected, WaitTimeout, QueueFull, LoadTooLarge)
 
 
 class Router:
@@ -37,7 +40,7 @@ class Router:
             options = deployments.first._copy_and_prepare(options)
         plan = deployments.plan(options)
         if plan is None:
-            return deployments.first.request(cast_to, options, **arguments)
+            return deployments.members[0].request(cast_to, options, **arguments)
 
         once = copy.copy(options)
         once.max_retries = 0
@@ -56,38 +59,107 @@ class Router:
 
     def _round(self, client: Client, plan: Attempt, cast_to: Any, options: Any, arguments: dict[str, Any]) -> Any:
         deployments = self._deployments
-        untried = deployments.candidates(plan)
+        untried = [Candidate(client._core, member, plan, options.url) for member in deployments.members]
+        settings = plan.options
         failure: Optional[Exception] = None
         while True:
+            may_retry = deployments.is_retryable(failure)
             try:
-                settings = plan.options if failure is None else deployments.failover_options(plan)
-                attempt, lease = attempts.acquire_any(client, list(untried), settings)
+                candidate, lease = _acquire(client, untried, settings, last_resort=not may_retry)
             except RateQueueError as error:
-                if failure is not None and isinstance(error, (Rejected, WaitTimeout, QueueFull, LoadTooLarge)):
+                if failure is not None and may_retry and isinstance(error, _NOT_GRANTED):
                     raise failure from None
                 sdk_errors.adopt(error, deployments.package)
                 raise
 
-            member = untried.pop(attempt)
-            handed = [(attempt, lease)]
-            token = context.handed.set(handed)
-            try:
-                return member.client.request(cast_to, copy.copy(options), **arguments)
-            except Exception as error:
-                if not untried or not deployments.is_retryable(error):
-                    raise
-                failure = error
-            finally:
-                context.handed.reset(token)
-                if handed:
-                    # The SDK failed before it sent the request.
-                    handed.clear()
-                    lease.feedback(outcome="failed", used=lease._state.request.nothing_used, defer=True)
-                    lease.release()
+            untried.remove(candidate)
+            result, error_here = self._send(candidate, lease, cast_to, options, arguments)
+            if error_here is None:
+                return result
+            # One deployment's revoked key must not hide an error that a retry may overcome.
+            if deployments.is_retryable(error_here) or not may_retry:
+                failure = error_here
+            if deployments.is_retryable(error_here) and not candidate.health.is_down:
+                settings = deployments.failover_options(plan)
+            # Waiting out a pause is better than trying a deployment that is down.
+            if not untried or (candidate.attempt.throttled and all(each.health.is_down for each in untried)):
+                raise failure or error_here
+
+    def _send(
+        self, candidate: Candidate, lease: Lease, cast_to: Any, options: Any, arguments: dict[str, Any]
+    ) -> tuple[Any, Optional[Exception]]:
+        """Returns the result, or an error that concerns the deployment. Raises an error that concerns the request."""
+        deployments, member = self._deployments, candidate.member
+        handed = [(candidate.attempt, lease)]
+        token = context.handed.set(handed)
+        try:
+            result = member.request(cast_to, deployments.options_for(member, options), **arguments)
+        except Exception as error:
+            # An error before the request was sent is most likely from the member's source of credentials.
+            moves_on = bool(handed) or deployments.concerns_deployment(error)
+            if moves_on and not candidate.attempt.throttled:
+                candidate.record_failure(error)
+            else:
+                candidate.health.record_success()
+            if not moves_on:
+                raise
+            return None, error
+        except BaseException as error:
+            # The application's own deadline may be shorter than the SDK's timeout.
+            candidate.record_failure(error)
+            raise
+        finally:
+            context.handed.reset(token)
+            if handed:
+                handed.clear()
+                lease.feedback(outcome="failed", used=lease._state.request.nothing_used, defer=True)
+                lease.release()
+        candidate.health.record_success()
+        return result, None
 
     def close(self) -> None:
-        for member in self._deployments.members.values():
-            member.client.close()
+        for member in self._deployments.members:
+            member.close()
+
+
+def _acquire(
+    client: Client, untried: Sequence[Candidate], settings: Mapping[str, Any], last_resort: bool
+) -> tuple[Candidate, Lease]:
+    """Acquires a deployment that is up. As a ``last_resort``, when none of those grants, takes a free one that is down."""
+    chosen, winner = preferred(untried, client._core.clock()), None
+    try:
+        winner, lease = _acquire_named(client, chosen, settings)
+    except _NOT_GRANTED as error:
+        others = [each for each in untried if each not in chosen]
+        if not (others and last_resort):
+            raise
+        try:
+            winner, lease = _acquire_named(client, others, {**settings, "timeout": 0})
+        except _NOT_GRANTED:
+            raise error from None
+    finally:
+        for each in chosen:
+            if each.is_probe and each is not winner:
+                each.health.cancel_probe()
+    return winner, lease
+
+
+def _acquire_named(
+    client: Client, candidates: Sequence[Candidate], settings: Mapping[str, Any]
+) -> tuple[Candidate, Lease]:
+    """Acquires any of the candidates. One whose resource does not exist gets its other name."""
+    try:
+        attempt, lease = attempts.acquire_any(client, [each.attempt for each in candidates], settings)
+    except NotFound:
+        renamed = False
+        for each in candidates:
+            if each.has_other_name and client._resource(each.attempt.resource, fresh=True) is None:
+                each.use_other_name()
+                renamed = True
+        if not renamed:
+            raise
+        attempt, lease = attempts.acquire_any(client, [each.attempt for each in candidates], settings)
+    return next(each for each in candidates if each.attempt is attempt), lease
 
 
 def _sleep(seconds: float) -> Flow[None]:

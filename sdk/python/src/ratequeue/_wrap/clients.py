@@ -74,18 +74,20 @@ def wrap_pool(
     provider: Optional[str] = None,
     load: Union[Load, Callable[[Any], Load], None] = None,
     client: Union[Client, AsyncClient, None] = None,
+    isolate: bool = False,
     **options: Unpack[_limited.SharedOptions],
 ) -> T:
     """Returns a client that sends each request through whichever of several deployments is free first.
 
-        client = ratequeue.wrap_pool({"azure-east": AzureOpenAI(...), "azure-west": AzureOpenAI(...), "openai": OpenAI()})
+        client = ratequeue.wrap_pool({"azure": AzureOpenAI(...), "openai": OpenAI()}, isolate=True)
 
     ``targets``: up to 16 clients by resource name, in order of preference. All are of ``openai`` or all of ``anthropic``, and
-    all blocking or all async. The result has the type of the first. The other arguments are those of :func:`wrap`.
+    all blocking or all async. The result has the type of the first. ``isolate``: keeps the credentials, headers and query
+    parameters that are given to the pool at the first client's origin. The other arguments are those of :func:`wrap`.
 
-    After a 408, 429, 5xx or connection error, a request moves to a deployment that it has not tried. When none is left, or none
-    grants a lease within a minute, it starts over, up to ``max_retries`` times. A retryable 429 also pauses that resource for
-    all clients. Only requests that generate or embed are pooled; the others, such as files and batches, use the first client.
+    After a 401 to 404, 408, 429, 5xx or connection error, a request moves to a deployment that it has not tried. When none is
+    left it starts over, up to ``max_retries`` times. A deployment that fails twice in a row comes last until a probe succeeds.
+    Only requests that generate or embed are pooled; the others, such as files and batches, use the first client.
 
     Raises :class:`ConfigurationError` for unsupported clients or an invalid argument.
     """
@@ -112,24 +114,28 @@ def wrap_pool(
         )
     package, limit, make_router = kinds[0]
 
-    def pool(originals: Mapping[str, Any]) -> Any:
-        policies = {name: Policy("wrap_pool", name, load, provider, client, options) for name in originals}
-        members = {}
-        for name, policy in policies.items():
-            policy.pooled = True
-            limited = limit(originals[name], policy)
-            members[name] = Member(limited, policy.provider(str(limited.base_url)))
-        first = next(iter(originals))
-        router: Any = make_router(Deployments(package, policies[first], members))
+    policies = {name: Policy("wrap_pool", name, load, provider, client, options) for name in targets}
+    for policy in policies.values():
+        policy.pooled = True
 
-        front = limit(originals[first], policies[first])
+    def pool(clients: Mapping[str, Any]) -> Any:
+        members = [Member(name, each, policies[name].provider(str(each.base_url))) for name, each in clients.items()]
+        deployments = Deployments(package, policies[members[0].name], members, isolate)
+        router: Any = make_router(deployments)
+        copies = {name: each.copy for name, each in clients.items()}
+
+        def copy_member(member: Member, changes: Mapping[str, Any]) -> Any:
+            return _keep_azure_urls(copies[member.name](**deployments.changes_for(member, changes)), member.client)
+
+        # The pool is the first member's client, so that assigning an attribute such as api_key has its effect there.
+        front = deployments.first
         front.request, front.close = router.request, router.close
         front.copy = front.with_options = lambda **changes: pool(
-            {name: _sdk_copy(original, **changes) for name, original in originals.items()}
+            {member.name: copy_member(member, changes) for member in members}
         )
         return front
 
-    pooled: T = pool(dict(targets))
+    pooled: T = pool({name: limit(target, policies[name]) for name, target in targets.items()})
     return pooled
 
 
@@ -197,7 +203,8 @@ def _limit_requests(original: Any, policy: Policy) -> Any:
 
 def _limit_openai(original: Any, policy: Policy) -> Any:
     policy.sdk = "azure" if _is_instance(original, "openai", ("AzureOpenAI", "AsyncAzureOpenAI")) else "openai"
-    return _limit_copies(_sdk_copy(original, http_client=_limit_httpx(original._client, policy)), policy)
+    limited = original.copy(http_client=_limit_httpx(original._client, policy))
+    return _limit_copies(_keep_azure_urls(limited, original), policy)
 
 
 def _limit_copies(limited: Any, policy: Policy) -> Any:
@@ -206,7 +213,9 @@ def _limit_copies(limited: Any, policy: Policy) -> Any:
 
     def limited_copy(**changes: Any) -> Any:
         http = changes.get("http_client")
-        if http is not None and policy not in getattr(http, "_ratequeue_policies", ()):
+        applied = getattr(http, "_ratequeue_policies", ())
+        # A pool already holds its lease, so its policy must come before any that would acquire the same resource.
+        if http is not None and policy not in (applied[:1] if policy.pooled else applied):
             changes["http_client"] = _limit_httpx(http, policy)
         return _limit_copies(plain_copy(**changes), policy)
 
@@ -214,8 +223,7 @@ def _limit_copies(limited: Any, policy: Policy) -> Any:
     return limited
 
 
-def _sdk_copy(original: Any, **changes: Any) -> Any:
-    clone = original.copy(**changes)
+def _keep_azure_urls(clone: Any, original: Any) -> Any:
     # The SDK's copy() forgets these, and would then build other URLs for Azure.
     for name in ("_azure_deployment", "_azure_endpoint"):
         if hasattr(original, name):

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import sys
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Optional
 
 from .._core.durations import seconds
-from . import httpx_like
+from .._core.flows import Core
+from .._core.log import log, warn_once
+from .._providers.profiles import data
+from . import httpx_like, isolation
+from .health import Health
 from .policy import Attempt, Policy
 
 FAILOVER_WAIT = 60.0
@@ -18,23 +23,86 @@ FAILOVER_WAIT = 60.0
 
 @dataclass(frozen=True)
 class Member:
+    name: str
+    """The resource, which may contain ``{model}``."""
     client: Any
     """A wrapped SDK client."""
     provider: str
 
+    def request(self, *args: Any, **kwargs: Any) -> Any:
+        """Calls the SDK's own method. The first member's client is the pool, whose ``request`` is the router's."""
+        return type(self.client).request(self.client, *args, **kwargs)
+
+    def close(self) -> Any:
+        return type(self.client).close(self.client)
+
+
+@dataclass
+class _Memory:
+    """The facts that a RateQueue client retains about one deployment and model."""
+
+    health: Health = field(default_factory=Health)
+    uses_own_model: bool = False
+
+
+class Candidate:
+    """A deployment that one request may go to.
+
+    ``{model}`` is the model of the first member's request. If that resource does not exist, it is the model of this member's
+    own request, which differs when one of the two is an Azure deployment.
+    """
+
+    def __init__(self, core: Core, member: Member, plan: Attempt, path: str) -> None:
+        url = str(member.client._prepare_url(path))
+        self.member = member
+        self.is_probe = False
+        self._clock = core.clock
+        self._by_first = plan.on(member.name, member.provider, url)
+        self._by_own = plan.on(member.name, member.provider, url, own_model=True)
+        self._memory = core.learned(f"{self._by_first.resource} {member.client.base_url}", _Memory)
+        self.health = self._memory.health
+        self.attempt = self._by_own if self._memory.uses_own_model else self._by_first
+
+    @property
+    def has_other_name(self) -> bool:
+        return self._by_own.resource != self._by_first.resource
+
+    def use_other_name(self) -> None:
+        self._memory.uses_own_model = self.attempt is self._by_first
+        self.attempt = self._by_own if self._memory.uses_own_model else self._by_first
+
+    def record_failure(self, error: BaseException) -> None:
+        # The text of an error may quote a key.
+        status = getattr(error, "status_code", None)
+        cause, resource = type(error).__name__ if status is None else f"status {status}", self.attempt.resource
+        if self.health.record_failure(self._clock(), self.is_probe):
+            log.warning("deployment %s keeps failing (%s), so it comes last until a probe succeeds", resource, cause)
+        elif isinstance(error, Exception):
+            warn_once(("deployment", resource, cause), "deployment %s failed (%s)", resource, cause)
+
+
+def preferred(candidates: Sequence[Candidate], now: float) -> list[Candidate]:
+    """Returns the candidates that are up or due for a probe, or all of them if none is up."""
+    for each in candidates:
+        each.is_probe = each.health.claim_probe(now)
+    if all(each.health.is_down for each in candidates):
+        return list(candidates)
+    return [each for each in candidates if each.is_probe or not each.health.is_down]
+
 
 @dataclass(frozen=True)
 class Deployments:
-    """Wrapped clients of one SDK by resource name, in order of preference."""
+    """Wrapped clients of one SDK, in order of preference."""
 
     package: str
     policy: Policy
     """The policy of the first member, whose settings apply to all."""
-    members: Mapping[str, Member]
+    members: Sequence[Member]
+    isolate: bool
 
     @property
     def first(self) -> Any:
-        return next(iter(self.members.values())).client
+        return self.members[0].client
 
     def plan(self, options: Any) -> Optional[Attempt]:
         """Plans a request from the SDK's options. Returns None if it generates nothing, and so stays with the first member."""
@@ -50,17 +118,37 @@ class Deployments:
         plan = httpx_like.attempt(self.policy, request)
         return plan if plan is not None and plan.has_prompt else None
 
-    def candidates(self, plan: Attempt) -> dict[Attempt, Member]:
-        members = self.members.items()
-        return {plan.on(name, member.provider, str(member.client.base_url)): member for name, member in members}
+    def options_for(self, member: Member, options: Any) -> Any:
+        """Returns a copy of the SDK's options of a request, for one member."""
+        options = copy.copy(options)
+        if self._is_foreign(member):
+            if options.headers:
+                options.headers = isolation.fields(options.headers, "header", member.name, self.isolate)
+            if options.params:
+                options.params = isolation.fields(options.params, "parameter", member.name, self.isolate)
+        return options
+
+    def changes_for(self, member: Member, changes: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Returns the arguments of the pool's ``with_options`` for one member."""
+        return isolation.settings(changes, member.name, self.isolate) if self._is_foreign(member) else changes
+
+    def _is_foreign(self, member: Member) -> bool:
+        own, first = member.client.base_url, self.first.base_url
+        return (own.scheme, own.host, own.port) != (first.scheme, first.host, first.port)
 
     def failover_options(self, plan: Attempt) -> dict[str, Any]:
         timeout = plan.options.get("timeout")
         return {**plan.options, "timeout": FAILOVER_WAIT if timeout is None else min(seconds(timeout), FAILOVER_WAIT)}
 
-    def is_retryable(self, error: Exception) -> bool:
-        """Returns True for an error of the SDK that another deployment may not have."""
+    def is_retryable(self, error: Optional[BaseException]) -> bool:
+        """Returns True for an error of the SDK that may not recur, even at the same deployment."""
         sdk = sys.modules[self.package]
         if isinstance(error, sdk.APIStatusError):
-            return bool(error.status_code in (408, 429) or error.status_code >= 500)
+            return bool(error.status_code in data()["pools"]["retryable"] or error.status_code >= 500)
         return isinstance(error, sdk.APIConnectionError)
+
+    def concerns_deployment(self, error: Exception) -> bool:
+        """Returns True for an error of the SDK that another deployment may not have."""
+        is_status = isinstance(error, sys.modules[self.package].APIStatusError)
+        status = getattr(error, "status_code", None) if is_status else None
+        return self.is_retryable(error) or status in data()["pools"]["misconfigured"]

@@ -150,14 +150,16 @@ class Attempt:
         self.estimated = load is None
         self.capped = False
         self.finished = False
+        self.throttled = False
+        """True if the response has paused the resource."""
 
     def again(self) -> Attempt:
         """Returns the next attempt of the same request."""
         return Attempt(self._request, self.resource, self._given, self.options)
 
-    def on(self, resource: str, provider: str, url: str) -> Attempt:
-        """Returns an attempt of the same request at a deployment of a pool."""
-        request = self._request.at(profiles.named(provider), url)
+    def on(self, resource: str, provider: str, url: str, own_model: bool = False) -> Attempt:
+        """Returns an attempt of the same request at a deployment of a pool. ``own_model`` looks for the model in ``url``."""
+        request = self._request.at(profiles.named(provider), url, own_model)
         return Attempt(request, resource, self._given, self.options, pooled=True)
 
     def estimates(self, core: Core) -> Estimates:
@@ -198,6 +200,7 @@ class Attempt:
             return
         self.finished = True
         feedback = self.exchange.finish(ending)
+        self.throttled = feedback.outcome == "throttled"
         try:
             if feedback.used is not None:
                 check_load("used", feedback.used)

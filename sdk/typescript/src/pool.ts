@@ -1,0 +1,182 @@
+/** One request in a pool: chooses among the deployments, and moves on when one of them fails. */
+
+import { PROVIDERS } from "./data.generated.js";
+import { Blocked, LoadTooLarge, NotFound } from "./errors.js";
+import { Health } from "./health.js";
+import { acquire, type Context, exchangeOf, type Granted, type Reject, type Route } from "./job.js";
+import { now } from "./time.js";
+import type { AcquireOptions } from "./types.js";
+import { checkDuration } from "./validate.js";
+
+/** Time that a request waits for the other deployments. They may be paused, and the one that failed may recover. */
+const FAILOVER_WAIT_MS = 60_000;
+
+/** The facts that a client retains about one deployment and model. */
+export interface Memory {
+  health: Health;
+  usesOwnModel: boolean;
+}
+
+/**
+ * A deployment that one request may go to. `{model}` is the model of the SDK's request. If that
+ * resource does not exist, it is the model of the rewritten request, which differs when one of the
+ * two names an Azure deployment.
+ */
+export class Choice {
+  route: Route;
+  isProbe = false;
+  readonly #memory: Memory;
+
+  constructor(
+    context: Context,
+    private readonly bySource: Route,
+    private readonly byOwn: Route,
+  ) {
+    const key = `${bySource.resource} ${bySource.endpoint.url.origin}`;
+    this.#memory = context.deployments.get(key) ?? { health: new Health(), usesOwnModel: false };
+    context.deployments.set(key, this.#memory);
+    this.route = this.#memory.usesOwnModel ? byOwn : bySource;
+  }
+
+  get health(): Health {
+    return this.#memory.health;
+  }
+
+  get hasOtherName(): boolean {
+    return this.byOwn.resource !== this.bySource.resource;
+  }
+
+  useOtherName(): void {
+    this.#memory.usesOwnModel = this.route === this.bySource;
+    this.route = this.#memory.usesOwnModel ? this.byOwn : this.bySource;
+  }
+}
+
+export interface PoolJob {
+  choices: Choice[];
+  options: AcquireOptions;
+  /** False for an SDK's retry, which may be its last attempt. */
+  mayProbe: boolean;
+}
+
+interface Result {
+  response: Promise<Response>;
+  /** True if another deployment may not have the error. */
+  movesOn: boolean;
+  /** True if the error may not recur, even at the same deployment. */
+  isRetryable: boolean;
+  isThrottled: boolean;
+}
+
+/** Tries each deployment at most once. The SDK's own retry then starts over. */
+export async function runPool(context: Context, job: PoolJob, reject: Reject): Promise<Response> {
+  let { choices, options } = job;
+  let failure: Result | undefined;
+  for (;;) {
+    let granted: Granted & { choice: Choice };
+    try {
+      granted = await choose(context, { ...job, choices, options }, !failure?.isRetryable);
+    } catch (error) {
+      if (failure?.isRetryable && isNotGranted(error)) return failure.response;
+      discard(failure);
+      return reject(error);
+    }
+
+    const { choice } = granted;
+    choices = choices.filter((each) => each !== choice);
+    const result = await send(context, choice, granted, options);
+    // One deployment's revoked key must not hide an error that a retry may overcome.
+    const keepsFailure = result.movesOn && !result.isRetryable && failure?.isRetryable;
+    discard(keepsFailure ? result : failure);
+    failure = keepsFailure && failure ? failure : result;
+    // Waiting out a pause is better than trying a deployment that is down.
+    const isLast = choices.every(({ health }) => result.isThrottled && health.isDown);
+    if (!result.movesOn || isLast) return failure.response;
+    if (result.isRetryable && !choice.health.isDown) {
+      const { timeoutMs = Infinity } = options;
+      const givenMs = timeoutMs === Infinity ? Infinity : checkDuration("timeoutMs", timeoutMs, 0);
+      options = { ...options, timeoutMs: Math.min(givenMs, FAILOVER_WAIT_MS) };
+    }
+  }
+}
+
+function discard(result: Result | undefined): void {
+  result?.response.then((response) => response.body?.cancel()).catch(() => {});
+}
+
+function isNotGranted(error: unknown): boolean {
+  return error instanceof Blocked || error instanceof LoadTooLarge;
+}
+
+/** Sends the request to one deployment, and records what that shows about its health. */
+async function send(
+  context: Context,
+  choice: Choice,
+  granted: Granted,
+  options: AcquireOptions,
+): Promise<Result> {
+  const { route, health } = choice;
+  const exchange = exchangeOf(context, route, granted, options);
+  const response = exchange.run(route.send, options.signal);
+  const status = await response.then(
+    (received) => received.status,
+    () => undefined,
+  );
+  const { retryable, misconfigured } = PROVIDERS.pools;
+  const isRetryable = status === undefined || status >= 500 || retryable.includes(status);
+  const hasFailed = isRetryable || misconfigured.includes(status);
+  const { isThrottled } = exchange;
+
+  // An abort counts as a failure, because that is how the SDK's timeout ends a hung request.
+  const cause = status === undefined ? "no response" : `status ${status}`;
+  const name = `deployment ${route.resource}`;
+  if (!hasFailed || isThrottled) health.recordSuccess();
+  else if (health.recordFailure(now(), choice.isProbe)) {
+    context.cluster.warn(`${name} keeps failing (${cause}), so it comes last until a probe succeeds.`);
+  } else if (!options.signal?.aborted) context.cluster.warnOnce(`${name} failed (${cause}).`);
+  return { response, movesOn: hasFailed && !options.signal?.aborted, isRetryable, isThrottled };
+}
+
+/** Acquires a deployment that is up. As a `lastResort`, when none of those grants, takes a free one that is down. */
+async function choose(context: Context, { choices, options, mayProbe }: PoolJob, lastResort: boolean) {
+  for (const each of choices) each.isProbe = mayProbe && each.health.claimProbe(now());
+  const isAnyUp = choices.some(({ health }) => !health.isDown);
+  const preferred = choices.filter(({ health, isProbe }) => !isAnyUp || isProbe || !health.isDown);
+  let winner: Choice | undefined;
+  try {
+    const granted = await acquireNamed(context, preferred, options);
+    winner = granted.choice;
+    return granted;
+  } catch (error) {
+    const others = choices.filter((each) => !preferred.includes(each));
+    if (!lastResort || others.length === 0 || !isNotGranted(error)) throw error;
+    return await acquireNamed(context, others, { ...options, timeoutMs: 0 }).catch((second) => {
+      throw isNotGranted(second) ? error : second;
+    });
+  } finally {
+    for (const each of preferred) if (each.isProbe && each !== winner) each.health.cancelProbe();
+  }
+}
+
+/** Acquires any of the choices. One whose resource does not exist gets its other name. */
+async function acquireNamed(context: Context, choices: Choice[], options: AcquireOptions) {
+  const attempt = () =>
+    acquire(
+      context,
+      choices.map(({ route }) => route),
+      options,
+    );
+  const granted = await attempt().catch(async (error) => {
+    if (!(error instanceof NotFound)) throw error;
+    const renamable = choices.filter((each) => each.hasOtherName);
+    await Promise.all(renamable.map(({ route }) => context.cache.refresh(route.resource)));
+    const missing = renamable.filter(({ route }) => !context.cache.known(route.resource));
+    if (missing.length === 0) throw error;
+    for (const each of missing) each.useOtherName();
+    return attempt();
+  });
+  return {
+    ...granted,
+    choice: choices.find(({ route }) => route.resource === granted.lease.resource) as Choice,
+  };
+}
