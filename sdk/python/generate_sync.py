@@ -29,6 +29,7 @@ NAMES = {
     "_as_sync": "_as_async",
     "loops": "threads",
     "aclose": "close",
+    "aread": "read",
     "asyncio": "threading",
     "check_async_function": "check_sync_function",
     "handle_async_request": "handle_request",

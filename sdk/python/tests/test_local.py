@@ -2,13 +2,30 @@
 
 from __future__ import annotations
 
+import json
 from fractions import Fraction
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 import ratequeue
 from ratequeue._core.local import LocalLimiter
+
+CASES = json.loads((Path(__file__).parents[2] / "conformance" / "local.json").read_text())["cases"]
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
+def test_shared_cases(case: Any) -> None:
+    limiter = LocalLimiter()
+    limiter.resize(case["limits"], ratequeue.local(case["fraction"]).fraction)
+    for step in (each for each in case["steps"] for _ in range(each.get("times", 1))):
+        wait, charged = limiter.acquire(step["load"], step["at_ms"] / 1000)
+        assert {0: "granted", float("inf"): "never"}.get(wait, "wait") == step["expect"], step
+        assert 1000 * wait == pytest.approx(step.get("wait_ms", 1000 * wait)), step
+        if "used" in step:
+            limiter.debit(charged, step["used"])
+            limiter.release(charged)
 
 
 def test_the_local_limiter_keeps_to_its_part() -> None:

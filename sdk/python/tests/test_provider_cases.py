@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import re
 from pathlib import Path
 from types import SimpleNamespace
@@ -172,14 +171,12 @@ def test_a_hostile_request_body_has_a_valid_load(body: bytes) -> None:
 
 
 @pytest.mark.parametrize("headers", [{}, STREAM])
-def test_buffering_is_bounded(
-    headers: dict[str, str], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_buffering_is_bounded(headers: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(response, "BUFFER_MAX", 100)
-    caplog.set_level(logging.DEBUG, "ratequeue")
-    chunks = [b" " * 101, b'\ndata: {"usage": {"prompt_tokens": 1, "completion_tokens": 1}}\n']
-    assert feedback_of({"provider": "openai"}, headers, chunks).used is None
-    assert "larger than 100 bytes" in caplog.text
+    usage, padding = b'"usage": {"prompt_tokens": 1, "completion_tokens": 2}', b'"data": "%s"' % (b"x" * 101)
+    last = feedback_of({"provider": "openai"}, headers, [b"data: {", padding, b", ", usage, b"}\n"])
+    first = feedback_of({"provider": "openai"}, headers, [b"data: {", usage, b", ", padding, b"}\n"])
+    assert (last.used, first.used) == ({"input": 1, "output": 2}, None)
 
 
 def langchain(provider: str) -> AIMessage:

@@ -9,8 +9,9 @@ export interface ErrorDetails {
   noEffect?: boolean | undefined;
 }
 
-/** Base class of all errors of this package. */
+/** Base class of all errors of this package. Each `name` is a literal, because minifiers rename classes. */
 export class RateQueueError extends Error {
+  override name = "RateQueueError";
   /** The server's error code, such as `limit-exceeded`, if a server sent one. */
   readonly code: string | undefined;
   /** The HTTP status of the server's response. */
@@ -20,7 +21,6 @@ export class RateQueueError extends Error {
 
   constructor(message: string, details: ErrorDetails = {}) {
     super(message);
-    this.name = new.target.name;
     this.code = details.code;
     this.status = details.status;
     this.requestId = details.requestId;
@@ -29,6 +29,7 @@ export class RateQueueError extends Error {
 
 /** Base class of the errors that mean "not now": the same acquire may succeed later. */
 export class Blocked extends RateQueueError {
+  override name = "Blocked";
   /** Estimated time until a retry can succeed. */
   readonly retryAfterMs: number | undefined;
   /** The exhausted limits (`lane:NAME` for a lane's ceiling), or `queue` if only other waiters are ahead. */
@@ -42,19 +43,28 @@ export class Blocked extends RateQueueError {
 }
 
 /** An acquire that does not wait met an exhausted limit or a paused resource. */
-export class Rejected extends Blocked {}
+export class Rejected extends Blocked {
+  override name = "Rejected";
+}
 
 /** The wait ended before the lease was granted. The queue position is gone. */
-export class WaitTimeout extends Blocked {}
+export class WaitTimeout extends Blocked {
+  override name = "WaitTimeout";
+}
 
 /** The queue is full, or the maximum number of lanes or instances is reached. */
-export class QueueFull extends Blocked {}
+export class QueueFull extends Blocked {
+  override name = "QueueFull";
+}
 
 /** The load exceeds what a limit can ever admit. Waiting does not help. */
-export class LoadTooLarge extends RateQueueError {}
+export class LoadTooLarge extends RateQueueError {
+  override name = "LoadTooLarge";
+}
 
 /** The lease is no longer valid, and the server may have granted its capacity to another client. */
 export class LeaseLost extends RateQueueError {
+  override name = "LeaseLost";
   /** The final state, if known: `released`, `expired`, `cancelled`, `lapsed` and others. */
   readonly state: string | undefined;
 
@@ -66,6 +76,7 @@ export class LeaseLost extends RateQueueError {
 
 /** No node completed the request in time. */
 export class Unavailable extends RateQueueError {
+  override name = "Unavailable";
   /**
    * True if the request certainly had no effect. Otherwise a lease may exist that the client
    * releases in the background, or that expires.
@@ -79,16 +90,24 @@ export class Unavailable extends RateQueueError {
 }
 
 /** The API key is missing, invalid, or lacks the scope. */
-export class AuthError extends RateQueueError {}
+export class AuthError extends RateQueueError {
+  override name = "AuthError";
+}
 
 /** The resource or template does not exist. */
-export class NotFound extends RateQueueError {}
+export class NotFound extends RateQueueError {
+  override name = "NotFound";
+}
 
 /** The request conflicts with a version, a placement, a template or an earlier use of its idempotency key. */
-export class Conflict extends RateQueueError {}
+export class Conflict extends RateQueueError {
+  override name = "Conflict";
+}
 
 /** An argument or a setting is invalid. */
-export class ConfigurationError extends RateQueueError {}
+export class ConfigurationError extends RateQueueError {
+  override name = "ConfigurationError";
+}
 
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);

@@ -3,6 +3,7 @@
 import type { Cluster } from "./cluster.js";
 import { LeaseLost, messageOf } from "./errors.js";
 import type { Lease } from "./lease.js";
+import { BODY, passThrough } from "./pass-through.js";
 import { Attempt, type Ending, type Plan } from "./providers/attempt.js";
 import type { Used } from "./providers/usage.js";
 import type { ResourceCache } from "./resource-cache.js";
@@ -10,10 +11,8 @@ import { after } from "./time.js";
 import type { Load } from "./types.js";
 import { isUnsent } from "./unsent.js";
 
-/** Bytes read ahead of the application, so that a short body that it ignores still ends the lease. */
-const READ_AHEAD_BYTES = 64 << 10;
-/** The longest that an error response waits for its report, which must precede the SDK's retry. */
-const ERROR_REPORT_MS = 1000;
+/** The longest that a response waits for its release. */
+const RELEASE_WAIT_MS = 1000;
 
 export class Exchange {
   readonly #attempt: Attempt;
@@ -21,6 +20,9 @@ export class Exchange {
   #ready: Promise<void> = Promise.resolve();
   #ended = false;
   #onReleased = () => {};
+  readonly #released = new Promise<void>((resolve) => {
+    this.#onReleased = resolve;
+  });
 
   constructor(
     private readonly context: { cluster: Cluster; cache: ResourceCache },
@@ -40,7 +42,7 @@ export class Exchange {
     try {
       response = await send();
     } catch (error) {
-      this.#end(isUnsent(error) ? "unsent" : "broken");
+      await this.#end(isUnsent(error) ? "unsent" : "broken");
       throw error;
     }
 
@@ -51,16 +53,15 @@ export class Exchange {
       this.#reportEarly();
     };
     const onEnd = (ending: Ending) => this.#end(ending === "broken" && signal?.aborted ? "closed" : ending);
-    const result = passThrough(response, onChunk, onEnd);
-    if (response.status >= 400) {
-      await new Promise<void>((resolve) => {
-        const cancel = after(ERROR_REPORT_MS, resolve);
-        this.#onReleased = () => {
-          cancel();
-          resolve();
-        };
-      });
-    }
+    const onIdle = () => {
+      if (this.#ended) return;
+      const unread = `a response for ${this.lease.resource} was not read for ${BODY.idleMs / 1000} s`;
+      this.context.cluster.warnOnce(`${unread}, so its lease was released. Cancel a stream that you leave.`);
+      void this.#end("closed");
+    };
+    const result = await passThrough(response, { onChunk, onEnd, onIdle });
+    // The report of an error must precede the SDK's retry.
+    if (response.status >= 400) await this.#waitForRelease();
     return result;
   }
 
@@ -93,10 +94,20 @@ export class Exchange {
     }
   }
 
-  #end(ending: Ending): void {
-    if (this.#ended) return;
-    this.#ended = true;
-    this.context.cluster.background(this.#release(ending).finally(() => this.#onReleased()));
+  /** Releases the lease. The application waits for that, because its process may exit or be frozen next. */
+  async #end(ending: Ending): Promise<void> {
+    if (!this.#ended) {
+      this.#ended = true;
+      this.context.cluster.background(this.#release(ending).finally(() => this.#onReleased()));
+    }
+    if (!this.lease.fast) await this.#waitForRelease();
+  }
+
+  #waitForRelease(): Promise<void> {
+    return new Promise((resolve) => {
+      const cancel = after(RELEASE_WAIT_MS, resolve);
+      void this.#released.then(cancel).then(resolve);
+    });
   }
 
   async #release(ending: Ending): Promise<void> {
@@ -133,48 +144,4 @@ export class Exchange {
       ? { ...load, ...(Object.fromEntries(known) as Record<string, number>) }
       : undefined;
   }
-}
-
-/** Returns an equivalent response whose chunks are shown to `onChunk` as they pass. */
-function passThrough(
-  response: Response,
-  onChunk: (chunk: Uint8Array) => void,
-  onEnd: (ending: Ending) => void,
-): Response {
-  const empty = [101, 204, 205, 304].includes(response.status);
-  if (empty || typeof response.body?.getReader !== "function") {
-    onEnd("eof");
-    return response;
-  }
-
-  const reader = response.body.getReader();
-  // Covers a failure while the application is not reading.
-  reader.closed.catch(() => onEnd("broken"));
-  const body = new ReadableStream<Uint8Array>(
-    {
-      async pull(controller) {
-        const { done, value } = await reader.read();
-        if (done) {
-          onEnd("eof");
-          controller.close();
-        } else {
-          onChunk(value);
-          controller.enqueue(value);
-        }
-      },
-      cancel(reason) {
-        onEnd("closed");
-        return reader.cancel(reason);
-      },
-    },
-    { highWaterMark: READ_AHEAD_BYTES, size: (chunk) => chunk?.byteLength ?? 0 },
-  );
-
-  const { status, statusText, headers, ok, url, redirected, type } = response;
-  // The constructor rejects a status above 599 and cannot set the other properties.
-  const result = new Response(body, { status: Math.min(status, 599), headers });
-  for (const [name, value] of Object.entries({ status, statusText, ok, url, redirected, type })) {
-    Object.defineProperty(result, name, { value });
-  }
-  return result;
 }

@@ -3,19 +3,17 @@
 import { type Acquisition, type Grant, HOLD_MS } from "./acquire.js";
 import type { Cluster } from "./cluster.js";
 import { OPEN_QUOTA } from "./data.generated.js";
-import { windowOf } from "./durations.js";
 import { Rejected, Unavailable, WaitTimeout } from "./errors.js";
+import { LocalLimiter } from "./local.js";
 import { Recent } from "./recent.js";
 import { ResourceCache } from "./resource-cache.js";
 import { now, sleep } from "./time.js";
 import type { Limit, Load, OnUnavailable, Resource, Stats } from "./types.js";
-import { total } from "./validate.js";
 
 /** The fallback applies after this long without a response. */
 const FALLBACK_AFTER_MS = 3000;
 /** It then applies immediately to all acquires of the resource for this long. */
 const DOWN_MS = 5000;
-const CONCURRENCY_POLL_MS = 50;
 
 type Choice = Exclude<OnUnavailable, "deny">;
 type Local = Exclude<Choice, "allow">;
@@ -23,7 +21,7 @@ type Release = (used: Load | undefined) => void;
 
 export class Fallback {
   readonly #outages = new Recent<{ until: number; error: Unavailable }>();
-  readonly #usage = new Recent<Map<string, Usage>>();
+  readonly #limiters = new Recent<LocalLimiter>();
   readonly #stats: ResourceCache<Stats>;
 
   constructor(
@@ -101,22 +99,19 @@ export class Fallback {
     outage: { until: number; error: Unavailable },
   ): Promise<{ resource: string; releaseLocal: Release } | undefined> {
     const deny = (why: string) => new Unavailable(`${name}: ${why}. ${outage.error.message}`, outage.error);
-    const known = resources.flatMap((resource) => this.#share(resource, choice, load) ?? []);
+    const known = resources.flatMap((resource) => this.#share(resource, choice) ?? []);
     if (known.length === 0) throw deny("no limits are known for the local fallback");
-    const shares = known.filter(({ charges }) => charges.every(({ amount, quota }) => amount <= quota));
+    const shares = known.filter(({ limiter }) => limiter.waitMs(load, now()) < Infinity);
     if (shares.length === 0) throw deny("the load exceeds the local share");
 
     const deadline = began + Math.min(timeoutMs, Math.max(...shares.map((share) => share.waitMsMax)));
     for (;;) {
       let retryAfterMs = Infinity;
-      for (const { resource, charges } of shares) {
-        retryAfterMs = Math.min(retryAfterMs, Math.max(...charges.map((each) => each.usage.waitMs(each))));
+      for (const { resource, limiter } of shares) {
+        retryAfterMs = Math.min(retryAfterMs, limiter.waitMs(load, now()));
         if (retryAfterMs > 0) continue;
-        const releases = charges.map((charge) => charge.usage.charge(charge));
-        const releaseLocal: Release = (used) => {
-          for (const release of releases) release(used);
-        };
-        return { resource, releaseLocal };
+        const release = limiter.charge(load, now());
+        return { resource, releaseLocal: (used) => release(used, now()) };
       }
       const message = `${name}: the cluster is unavailable and the local share is exhausted.`;
       if (timeoutMs === 0) throw new Rejected(message, { retryAfterMs });
@@ -126,68 +121,18 @@ export class Fallback {
     }
   }
 
-  /** Returns the charges of a load on this process's share of a resource, if its limits are known. */
-  #share(resource: string, choice: Local, load: Load) {
-    const view = this.cache.known(resource);
+  /** Returns this process's share of a resource, if its limits are known. */
+  #share(resource: string, choice: Local) {
     const limits = this.#limits(resource, choice);
     if (!limits) return undefined;
-    const usages = this.#usage.get(resource) ?? new Map<string, Usage>();
-    this.#usage.set(resource, usages);
-    const charges = Object.entries(limits).map(([name, limit]) => {
-      const usage = usages.get(`${limit.kind} ${name}`) ?? new Usage();
-      usages.set(`${limit.kind} ${name}`, usage);
-      // The epsilon makes 1/49 of 49 equal 1.
-      const quota = Math.floor(limit.quota * choice.local + 1e-9);
-      const windowMs = limit.kind === "concurrency" ? undefined : windowOf(limit);
-      return { usage, limit, quota, windowMs, amount: cost(limit, load) };
-    });
-    return { resource, charges, waitMsMax: view?.queue?.max_wait_ms ?? Infinity };
-  }
-}
-
-interface Charge {
-  limit: Limit;
-  amount: number;
-  quota: number;
-  /** Undefined for a concurrency limit. */
-  windowMs: number | undefined;
-}
-
-/** Local use of one limit. Every rate is treated as a sliding window, which is stricter. */
-class Usage {
-  #used = 0;
-  readonly #log: { at: number; amount: number }[] = [];
-
-  waitMs({ amount, quota, windowMs }: Charge): number {
-    if (windowMs === undefined) return this.#used + amount <= quota ? 0 : CONCURRENCY_POLL_MS;
-    const start = now() - windowMs;
-    while (this.#log[0] && this.#log[0].at <= start) this.#used -= this.#log.shift()?.amount ?? 0;
-    return this.#log[0] && this.#used + amount > quota ? this.#log[0].at - start : 0;
-  }
-
-  /** Charges the amount. On release, a rate is debited the usage above it, because estimates err low. */
-  charge({ limit, amount, windowMs }: Charge): Release {
-    const add = (units: number) => {
-      this.#used += units;
-      if (windowMs !== undefined && units > 0) this.#log.push({ at: now(), amount: units });
-    };
-    add(amount);
-    return (used) => {
-      if (windowMs === undefined) this.#used -= amount;
-      else if (used !== undefined && limit.true_up !== "none") add(Math.max(cost(limit, used) - amount, 0));
-    };
+    const limiter = this.#limiters.get(resource) ?? new LocalLimiter();
+    this.#limiters.set(resource, limiter);
+    limiter.resize(limits, choice.local);
+    return { resource, limiter, waitMsMax: this.cache.known(resource)?.queue?.max_wait_ms ?? Infinity };
   }
 }
 
 /** Returns true if the quota stands for one that the resource learns from the provider. */
 function isOpen({ feedback }: Resource, { kind, quota }: Limit): boolean {
   return feedback?.adaptive === true && kind === "rate" && quota >= OPEN_QUOTA;
-}
-
-function cost(limit: Limit, load: Load): number {
-  const name = limit.cost ?? (limit.kind === "concurrency" ? "one" : "load");
-  if (name === "one") return 1;
-  if (name === "load") return total(load);
-  const dimensions = new Map(Object.entries(load));
-  return dimensions.get(name) ?? dimensions.get(name.replace(/^(in|out)put_tokens$/, "$1put")) ?? 0;
 }

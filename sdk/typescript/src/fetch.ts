@@ -31,10 +31,12 @@ export interface FetchOptions extends Omit<AcquireOptions, "load" | "idempotency
   fetch?: Fetch | undefined;
   /** In a pool, sends only protocol and tracing headers to another origin, and none of the SDK's own query. */
   isolate?: boolean | undefined;
+  /** Removes `RateQueue-Lane` and `RateQueue-Priority` without obeying them, for requests that others control. */
+  ignoreHeaders?: boolean | undefined;
 }
 
 const OPTIONS =
-  "provider load fetch isolate priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(
+  "provider load fetch isolate ignoreHeaders priority lane ttlMs timeoutMs metadata onUnavailable retryTimeoutMs patienceMs onWait".split(
     " ",
   );
 const CONTROL_HEADERS = ["ratequeue-priority", "ratequeue-lane"];
@@ -51,7 +53,14 @@ export function limitedFetch(
   checkOptions(settings, OPTIONS);
   const members = isObject(target) ? membersOf(target) : [];
   const templates = isObject(target) ? Object.keys(target) : [checkTemplate(target)];
-  const { provider: name, load: customLoad, fetch: customFetch, isolate, ...acquireOptions } = settings;
+  const {
+    provider: name,
+    load: customLoad,
+    fetch: customFetch,
+    isolate,
+    ignoreHeaders,
+    ...acquireOptions
+  } = settings;
   const fixedProvider = name === undefined ? undefined : providerNamed(name);
   const needsModel = templates.some((template) => template.includes("{model}"));
 
@@ -71,7 +80,7 @@ export function limitedFetch(
     const method = (given.method ?? request?.method ?? "GET").toUpperCase();
     const headers = new Headers(given.headers ?? request?.headers);
     const userAgent = headers.get("user-agent") ?? "";
-    const [priority, lane] = CONTROL_HEADERS.map((header) => headers.get(header));
+    const [priority, lane] = ignoreHeaders ? [] : CONTROL_HEADERS.map((header) => headers.get(header));
     const init = { ...given };
     if (CONTROL_HEADERS.some((header) => headers.has(header))) {
       for (const header of CONTROL_HEADERS) headers.delete(header);
@@ -86,10 +95,19 @@ export function limitedFetch(
     if (needsModel && !endpoint.kind && /^multipart\//i.test(type) && !(init.body instanceof FormData)) {
       body = await readForm(request, init);
     } else if (endpoint.kind || needsModel || typeof customLoad === "function") {
-      body = await readBody(request, init, endpoint.kind !== undefined || /json/i.test(type));
+      body = await readBody(
+        request,
+        init,
+        endpoint.kind !== undefined || /json/i.test(type),
+        headers.get("content-encoding") ?? "",
+      );
     }
     const model = needsModel ? endpoint.model(body) : undefined;
-    if (needsModel && !model) return send(input, init);
+    if (needsModel && !model) {
+      const message = `a request has no model for ${templates.join(", ")}, so it is not limited.`;
+      if (method === "POST") context.cluster.warnOnce(message);
+      return send(input, init);
+    }
 
     const fill = (template = "", name = model?.name ?? "") => template.replaceAll("{model}", () => name);
     const route = (
@@ -130,7 +148,12 @@ export function limitedFetch(
         // A request that generates nothing may refer to a file or a batch of its deployment.
         routes = [route(fill(source?.template ?? templates[0]), endpoint, input, init)];
       } else {
-        const repeatable = { ...init, method, body: init.body ?? body.text ?? null, signal: signal ?? null };
+        const repeatable = {
+          ...init,
+          method,
+          body: init.body ?? body.content ?? null,
+          signal: signal ?? null,
+        };
         choices = members.map((member) => {
           const moved = member.adopt(source, url, headers, isolate);
           for (const field of moved.exposed) {

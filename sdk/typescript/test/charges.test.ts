@@ -1,10 +1,12 @@
 /** The loads and the charges of `rq.fetch`, with the real SDK packages and a real node. */
 
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { Readable } from "node:stream";
 import { text as readText } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
+import { promisify } from "node:util";
 import Anthropic from "@anthropic-ai/sdk";
 import OpenAI, { toStreamingFile } from "openai-current";
 import { type Fetch, type Limit, presets, type RateQueue, type Resource } from "../src/index.js";
@@ -215,6 +217,27 @@ describe("charges", { concurrency: 4 }, () => {
     await setImmediate();
     assert.equal(await rq.tryAcquire("local", { load: { output: 551 } }), null);
     await rq.acquire("local", { load: { output: 550 }, timeoutMs: 0 }, () => {});
+  });
+
+  test("the end of a body waits for the release, so the process may exit at once", async (t) => {
+    const { rq } = await setUp(t, "exit");
+    const program = `const [index, url, target, body] = process.argv.slice(1);
+      const { RateQueue } = await import(index);
+      await (await new RateQueue({ url }).fetch("exit")(target, { method: "POST", body })).json();
+      process.exit(0);`;
+    const target = `${(await account("exit")).url}/v1/chat/completions`;
+    const index = new URL("../src/index.js", import.meta.url).href;
+    await promisify(execFile)(process.execPath, [
+      "--input-type=module",
+      "-e",
+      program,
+      index,
+      url,
+      target,
+      JSON.stringify(chat),
+    ]);
+    const { held, limits } = await rq.resources.stats("exit");
+    assert.deepEqual([held, limits.output?.used], [0, 20]);
   });
 
   test("close sends the usage of a response that has just ended", async (t) => {

@@ -50,6 +50,16 @@ describe("lanes", () => {
     assert.ok(order.indexOf("quiet") < 2, order.join());
   });
 
+  test("with ignoreHeaders, a header cannot escape a lane's ceiling", async (t) => {
+    const { rq } = connect(t, url);
+    await rq.resources.put("pinned", { ...TOKENS, lanes: { own: { max: { rpm: 1 } } } });
+    const provider = await account("pinned");
+    const fetch = rq.fetch("pinned", { lane: "own", load: {}, timeoutMs: 0, ignoreHeaders: true });
+    const send = async () => (await fetch(provider.url, { headers: { "RateQueue-Lane": "other" } })).status;
+    assert.deepEqual([await send(), await send()], [200, 429]);
+    assert.equal((await provider.counts()).last.headers["ratequeue-lane"], undefined);
+  });
+
   test("fetch takes the lane from its options or a header", async (t) => {
     const { rq } = connect(t, url);
     await rq.resources.put("ceiling", { ...TOKENS, lanes: { "*": { max: { rpm: 1 } } } });

@@ -2,18 +2,23 @@
 
 import { Buffer } from "node:buffer";
 import { Readable } from "node:stream";
+import * as zlib from "node:zlib";
 import { parseJson } from "../transport.js";
 
 /** Bytes of an encoded form that are searched for its model, and so held in memory. */
 const FORM_BYTES_MAX = 32 << 20;
-const FORM_MODEL = /form-data; name="model"\r\n(?:[^\r\n]{1,256}\r\n){0,4}\r\n([^\r\n]{1,256})\r\n/;
+const FORM_MODEL =
+  /form-data; ?name=(?:"model"|model)\r\n(?:[^\r\n]{1,256}\r\n){0,4}\r\n([^\r\n]{1,256})\r\n/;
 /** More than the longest match of `FORM_MODEL`. */
 const FORM_OVERLAP = 2048;
+const DECODED_BYTES_MAX = 64 << 20;
 
 export interface Body {
   json: unknown;
   bytes: number;
-  text?: string;
+  /** The body as it is sent, if it has been read. */
+  content?: string | Uint8Array<ArrayBuffer>;
+  isCompressed?: boolean;
   /** The field `model` of a multipart form. */
   formModel?: string | undefined;
 }
@@ -22,7 +27,7 @@ export const NO_BODY: Body = { json: undefined, bytes: 0 };
 
 export function bodyOf(text: string): Body {
   const formModel = text.startsWith("--") ? FORM_MODEL.exec(text)?.[1] : undefined;
-  return { json: parseJson(text), bytes: Buffer.byteLength(text), text, formModel };
+  return { json: parseJson(text), bytes: Buffer.byteLength(text), content: text, formModel };
 }
 
 /** Reads a body. A stream in `init` is replaced by its bytes if `mayBuffer`, and is otherwise left unread. */
@@ -30,6 +35,7 @@ export async function readBody(
   request: Request | undefined,
   init: RequestInit,
   mayBuffer: boolean,
+  encoding: string,
 ): Promise<Body> {
   const { body } = init;
   if (body instanceof FormData) {
@@ -38,10 +44,28 @@ export async function readBody(
   }
   if (typeof body === "string") return bodyOf(body);
   if (!mayBuffer) return NO_BODY;
-  if (!body) return bodyOf((await request?.clone().text()) ?? "");
-  const bytes = new Uint8Array(await new Response(body).arrayBuffer());
-  if (isStream(body)) init.body = bytes;
-  return bodyOf(new TextDecoder().decode(bytes));
+  const bytes = new Uint8Array(
+    await (body ? new Response(body) : (request?.clone() ?? new Response())).arrayBuffer(),
+  );
+  if (body && isStream(body)) init.body = bytes;
+  const decoded = decompress(bytes, encoding.trim().toLowerCase());
+  return {
+    ...bodyOf(new TextDecoder().decode(decoded ?? bytes)),
+    content: bytes,
+    isCompressed: decoded !== undefined,
+  };
+}
+
+/** Returns undefined for an unknown encoding, a corrupt body, or a result that is too large. */
+function decompress(bytes: Uint8Array, encoding: string): Uint8Array | undefined {
+  // Node.js has zstd from 22.15.
+  const zstd = encoding === "zstd" ? Reflect.get(zlib, "zstdDecompressSync") : undefined;
+  const decode = ["gzip", "x-gzip", "deflate"].includes(encoding) ? zlib.unzipSync : zstd;
+  try {
+    return decode?.(bytes, { maxOutputLength: DECODED_BYTES_MAX });
+  } catch {
+    return undefined;
+  }
 }
 
 /** Reads an encoded multipart form up to its model. A stream in `init` is replaced by an equal one. */

@@ -53,7 +53,7 @@ export class Endpoint {
     this.reservation = provider.reserves?.find(({ path }) => is([path]));
   }
 
-  model({ json, formModel }: Body): Model | undefined {
+  model({ json, formModel, isCompressed = false }: Body): Model | undefined {
     if (this.method !== "POST") return undefined;
     let skipped = false;
     for (const marker of ESTIMATE.model_after) {
@@ -63,7 +63,7 @@ export class Endpoint {
       if (!skipped) return { name, optional: false };
     }
     const [name] = strings(json, "model");
-    if (name) return { name, optional: skipped };
+    if (name) return { name, optional: skipped || isCompressed };
     return formModel ? { name: formModel, optional: true } : undefined;
   }
 

@@ -7,8 +7,12 @@ import { counts, select, strings, tokens, USAGE } from "./profile.js";
 import { errorIn } from "./rejections.js";
 import type { Endpoint } from "./request.js";
 
-/** The largest JSON body or stream line that is parsed, in UTF-16 units. Larger ones keep the charge. */
-const TEXT_MAX = 32 << 20;
+/** The largest JSON body or stream line that is parsed, in UTF-16 units. */
+const TEXT_MAX = 16 << 20;
+/** The end of a larger one, which is searched for its usage. */
+const TAIL = 64 << 10;
+/** The objects in a usage object, including itself. */
+const USAGE_OBJECTS_MAX = 64;
 /** Keeps the sum of input and output within the largest load. */
 const COUNT_MAX = 2 ** 52;
 
@@ -26,8 +30,10 @@ export class Meter {
   /** True after the end of the body, or `data: [DONE]`. */
   finished = false;
   readonly #decoder = new TextDecoder();
-  /** The body or the current line. Undefined while an oversized one is skipped. */
-  #buffer: string | undefined = "";
+  /** The body or the current line. */
+  #buffer = "";
+  /** True if the start of the buffer was dropped. */
+  #isClipped = false;
   /** The text that has passed since the stream last reported its output. */
   #textBytes = 0;
 
@@ -60,21 +66,26 @@ export class Meter {
 
   /** Call once. `isComplete` is false if the body was closed early or broke off. */
   finish(isComplete: boolean): void {
-    if (this.isStream) this.#endLine();
-    else for (const event of [parseJson(this.#buffer ?? "")].flat()) this.#read(event);
+    if (this.isStream || this.#isClipped) this.#endLine();
+    else for (const event of [parseJson(this.#buffer)].flat()) this.#read(event);
     this.#buffer = "";
     this.finished ||= isComplete;
   }
 
   #append(text: string): void {
-    if (this.#buffer === undefined) return;
-    this.#buffer = this.#buffer.length > TEXT_MAX ? undefined : this.#buffer + text;
+    if (this.#buffer.length > TEXT_MAX) {
+      this.#buffer = this.#buffer.slice(-TAIL);
+      this.#isClipped = true;
+    }
+    this.#buffer += text;
   }
 
   #endLine(): void {
-    const line = this.#buffer;
+    const [line, isClipped] = [this.#buffer, this.#isClipped];
     this.#buffer = "";
-    if (!line?.startsWith("data:")) return;
+    this.#isClipped = false;
+    if (isClipped) this.#read(lastUsage(line.slice(-TAIL)));
+    if (isClipped || !line.startsWith("data:")) return;
     const data = line.slice("data:".length).trim();
     if (data === "[DONE]") this.finished = true;
     else if (data.startsWith("{")) this.#read(parseJson(data));
@@ -95,6 +106,18 @@ export class Meter {
       for (const text of texts) this.#textBytes += Buffer.byteLength(text);
     }
   }
+}
+
+/** Returns an event with the last usage object in a fragment of JSON. */
+function lastUsage(tail: string): unknown {
+  const found = [...tail.matchAll(/"(usage|usageMetadata)"\s*:\s*\{/g)].at(-1);
+  let end = found?.index ?? 0;
+  for (let objects = 0; found && objects < USAGE_OBJECTS_MAX; objects++) {
+    end = tail.indexOf("}", end) + 1;
+    const event = parseJson(`{${tail.slice(found.index, end)}}`);
+    if (event !== undefined || end === 0) return event;
+  }
+  return undefined;
 }
 
 function usageOf(endpoint: Endpoint, event: unknown): Used {

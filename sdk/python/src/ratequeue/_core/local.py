@@ -1,7 +1,7 @@
 """The in-process limiter behind ``on_unavailable=local(fraction)``.
 
 Each process enforces its own share of the limits, so ``fraction`` should be 1 / (number of processes). A rate admits at most
-``quota * fraction`` in any window. A token bucket or a calendar period is treated as such a window too, which is stricter.
+``quota * fraction`` in any window. That includes a calendar period, and a token bucket, which also keeps its share of ``burst``.
 The settings of lanes do not apply.
 """
 
@@ -25,6 +25,8 @@ POLL_INTERVAL = 0.05
 """Seconds between checks of an exhausted concurrency limit."""
 DEBITS_MAX = 65_536
 """Corrections that are kept until the next acquire applies them."""
+ROUNDING = 1e-6
+"""Seconds of waiting that count as an error of floating-point arithmetic."""
 _ALIASES = {"input_tokens": "input", "output_tokens": "output"}
 
 
@@ -106,9 +108,31 @@ def cost(limit: Mapping[str, Any], load: Load) -> int:
     return 0 if isinstance(load, int) else load.get(kind, load.get(_ALIASES.get(kind, kind), 0))
 
 
+class _Bucket:
+    """The pacing of a token bucket, represented by the units that have not drained yet."""
+
+    def __init__(self) -> None:
+        self._backlog = 0.0
+        self._at = 0.0
+
+    def wait(self, amount: int, burst: int, per_second: float, now: float) -> float:
+        """An amount above the burst needs a full bucket, and leaves it in debt."""
+        self.charge(0, per_second, now)
+        wait = (self._backlog + min(amount, burst) - burst) / per_second
+        return wait if wait > ROUNDING else 0.0
+
+    def charge(self, amount: int, per_second: float, now: float) -> None:
+        self._backlog = max(0.0, self._backlog - max(0.0, now - self._at) * per_second) + amount
+        self._at = max(self._at, now)
+
+    def cap(self, backlog: int) -> None:
+        self._backlog = min(self._backlog, backlog)
+
+
 class _Limit:
     def __init__(self, view: Mapping[str, Any], fraction: Fraction) -> None:
         self.view = view
+        self._bucket = _Bucket()
         self.resize(view, fraction)
         self.used = 0
         self._charges: deque[tuple[float, int]] = deque()
@@ -117,6 +141,14 @@ class _Limit:
         self.view = view
         self.window = (window_ms(view) or 0) / 1000
         self.quota = math.floor(int(view["quota"]) * fraction)
+        self.capacity = self.quota
+        self.burst = 0
+        """0 unless the limit is a token bucket."""
+        is_bucket = self.is_rate and view.get("algorithm") == "token_bucket"
+        if is_bucket and self.quota and self.window and is_integer(view.get("burst"), 1, LOAD_MAX):
+            self.burst = max(1, math.floor(int(view["burst"]) * fraction))
+            # A load that the server would grant is not too large merely because the burst is shared.
+            self.capacity = self.quota if view.get("overdraft") else min(self.quota, int(view["burst"]))
 
     @property
     def is_rate(self) -> bool:
@@ -124,8 +156,12 @@ class _Limit:
 
     def wait(self, amount: int, now: float) -> float:
         """Returns the seconds until an amount may fit: 0 if it fits now, and infinity if it never will."""
-        if amount > self.quota:
+        if amount > self.capacity:
             return float("inf")
+        paced = self._bucket.wait(amount, self.burst, self.quota / self.window, now) if self.burst and amount else 0.0
+        return max(paced, self._wait_for_window(amount, now))
+
+    def _wait_for_window(self, amount: int, now: float) -> float:
         while self._charges and self._charges[0][0] <= now - self.window:
             self.used -= self._charges.popleft()[1]
         if self.used + amount <= self.quota:
@@ -136,6 +172,9 @@ class _Limit:
         self.used += amount
         if self.is_rate and amount:
             self._charges.append((now, amount))
+        if self.burst:
+            self._bucket.charge(amount, self.quota / self.window, now)
+            self._bucket.cap(self.burst + self.quota)
 
     def free(self, amount: int) -> None:
         if not self.is_rate:
@@ -185,7 +224,8 @@ class LocalLimiter:
 
     def debit(self, charged: Charged, used: Load) -> None:
         """Charges the rate limits with the usage above a charge, from the next acquire on. Lock-free, like a release."""
-        excess = [(limit, cost(limit.view, used) - amount) for limit, amount in charged if limit.is_rate]
+        rates = [(limit, amount) for limit, amount in charged if limit.is_rate and limit.view.get("true_up") != "none"]
+        excess = [(limit, cost(limit.view, used) - amount) for limit, amount in rates]
         self._debits.append([(limit, amount) for limit, amount in excess if amount > 0])
 
     def release(self, charged: Charged) -> None:

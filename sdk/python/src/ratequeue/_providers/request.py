@@ -10,9 +10,10 @@ from typing import Any, NamedTuple, Optional
 from urllib.parse import unquote, urlsplit
 
 from .._core.log import warn_once
+from .compression import decompress
 from .profiles import COUNT_MAX, Profile, count, data, parse, select, tokens, utf8_length
 
-_FORM_MODEL = re.compile(rb'form-data; name="model"\r\n(?:[^\r\n]+\r\n){0,4}\r\n([^\r\n]{1,256})\r\n')
+_FORM_MODEL = re.compile(rb'form-data; ?name=(?:"model"|model)\r\n(?:[^\r\n]+\r\n){0,4}\r\n([^\r\n]{1,256})\r\n')
 
 
 class Model(NamedTuple):
@@ -35,17 +36,29 @@ class Prompt(NamedTuple):
 class ProviderRequest:
     """A request as its provider sees it. The body is parsed only when it is needed.
 
-    ``form_model`` is the model of a multipart form whose ``body`` is not available.
+    ``form_model`` is the model of a multipart form whose ``body`` is not available. ``encoding`` is the body's
+    ``Content-Encoding``, and ``streamed`` is True if the application gave the body as a stream.
     """
 
-    def __init__(self, profile: Profile, method: str, url: str, body: bytes, form_model: Optional[str] = None) -> None:
+    def __init__(
+        self,
+        profile: Profile,
+        method: str,
+        url: str,
+        body: bytes,
+        form_model: Optional[str] = None,
+        encoding: str = "",
+        streamed: bool = False,
+    ) -> None:
         parts = urlsplit(url)
         self.profile = profile
         self.format: Mapping[str, Any] = data()["formats"].get(profile["format"], {})
         self.host = parts.hostname
         self._post = method == "POST"
         self._path = unquote(parts.path)
-        self._body = body
+        self._raw = body
+        self._encoding = encoding.strip().lower()
+        self._streamed = streamed
         self._form_model = form_model
         self.generates = self._is(self.format.get("generate", ()))
         self.has_prompt = self.generates or self._is(self.format.get("embed", ()))
@@ -69,6 +82,10 @@ class ProviderRequest:
         return next((rule for rule in self.profile.get("reserves", ()) if self._is([rule["path"]])), None)
 
     @functools.cached_property
+    def _body(self) -> bytes:
+        return (self._encoding and decompress(self._raw, self._encoding)) or self._raw
+
+    @functools.cached_property
     def _json(self) -> Optional[dict[str, Any]]:
         parsed = parse(self._body)
         return parsed if isinstance(parsed, dict) else None
@@ -89,7 +106,8 @@ class ProviderRequest:
         if self._form_model:
             return Model(self._form_model, optional=True)
         name = (self._json or {}).get("model")
-        return Model(name, skipped) if name and isinstance(name, str) else None
+        optional = skipped or self._streamed or self._body is not self._raw
+        return Model(name, optional) if name and isinstance(name, str) else None
 
     @functools.cached_property
     def prompt(self) -> Prompt:

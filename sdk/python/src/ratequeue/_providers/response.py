@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Mapping
 from typing import Any, Optional
 
@@ -13,6 +15,9 @@ from .request import ProviderRequest
 
 BUFFER_MAX = 16 << 20
 """Maximum size in bytes of a body, or of one line of a stream, that is parsed."""
+TAIL = 64 << 10
+"""Bytes at the end of a larger one that are searched for its usage."""
+_USAGE = re.compile(r'"(usage|usageMetadata)"\s*:\s*(?={)')
 
 
 class ProviderResponse:
@@ -36,6 +41,7 @@ class ProviderResponse:
         """True after the first event."""
         self.finished = False
         self._buffer = bytearray()
+        self._is_clipped = False
         self._text_bytes = 0
 
     @property
@@ -53,7 +59,8 @@ class ProviderResponse:
             for line in lines:
                 self._read_line(line)
         if len(self._buffer) > BUFFER_MAX:
-            self.give_up(f"it is larger than {BUFFER_MAX} bytes")
+            del self._buffer[: -min(TAIL, BUFFER_MAX)]
+            self._is_clipped = True
 
     def give_up(self, reason: str) -> None:
         warn_once(("response body", reason), "cannot read a response body, so its load stays charged: %s", reason)
@@ -64,15 +71,31 @@ class ProviderResponse:
         """Reads what is buffered. ``eof`` is False if the body was not read to its end."""
         if self.is_stream:
             self._read_line(self._buffer)
+        elif self._is_clipped:
+            self._read_tail(self._buffer)
         elif self.reading:
             body = parse(bytes(self._buffer))
             for event in body if isinstance(body, list) else [body]:
                 self._read_event(event)
         self._buffer.clear()
         self.finished = self.reading and (self.finished or eof)
+        self.reading = False
+
+    def _read_tail(self, tail: bytearray) -> None:
+        """Reads the last usage object of a body or a line whose start was dropped."""
+        self._is_clipped = False
+        text = tail[-TAIL:].decode(errors="replace")
+        try:
+            found = list(_USAGE.finditer(text))[-1]
+            self._read_event({found[1]: json.JSONDecoder().raw_decode(text, found.end())[0]})
+        except (IndexError, ValueError, RecursionError):
+            if not self.is_stream:
+                self.give_up(f"it is larger than {BUFFER_MAX} bytes, and does not end with its usage")
 
     def _read_line(self, line: bytearray) -> None:
-        if line.startswith(b"data:"):
+        if self._is_clipped:
+            self._read_tail(line)
+        elif line.startswith(b"data:"):
             payload = bytes(line[5:]).strip()
             self.finished = self.finished or payload == b"[DONE]"
             self._read_event(parse(payload))

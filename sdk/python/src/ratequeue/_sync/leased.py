@@ -26,14 +26,18 @@ class _LeasedStream:
         self._attempt = attempt
         self._lease = lease
         self._unread = True
+        self._idle = attempt.watch_reads(lease)
 
     def __iter__(self) -> Iterator[bytes]:
         self._unread = False
+        self._idle.read_started()
         try:
             for part in self._stream:
                 self._tee.feed(part)
                 self._attempt.report_early(self._lease)
+                self._idle.read_ended()
                 yield part
+                self._idle.read_started()
         except Exception:
             self._release("broken")
             raise
@@ -72,8 +76,11 @@ def send(policy: Policy, transport: Any, request: Any) -> Any:
     if policy.pooled and (handed := context.handed.get()):
         planned, granted = handed.pop()
         return _exchange(policy, planned, granted, transport, request)
+    streamed = httpx_like.has_streamed_prompt(policy, request)
+    if streamed:
+        request.read()
     try:
-        attempt = httpx_like.attempt(policy, request)
+        attempt = httpx_like.attempt(policy, request, streamed)
         lease = None if attempt is None else attempts.acquire(policy.client(Client, shared), attempt)
     except RateQueueError as error:
         httpx_like.prevent_sdk_retry(error, policy, request)
@@ -94,7 +101,8 @@ def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, re
         reader = attempts.receive(client, attempt, lease, response.status_code, response.headers)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).SyncByteStream)
-            response.stream = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
+            leased = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)
+            response.stream = httpx_like.read_ahead(leased)
             return response
         # The transport has already read the body, as caches and mock transports do.
         reader.feed(response.content)

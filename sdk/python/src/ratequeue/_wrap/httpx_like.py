@@ -10,6 +10,7 @@ from .._providers.exchange import Ending
 from .._providers.response import ProviderResponse
 from ..errors import RateQueueError
 from . import sdk_errors
+from .idle import ReadAhead
 from .policy import Attempt, Policy
 
 
@@ -27,14 +28,20 @@ def subclass(mixin: type[Any], base: type[Any]) -> type[Any]:
     return type(mixin.__name__, (mixin, base), {})
 
 
-def attempt(policy: Policy, request: Any) -> Optional[Attempt]:
+def has_streamed_prompt(policy: Policy, request: Any) -> bool:
+    """Returns True if the request generates or embeds, and its body must be read into memory to be inspected."""
+    in_memory = isinstance(request.stream, library(request).ByteStream) or hasattr(request.stream, "fields")
+    return not in_memory and policy.has_prompt(request, request.method, str(request.url))
+
+
+def attempt(policy: Policy, request: Any, streamed: bool = False) -> Optional[Attempt]:
     httpx = library(request)
     try:
         body = request.content
     except httpx.RequestNotRead:
         # A redirected request has its bytes only as a stream. Any other stream is an upload that must not be consumed here.
         body = b"".join(request.stream) if isinstance(request.stream, httpx.ByteStream) else b""
-    return policy.attempt(request, request.method, str(request.url), body, _form_model(request.stream))
+    return policy.attempt(request, request.method, str(request.url), body, _form_model(request.stream), streamed)
 
 
 def _form_model(stream: Any) -> Optional[str]:
@@ -42,6 +49,12 @@ def _form_model(stream: Any) -> Optional[str]:
     fields = getattr(stream, "fields", None)
     values = (getattr(field, "value", None) for field in fields or () if getattr(field, "name", None) == "model")
     return next((value for value in values if isinstance(value, str)), None)
+
+
+def read_ahead(stream: Any) -> Any:
+    """Returns a response body that ends even if it is abandoned. Only asyncio can read it in the background."""
+    base = library(stream).AsyncByteStream
+    return subclass(ReadAhead, base)(stream) if isinstance(stream, base) else stream
 
 
 def ending(error: BaseException, request: Any) -> Ending:

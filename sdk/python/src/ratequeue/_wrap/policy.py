@@ -21,10 +21,13 @@ from .._providers.request import ProviderRequest
 from .._providers.response import ProviderResponse
 from ..errors import ConfigurationError
 from . import context
+from .idle import IdleWatch
 
 MODEL = "{model}"
 ERROR_BODY_MAX = 64 << 10
 """Bytes that are read of an error body that the application discards."""
+_CONTROL_HEADERS = ("RateQueue-Lane", "RateQueue-Priority")
+"""The proxy and the TypeScript client obey these."""
 _SDK_AGENT = re.compile("(?:Async)?(?:Azure)?(OpenAI|Anthropic)")
 
 
@@ -97,12 +100,28 @@ class Policy:
         # The URL may refine an SDK's provider, as for Groq behind the OpenAI SDK.
         return detected if self.sdk is None or (self.sdk == "openai" and detected in ("azure", "groq")) else self.sdk
 
+    def has_prompt(self, original: Any, method: str, url: str) -> bool:
+        """Returns True if a request generates or embeds."""
+        return ProviderRequest(self._profile(original, url), method, url, b"").has_prompt
+
+    def _profile(self, original: Any, url: str) -> profiles.Profile:
+        return profiles.named(self.provider(url, str(original.headers.get("user-agent", ""))))
+
     def attempt(
-        self, original: Any, method: str, url: str, body: bytes, form_model: Optional[str] = None
+        self,
+        original: Any,
+        method: str,
+        url: str,
+        body: bytes,
+        form_model: Optional[str] = None,
+        streamed: bool = False,
     ) -> Optional[Attempt]:
         """Plans one HTTP attempt. Returns None if the resource name needs a model and the request has none."""
-        profile = profiles.named(self.provider(url, str(original.headers.get("user-agent", ""))))
-        request = ProviderRequest(profile, method, url, body, form_model)
+        encoding = str(original.headers.get("content-encoding", ""))
+        request = ProviderRequest(self._profile(original, url), method, url, body, form_model, encoding, streamed)
+        for name in _CONTROL_HEADERS:
+            if name in original.headers:
+                warn_once(name, "the header %s is sent on, and has no effect here: use ratequeue.options", name)
         resource = self._resource
         if MODEL in resource and not _has_model(request, resource):
             if method == "POST":
@@ -150,6 +169,7 @@ class Attempt:
         self.estimated = load is None
         self.capped = False
         self.finished = False
+        self._idle: Optional[IdleWatch] = None
         self.throttled = False
         """True if the response has paused the resource."""
 
@@ -194,11 +214,19 @@ class Attempt:
         if (feedback := self.exchange.early()) is not None:
             lease._state.add_feedback(feedback, defer=False)
 
+    def watch_reads(self, lease: BaseLease[Any]) -> IdleWatch:
+        """Starts to bound the time for which an unread body holds the lease."""
+        self._idle = IdleWatch(lease, lambda held: self.finish(held, "closed"))
+        return self._idle
+
     def finish(self, lease: BaseLease[Any], ending: Ending) -> None:
         """Leaves the usage, the outcome and the headers for the release. Only the first call has an effect."""
         if self.finished:
             return
         self.finished = True
+        idle, self._idle = self._idle, None
+        if idle is not None:
+            idle.cancel()
         feedback = self.exchange.finish(ending)
         self.throttled = feedback.outcome == "throttled"
         try:

@@ -23,6 +23,7 @@ from .._sync.lease import Lease
 from ..errors import RateQueueError
 from . import routes
 from .clients import shallow_copy
+from .idle import IdleWatch
 from .policy import ERROR_BODY_MAX, Attempt, Request, content_of
 
 WRAPPERS_MAX = 5
@@ -42,6 +43,9 @@ class Held:
 
     def report_early(self) -> None:
         self._attempt.report_early(self._lease)
+
+    def watch_reads(self) -> IdleWatch:
+        return self._attempt.watch_reads(self._lease)
 
     def release(self, ending: Ending) -> None:
         self._attempt.finish(self._lease, ending)
@@ -186,6 +190,7 @@ class _Body:
         self._overridden = {name: vars(raw).get(name) for name in self.METHODS}
         self._reader = reader
         self._held = held
+        self._idle = held.watch_reads()
         # The methods call each other, and urllib3 releases the connection before it returns the last chunk.
         self._inside = False
 
@@ -196,6 +201,7 @@ class _Body:
 
     def _call(self, function: Any, *args: Any, **kwargs: Any) -> Any:
         self._inside = True
+        self._idle.read_started()
         try:
             chunk = function(*args, **kwargs)
         except BaseException as error:
@@ -203,6 +209,7 @@ class _Body:
             raise
         finally:
             self._inside = False
+            self._idle.read_ended()
         if chunk:
             self._reader.feed(chunk)
             self._held.report_early()

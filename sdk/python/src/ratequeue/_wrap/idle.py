@@ -1,0 +1,119 @@
+"""Ends the lease of a response that the application has stopped reading.
+
+An SDK's stream that is left with ``break`` is closed only when the garbage collector finds it, which may be never. Under asyncio,
+:class:`ReadAhead` receives the rest, so the lease ends with the provider's work and has the exact usage. :class:`IdleWatch`
+bounds all other cases. Either way, the application can still read the whole body later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+import weakref
+from collections import deque
+from collections.abc import AsyncIterator
+from typing import Any, Callable, Optional
+
+from .._core.log import warn_once
+from .._lease import BaseLease
+
+IDLE_MAX = 30.0
+"""Seconds without a read after which the lease is released."""
+READ_AHEAD_AFTER = 1.0
+READ_AHEAD_MAX = 8 << 20
+"""Bytes that are buffered for the application."""
+
+
+class IdleWatch:
+    """Releases a lease after ``IDLE_MAX`` without a read. A read that waits for the provider is not idle time."""
+
+    def __init__(self, lease: BaseLease[Any], finish: Callable[[BaseLease[Any]], None]) -> None:
+        # Weak, so that dropping the response still releases the lease at once.
+        self._lease = weakref.ref(lease)
+        self._finish = finish
+        self._since: Optional[float] = time.monotonic()
+        self._timer = lease._state.runner.call_later(IDLE_MAX, self._check)
+
+    def read_started(self) -> None:
+        self._since = None
+
+    def read_ended(self) -> None:
+        self._since = time.monotonic()
+
+    def cancel(self) -> None:
+        self._timer.cancel()
+
+    def _check(self) -> None:
+        lease, since = self._lease(), self._since
+        if lease is None or lease.released:
+            return
+        left = IDLE_MAX if since is None else since + IDLE_MAX - time.monotonic()
+        if left > 0:
+            self._timer = lease._state.runner.call_later(left, self._check)
+            return
+        message = "a response for %s was not read for %g s, so its lease was released. Close a stream that you leave"
+        warn_once(("idle", lease.resource), message, lease.resource, IDLE_MAX)
+        self._finish(lease)
+        lease.release_soon()
+
+
+class ReadAhead:
+    """An asynchronous httpx body that is read into a buffer while the application does not read it."""
+
+    def __init__(self, stream: Any) -> None:
+        self._stream = stream
+        self._parts: AsyncIterator[bytes] = stream.__aiter__()
+        self._buffer: deque[bytes] = deque()
+        self._size = 0
+        self._error: Optional[Exception] = None
+        self._task: Optional[asyncio.Task[None]] = None
+        self._is_wanted = False
+        self._arm()
+
+    def _arm(self) -> None:
+        self._is_wanted = False
+        # Weak, so that dropping the response still releases the lease at once.
+        self._timer = asyncio.get_running_loop().call_later(READ_AHEAD_AFTER, ReadAhead._start, weakref.ref(self))
+
+    @staticmethod
+    def _start(reference: weakref.ref[ReadAhead]) -> None:
+        body = reference()
+        if body is not None and (body._task is None or body._task.done()):
+            body._task = asyncio.ensure_future(body._fill())
+
+    async def _fill(self) -> None:
+        try:
+            while not self._is_wanted and self._size < READ_AHEAD_MAX:
+                self._buffer.append(await self._parts.__anext__())
+                self._size += len(self._buffer[-1])
+        except Exception as error:  # Including StopAsyncIteration.
+            self._error = self._error or error
+
+    async def _next(self) -> bytes:
+        self._timer.cancel()
+        self._is_wanted = True
+        if self._task is not None and not self._buffer:
+            await self._task
+        if self._buffer:
+            self._size -= len(self._buffer[0])
+            return self._buffer.popleft()
+        if self._error is not None:
+            raise self._error
+        return await self._parts.__anext__()
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        while True:
+            try:
+                part = await self._next()
+            except StopAsyncIteration:
+                return
+            self._arm()
+            yield part
+
+    async def aclose(self) -> None:
+        self._timer.cancel()
+        try:
+            if self._task is not None and self._task.cancel():
+                await asyncio.wait([self._task])
+        finally:
+            await self._stream.aclose()

@@ -1,0 +1,154 @@
+"""Runs ``sdk/conformance/wire.json``: requests on real sockets, through each way of limiting them."""
+
+import base64
+import hashlib
+import json
+import logging
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import httpx
+import httpx2
+import pytest
+import requests
+from anyio.from_thread import start_blocking_portal
+from cluster import nowhere
+from waiting import eventually
+
+import ratequeue
+from ratequeue._core import log
+from ratequeue._wrap import idle
+
+SUITE = json.loads((Path(__file__).parents[2] / "conformance" / "wire.json").read_text(encoding="utf-8"))
+ERRORS = {
+    "blocked": (ratequeue.Rejected, ratequeue.WaitTimeout),
+    "unavailable": ratequeue.Unavailable,
+    "not-found": ratequeue.NotFound,
+    "failed": (httpx.TransportError, httpx2.TransportError, requests.RequestException),
+}
+
+
+def content(case):
+    body = case["body"]
+    return body and (base64.b64decode(body["base64"]) if "base64" in body else body["text"].encode())
+
+
+@contextmanager
+def wrapped(http, case, node_url, resource):
+    outage = case.get("outage", "deny")
+    fallback = outage if isinstance(outage, str) else ratequeue.local(outage)
+    with ratequeue.Client(node_url, on_unavailable=fallback, retry_timeout=0.2 if "outage" in case else 20) as client:
+        yield ratequeue.wrap(http, resource, client=client, provider=case.get("provider"), timeout=0), client
+
+
+@contextmanager
+def with_httpx(case, node_url, resource, upstream):
+    """An integration yields a function that sends the case's request, and one that prepares it for an outage."""
+    with wrapped(httpx.Client(), case, node_url, resource) as (http, client), http, ExitStack() as abandoned:
+
+        def send():
+            body = iter([content(case)]) if case.get("streamed") else content(case)
+            request = http.build_request(case["method"], upstream + case["path"], headers=case["headers"], content=body)
+            response = http.send(request, stream=True, follow_redirects=True)
+            abandoned.callback(response.close)
+            {"all": response.read, "close": response.close, "abandon": lambda: None}[case.get("read", "all")]()
+            return response.status_code
+
+        yield send, client.resources.get
+
+
+@contextmanager
+def with_requests(case, node_url, resource, upstream):
+    with wrapped(requests.Session(), case, node_url, resource) as (http, client), http, ExitStack() as abandoned:
+
+        def send():
+            body = iter([content(case)]) if case.get("streamed") else content(case)
+            response = http.request(
+                case["method"], upstream + case["path"], headers=case["headers"], data=body, stream=True
+            )
+            abandoned.callback(response.close)
+            {"all": lambda: response.content, "close": response.close, "abandon": lambda: None}[
+                case.get("read", "all")
+            ]()
+            return response.status_code
+
+        yield send, client.resources.get
+
+
+@contextmanager
+def with_asyncio(case, node_url, resource, upstream):
+    responses = []
+
+    async def chunks():
+        yield content(case)
+
+    async def send():
+        body = chunks() if case.get("streamed") else content(case)
+        request = http.build_request(case["method"], upstream + case["path"], headers=case["headers"], content=body)
+        responses.append(response := await http.send(request, stream=True, follow_redirects=True))
+        if case.get("read") != "abandon":
+            await (response.aclose() if "read" in case else response.aread())
+        return response.status_code
+
+    async def close():
+        for each in (*responses, http):
+            await each.aclose()
+
+    async def prepare(name):
+        await client._as_async().resources.get(name)
+
+    with wrapped(httpx2.AsyncClient(), case, node_url, resource) as (http, client), start_blocking_portal() as loop:
+        try:
+            yield lambda: loop.call(send), lambda name: loop.call(prepare, name)
+        finally:
+            loop.call(close)
+
+
+INTEGRATIONS = {
+    "httpx": (with_httpx, ["blocking"]),
+    "requests": (with_requests, ["requests", "blocking"]),
+    "asyncio": (with_asyncio, []),
+}
+"""Each integration, with the keys of ``differs`` that apply to it."""
+
+
+def result_of(send):
+    try:
+        return send()
+    except Exception as error:
+        for name, kinds in ERRORS.items():
+            if isinstance(error, kinds):
+                return name
+        raise
+
+
+@pytest.mark.parametrize("case", SUITE["cases"], ids=lambda case: case["name"])
+@pytest.mark.parametrize(("integration", "traits"), INTEGRATIONS.values(), ids=INTEGRATIONS)
+def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
+    case = {**SUITE["defaults"], **case}
+    expect = next((case["differs"][each] for each in traits if each in case.get("differs", {})), case)["expect"]
+    monkeypatch.setattr(log, "_warned", {})
+    if case.get("read") == "abandon":
+        monkeypatch.setattr(idle, "READ_AHEAD_AFTER", 0)
+        monkeypatch.setattr(idle, "IDLE_MAX", 0.5)
+    s = setup(script=case.get("script", []))
+    node = request.getfixturevalue("own_node" if "outage" in case else "ratequeue_node")
+    with ratequeue.Client(node.url) as admin:
+        admin.resources.put(s.name, {"limits": case.get("limits", SUITE["limits"])})
+
+    upstream = nowhere(0) if case.get("refused") else s.url
+    with integration(case, node.url, s.name.replace("/m", "/{model}"), upstream) as (send, prepare):
+        if "outage" in case:
+            prepare(s.name)
+            node.kill()
+        assert [result_of(send) for _ in range(case.get("times", 1))] == expect["results"]
+        if "charged" in expect:
+            eventually("the leases are released", lambda: s.stats()["held"] == 0)
+            assert s.charged() == expect["charged"]
+
+    counts = s.account.counts()
+    assert counts["requests"] == expect["sent"]
+    if expect["sent"]:
+        assert counts["last"]["sha256"] == hashlib.sha256(content(case) or b"").hexdigest()
+    warnings = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+    assert [expect.get("warns", "?") in each for each in warnings] == [True] * ("warns" in expect), warnings
