@@ -1,10 +1,19 @@
 /** One acquire, from its first request to a held lease or to the cleanup of what it left behind. */
 
-import { type Cluster, leaseCall, leaseSubject, PollInterrupted, resourceCall } from "./cluster.js";
+import {
+  ATTEMPT_MS,
+  BACKOFF_MS,
+  type Cluster,
+  leaseCall,
+  leaseSubject,
+  PollInterrupted,
+  resourceCall,
+} from "./cluster.js";
 import { LeaseLost, RateQueueError, Rejected, Unavailable, WaitTimeout } from "./errors.js";
-import { endsAcquire, foreign, leaseOf, OVERLOADED } from "./replies.js";
-import { after, now, onAbort, sleep } from "./time.js";
-import { type Call, LONG_POLLS_MAX, type Reply } from "./transport.js";
+import { type LongPolls, PARK_MS, type Waiter } from "./polls.js";
+import { endsAcquire, foreign, leaseOf, NOT_ENABLED, OVERLOADED } from "./replies.js";
+import { now, type Signal, sleep } from "./time.js";
+import type { Call, Reply } from "./transport.js";
 import type { AcquireOptions, LeaseView, Load, Target } from "./types.js";
 import * as validate from "./validate.js";
 
@@ -19,8 +28,11 @@ const GRACE_MS = 5000;
 const LAST_POLL_MS = 1000;
 /** After an interrupted long poll, the next one is this fraction as long. */
 const SHORTEN_TO = 0.75;
-/** Polling interval of waiters without a long poll. */
-const POLL_MS = { min: 250, max: 4000 };
+/** An acquire gives up after this long if its requests keep failing while others of its resource are decided. */
+const OVERLOAD_MS = 30_000;
+const ACQUIRE_BATCH = "/v1/acquire:batch";
+/** The server's default. */
+const PRIORITY = 5;
 
 export interface Grant {
   view: LeaseView;
@@ -39,38 +51,6 @@ export function validUntil(reply: Reply): number {
   return reply.sentAt + ttl - Math.min(ttl / 4, 50 + ttl * 0.0004);
 }
 
-/** Hands out a bounded number of long polls, oldest waiter first. */
-export class LongPolls {
-  #free = LONG_POLLS_MAX;
-  readonly #waiting = new Set<() => void>();
-
-  /** Resolves to true with a slot, or to false after the timeout or on abort. */
-  async take(timeoutMs: number, signal: AbortSignal): Promise<boolean> {
-    if (this.#free > 0) {
-      this.#free--;
-      return true;
-    }
-    return new Promise((resolve) => {
-      const finish = (taken: boolean) => {
-        this.#waiting.delete(wake);
-        cancel();
-        unsubscribe();
-        resolve(taken);
-      };
-      const wake = () => finish(true);
-      const cancel = after(timeoutMs, () => finish(false));
-      const unsubscribe = onAbort(signal, () => finish(false));
-      this.#waiting.add(wake);
-    });
-  }
-
-  put(): void {
-    const [next] = this.#waiting;
-    if (next) next();
-    else this.#free++;
-  }
-}
-
 export class Acquisition {
   readonly began = now();
   /** One resource, or the members of a pool. */
@@ -82,19 +62,22 @@ export class Acquisition {
   readonly timeoutMs: number;
   readonly ttlMs: number | undefined;
   readonly key: string;
-  readonly #call: Call;
+  readonly #priority: number | undefined;
+  #call: Call;
   readonly #onWait: AcquireOptions["onWait"];
   /** The lease or queue position that the server holds for this acquire. */
   #leaseId: string | undefined;
   /** True if a request may have created a lease whose id is unknown. */
   #uncertain = false;
+  /** The start of the first of the requests that have failed in a row. */
+  #failingSince = Infinity;
 
   constructor(
     private readonly cluster: Cluster,
     private readonly polls: LongPolls,
     target: Target,
     options: AcquireOptions,
-    readonly signal: AbortSignal,
+    readonly signal: Signal,
   ) {
     const { load = 1, timeoutMs = Infinity, priority, ttlMs, metadata, idempotencyKey } = options;
     this.resources = validate.checkTarget(target);
@@ -105,6 +88,7 @@ export class Acquisition {
       timeoutMs === Infinity ? validate.DURATION_MS_MAX : validate.checkDuration("timeoutMs", timeoutMs, 0);
     this.ttlMs = ttlMs === undefined ? undefined : validate.checkDuration("ttlMs", ttlMs, 1);
     this.#onWait = options.onWait;
+    this.#priority = priority === undefined ? undefined : validate.checkInteger("priority", priority, 0, 9);
     const isPool = this.resources.length > 1;
     const call = resourceCall("POST", this.resources[0], "/acquire", {
       any_of: isPool ? this.resources : undefined,
@@ -112,7 +96,7 @@ export class Acquisition {
       lane: this.lane === "default" ? undefined : this.lane,
       load: this.load,
       wait_ms: this.timeoutMs,
-      priority: priority === undefined ? undefined : validate.checkInteger("priority", priority, 0, 9),
+      priority: this.#priority,
       ttl_ms: this.ttlMs,
       metadata: metadata === undefined ? undefined : validate.checkMetadata(metadata),
     });
@@ -121,6 +105,7 @@ export class Acquisition {
       ...call,
       path: isPool ? "/v1/acquire" : call.path,
       headers: { "idempotency-key": this.key },
+      batch: { path: ACQUIRE_BATCH, fields: { resource: isPool ? undefined : this.name, key: this.key } },
     };
   }
 
@@ -130,16 +115,20 @@ export class Acquisition {
     // The first request is no long poll, so that the client learns the lease id at once.
     let holdMs = 0;
     let interrupted: PollInterrupted | undefined;
-    let hasSlot = false;
+    let waiter: Waiter | undefined;
+    let grant: Grant;
     try {
       for (;;) {
         const reply = await this.#poll(holdMs, patienceMs, deadline);
-        if (reply instanceof PollInterrupted) {
+        if (reply === undefined || reply instanceof PollInterrupted) {
           [interrupted, holdMs] = [reply, 0];
           continue;
         }
         const view = this.#read(reply);
-        if (view.state === "held") return await this.#confirm(view, validUntil(reply));
+        if (view.state === "held") {
+          grant = { view, validUntil: validUntil(reply) };
+          break;
+        }
         if (view.deferred && this.timeoutMs === 0) {
           const message = `${this.name}: the grant arrived late, and its load no longer fits.`;
           throw new Rejected(message, { retryAfterMs: view.retry_after_ms });
@@ -157,27 +146,60 @@ export class Acquisition {
           if (interrupted.afterMs < HOLD_MS.min) await sleep(HOLD_MS.min - interrupted.afterMs, this.signal);
         }
         interrupted = undefined;
-        const interval = Math.min(Math.max(retryAfterMs / 2, POLL_MS.min), POLL_MS.max);
-        hasSlot ||= await this.polls.take(interval, this.signal);
-        holdMs = hasSlot ? holdMsMax : 0;
+        waiter ??= this.#join(view.id);
+        if (!this.polls.claim(waiter)) {
+          const leftMs = this.began + this.timeoutMs - now();
+          await this.polls.park(waiter, retryAfterMs, leftMs > 0 ? leftMs : PARK_MS.min, this.signal);
+        }
+        holdMs = waiter.hasSlot ? holdMsMax : 0;
       }
     } finally {
-      if (hasSlot) this.polls.put();
+      if (waiter) this.polls.leave(waiter);
     }
+    return this.#confirm(grant);
   }
 
-  async #poll(holdMs: number, budgetMs: number, until: number): Promise<Reply | PollInterrupted> {
+  /** Joins the client's waiters. Its short polls are batched with theirs from then on. */
+  #join(leaseId: string): Waiter {
+    const { batch } = this.#call;
+    this.#call = { ...this.#call, batch: batch && { ...batch, group: leaseSubject(leaseId) } };
+    return this.polls.join(`${this.name} ${this.#priority ?? PRIORITY} ${this.lane}`, leaseId);
+  }
+
+  /** Sends the acquire once, with retries. Returns undefined if it must be repeated after an overload. */
+  async #poll(
+    holdMs: number,
+    budgetMs: number,
+    deadline: number,
+  ): Promise<Reply | PollInterrupted | undefined> {
     const { signal } = this;
     signal.throwIfAborted();
+    const started = now();
+    let requiredMs = 0;
     const onUncertain = () => {
       this.#uncertain = true;
     };
+    const onOverloaded = (retryAfterMs: number) => {
+      requiredMs = retryAfterMs;
+    };
+    // The process may have been busy until after the deadline, and the node still needs time to respond.
+    const until = Math.max(deadline, started + LAST_POLL_MS);
     try {
-      return await this.cluster.call({ ...this.#call, holdMs }, { budgetMs, until, signal, onUncertain });
+      const options = { budgetMs, until, signal, onUncertain, onOverloaded };
+      const reply = await this.cluster.call({ ...this.#call, holdMs }, options);
+      this.#recordServed();
+      return reply;
     } catch (error) {
       if (error instanceof PollInterrupted) return error;
       if (signal.aborted || !(error instanceof RateQueueError)) onUncertain();
-      else if (endsAcquire(error)) this.#forget();
+      else if (endsAcquire(error)) {
+        this.#recordServed();
+        this.#forget();
+      } else if (error instanceof Unavailable && this.#isOverload(error, started, budgetMs)) {
+        this.#failingSince = Math.min(this.#failingSince, started);
+        await sleep(this.#overloadBackoff(error, requiredMs, deadline), signal);
+        return undefined;
+      }
       if (!(error instanceof Unavailable) || !error.noEffect) throw error;
 
       const { status, requestId, code } = error;
@@ -189,6 +211,30 @@ export class Acquisition {
       }
       throw error;
     }
+  }
+
+  #recordServed(): void {
+    this.#failingSince = Infinity;
+    this.cluster.servedAt.set(this.name, now());
+  }
+
+  /** Returns true if nodes kept deciding other acquires of the resource while this one failed. That is no outage. */
+  #isOverload({ code }: Unavailable, started: number, budgetMs: number): boolean {
+    const servedAt = this.cluster.servedAt.get(this.name) ?? -Infinity;
+    return servedAt > Math.max(started, now() - budgetMs + ATTEMPT_MS.fair) && code !== NOT_ENABLED;
+  }
+
+  /** Returns the delay before an acquire that failed in an overload is repeated. Throws if its time is up. */
+  #overloadBackoff(error: Unavailable, requiredMs: number, deadline: number): number {
+    const { code, status, requestId, noEffect } = error;
+    const retryAfterMs = requiredMs + Math.ceil(Math.random() * BACKOFF_MS.max);
+    const message = `${this.name}: the nodes are completing other acquires of this client, but not this one. ${error.message}`;
+    if (this.timeoutMs === 0) throw new Rejected(message, { code, status, requestId, retryAfterMs });
+    const until =
+      code === OVERLOADED && noEffect ? deadline : Math.min(deadline, this.#failingSince + OVERLOAD_MS);
+    if (now() + retryAfterMs > until - LAST_POLL_MS)
+      throw new WaitTimeout(message, { requestId, retryAfterMs });
+    return retryAfterMs;
   }
 
   #read(reply: Reply): LeaseView {
@@ -206,7 +252,7 @@ export class Acquisition {
   }
 
   /** Extends a lease of which little is certain to be left, as after a long poll. */
-  async #confirm(view: LeaseView, until: number): Promise<Grant> {
+  async #confirm({ view, validUntil: until }: Grant): Promise<Grant> {
     const left = until - now();
     if (left < (view.expires_in_ms ?? 0) / 3) {
       const options = { budgetMs: left > 0 ? left / 2 : 1000, signal: this.signal };

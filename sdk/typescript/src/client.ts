@@ -1,4 +1,4 @@
-import { Acquisition, HOLD_MS, LongPolls } from "./acquire.js";
+import { Acquisition, HOLD_MS } from "./acquire.js";
 import { Cluster } from "./cluster.js";
 import type { Deployment } from "./deployments.js";
 import { Blocked, ConfigurationError } from "./errors.js";
@@ -8,6 +8,7 @@ import { type Fetch, type FetchOptions, type Layer, limitedFetch } from "./fetch
 import { Holder, holders } from "./holder.js";
 import { type Installation, install } from "./install.js";
 import { Lease } from "./lease.js";
+import { LongPolls } from "./polls.js";
 import type { Memory } from "./pool.js";
 import { Recent } from "./recent.js";
 import { BackgroundReleases } from "./releases.js";

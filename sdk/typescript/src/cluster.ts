@@ -4,23 +4,35 @@
  * A request keeps one idempotency key. After a connection failure, a 5xx or `too-many-requests` it
  * goes to the next node, with exponential backoff and jitter. Once one attempt may have taken
  * effect, the whole request may have.
+ *
+ * An attempt costs the budget at most its timeout, and a backoff at most its delay. Any more time was
+ * spent in this process, waiting for a socket or behind a busy event loop, and says nothing about the
+ * cluster.
  */
 
 import { randomUUID } from "node:crypto";
+import { Batcher } from "./batch.js";
 import { messageOf, type RateQueueError, Unavailable } from "./errors.js";
 import { Nodes } from "./nodes.js";
 import { Recent } from "./recent.js";
 import { errorOf, NOT_ENABLED, OVERLOADED, retryAfterOf } from "./replies.js";
 import type { Settings } from "./settings.js";
-import { now, sleep } from "./time.js";
+import { now, type Signal, sleep } from "./time.js";
 import { type Call, type NoReply, type Reply, Transport } from "./transport.js";
 import { checkResource, isObject } from "./validate.js";
 
-const BACKOFF_MS = { min: 20, max: 1000 };
+export const BACKOFF_MS = { min: 20, max: 1000 };
 /** Bounds of one attempt, beyond its long poll. It gets `fair` unless less time is left. */
-const ATTEMPT_MS = { min: 50, fair: 200, last: 1000, max: 4000 };
+export const ATTEMPT_MS = { min: 50, fair: 200, last: 1000, max: 4000 };
 /** A cancelled attempt that was overdue by this much counts against its node. */
 const HUNG_MS = 500;
+/**
+ * The client's own delays that extend a request's deadline. The maximum keeps its retries within the
+ * 60 s for which the server retains an idempotency key.
+ */
+const DELAY_MS = { min: 100, max: 30_000 };
+
+export const RELEASE_BATCH = "/v1/release:batch";
 
 export interface RetryOptions {
   /** Time for all attempts, not counting the long poll. Default: the client's retry timeout. */
@@ -31,11 +43,13 @@ export interface RetryOptions {
   until?: number;
   /** One attempt gets at most this fraction of the remaining time, so that other nodes get a turn. */
   share?: number;
-  signal?: AbortSignal | undefined;
+  signal?: Signal | undefined;
   /** Lets the process exit between attempts. */
   detached?: boolean;
   /** Called for each failed attempt that may have taken effect. */
   onUncertain?: () => void;
+  /** Called with the delay that a `too-many-requests` asks for. */
+  onOverloaded?: (retryAfterMs: number) => void;
 }
 
 /** A long poll was interrupted. Load balancers do that, so it does not count against the node. */
@@ -50,7 +64,10 @@ export class PollInterrupted extends Error {
 
 export class Cluster {
   readonly nodes: Nodes;
+  /** The time at which a node last decided an acquire, by resource or pool. */
+  readonly servedAt = new Recent<number>();
   readonly #transport: Transport;
+  readonly #batcher: Batcher;
   readonly #warned = new Recent<true>();
   readonly #tasks = new Set<Promise<unknown>>();
   readonly #closed = new AbortController();
@@ -58,15 +75,23 @@ export class Cluster {
   constructor(readonly settings: Settings) {
     this.nodes = new Nodes(settings.urls);
     this.#transport = new Transport(settings);
+    this.#batcher = new Batcher(this.#transport, this.#closed.signal);
   }
 
   /** Returns the first successful response. Throws the server's error, `PollInterrupted` or `Unavailable`. */
   async call(call: Call, options: RetryOptions = {}): Promise<Reply> {
-    const { budgetMs = this.settings.patienceMs, until = Infinity, share = 1 / 2 } = options;
+    const { budgetMs = this.settings.patienceMs, share = 1 / 2 } = options;
+    let { until = Infinity } = options;
     const signal = options.signal ?? this.#closed.signal;
     const failures = new Failures(this.nodes.urls);
     let deadline = Math.min(now() + (call.holdMs ?? 0) + budgetMs, until);
     let left = budgetMs;
+    let delayLeft = DELAY_MS.max;
+    const allowForDelay = (expectedEnd: number) => {
+      const late = Math.min(now() - expectedEnd, delayLeft);
+      if (late > DELAY_MS.min)
+        [deadline, until, delayLeft] = [deadline + late, until + late, delayLeft - late];
+    };
 
     for (;;) {
       const url = this.nodes.first(call.subject);
@@ -105,27 +130,33 @@ export class Cluster {
       const backoffMs = failures.add(url, error, rushed);
       const requiredMs = error.code === OVERLOADED && "status" in reply ? (retryAfterOf(reply) ?? 0) : 0;
 
+      if (error.code === OVERLOADED) options.onOverloaded?.(requiredMs);
+      allowForDelay(sentAt + timeoutMs);
       if (error.code === NOT_ENABLED) left = Math.min(left, options.featureBudgetMs ?? left);
       deadline = Math.min(deadline, now() + left);
       const spare = deadline - now() - ATTEMPT_MS.min;
       if (spare <= requiredMs) throw failures.toError(call);
       const pauseMs = Math.min(requiredMs + backoffMs, spare);
       left = deadline - now() - pauseMs;
-      if (pauseMs > 0) await sleep(pauseMs, signal, options.detached);
+      if (pauseMs > 0) {
+        const wakeAt = now() + pauseMs;
+        await sleep(pauseMs, signal, options.detached);
+        allowForDelay(wakeAt);
+      }
     }
   }
 
   /** Sends one attempt, and repeats it if a credential file was replaced in the meantime. */
-  async #attempt(url: string, call: Call, timeoutMs: number, signal: AbortSignal): Promise<Reply | NoReply> {
+  async #attempt(url: string, call: Call, timeoutMs: number, signal: Signal): Promise<Reply | NoReply> {
     const { apiKey, ca } = this.settings;
     const [sentAt, sentKey, sentCa] = [now(), apiKey.value, ca.value];
     try {
-      const reply = await this.#transport.send(url, call, timeoutMs, signal);
+      const reply = await this.#batcher.send(url, call, timeoutMs, signal);
       if ("status" in reply && reply.status === 401) apiKey.reload();
       else if ("failure" in reply && reply.failure === "tls") ca.reload();
       else return reply;
       if (apiKey.value === sentKey && ca.value === sentCa) return reply;
-      return await this.#transport.send(url, call, timeoutMs, signal);
+      return await this.#batcher.send(url, call, timeoutMs, signal);
     } catch (error) {
       if (now() - sentAt >= (call.holdMs ?? 0) + HUNG_MS) this.nodes.silent(url);
       throw error;
@@ -243,7 +274,8 @@ function keyFor(method: string): Record<string, string> {
 
 export function leaseCall(id: string, action: "extend" | "release", body: object): Call {
   const path = `/v1/leases/${encodeURIComponent(id)}/${action}`;
-  return { method: "POST", path, subject: leaseSubject(id), body };
+  const batch = action === "release" ? { path: RELEASE_BATCH, fields: { id } } : undefined;
+  return { method: "POST", path, subject: leaseSubject(id), body, isUrgent: true, batch };
 }
 
 /** A lease id is `GROUP.TEXT`. */

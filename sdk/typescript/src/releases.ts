@@ -5,7 +5,8 @@
  * Each Raft group has at most one batch in flight, and releases that arrive meanwhile form the next.
  */
 
-import { type Cluster, leaseSubject } from "./cluster.js";
+import { takeChunk } from "./batch.js";
+import { type Cluster, leaseSubject, RELEASE_BATCH } from "./cluster.js";
 import { now } from "./time.js";
 import type { Load } from "./types.js";
 import { isObject } from "./validate.js";
@@ -14,7 +15,7 @@ import { isObject } from "./validate.js";
 export const PENDING_MAX = 512;
 /** Callers also wait while the group's batch has been in flight for longer than this. */
 const LAG_MS_MAX = 1000;
-const BATCH = { items: 256, bytes: 60_000, budgetMs: 3000 };
+const BUDGET_MS = 3000;
 
 interface Item {
   id: string;
@@ -27,7 +28,7 @@ interface Pending {
 }
 
 interface Sender {
-  queue: Pending[];
+  queue: Set<Pending>;
   sentAt: number;
 }
 
@@ -47,8 +48,8 @@ export class BackgroundReleases {
   async add(item: Item, alone: () => Promise<void>): Promise<void> {
     const subject = leaseSubject(item.id);
     const running = this.#senders.get(subject);
-    const sender = running ?? { queue: [], sentAt: now() };
-    const released = new Promise<boolean>((done) => sender.queue.push({ item, done }));
+    const sender = running ?? { queue: new Set(), sentAt: now() };
+    const released = new Promise<boolean>((done) => sender.queue.add({ item, done }));
     if (!running) {
       this.#senders.set(subject, sender);
       this.cluster.background(this.#drain(subject, sender));
@@ -62,8 +63,8 @@ export class BackgroundReleases {
   }
 
   async #drain(subject: string, sender: Sender): Promise<void> {
-    while (sender.queue.length > 0) {
-      const batch = takeBatch(sender.queue);
+    while (sender.queue.size > 0) {
+      const batch = takeChunk(sender.queue);
       sender.sentAt = now();
       const items = batch.map(({ item }) => item);
       const released = await this.#send(subject, items).catch(() => []);
@@ -74,8 +75,8 @@ export class BackgroundReleases {
 
   /** Returns for each item whether it released a held lease. */
   async #send(subject: string, items: Item[]): Promise<boolean[]> {
-    const call = { method: "POST", path: "/v1/release:batch", subject, body: { items } };
-    const budgetMs = Math.min(BATCH.budgetMs, this.cluster.settings.patienceMs);
+    const call = { method: "POST", path: RELEASE_BATCH, subject, body: { items }, isUrgent: true };
+    const budgetMs = Math.min(BUDGET_MS, this.cluster.settings.patienceMs);
     const { body } = await this.cluster.call(call, { budgetMs, until: now() + budgetMs });
     if (!isObject(body) || !Array.isArray(body.items) || body.items.length !== items.length) return [];
     return body.items.map((result: unknown) => {
@@ -83,14 +84,4 @@ export class BackgroundReleases {
       return isObject(result) && result.status === 200 && result.state === "released";
     });
   }
-}
-
-/** Removes and returns the first releases that fit one request. */
-function takeBatch(queue: Pending[]): Pending[] {
-  let bytes = 0;
-  const end = queue.findIndex(({ item }, index) => {
-    bytes += JSON.stringify(item).length + 1;
-    return index === BATCH.items || (index > 0 && bytes > BATCH.bytes);
-  });
-  return queue.splice(0, end < 0 ? queue.length : end);
 }

@@ -4,6 +4,8 @@
 const SUSPEND_MS_MIN = 1000;
 /** The largest delay that `setTimeout` accepts. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
+/** The steps of a `countdown`. */
+const STEPS = { min: 8, ms: 250 };
 
 let offset = Date.now() - performance.now();
 let suspended = 0;
@@ -27,6 +29,27 @@ export function after(ms: number, callback: () => void, detached = false): () =>
   if (detached) timer.unref();
   return () => clearTimeout(timer);
 }
+
+/**
+ * Starts a timeout that does not count the time for which the event loop is blocked.
+ *
+ * It expires after a number of short timers, each started by the one before. If the application
+ * computes for 5 s during a request with a timeout of 2 s, that costs one step of 250 ms, and the
+ * loop still reads the response.
+ */
+export function countdown(ms: number, callback: () => void): () => void {
+  let steps = Math.max(STEPS.min, Math.floor(ms / STEPS.ms));
+  const stepMs = Math.ceil(ms / steps);
+  const step = () => {
+    if (--steps > 0) timer = setTimeout(step, stepMs);
+    else callback();
+  };
+  let timer = setTimeout(step, stepMs);
+  return () => clearTimeout(timer);
+}
+
+/** The part of an `AbortSignal` that the client needs. */
+export type Signal = AbortSignal;
 
 /** Waits, or rejects with the signal's reason. */
 export function sleep(ms: number, signal?: AbortSignal, detached = false): Promise<void> {

@@ -8,16 +8,15 @@ import * as http from "node:http";
 import * as https from "node:https";
 import { VERSION } from "./data.generated.js";
 import type { Settings } from "./settings.js";
-import { after, now, onAbort } from "./time.js";
+import { countdown, now, onAbort, type Signal } from "./time.js";
 
 /** Long polls per client. Further waiters poll at intervals, so they need no socket of their own. */
 export const LONG_POLLS_MAX = 128;
-/** Sockets per node. Heartbeats and releases have their own pool, so acquires cannot delay them. */
-const SOCKETS_MAX = { poll: LONG_POLLS_MAX, lease: 32, other: 32 };
+/** Sockets per node. Urgent requests have their own pool, so new acquires cannot delay them. */
+const SOCKETS_MAX = { poll: LONG_POLLS_MAX, urgent: 32, other: 32 };
 const RESPONSE_BYTES_MAX = 64 << 20;
 const IDLE_MS = 30_000;
 
-const LEASE_PATH = /^\/v1\/(leases\/|release:batch)/;
 const CONNECT_ERROR = /^(ECONNREFUSED|ConnectionRefused|ENOTFOUND|EAI_AGAIN|EMFILE|EADDRNOTAVAIL)$/;
 const TLS_ERROR = /CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|wrong version number/;
 
@@ -30,6 +29,18 @@ export interface Call {
   headers?: Record<string, string>;
   /** How long the server may hold the request open. It is sent as `hold_ms` if set. */
   holdMs?: number;
+  /** True if the request ends a lease, or keeps a lease or a queue position alive. */
+  isUrgent?: boolean | undefined;
+  /** Set if the request can be an item of a batch. */
+  batch?:
+    | {
+        path: string;
+        /** The item's fields besides those of the body. */
+        fields: Record<string, unknown>;
+        /** The Raft group of a parked waiter. Its poll shares a batch with those of other resources. */
+        group?: string;
+      }
+    | undefined;
 }
 
 export interface Reply {
@@ -48,24 +59,90 @@ export interface NoReply {
   reason: string;
 }
 
+/** The result of a request that waited for its turn behind requests that got no response. */
+export const ALL_BUSY: NoReply = { failure: "connect", reason: "all connections to it are busy" };
+
+/** The sockets to one node for one kind of request. */
+class Pool {
+  readonly client: typeof http | typeof https;
+  readonly agent: http.Agent;
+  readonly host: string;
+  readonly port: string;
+  readonly prefix: string;
+  readonly waiting = new Set<() => void>();
+  responses = 0;
+
+  constructor(
+    readonly url: string,
+    public free: number,
+  ) {
+    const { protocol, hostname, port, pathname } = new URL(url);
+    this.client = protocol === "https:" ? https : http;
+    this.agent = new this.client.Agent({ keepAlive: true, timeout: IDLE_MS, maxSockets: free });
+    this.host = hostname.replace(/^\[(.*)\]$/, "$1");
+    this.port = port;
+    this.prefix = pathname.replace(/\/$/, "");
+  }
+
+  /** Waits for a socket. Resolves to false if no response arrives on any of them for a whole timeout. */
+  wait(timeoutMs: number, signal: Signal): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      signal.throwIfAborted();
+      const end = (hasSocket: boolean) => {
+        this.waiting.delete(wake);
+        cancel();
+        unsubscribe();
+        if (hasSocket || !signal.aborted) resolve(hasSocket);
+        else reject(signal.reason);
+      };
+      const watch = (before: number): (() => void) =>
+        countdown(timeoutMs, () => {
+          if (this.responses === before) end(false);
+          else cancel = watch(this.responses);
+        });
+      const wake = () => end(true);
+      let cancel = watch(this.responses);
+      const unsubscribe = onAbort(signal, () => end(false));
+      this.waiting.add(wake);
+    });
+  }
+
+  put(): void {
+    const [next] = this.waiting;
+    if (next) next();
+    else this.free++;
+  }
+}
+
 export class Transport {
-  readonly #agents = new Map<string, http.Agent>();
+  readonly #pools = new Map<string, Pool>();
 
   constructor(private readonly settings: Settings) {}
 
-  /** Sends a request. Rejects only with the signal's reason. */
-  send(url: string, call: Call, timeoutMs: number, signal?: AbortSignal): Promise<Reply | NoReply> {
+  /** Sends a request. Its timeout starts when it has a socket. Rejects only with the signal's reason. */
+  async send(url: string, call: Call, timeoutMs: number, signal: Signal): Promise<Reply | NoReply> {
+    const pool = this.#pool(url, call);
+    if (pool.free > 0) pool.free--;
+    else if (!(await pool.wait(timeoutMs, signal))) return ALL_BUSY;
+    try {
+      return await this.#exchange(pool, call, timeoutMs, signal);
+    } finally {
+      pool.put();
+    }
+  }
+
+  #exchange(pool: Pool, call: Call, timeoutMs: number, signal: Signal): Promise<Reply | NoReply> {
     return new Promise((resolve, reject) => {
-      signal?.throwIfAborted();
+      signal.throwIfAborted();
       const sentAt = now();
-      const request = this.#start(url, call);
+      const request = this.#start(pool, call);
       const finish = (result: Reply | NoReply) => {
         cancel();
         unsubscribe();
         resolve(result);
         if ("failure" in result) request.destroy();
       };
-      const cancel = after(timeoutMs, () =>
+      const cancel = countdown(timeoutMs, () =>
         finish(
           request.socket?.connecting
             ? { failure: "connect", reason: "timed out" }
@@ -74,7 +151,7 @@ export class Transport {
       );
       const unsubscribe = onAbort(signal, () => {
         cancel();
-        reject(signal?.reason);
+        reject(signal.reason);
         request.destroy();
       });
 
@@ -91,26 +168,29 @@ export class Transport {
         response.on("end", () => {
           const leader = response.headers["ratequeue-leader"]?.toString();
           const body = parseJson(Buffer.concat(chunks).toString());
-          finish({ url, status: response.statusCode ?? 0, leader, body, sentAt });
+          pool.responses++;
+          finish({ url: pool.url, status: response.statusCode ?? 0, leader, body, sentAt });
         });
       });
     });
   }
 
   close(): void {
-    for (const agent of this.#agents.values()) agent.destroy();
-    this.#agents.clear();
+    for (const pool of this.#pools.values()) pool.agent.destroy();
+    this.#pools.clear();
   }
 
-  #start(url: string, call: Call): http.ClientRequest {
+  #start({ client, agent, host, port, prefix }: Pool, call: Call): http.ClientRequest {
     const key = this.settings.apiKey.value;
     const ca = this.settings.ca.value;
     const fields = call.holdMs === undefined ? call.body : { ...call.body, hold_ms: call.holdMs };
     const body = fields === undefined ? "" : JSON.stringify(fields);
-    const secure = url.startsWith("https:");
-    const request = (secure ? https : http).request(url + call.path, {
+    const request = client.request({
+      host,
+      port,
+      path: prefix + call.path,
       method: call.method,
-      agent: this.#agent(secure, call),
+      agent,
       headers: {
         "content-type": "application/json",
         "content-length": Buffer.byteLength(body),
@@ -118,19 +198,18 @@ export class Transport {
         ...(key === undefined ? {} : { authorization: `Bearer ${key}` }),
         ...call.headers,
       },
-      ...(secure && ca !== undefined ? { ca } : {}),
+      ...(client === https && ca !== undefined ? { ca } : {}),
     });
     request.end(body);
     return request;
   }
 
-  #agent(secure: boolean, call: Call): http.Agent {
-    const pool = call.holdMs ? "poll" : LEASE_PATH.test(call.path) ? "lease" : "other";
-    const name = `${secure} ${pool}`;
-    const options = { keepAlive: true, timeout: IDLE_MS, maxSockets: SOCKETS_MAX[pool] };
-    const agent = this.#agents.get(name) ?? new (secure ? https : http).Agent(options);
-    this.#agents.set(name, agent);
-    return agent;
+  #pool(url: string, call: Call): Pool {
+    const kind = call.holdMs ? "poll" : call.isUrgent ? "urgent" : "other";
+    const name = `${kind} ${url}`;
+    const pool = this.#pools.get(name) ?? new Pool(url, SOCKETS_MAX[kind]);
+    this.#pools.set(name, pool);
+    return pool;
   }
 }
 
