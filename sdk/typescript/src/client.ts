@@ -112,7 +112,7 @@ export class RateQueue implements AsyncDisposable {
    * `fetch` that they find.
    */
   install(resources: Readonly<Record<string, string>>, options: FetchOptions = {}): Installation {
-    return install(resources, (resource) => this.#layer(resource, options));
+    return install(resources, (resource) => this.#layer(resource, options, true));
   }
 
   /** Cancels waiting acquires, releases held leases and closes the connections. */
@@ -128,7 +128,11 @@ export class RateQueue implements AsyncDisposable {
     return this.close();
   }
 
-  #layer(resource: string | Readonly<Record<string, Deployment>>, options: FetchOptions): Layer {
+  #layer(
+    resource: string | Readonly<Record<string, Deployment>>,
+    options: FetchOptions,
+    isInstalled = false,
+  ): Layer {
     const acquire = (target: Target, each: AcquireOptions) => this.#open(target, each);
     const context = {
       acquire,
@@ -137,7 +141,7 @@ export class RateQueue implements AsyncDisposable {
       estimator: this.#estimator,
       deployments: this.#deployments,
     };
-    return limitedFetch(context, resource, options);
+    return limitedFetch(context, resource, options, isInstalled);
   }
 
   async #open(resource: Target, options: AcquireOptions): Promise<Lease> {

@@ -14,6 +14,7 @@ import {
 import { type Context, type Route, run } from "./job.js";
 import { marksOf, sendMarked } from "./marks.js";
 import { Choice, runPool } from "./pool.js";
+import { modelIn } from "./providers/bedrock.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
 import { detect, errorBody, type Provider, providerNamed } from "./providers/profile.js";
 import { Endpoint } from "./providers/request.js";
@@ -24,7 +25,17 @@ export type Fetch = (input: string | URL | Request, init?: RequestInit) => Promi
 
 export interface FetchOptions extends Omit<AcquireOptions, "load" | "idempotencyKey" | "signal"> {
   /** Default: detected from the URL and the SDK. */
-  provider?: "openai" | "azure" | "anthropic" | "gemini" | "groq" | "cohere" | "github" | "http" | undefined;
+  provider?:
+    | "openai"
+    | "azure"
+    | "anthropic"
+    | "bedrock"
+    | "gemini"
+    | "groq"
+    | "cohere"
+    | "github"
+    | "http"
+    | undefined;
   /** Replaces the estimated load. `body` is the parsed JSON body, if there is one. */
   load?: Load | ((request: { method: string; url: URL; body: unknown }) => Load) | undefined;
   /** Sends the request. Default: the global `fetch`. */
@@ -49,6 +60,7 @@ export function limitedFetch(
   context: Context,
   target: string | Readonly<Record<string, Deployment>>,
   settings: FetchOptions,
+  isInstalled = false,
 ): Layer {
   checkOptions(settings, OPTIONS);
   const members = isObject(target) ? membersOf(target) : [];
@@ -87,8 +99,12 @@ export function limitedFetch(
       init.headers = headers;
     }
 
-    const endpointOf = (to: URL) =>
-      new Endpoint(fixedProvider ?? providerNamed(detect(to, userAgent)), method, to);
+    const endpointOf = (to: URL) => {
+      const detected = detect(to, userAgent);
+      // Any other request to Bedrock has had a load of 1, for which its resource may have been sized.
+      const isBedrock = detected === "http" && (isInstalled || needsModel) && modelIn(to.pathname);
+      return new Endpoint(fixedProvider ?? providerNamed(isBedrock ? "bedrock" : detected), method, to);
+    };
     const endpoint = endpointOf(url);
     const type = headers.get("content-type") ?? "";
     let body = NO_BODY;
@@ -120,6 +136,7 @@ export function limitedFetch(
       endpoint,
       prompt: endpoint.prompt(body),
       send: () => send(to, toInit, resource),
+      hasSdkToken: headers.has("x-stainless-lang") && headers.has("authorization"),
     });
     const load = typeof customLoad === "function" ? customLoad({ method, url, body: body.json }) : customLoad;
     const signal = given.signal ?? request?.signal;

@@ -8,10 +8,13 @@ import type { Lease } from "./lease.js";
 import type { Memory } from "./pool.js";
 import type { Recent } from "./recent.js";
 import type { ResourceCache } from "./resource-cache.js";
+import { now } from "./time.js";
 import type { AcquireOptions, Load, Target } from "./types.js";
 
 /** An estimate can exceed a limit on its input, on its output and on their sum. */
 const LOWERINGS_MAX = 3;
+/** The wait after which credentials count as old. */
+const STALE_AFTER_MS = 1000;
 
 export interface Context {
   acquire(target: Target, options: AcquireOptions): Promise<Lease>;
@@ -24,6 +27,8 @@ export interface Context {
 /** A resource that may grant the request, with the function that sends it there. */
 export interface Route extends Candidate {
   send(): Promise<Response>;
+  /** True if the OpenAI or Anthropic SDK has authenticated the request, with a token that may expire. */
+  hasSdkToken: boolean;
 }
 
 export interface Granted {
@@ -41,10 +46,17 @@ export function run(
   options: AcquireOptions,
   reject: Reject,
 ): Promise<Response> {
-  return acquire(context, [route], options).then(
-    (granted) => exchangeOf(context, route, granted, options).run(route.send, options.signal),
-    reject,
-  );
+  const began = now();
+  return acquire(context, [route], options).then(async (granted) => {
+    const mayHaveExpired = route.hasSdkToken && now() - began >= STALE_AFTER_MS;
+    const response = await exchangeOf(context, route, granted, options).run(route.send, options.signal);
+    // The SDK has authenticated before the wait. Its retry does so again.
+    if (mayHaveExpired && [401, 403].includes(response.status) && !response.headers.has("x-should-retry")) {
+      // The headers of a response without a body are the original's, which cannot be changed.
+      if (response.body) response.headers.set("x-should-retry", "true");
+    }
+    return response;
+  }, reject);
 }
 
 export function exchangeOf(

@@ -41,6 +41,7 @@ export const presets = {
   openai: (quotas?: Quotas<"rpm" | "tpm" | "rpd" | "tpd">): Resource => expand(PRESETS.openai, quotas),
   azure: (quotas?: Quotas<"rpm" | "tpm">): Resource => expand(PRESETS.azure, quotas),
   anthropic: (quotas?: Quotas<"rpm" | "itpm" | "otpm">): Resource => expand(PRESETS.anthropic, quotas),
+  bedrock: (quotas?: Quotas<"rpm" | "tpm">): Resource => expand(PRESETS.bedrock, quotas),
   gemini: (quotas?: Quotas<"rpm" | "tpm" | "rpd">): Resource => expand(PRESETS.gemini, quotas),
   groq: (quotas?: Quotas<"rpm" | "tpm" | "rpd" | "tpd">): Resource => expand(PRESETS.groq, quotas),
 };

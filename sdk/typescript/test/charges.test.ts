@@ -249,6 +249,34 @@ describe("charges", { concurrency: 4 }, () => {
   });
 });
 
+test("a token that is rejected after a wait is fetched again", async (t) => {
+  const { rq } = await setUp(t, "token");
+  const provider = await account("token", { script: [{ status: 401 }, { status: 401 }] });
+  let tokens = 0;
+  const options = {
+    apiKey: async () => `token-${++tokens}`,
+    baseURL: `${provider.url}/v1`,
+    fetch: rq.fetch("token"),
+  };
+  const { completions } = new OpenAI(options).chat;
+  await rq.resources.pause("token", { forMs: 2000 });
+  // The second 401 follows no wait, and is final.
+  await assert.rejects(completions.create(chat), { status: 401 });
+  const { requests, last } = await provider.counts();
+  assert.deepEqual([requests, last.headers.authorization], [2, "Bearer token-2"]);
+});
+
+test("Bedrock is detected only where no request has had a load of 1", async (t) => {
+  const { rq } = await setUp(t, "bedrock", { limits: { units: daily("load") } });
+  const reply = { status: 200, body: { usage: { inputTokens: 10, outputTokens: 20 } } };
+  const base = (await account("bedrock", { script: [reply, reply] })).url;
+  await (await rq.fetch("bedrock")(`${base}/model/m/converse`, post(chat))).json();
+  assert.deepEqual(await usedWhenIdle(rq, "bedrock"), { units: 1 });
+  using _ = rq.install({ [`${base}/model`]: "bedrock" });
+  await (await fetch(`${base}/model/m/converse`, post(chat))).json();
+  assert.deepEqual(await usedWhenIdle(rq, "bedrock"), { units: 31 });
+});
+
 describe("models", { concurrency: 4 }, () => {
   const audio = "RIFF".repeat(100_000);
 

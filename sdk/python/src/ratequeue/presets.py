@@ -20,7 +20,7 @@ from ._definitions import expand_limit
 from ._providers.profiles import data
 from .errors import ConfigurationError
 
-__all__ = ["anthropic", "azure", "gemini", "groq", "openai"]
+__all__ = ["anthropic", "azure", "bedrock", "gemini", "groq", "openai"]
 
 
 def openai(
@@ -38,6 +38,11 @@ def azure(*, rpm: Optional[int] = None, tpm: Optional[int] = None) -> ResourceSe
 def anthropic(*, rpm: Optional[int] = None, itpm: Optional[int] = None, otpm: Optional[int] = None) -> ResourceSettings:
     """Returns a resource for a model of Anthropic."""
     return _expand("anthropic", rpm=rpm, itpm=itpm, otpm=otpm)
+
+
+def bedrock(*, rpm: Optional[int] = None, tpm: Optional[int] = None) -> ResourceSettings:
+    """Returns a resource for a model of Amazon Bedrock, which sends no quotas in its headers."""
+    return _expand("bedrock", rpm=rpm, tpm=tpm)
 
 
 def gemini(*, rpm: Optional[int] = None, tpm: Optional[int] = None, rpd: Optional[int] = None) -> ResourceSettings:

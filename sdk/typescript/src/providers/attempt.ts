@@ -1,6 +1,7 @@
 /** One HTTP attempt, without any I/O: turns a request and its response into the reports for their lease. */
 
 import type { Feedback, Load, Resource } from "../types.js";
+import { Frames, STREAM_TYPE, usageIn } from "./bedrock.js";
 import type { Estimates } from "./estimates.js";
 import { ESTIMATE } from "./profile.js";
 import { type Head, observe, type Quota, quotasInError, quotasInHeaders } from "./quotas.js";
@@ -64,9 +65,13 @@ export class Attempt {
     if (status >= 200 && status < 300) {
       if (isEstimate && prompt) estimates.checkReservation(endpoint, prompt, this.#quotas);
       const type = headers.get("content-type")?.toLowerCase() ?? "";
-      const isStream = type.includes("text/event-stream");
+      const frames = type.includes(STREAM_TYPE) ? new Frames() : undefined;
+      const isStream = frames !== undefined || type.includes("text/event-stream");
       const isReadable = prompt !== undefined || isStream || type.includes("json");
-      if (this.#countsTokens && isReadable) this.meter = new Meter(endpoint, status, isStream);
+      if (this.#countsTokens && isReadable) {
+        this.meter = new Meter(endpoint, status, isStream, frames);
+        Object.assign(this.meter.reported, usageIn(headers));
+      }
     } else if (status >= 400) {
       this.meter = new Meter(endpoint, status, false);
     }

@@ -2,6 +2,7 @@
 
 import { Buffer } from "node:buffer";
 import { isObject } from "../validate.js";
+import { modelIn } from "./bedrock.js";
 import type { Body } from "./body.js";
 import {
   counts,
@@ -64,7 +65,8 @@ export class Endpoint {
     }
     const [name] = strings(json, "model");
     if (name) return { name, optional: skipped || isCompressed };
-    return formModel ? { name: formModel, optional: true } : undefined;
+    const other = formModel || modelIn(this.#path);
+    return other ? { name: other, optional: true } : undefined;
   }
 
   /** Measures a request that generates or embeds. */

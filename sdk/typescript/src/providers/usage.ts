@@ -3,6 +3,7 @@
 import { Buffer } from "node:buffer";
 import { parseJson } from "../transport.js";
 import { isObject } from "../validate.js";
+import type { Frames } from "./bedrock.js";
 import { counts, select, strings, tokens, USAGE } from "./profile.js";
 import { errorIn } from "./rejections.js";
 import type { Endpoint } from "./request.js";
@@ -41,6 +42,8 @@ export class Meter {
     private readonly endpoint: Endpoint,
     private readonly status: number,
     readonly isStream: boolean,
+    /** Set for a binary stream. */
+    private readonly frames?: Frames,
   ) {}
 
   /** The output that is certain: the last report and the text since then. */
@@ -55,6 +58,10 @@ export class Meter {
   }
 
   push(chunk: Uint8Array): void {
+    if (this.frames) {
+      for (const event of this.frames.push(chunk)) this.#read(event);
+      return;
+    }
     const text = this.#decoder.decode(chunk, { stream: true });
     const [first = "", ...lines] = this.isStream ? text.split(/[\r\n]/) : [text];
     this.#append(first);

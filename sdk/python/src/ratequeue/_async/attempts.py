@@ -7,7 +7,7 @@ from typing import Any, Optional
 
 from .._core.log import warn_once
 from .._providers.response import ProviderResponse
-from .._wrap import context
+from .._wrap import context, signing
 from .._wrap.policy import Attempt
 from ..errors import AuthError, LoadTooLarge, NotFound
 from .client import AsyncClient
@@ -21,13 +21,16 @@ async def acquire(client: AsyncClient, attempt: Attempt) -> Optional[Lease]:
     """Acquires the lease of an attempt. Returns None if the request is sent without one, or already has it."""
     if context.is_leased(client._core.settings.urls, attempt.resource):
         return None
+    began = client._core.clock()
     try:
-        return (await acquire_any(client, [attempt], attempt.options))[1]
+        _, lease = await acquire_any(client, [attempt], attempt.options)
     except (NotFound, AuthError) as error:
         if not attempt.optional or error.status == 401:
             raise
         warn_once(("optional", attempt.resource), "requests for %r are not limited: %s", attempt.resource, error)
         return None
+    attempt.has_waited = client._core.clock() - began >= signing.STALE_AFTER
+    return lease
 
 
 async def acquire_any(

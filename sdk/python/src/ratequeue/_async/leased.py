@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import AsyncIterator
 from typing import Any
 
 from .._providers.exchange import Ending
-from .._wrap import context, httpx_like, routes
+from .._wrap import context, httpx_like, routes, signing
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import RateQueueError
 from . import attempts
@@ -95,8 +96,13 @@ async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: A
     client: AsyncClient = policy.client(AsyncClient, shared)
     response = None
     try:
+        sign = signing.signer_of(request) if attempt.has_waited else None
+        if sign is not None:
+            await sign(request)
         with context.sending(policy, client._core.settings.urls, attempt.resource):
             response = await _installed(transport, request.url).handle_async_request(request)
+        if attempt.has_waited and sign is None:
+            signing.allow_retry(request, response)
         reader = await attempts.receive(client, attempt, lease, response.status_code, response.headers)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).AsyncByteStream)
@@ -135,6 +141,16 @@ class AsyncLeasedTransport:
 def hook(transport_for_url: Any) -> Any:
     """Returns the replacement of a client's ``_transport_for_url`` for ``install``."""
     return lambda client, url: _installed(transport_for_url(client, url), url)
+
+
+def hook_signing(prepare_request: Any) -> Any:
+    """Returns the replacement of an SDK client's ``_prepare_request``, which signs for AWS."""
+
+    async def remembering(sdk: Any, request: Any) -> None:
+        await prepare_request(sdk, request)
+        signing.remember(request, functools.partial(prepare_request, sdk))
+
+    return remembering
 
 
 def _installed(transport: Any, url: Any) -> Any:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Optional
 from urllib.parse import unquote, urlsplit
 
 from .._core.log import warn_once
+from . import bedrock
 from .compression import decompress
 from .profiles import COUNT_MAX, Profile, count, data, parse, select, tokens, utf8_length
 
@@ -107,7 +108,9 @@ class ProviderRequest:
             return Model(self._form_model, optional=True)
         name = (self._json or {}).get("model")
         optional = skipped or self._streamed or self._body is not self._raw
-        return Model(name, optional) if name and isinstance(name, str) else None
+        if name and isinstance(name, str):
+            return Model(name, optional)
+        return Model(name, optional=True) if (name := bedrock.model_in(path)) else None
 
     @functools.cached_property
     def prompt(self) -> Prompt:

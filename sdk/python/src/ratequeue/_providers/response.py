@@ -9,7 +9,7 @@ from typing import Any, Optional
 
 from .._core.log import warn_once
 from .._usage import Tally
-from . import rejections
+from . import bedrock, rejections
 from .profiles import parse, select, tokens, utf8_length
 from .request import ProviderRequest
 
@@ -28,14 +28,15 @@ class ProviderResponse:
         self.status = status
         self.headers = headers
         content_type = headers.get("content-type", "").lower()
-        events = "text/event-stream" in content_type
+        self._is_framed = bedrock.STREAM_TYPE in content_type
+        events = self._is_framed or "text/event-stream" in content_type
         readable = request.has_prompt or (request.may_have_usage and (events or "json" in content_type))
         has_usage = wants_usage and readable and 200 <= status < 300
         self.is_stream = has_usage and events
         self.needs_error_body = any("paths" in rule for rule in rejections.rules(request.profile, status))
         self.reading = has_usage or self.needs_error_body
         """False if the rest of the body is of no interest."""
-        self.usage = Tally()
+        self.usage = Tally(*bedrock.usage_in(headers)) if has_usage else Tally()
         self.error: Optional[Mapping[str, Any]] = None
         self.started = False
         """True after the first event."""
@@ -54,13 +55,22 @@ class ProviderResponse:
         if not self.reading:
             return
         self._buffer += chunk
-        if self.is_stream and b"\n" in chunk:
+        if self.is_stream and self._is_framed:
+            self._read_frames()
+        elif self.is_stream and b"\n" in chunk:
             *lines, self._buffer = self._buffer.split(b"\n")
             for line in lines:
                 self._read_line(line)
         if len(self._buffer) > BUFFER_MAX:
             del self._buffer[: -min(TAIL, BUFFER_MAX)]
             self._is_clipped = True
+
+    def _read_frames(self) -> None:
+        try:
+            for event in bedrock.take_events(self._buffer, BUFFER_MAX):
+                self._read_event(event)
+        except ValueError:
+            self.give_up("its event stream is corrupt")
 
     def give_up(self, reason: str) -> None:
         warn_once(("response body", reason), "cannot read a response body, so its load stays charged: %s", reason)

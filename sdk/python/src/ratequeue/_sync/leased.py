@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Iterator
 from typing import Any
 
 from .._providers.exchange import Ending
-from .._wrap import context, httpx_like, routes
+from .._wrap import context, httpx_like, routes, signing
 from .._wrap.policy import ERROR_BODY_MAX, Attempt, Policy
 from ..errors import RateQueueError
 from . import attempts
@@ -96,8 +97,13 @@ def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: Any, re
     client: Client = policy.client(Client, shared)
     response = None
     try:
+        sign = signing.signer_of(request) if attempt.has_waited else None
+        if sign is not None:
+            sign(request)
         with context.sending(policy, client._core.settings.urls, attempt.resource):
             response = _installed(transport, request.url).handle_request(request)
+        if attempt.has_waited and sign is None:
+            signing.allow_retry(request, response)
         reader = attempts.receive(client, attempt, lease, response.status_code, response.headers)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).SyncByteStream)
@@ -136,6 +142,16 @@ class LeasedTransport:
 def hook(transport_for_url: Any) -> Any:
     """Returns the replacement of a client's ``_transport_for_url`` for ``install``."""
     return lambda client, url: _installed(transport_for_url(client, url), url)
+
+
+def hook_signing(prepare_request: Any) -> Any:
+    """Returns the replacement of an SDK client's ``_prepare_request``, which signs for AWS."""
+
+    def remembering(sdk: Any, request: Any) -> None:
+        prepare_request(sdk, request)
+        signing.remember(request, functools.partial(prepare_request, sdk))
+
+    return remembering
 
 
 def _installed(transport: Any, url: Any) -> Any:

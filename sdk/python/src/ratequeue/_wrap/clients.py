@@ -7,6 +7,8 @@ through their private attributes. The tests cover a current and an older version
 from __future__ import annotations
 
 import copy
+import functools
+import inspect
 import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Callable, Optional, TypeVar, Union
@@ -44,8 +46,8 @@ def wrap(
     ``target``: a blocking or async client of ``openai``, ``anthropic``, ``google-genai``, ``httpx`` or ``httpx2``, or a
     ``requests.Session``. It stays unlimited. The copy has its settings and shares its connection pool.
     ``resource``: ``{model}`` is replaced by the request's model; a request without one is sent without a lease.
-    ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``gemini``, ``cohere``, ``github`` or ``http``. By default it is
-    detected from the SDK and the URL.
+    ``provider``: ``openai``, ``azure``, ``groq``, ``anthropic``, ``bedrock``, ``gemini``, ``cohere``, ``github`` or ``http``.
+    By default it is detected from the SDK and the URL.
     ``load``: a load, or a function of the HTTP request that returns one. By default input and output tokens are estimated from
     the request and from earlier responses, and plain HTTP has a load of 1.
     ``client``: the RateQueue client (default: the shared one). ``options``: those of :func:`ratequeue.acquire`;
@@ -220,7 +222,18 @@ def _limit_copies(limited: Any, policy: Policy) -> Any:
         return _limit_copies(plain_copy(**changes), policy)
 
     limited.copy = limited.with_options = limited_copy
+    if hasattr(limited, "aws_region"):
+        _remember_signing(limited)
     return limited
+
+
+def _remember_signing(limited: Any) -> None:
+    from .._async import leased as asynchronous
+    from .._sync import leased as blocking
+
+    prepare = type(limited)._prepare_request
+    hook = asynchronous.hook_signing if inspect.iscoroutinefunction(prepare) else blocking.hook_signing
+    limited._prepare_request = functools.partial(hook(prepare), limited)
 
 
 def _keep_azure_urls(clone: Any, original: Any) -> Any:
@@ -232,7 +245,8 @@ def _keep_azure_urls(clone: Any, original: Any) -> Any:
 
 
 def _limit_anthropic(original: Any, policy: Policy) -> Any:
-    policy.sdk = "anthropic"
+    is_bedrock = _is_instance(original, "anthropic", ("AnthropicBedrock", "AsyncAnthropicBedrock"))
+    policy.sdk = "bedrock" if is_bedrock else "anthropic"
     return _limit_copies(original.copy(http_client=_limit_httpx(original._client, policy)), policy)
 
 

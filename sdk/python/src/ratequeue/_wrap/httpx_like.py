@@ -74,7 +74,8 @@ def ending(error: BaseException, request: Any) -> Ending:
 def prevent_sdk_retry(error: RateQueueError, policy: Policy, request: Any) -> None:
     """Adapts an error to the SDK that sent the request. Both SDKs identify themselves with this header."""
     if policy.sdk is not None or "x-stainless-lang" in request.headers:
-        anthropic = policy.sdk == "anthropic" or "anthropic-version" in request.headers
+        by_headers = "anthropic-version" in request.headers or "Anthropic" in request.headers.get("user-agent", "")
+        anthropic = policy.sdk in ("anthropic", "bedrock") or by_headers
         sdk_errors.adopt(error, "anthropic" if anthropic else "openai")
 
 

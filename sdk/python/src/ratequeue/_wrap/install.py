@@ -3,6 +3,7 @@
     httpx, httpx2   Client._transport_for_url, which every request and redirect passes, whatever its transport
     aiohttp         ClientSession._request, before the session's timeout starts
     urllib3         HTTPConnectionPool.urlopen, which calls itself for each retry; requests and boto3 use it
+    botocore, anthropic   the methods that sign for AWS, so that a request can be signed again after its wait
 
 The hooks are on the classes, so they also apply to clients that already exist. RateQueue's own requests use none of these.
 """
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Callable, Optional, Union
 from .. import _limited
 from .._core.wire import Load
 from ..errors import ConfigurationError, RateQueueError
-from . import routes
+from . import routes, signing
 from .patches import Patch
 from .policy import Policy
 
@@ -110,9 +111,22 @@ def _hooks() -> Iterator[Patch]:
 
         parameters = ["method", "url", "body", "headers", "retries", "redirect"]
         yield Patch("urllib3", "HTTPConnectionPool.urlopen", parameters, urllib3_like.hook)
-    for module, path in ("requests.adapters", "HTTPAdapter.send"), ("botocore.httpsession", "URLLib3Session.send"):
-        if _imports(module):
-            yield Patch(module, path, [], _raising_own_errors)
+    if _imports("requests.adapters"):
+        yield Patch("requests.adapters", "HTTPAdapter.send", [], _raising_own_errors)
+    if _imports("botocore.endpoint"):
+        yield from _aws_hooks()
+
+
+def _aws_hooks() -> Iterator[Patch]:
+    yield Patch("botocore.endpoint", "Endpoint.create_request", [], signing.hook_create_request)
+    send = "URLLib3Session.send"
+    yield Patch("botocore.httpsession", send, ["request"], lambda each: _raising_own_errors(signing.hook_send(each)))
+    if _imports("anthropic"):
+        from .._async import leased as asynchronous
+        from .._sync import leased as blocking
+
+        yield Patch("anthropic", "AnthropicBedrock._prepare_request", ["request"], blocking.hook_signing)
+        yield Patch("anthropic", "AsyncAnthropicBedrock._prepare_request", ["request"], asynchronous.hook_signing)
 
 
 def _imports(module: str) -> bool:

@@ -8,13 +8,14 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple, Optional
+from urllib.parse import urlsplit
 
 from .. import _limited
 from .._core.flows import Core
 from .._core.log import warn_once
 from .._core.wire import Load, check_load, check_name, total
 from .._lease import BaseLease
-from .._providers import profiles
+from .._providers import bedrock, profiles
 from .._providers.estimates import Estimates
 from .._providers.exchange import Ending, Exchange
 from .._providers.request import ProviderRequest
@@ -95,6 +96,9 @@ class Policy:
         if self._provider is not None:
             return self._provider
         detected = profiles.detect(url)
+        # Any other request to Bedrock has had a load of 1, for which its resource may have been sized.
+        if detected == "http" and (self.installed or MODEL in self._resource) and bedrock.model_in(urlsplit(url).path):
+            return "bedrock"
         if self.installed and detected == "http" and (sdk := _SDK_AGENT.match(user_agent)):
             return sdk[1].lower()
         # The URL may refine an SDK's provider, as for Groq behind the OpenAI SDK.
@@ -170,6 +174,8 @@ class Attempt:
         self.capped = False
         self.finished = False
         self._idle: Optional[IdleWatch] = None
+        self.has_waited = False
+        """True if the request's credentials may have expired in the queue."""
         self.throttled = False
         """True if the response has paused the resource."""
 

@@ -21,7 +21,7 @@ from .._sync.client import Client
 from .._sync.functions import shared
 from .._sync.lease import Lease
 from ..errors import RateQueueError
-from . import routes
+from . import routes, signing
 from .clients import shallow_copy
 from .idle import IdleWatch
 from .policy import ERROR_BODY_MAX, Attempt, Request, content_of
@@ -50,6 +50,10 @@ class Held:
     def release(self, ending: Ending) -> None:
         self._attempt.finish(self._lease, ending)
         self._lease._release(wait=False)
+
+    @property
+    def has_waited(self) -> bool:
+        return self._attempt.has_waited
 
     @property
     def finished(self) -> bool:
@@ -125,6 +129,8 @@ def hook(urlopen: Any) -> Any:
         if held is None:
             return urlopen(pool, method, url, body, headers, retries, redirect, *args, **kwargs)
         try:
+            if held.has_waited:
+                headers = signing.fresh_headers(headers)
             if not isinstance(retries, Retry):
                 retries = Retry.from_int(retries, redirect=redirect, default=pool.retries)
             retries = shallow_copy(retries, _discarding(type(retries)))  # type: ignore[arg-type]
