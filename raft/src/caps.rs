@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use ratequeue_codec::caps as codec;
+use ratequeue_limiter::caps::SYNC_BYTES_MAX;
+use ratequeue_link::Lane;
+
 /// Commands queued for the proposer. Further ones fail with `Overloaded`.
 pub const COMMANDS_WAITING_MAX: usize = 16_384;
 
@@ -96,6 +100,16 @@ pub const JOURNAL_EVENTS_MAX: usize = 65_536;
 /// Entries per log read, for apply and replication.
 pub const READ_ENTRIES_MAX: usize = 64;
 
+/// Size of the entries in one append request, unless a single entry is larger. A rejected probe
+/// wastes this much.
+pub const REPLICATE_BYTES_MAX: usize = 256 * 1024;
+
+/// No further append is sent to a follower while this much is unacknowledged.
+pub const APPEND_WINDOW_BYTES: usize = 8 * 1024 * 1024;
+
+/// The slowest supported link, in bytes per second. Timeouts allow for the transfer at this rate.
+pub const LINK_BYTES_PER_S_MIN: u32 = 32 * 1024;
+
 /// Size of one log read. At least one entry is always returned.
 pub const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
@@ -146,18 +160,19 @@ pub const FRAME_BYTES_MAX: usize = 7 * 1024 * 1024;
 pub const APPENDS_WAITING_MAX: usize = 16;
 
 /// Election timeouts without an outstanding response after which an append stream is reopened.
+/// The transfer time of the oldest unacknowledged append is added.
 pub const APPEND_TIMEOUT_ELECTIONS: u32 = 4;
 
 /// Records per snapshot frame. The frame stays within its limit even if all have the maximum size.
 pub const SNAPSHOT_CHUNK_RECORDS_MAX: usize = 256;
 
 /// Size of the records in one snapshot chunk.
-pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 512 * 1024;
+pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 128 * 1024;
 
 /// Snapshot frames queued for sending or writing.
 pub const SNAPSHOT_CHUNKS_WAITING_MAX: usize = 4;
 
-/// Timeout for sending a snapshot. Its slot cannot be overwritten until then.
+/// Timeout for streaming a backup. Its slot cannot be overwritten until then.
 pub const SNAPSHOT_SEND: Duration = Duration::from_secs(600);
 
 /// Backoff for an unreachable node, in openraft's syntax.
@@ -181,7 +196,8 @@ pub const BULK_FRAMES_IN_FLIGHT: usize = 4;
 /// Timeout of a request to another node.
 pub const PEER_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Timeout for another node to accept a snapshot frame, or to install the snapshot.
+/// Timeout for another node to accept a frame of a stream, or to install a snapshot. The sender
+/// usually detects a lack of progress much sooner.
 pub const BULK_CALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Leases that still get one keepalive after their last request has ended.
@@ -211,3 +227,38 @@ pub const UNSYNCED_BYTES_MAX: u32 = 16 * 1024 * 1024;
 
 /// Applying yields to other tasks after this much work, between two entries.
 pub const APPLY_TURN: Duration = Duration::from_millis(1);
+
+/// A failure is logged once it has persisted for this long.
+pub const FAILURE_WARN_AFTER: Duration = Duration::from_secs(5);
+
+/// Interval between further warnings about the same failure.
+pub const FAILURE_WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An upper bound of the headers that all layers add to a message.
+const HEADERS_BYTES: usize = 4 * 1024;
+
+/// Returns true if a message of this size fits into a frame of the lane.
+const fn fits(bytes: usize, lane: Lane) -> bool {
+    bytes + HEADERS_BYTES <= lane.caps().frame_bytes_max
+}
+
+// A receiver closes the connection on an oversized frame, so the lanes' limits cannot be raised
+// while older nodes may run. The messages must fit them.
+const _: () = {
+    assert!(fits(SYNC_BYTES_MAX, Lane::Forward));
+    assert!(fits(codec::NODE_CALL_BYTES_MAX, Lane::Call));
+    assert!(fits(codec::NODE_ANSWER_BYTES_MAX, Lane::Call));
+    assert!(fits(FRAME_BYTES_MAX, Lane::Log));
+    assert!(codec::FORWARD_BYTES_MAX <= ENTRY_BYTES_MAX);
+    assert!(REPLICATE_BYTES_MAX + ENTRY_BYTES_MAX + HEADERS_BYTES <= FRAME_BYTES_MAX);
+    // A node's two groups share the log lane.
+    assert!(2 * (APPEND_WINDOW_BYTES + FRAME_BYTES_MAX) <= Lane::Log.caps().open_bytes_max);
+
+    // A page is a chunk and a header. A chunk always has room for the largest record.
+    let page = SNAPSHOT_CHUNK_BYTES_MAX + codec::RECORD_BYTES_MAX;
+    assert!(codec::RECORD_BYTES_MAX <= SNAPSHOT_CHUNK_BYTES_MAX && fits(page, Lane::Bulk));
+    let page_s = (page / LINK_BYTES_PER_S_MIN as usize) as u64;
+    assert!(page_s < SNAPSHOT_STUCK.as_secs() && page_s < PEER_CALL_TIMEOUT.as_secs());
+    let window_s = (APPEND_WINDOW_BYTES / LINK_BYTES_PER_S_MIN as usize) as u64;
+    assert!(window_s < BULK_CALL_TIMEOUT.as_secs());
+};

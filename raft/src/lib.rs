@@ -35,6 +35,7 @@ mod backup;
 mod checkpoint;
 mod consensus;
 mod error;
+mod failure_streak;
 mod format;
 #[cfg(fuzzing)]
 pub mod fuzz;
@@ -55,6 +56,7 @@ mod transport;
 
 pub use backup::{BackupFrame, BackupReadError, GroupBackup, InitialMembers, RestoreGroupError};
 pub use error::{FormError, OpenError, SubmitError, TooLarge};
+pub use failure_streak::FailureStreak;
 pub use group::{
     Attachment, BackupError, ChangeError, CheckpointStatus, Group, GroupMeasures, GroupOptions,
     GroupStatus, LeaseRead, LevelCeiling, NodeRole, Progress, ShutdownError, VoterChange, Woken,

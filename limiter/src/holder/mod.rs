@@ -64,19 +64,26 @@ pub struct Report {
     /// The command.
     pub sync: SyncBlocks,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl Report {
     /// Starts an empty report.
     #[must_use]
     pub fn new(holder: HolderId) -> Self {
-        Self { sync: SyncBlocks::new(holder), bytes: 0 }
+        Self { sync: SyncBlocks::new(holder), bytes: 0, bytes_max: caps::SYNC_BYTES_MAX }
+    }
+
+    /// Starts an empty report whose size limit is halved for each failure of the previous reports,
+    /// down to a sixteenth, which still holds the largest item.
+    #[must_use]
+    pub fn after_failures(holder: HolderId, failures: u32) -> Self {
+        Self { bytes_max: caps::SYNC_BYTES_MAX >> failures.min(4), ..Self::new(holder) }
     }
 
     /// Takes the space for one more item, if there is any.
     fn take_space(&mut self, bytes: usize) -> bool {
-        let fits =
-            self.sync.items() < caps::SYNC_ITEMS_MAX && self.bytes + bytes <= caps::SYNC_BYTES_MAX;
+        let fits = self.sync.items() < caps::SYNC_ITEMS_MAX && self.bytes + bytes <= self.bytes_max;
         self.bytes += if fits { bytes } else { 0 };
         fits
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ratequeue_limiter::{Command, Report, SyncBlocks};
-use ratequeue_raft::SubmitError;
+use ratequeue_raft::{FailureStreak, SubmitError};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Holders, now_us};
@@ -18,17 +18,24 @@ const INTERVAL_MAX: Duration = Duration::from_millis(100);
 impl Holders {
     /// Sends one report at a time. Runs forever.
     pub async fn sync(&self) {
+        let mut failures = FailureStreak::default();
         for round in 0_usize.. {
             let (started, applied) = (Instant::now(), self.group.applied_index());
-            let report = self.report(round);
+            let report = self.report(round, failures.count());
             self.followed.notify_waiters();
             if report.items() == 0 {
+                failures.reset();
                 self.wait_for_news(applied).await;
             } else if let Err(error) = self.submit(report).await {
                 // The holders keep their permits until the replica shows them, so the next report
-                // repeats this one.
-                tracing::debug!(group = self.group.name(), %error, "failed to report on blocks");
+                // repeats the start of this one.
+                if let Some(for_s) = failures.record(Instant::now()) {
+                    let group = self.group.name();
+                    tracing::warn!(group, for_s, %error, "cannot settle fast grants");
+                }
                 sleep(INTERVAL_MAX).await;
+            } else {
+                failures.reset();
             }
             if started.elapsed() < INTERVAL_MIN {
                 sleep_until(started + INTERVAL_MIN).await;
@@ -36,7 +43,7 @@ impl Holders {
         }
     }
 
-    fn report(&self, round: usize) -> SyncBlocks {
+    fn report(&self, round: usize, failures: u32) -> SyncBlocks {
         let mut slots: Vec<_> = self.slots.read().values().map(Arc::clone).collect();
         // A report is bounded, so the holders take turns to go first.
         let first = round.checked_rem(slots.len()).unwrap_or_default();
@@ -44,7 +51,7 @@ impl Holders {
 
         let is_closing = self.is_closing.load(Ordering::Relaxed);
         let may_open = !is_closing && self.is_member();
-        let mut report = Report::new(self.id);
+        let mut report = Report::after_failures(self.id, failures);
         for slot in slots {
             let salt = may_open.then(rand::random);
             self.group.read(|state| slot.holder.lock().report(state, now_us(), salt, &mut report));
