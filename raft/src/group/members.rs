@@ -233,7 +233,7 @@ impl Group {
     }
 
     /// Transfers leadership to `to`, or to the most up-to-date reachable voter, and returns the new
-    /// leader. Leader only.
+    /// leader. Leader only. A transfer to the leader itself has no effect.
     ///
     /// # Errors
     /// [`ChangeError::Refused`] without an eligible voter, [`ChangeError::NotTaken`] on timeout.
@@ -241,6 +241,11 @@ impl Group {
         let status = self.status();
         if !self.is_leader() {
             return Err(ChangeError::Submit(SubmitError::NotLeader { leader: status.leader }));
+        }
+
+        // openraft would stop leading, and wait for another voter to win an election.
+        if to == Some(self.node()) {
+            return Ok(self.node());
         }
 
         if let Some(to) = to
@@ -254,7 +259,6 @@ impl Group {
 
         let answering = self.responded_within(self.timing().election_max);
         if let Some(to) = to
-            && to != self.node()
             && !answering.contains(&to)
         {
             return Err(ChangeError::Refused(format!("node {to} is unreachable")));

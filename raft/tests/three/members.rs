@@ -203,3 +203,14 @@ async fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
     full.lock().extend([other, leader].map(|node| cluster.dir(node)));
     eventually("it is handed over", || cluster.group(roomy).is_leader().then_some(())).await;
 }
+
+#[tokio::test]
+async fn a_transfer_to_the_leader_has_no_effect() {
+    for size in [1, 3] {
+        let cluster = Cluster::start(size, Opening::default()).await;
+        let leader = cluster.leader().await;
+        let group = cluster.group(leader);
+        assert_eq!(group.transfer_leadership(Some(leader)).await, Ok(leader));
+        soon("a write", group.submit_local(put("api", 1))).await.unwrap().outcome.unwrap();
+    }
+}
