@@ -86,7 +86,8 @@ impl RaftLogReader<Types> for Log {
         start: u64,
         end: u64,
     ) -> Result<Vec<RaftEntry>, io::Error> {
-        self.read(start..end, Some(READ_LIMIT)).await
+        let limit = ReadLimit { bytes_max: caps::REPLICATE_BYTES_MAX, ..READ_LIMIT };
+        self.read(start..end, Some(limit)).await
     }
 
     /// Reads in bounded steps, so that a long catch-up is not held in memory.

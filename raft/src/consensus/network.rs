@@ -1,12 +1,13 @@
 //! Implements openraft's network on a [`Transport`].
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::Fuse;
-use futures::{Stream, StreamExt, TryStreamExt};
+use futures::{Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream as RaftStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -24,6 +25,7 @@ use crate::consensus::holdoff::VoteHoldoff;
 use crate::consensus::pending::PendingAppends;
 use crate::consensus::reversion::Acknowledged;
 use crate::consensus::snapshot::{self, SnapshotData};
+use crate::failure_streak::FailureStreak;
 use crate::format::types::{RaftLogId, RaftVote, Snapshot, Types, without_later_commit};
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
@@ -56,6 +58,7 @@ pub(crate) struct Peer {
     /// Sends each request separately on the control lane, so that heartbeats bypass entries.
     heartbeats: bool,
     acknowledged: Acknowledged,
+    failures: FailureStreak,
     forwarders: Arc<Forwarders>,
 }
 
@@ -70,6 +73,7 @@ impl Network {
             holdoff: self.holdoff,
             heartbeats,
             acknowledged: Acknowledged::default(),
+            failures: FailureStreak::default(),
             forwarders: Arc::clone(&self.forwarders),
         }
     }
@@ -116,6 +120,24 @@ fn unexpected(response: &Response) -> RPCError<Types> {
 }
 
 impl Peer {
+    /// Records a failure to send entries or a snapshot, and warns if it persists.
+    fn record_failure(&mut self, error: &dyn std::fmt::Display) {
+        if let Some(for_s) = self.failures.record(Instant::now()) {
+            let Target { group, node, .. } = &self.target;
+            tracing::warn!(group, node, for_s, %error, "cannot replicate to a member");
+        }
+    }
+
+    fn record_append(&mut self, result: &AppendItem) {
+        match result {
+            Ok(response) => {
+                self.failures.reset();
+                self.acknowledged.record(&self.target, response);
+            }
+            Err(error) => self.record_failure(error),
+        }
+    }
+
     async fn call(&self, request: Request, limit: Duration) -> Result<Response, RPCError<Types>> {
         let frame = request.encode().map_err(broken)?;
         let answer = self.transport.call(&self.target, Lane::Control, frame);
@@ -192,14 +214,11 @@ impl RaftNetworkV2<Types> for Peer {
         Box::pin(async move {
             let (frames, taken) = mpsc::channel(caps::APPENDS_WAITING_MAX);
             let opening = self.transport.stream(&self.target, Lane::Log, transport::frames(taken));
-            let responses = match tokio::time::timeout(self.timeout, opening).await {
-                Ok(responses) => responses.map_err(rpc_error)?,
-                Err(_) => {
-                    return Err(RPCError::Unreachable(Unreachable::from_string(
-                        "connection timed out",
-                    )));
-                }
-            };
+            let responses = tokio::time::timeout(self.timeout, opening)
+                .await
+                .unwrap_or_else(|_| Err(TransportError::Unreachable("connection timed out".into())))
+                .inspect_err(|error| self.record_failure(error))
+                .map_err(rpc_error)?;
             let exchange = Exchange {
                 appends: input.fuse(),
                 frames: Some(frames),
@@ -209,12 +228,12 @@ impl RaftNetworkV2<Types> for Peer {
                 forwarders: Arc::clone(&self.forwarders),
                 responses: Some(responses),
                 pending: PendingAppends::new(self.ack_error_max),
-                owed: 0,
+                owed: VecDeque::new(),
                 moved: Instant::now(),
                 timeout: self.timeout,
             };
             let answers = futures::stream::unfold(exchange, Exchange::next)
-                .inspect_ok(move |answer| self.acknowledged.record(&self.target, answer));
+                .inspect(move |result| self.record_append(result));
             let answers: RaftStream<'s, AppendItem> = Box::pin(answers);
             Ok(answers)
         })
@@ -257,20 +276,26 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let sending = snapshot::send(vote, snapshot.snapshot, &self.target, &*self.transport);
+        // There is no overall timeout, which would cap the snapshot's size on a slow link. Sending
+        // fails when it makes no progress.
         let answer = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
-            answer = tokio::time::timeout(caps::SNAPSHOT_SEND, sending) => answer,
+            answer = sending => answer,
         };
-        match answer {
-            Ok(Ok(Response::Snapshot(vote))) => Ok(SnapshotResponse::new(vote)),
-            Ok(Ok(other)) => Err(unexpected(&other).into()),
+        let error = match answer {
+            Ok(Response::Snapshot(vote)) => return Ok(SnapshotResponse::new(vote)),
+            Ok(other) => unexpected(&other),
             // Always back off, because starting a snapshot is expensive.
-            Ok(Err(why)) => Err(StreamingError::Unreachable(Unreachable::from_string(why))),
-            Err(_) => {
-                Err(StreamingError::Unreachable(Unreachable::from_string("the snapshot timed out")))
-            }
-        }
+            Err(why) => RPCError::Unreachable(Unreachable::from_string(why)),
+        };
+        self.record_failure(&format!("snapshot: {error}"));
+        Err(error.into())
     }
+}
+
+/// Returns the time that this many bytes take on the slowest supported link.
+fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs(u64::try_from(bytes).unwrap_or(u64::MAX)) / caps::LINK_BYTES_PER_S_MIN
 }
 
 /// An append stream and its responses. openraft's request stream holds a lock that openraft needs
@@ -286,7 +311,8 @@ struct Exchange<S> {
     /// `None` after the last response.
     responses: Option<Responses>,
     pending: PendingAppends,
-    owed: u64,
+    /// The sizes of the frames that await a response, oldest first.
+    owed: VecDeque<usize>,
     moved: Instant,
     timeout: Duration,
 }
@@ -312,7 +338,7 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
             let answer = match step {
                 Step::Answer(None) => return None,
                 Step::Answer(Some(Ok(frame))) => {
-                    self.owed = self.owed.saturating_sub(1);
+                    self.owed.pop_front();
                     let is_misdated = self.pending.pop_is_misdated();
                     match Response::decode(frame) {
                         Ok(Response::Append(Ok(_))) if is_misdated => {
@@ -359,10 +385,12 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
         let has_frame = self.ready.is_some();
 
         let deadline = self.held.deadline();
+        let may_send = self.owed.iter().sum::<usize>() < caps::APPEND_WINDOW_BYTES;
+        let timeout = self.timeout + transfer_time(self.owed.front().copied().unwrap_or(0));
 
         let room = async {
             match frames {
-                Some(frames) if has_frame => frames.reserve().await,
+                Some(frames) if has_frame && may_send => frames.reserve().await,
                 _ => std::future::pending().await,
             }
         };
@@ -373,11 +401,11 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
             permit = room => {
                 match (permit, self.ready.take()) {
                     (Ok(permit), Some(frame)) => {
-                        permit.send(frame);
-                        if self.owed == 0 {
+                        if self.owed.is_empty() {
                             self.moved = Instant::now();
                         }
-                        self.owed = self.owed.saturating_add(1);
+                        self.owed.push_back(frame.len());
+                        permit.send(frame);
                         Some(Step::Continue)
                     }
                     // The transport is closed. Its responses carry the reason.
@@ -388,7 +416,7 @@ impl<S: Stream<Item = Append> + Unpin> Exchange<S> {
             () = tokio::time::sleep_until(deadline.unwrap_or(self.moved)), if deadline.is_some() => {
                 Some(Step::Append(self.held.take()))
             }
-            () = tokio::time::sleep_until(self.moved + self.timeout), if self.owed > 0 => Some(Step::Stuck),
+            () = tokio::time::sleep_until(self.moved + timeout), if !self.owed.is_empty() => Some(Step::Stuck),
         }
     }
 

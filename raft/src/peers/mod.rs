@@ -265,7 +265,7 @@ async fn send_log(
             &to,
             Lane::Log,
             request(ITEM, Some(number), &frame),
-            caps::PEER_CALL_TIMEOUT,
+            caps::BULK_CALL_TIMEOUT,
         ));
     }
 
