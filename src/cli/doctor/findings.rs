@@ -79,7 +79,7 @@ impl Finding {
         Self { verdict: Verdict::Ok, about, found, advice: None }
     }
 
-    fn warning(about: &'static str, found: String, advice: impl Into<String>) -> Self {
+    pub(super) fn warning(about: &'static str, found: String, advice: impl Into<String>) -> Self {
         Self { verdict: Verdict::Warning, about, found, advice: Some(advice.into()) }
     }
 

@@ -1,6 +1,7 @@
 //! `ratequeue doctor`: collects a report from every node, which `findings` evaluates.
 
 mod findings;
+mod replication;
 #[cfg(test)]
 mod tests;
 
@@ -34,8 +35,10 @@ impl Doctor {
     pub async fn run(self) -> Result<Exit, Failed> {
         let polled = self.target.nodes().await?.poll().await?;
         check_authenticated(&polled)?;
+        let stalled = replication::stalled(&polled).await;
         let probes = join_all(polled.into_iter().map(probe)).await;
-        let found = findings(&probes);
+        let mut found = findings(&probes);
+        found.extend(stalled);
         if self.json {
             print(&json(&found));
         } else {
