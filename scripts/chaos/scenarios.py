@@ -50,6 +50,7 @@ SCENARIOS = {each.name: each for each in (
     Scenario("crashes", ("kill_all", "rolling_kill", "rolling_restart", "kill_any"), 10_000, changes_leaders=True),
     Scenario("cuts", ("one_way", "minority", "bridge", "rejoin", "long_cut"), 6_000, changes_leaders=True),
     Scenario("loss", ("loss", "reorder", "kill_any", "minority"), 10_000),
+    Scenario("bandwidth", ("slow_link",), 10_000, faults_min=1),
     Scenario("power", ("power_cut",), 12_000, has_disks=True),
     Scenario("disks", ("full_disk", "slow_disk", "failed_fsync", "power_cut"), 12_000, has_disks=True),
     Scenario("damage", ("damage",), 6_000, checkpoint_interval="2s"),

@@ -83,6 +83,16 @@ class Lan:
             system.nft(space, "flush chain ip faults out")
             system.run("tc", "-n", space, "qdisc", "del", "dev", "peer", "root")
 
+    @contextlib.contextmanager
+    def throttling(self, index: int, kbit_per_s: int) -> Iterator[None]:
+        """Limits the bandwidth from the other nodes to this one, with a queue of 100 ms."""
+        qdisc, port = ("tc", "-n", f"{self.tag}sw", "qdisc"), ("dev", f"p{index}", "root")
+        system.run(*qdisc, "add", *port, "tbf", "rate", f"{kbit_per_s}kbit", "burst", "16kb", "latency", "100ms")
+        try:
+            yield
+        finally:
+            system.run(*qdisc, "del", *port)
+
     def overtaken(self) -> int:
         """Packets that have reached a node out of order so far, by the count of its kernel."""
         def count(node: Node) -> int:
