@@ -68,8 +68,9 @@ class Settings:
     script: list[Json] = field(default_factory=list)
     """Responses for the next requests, which charge nothing: {"status", "headers", "body": JSON or text}.
 
-    In place of "body", "chunks" lists the parts of a chunked body as {"text" or "base64", "times"}. With "end", the response
-    stops there, or before its head if it has no "status": "cut" closes the connection, and "hang" leaves it open.
+    In place of "body", "chunks" lists the parts of a chunked body as {"text" or "base64", "times"}. With "end", the
+    response stops there, or before its head if it has no "status": "cut" closes the connection, and "hang" leaves
+    it open.
     """
 
     output: int | None = None
