@@ -141,8 +141,9 @@ pub(crate) async fn send(
 
     drop(responses);
     match reading.await {
-        // If both sides failed, the local error is the more informative.
-        Ok(Err(why)) if answer.is_err() => Err(why),
+        // If both sides failed, the local error is the more informative, unless it only reports
+        // that the transport stopped taking frames.
+        Ok(Err(why)) if answer.is_err() && !matches!(why, SnapshotError::Ended) => Err(why),
         _ => answer,
     }
 }

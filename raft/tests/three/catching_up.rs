@@ -1,6 +1,7 @@
 //! Followers that were away catch up, from the log or from a snapshot.
 
 use futures::{StreamExt, stream};
+use ratequeue_limiter::{Command, Metadata};
 use ratequeue_raft::{Lane, NodeId};
 
 use super::{acquire_anywhere, three};
@@ -108,5 +109,35 @@ async fn an_interrupted_snapshot_leaves_the_old_state_in_use() {
     cluster.group(away).checkpoint().await.unwrap();
     cluster.kill(away);
     cluster.open(away).await;
+    cluster.digests_are_equal().await;
+}
+
+/// Each entry takes longer to transfer than the append timeout of a fast link.
+#[tokio::test]
+async fn slow_a_follower_catches_up_over_a_narrow_link() {
+    let mut cluster = three().await;
+    cluster.submit(put("api", 10_000)).await.outcome.unwrap();
+    let leader = cluster.leader().await;
+    let away = cluster.followers(leader)[0];
+    cluster.kill(away);
+
+    let pairs = (0..8).map(|n| (format!("key{n}"), "x".repeat(110)));
+    let metadata = Metadata::new(pairs.collect()).unwrap();
+    let large = |n| {
+        let mut command = acquire("api", &format!("r{n}"));
+        if let Command::Acquire(acquire) = &mut command {
+            acquire.metadata = metadata.clone();
+        }
+        command
+    };
+    let results = cluster.group(leader).submit_all((0..1_000).map(large).collect()).await;
+    let goal = results.into_iter().map(|result| result.unwrap().index).max();
+
+    cluster.hub.set_bandwidth(away, 250_000);
+    cluster.open(away).await;
+    // A busy machine may elect another leader meanwhile.
+    let matched_at = |node| cluster.group(node).status().progress.get(&away)?.matched;
+    let matched = || cluster.nodes().into_iter().filter_map(matched_at).max();
+    eventually("the entries are acknowledged", || (matched() >= goal).then_some(())).await;
     cluster.digests_are_equal().await;
 }
