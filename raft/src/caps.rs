@@ -237,6 +237,9 @@ pub const FAILURE_WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// An upper bound of the headers that all layers add to a message.
 const HEADERS_BYTES: usize = 4 * 1024;
 
+/// The largest reply to a forwarded request. The commands of a larger one are retried individually.
+pub const FORWARD_REPLY_BYTES_MAX: usize = Lane::Forward.caps().frame_bytes_max - HEADERS_BYTES;
+
 /// Returns true if a message of this size fits into a frame of the lane.
 const fn fits(bytes: usize, lane: Lane) -> bool {
     bytes + HEADERS_BYTES <= lane.caps().frame_bytes_max

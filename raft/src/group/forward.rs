@@ -357,12 +357,14 @@ impl Group {
         };
 
         // The command may have been decided, so an oversized reply must not look like a rejection.
-        let encoded = codec::encode(schema::FORWARD_ANSWER, &reply).or_else(|_too_large| {
-            codec::encode(
+        // The link would turn it into one.
+        let encoded = match codec::encode(schema::FORWARD_ANSWER, &reply) {
+            Ok(frame) if frame.len() <= caps::FORWARD_REPLY_BYTES_MAX => Ok(frame),
+            Ok(_) | Err(_) => codec::encode(
                 schema::FORWARD_ANSWER,
                 &ForwardReply::Submitted(Box::new(Err(SubmitError::UnknownOutcome))),
-            )
-        });
+            ),
+        };
         encoded.map(Bytes::from).map_err(|error| CallRefused(error.to_string()))
     }
 }

@@ -30,6 +30,8 @@ struct Faults {
     /// No entry reaches these nodes; everything else does.
     starved: BTreeSet<NodeId>,
     delay: Duration,
+    /// The bandwidth of streams to these nodes, in bytes per second.
+    bytes_per_s: BTreeMap<NodeId, u32>,
     /// Of a thousand frames, so many break their connection.
     broken_permille: u64,
     /// Snapshots break after their first frame.
@@ -82,6 +84,10 @@ impl Hub {
 
     pub fn set_delay(&self, delay: Duration) {
         self.faults.lock().delay = delay;
+    }
+
+    pub fn set_bandwidth(&self, to: NodeId, bytes_per_s: u32) {
+        self.faults.lock().bytes_per_s.insert(to, bytes_per_s);
     }
 
     pub fn set_broken_permille(&self, permille: u64) {
@@ -174,6 +180,7 @@ impl Transport for Link {
                     .map_err(|refused| TransportError::Broken(refused.0))?,
                 Lane::Control | Lane::Log | Lane::Bulk | Lane::Call => group.receive(frame).await,
             };
+            assert!(answer.len() < lane.caps().frame_bytes_max, "the link would reject this reply");
             drop(group);
             hub.pass(to, from).await?;
             Ok(answer)
@@ -207,6 +214,11 @@ impl Transport for Link {
                     }
                     while lane == Lane::Log && hub.faults.lock().starved.contains(&to) {
                         tokio::time::sleep(STARVED_PAUSE).await;
+                    }
+                    let bandwidth = hub.faults.lock().bytes_per_s.get(&to).copied();
+                    if let Some(bytes_per_s) = bandwidth {
+                        let time = Duration::from_secs(frame.len() as u64) / bytes_per_s;
+                        tokio::time::sleep(time).await;
                     }
                     hub.pass(from, to).await.ok().map(|()| frame)
                 }

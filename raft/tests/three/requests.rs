@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ratequeue_limiter::{LeaseId, Reply};
+use ratequeue_limiter::{Command, LeaseId, LimitName, Reply};
 use ratequeue_raft::{Group, NodeRole, SubmitError, Woken};
 
 use super::{acquire_anywhere, three};
@@ -146,4 +146,22 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     // Two entries in flight, a full queue, and no room for the rest.
     assert!(unknown > 0 && none > 10_000 && full > 1_000, "{unknown} {none} {full}");
     assert!(begun.elapsed() < Duration::from_secs(5));
+}
+
+/// Each grant lists 16 long limit names, so the replies to the batch exceed the forward lane's frame.
+#[tokio::test]
+async fn a_batch_with_an_oversized_reply_is_granted_once() {
+    let cluster = three().await;
+    let Command::PutResource(mut wide) = put("api", 1_000) else { panic!("not a put") };
+    let (_, limit) = wide.spec.limits.pop_first().unwrap();
+    let named = |n| (LimitName::new(&format!("limit{n:a<27}")).unwrap(), limit.clone());
+    wide.spec.limits = (0..16).map(named).collect();
+    cluster.submit(Command::PutResource(wide)).await.outcome.unwrap();
+
+    let follower = cluster.group(cluster.followers(cluster.leader().await)[0]);
+    let ids: Vec<String> = (0..500).map(|n| format!("r{n}")).collect();
+    let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+    assert!(acquire_together(follower, &ids).await.iter().all(|(_, is_held)| *is_held));
+    cluster.digests_are_equal().await;
+    assert_eq!(follower.read(|state| state.leases_live()), 500);
 }
