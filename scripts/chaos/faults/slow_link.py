@@ -3,7 +3,8 @@
 import contextlib
 import time
 
-from stage import Caller, Stage
+from call import Caller
+from stage import Stage
 from workload import FRESH
 
 _KBIT_PER_S = 2_000
