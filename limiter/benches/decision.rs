@@ -18,10 +18,10 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput};
 use ratequeue_limiter::{
-    Acquire, Algorithm, Command, Condition, DeleteResource, EventKind, Extent, Kind, LEVEL_MAX,
-    LaneName, LeaseId, LeaseSpec, LeaseState, LimitDraft, LimitName, Load, LogTime, Metadata,
-    NamePattern, Period, Priority, PutResource, QueueSpec, Release, Reply, RequestId, ResourceName,
-    ResourceSpec, State, TtlMs, WaitMs,
+    Acquire, Algorithm, CheckpointGeneration, Command, Condition, DeleteResource, EventKind,
+    Extent, Kind, LEVEL_MAX, LaneName, LeaseId, LeaseSpec, LeaseState, LimitDraft, LimitName, Load,
+    LogTime, Metadata, NamePattern, Priority, PutResource, QueueSpec, Release, Reply, RequestId,
+    ResourceName, ResourceSpec, State, TtlMs, WaitMs,
 };
 
 /// That of the program.
@@ -50,7 +50,7 @@ struct Group {
     requests: u64,
     random: u64,
     /// The period that began with the last checkpoint.
-    carried: Option<Period>,
+    carried: Option<CheckpointGeneration>,
     /// Log time between two rounds.
     step_us: u64,
 }
@@ -200,7 +200,7 @@ impl Group {
     /// Carries a checkpoint away, as a node does now and then, so that the changes do not pile up.
     fn checkpoint(&mut self) {
         if let Ok(cut) = self.state.freeze(self.carried.map_or(Extent::Full, Extent::Since)) {
-            self.carried = Some(cut.period);
+            self.carried = Some(cut.generation);
             let mut records = Vec::new();
             while self.state.drain(512, &mut records) {
                 records.clear();

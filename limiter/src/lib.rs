@@ -80,18 +80,18 @@ pub use model::spec::{
     ResourceSpec, Rule, TrueUp,
 };
 pub use model::time::LogTime;
-pub use state::block::Block;
+pub use state::blocks::Block;
 pub use state::calendar::{Calendars, CurrentPeriod};
-pub use state::changes::{Extent, NotCut, Period};
 pub use state::check::Broken;
-pub use state::claim::{Catalog, Claim};
-pub use state::epoch::next_epoch;
-pub use state::lane::LaneRecord;
+pub use state::lanes::LaneRecord;
 pub use state::lease::LeaseRecord;
-pub use state::load::Loader;
-pub use state::records::{Meta, Record, RecordKey, RememberedRequest};
+pub use state::names::{Catalog, NameReservation};
 pub use state::resource::ResourceRecord;
-pub use state::template::TemplateChange;
-pub use state::view_blocks::BlockView;
+pub use state::store::changes::{CheckpointGeneration, Extent, NotCut};
+pub use state::store::epoch::next_epoch;
+pub use state::store::load::Loader;
+pub use state::store::records::{Meta, Record, RecordKey, RememberedRequest};
+pub use state::templates::TemplateChange;
+pub use state::views::blocks::BlockView;
 pub use state::violation::Inconsistent;
 pub use state::{Cut, State};

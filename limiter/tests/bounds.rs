@@ -95,7 +95,7 @@ impl Group {
 /// At most a million ended leases are remembered, the oldest are forgotten first, and that is
 /// counted. It holds after each entry, also after one in which a thousand leases expire.
 #[test]
-fn at_most_a_million_are_remembered() {
+fn at_most_a_million_ended_leases_are_retained() {
     let most = caps::REMEMBERED_MAX as u64;
     let mut group = Group::new();
     for batch in 0..=most / BATCH {
@@ -204,7 +204,7 @@ fn the_oldest_large_leases_lose_their_metadata() {
 /// Names and requests are found by hash and told apart by their text; a state of some size is put
 /// together again from its records in any order.
 #[test]
-fn records_come_in_any_order() {
+fn records_load_in_any_order() {
     let mut group = Group::new();
     let mut leases = group.ensure(0..500);
     group.release(leases.split_off(250));
@@ -228,13 +228,13 @@ fn records_come_in_any_order() {
 /// At full load that is most of them: a checkpoint would spend more on what it never had than on
 /// what it holds.
 #[test]
-fn a_checkpoint_hears_nothing_of_leases_that_came_and_went() {
+fn a_checkpoint_omits_leases_created_and_evicted_since_the_last() {
     let mut group = Group::new();
     let checkpoint = |group: &mut Group, extent| {
         let mut out = Vec::new();
         let cut = group.state.freeze(extent).unwrap();
         while group.state.drain(100, &mut out) {}
-        (cut.period, out)
+        (cut.generation, out)
     };
     let kept = group.ensure(0..1);
     let (before, _) = checkpoint(&mut group, Extent::Full);

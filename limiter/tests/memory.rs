@@ -89,7 +89,7 @@ fn assert_takes(what: &str, bytes: i64, bound: i64) {
 }
 
 #[test]
-fn a_resource_takes_little_and_its_creation_is_forgotten() {
+fn a_resource_stays_within_its_memory_bound_once_its_put_is_evicted() {
     let mut state = State::new();
     let made = bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
     assert_takes("a resource that was just made", made, 670);
@@ -112,7 +112,7 @@ fn bytes_loaded(state: &State) -> i64 {
 }
 
 #[test]
-fn a_resource_that_is_loaded_takes_as_little() {
+fn a_loaded_resource_stays_within_its_memory_bound() {
     let mut state = State::new();
     bytes_each(&mut state, LogTime(0), |nth| put(&format!("r-{nth:08}"), limits()));
     assert_takes("one that was just made", bytes_loaded(&state), 640);
@@ -154,7 +154,7 @@ fn an_idle_instance_takes_at_most_200_bytes_and_its_name() {
 }
 
 #[test]
-fn a_claim_takes_little() {
+fn a_name_reservation_stays_within_its_memory_bound() {
     let claim = |nth| {
         let resource = ResourceName::new(&format!("r-{nth:08}")).unwrap();
         Command::Claim(ClaimName {
@@ -168,7 +168,7 @@ fn a_claim_takes_little() {
 }
 
 #[test]
-fn a_lease_takes_little_in_any_stage() {
+fn a_lease_stays_within_its_memory_bound_in_every_stage() {
     for (quota, what, bound) in [(MADE + 1, "a held lease", 430), (1, "a waiting lease", 450)] {
         let mut state = State::new();
         state.apply(1, LogTime(0), vec![put("api", slots(quota)), acquire("api", MADE)]);

@@ -143,7 +143,7 @@ fn work(state: &mut State) -> Vec<u64> {
 }
 
 #[test]
-fn at_level_1_all_that_is_stored_is_what_it_was() {
+fn level_1_records_keep_their_bytes() {
     assert_eq!(work(&mut State::new()), LEVEL_1);
 }
 

@@ -1,5 +1,5 @@
 //! Locates resources, and reserves and releases their names. The catalog is part of the global
-//! group's state. See `limiter/src/state/catalog.rs` for why names stay unique.
+//! group's state. See `limiter/src/state/names/mod.rs` for why names stay unique.
 
 use std::time::Duration;
 

@@ -2,19 +2,20 @@
 
 use std::collections::VecDeque;
 
+use crate::model::ids::LeaseSeq;
 use crate::model::time::LogTime;
 
 /// Ended leases, sorted by end time and then by number. Insertions are always near the end.
 #[derive(Debug, Default)]
 pub(crate) struct EndedLeases {
-    leases: VecDeque<(LogTime, u64)>,
+    leases: VecDeque<(LogTime, LeaseSeq)>,
     /// The length of the prefix that is known to have no metadata.
     bare: usize,
 }
 
 impl EndedLeases {
     /// Adds a lease that ended no earlier than all others.
-    pub fn push(&mut self, at: LogTime, seq: u64) {
+    pub fn push(&mut self, at: LogTime, seq: LeaseSeq) {
         let after = self.leases.iter().rev().take_while(|other| **other > (at, seq)).count();
         let place = self.leases.len() - after;
         self.leases.insert(place, (at, seq));
@@ -24,7 +25,7 @@ impl EndedLeases {
         );
     }
 
-    pub fn first(&self) -> Option<(LogTime, u64)> {
+    pub fn first(&self) -> Option<(LogTime, LeaseSeq)> {
         self.leases.front().copied()
     }
 
@@ -38,7 +39,7 @@ impl EndedLeases {
     }
 
     /// Finds the first lease with metadata. Later calls skip the leases before it.
-    pub fn first_with(&mut self, has_metadata: impl Fn(u64) -> bool) -> Option<u64> {
+    pub fn first_with(&mut self, has_metadata: impl Fn(LeaseSeq) -> bool) -> Option<LeaseSeq> {
         while let Some((_, seq)) = self.leases.get(self.bare).copied() {
             if has_metadata(seq) {
                 return Some(seq);
@@ -52,13 +53,13 @@ impl EndedLeases {
         self.leases.len()
     }
 
-    pub fn contains(&self, at: LogTime, seq: u64) -> bool {
+    pub fn contains(&self, at: LogTime, seq: LeaseSeq) -> bool {
         self.leases.binary_search(&(at, seq)).is_ok()
     }
 }
 
-impl FromIterator<(LogTime, u64)> for EndedLeases {
-    fn from_iter<I: IntoIterator<Item = (LogTime, u64)>>(leases: I) -> Self {
+impl FromIterator<(LogTime, LeaseSeq)> for EndedLeases {
+    fn from_iter<I: IntoIterator<Item = (LogTime, LeaseSeq)>>(leases: I) -> Self {
         let mut leases: Vec<_> = leases.into_iter().collect();
         leases.sort_unstable();
         Self { leases: leases.into(), bare: 0 }

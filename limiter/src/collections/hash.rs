@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_hash_and_the_size_of_the_stored_bytes() {
+    fn matches_the_hash_and_size_of_the_stored_bytes() {
         for len in [0, 1, 100, 126, 127, 128, 129, 300, 1000] {
             let value = ("a".repeat(len), vec![7_u8; len], u128::MAX, "b".repeat(200));
             let bytes = postcard::to_stdvec(&value).unwrap();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::model::ids::{LaneId, LeaseSeq};
 use crate::model::time::LogTime;
 
 /// The position of a lane's first waiter among those of all lanes. The lowest goes first.
@@ -11,7 +12,7 @@ pub(crate) struct Turn {
     pub priority: u8,
     /// The lane's virtual time once the waiter is granted.
     pub finish: u128,
-    pub seq: u64,
+    pub seq: LeaseSeq,
 }
 
 /// The place of a lane in a [`LaneOrder`].
@@ -29,16 +30,16 @@ pub(crate) enum Listing {
 /// The ids of a resource's lanes.
 #[derive(Debug, Default)]
 pub(crate) struct LaneOrder {
-    pub all: BTreeSet<u64>,
-    pub ready: BTreeMap<Turn, u64>,
-    pub asleep: BTreeSet<(LogTime, u64)>,
-    /// Lanes whose listing is out of date. Empty once the resource has been settled.
-    pub changed: Vec<u64>,
+    pub all: BTreeSet<LaneId>,
+    pub ready: BTreeMap<Turn, LaneId>,
+    pub asleep: BTreeSet<(LogTime, LaneId)>,
+    /// Lanes whose listing is out of date. Empty once the resource has been advanced.
+    pub changed: Vec<LaneId>,
 }
 
 impl LaneOrder {
     /// Moves a lane from its present listing to another.
-    pub fn relist(&mut self, id: u64, listing: &mut Listing, next: Listing) {
+    pub fn relist(&mut self, id: LaneId, listing: &mut Listing, next: Listing) {
         if *listing == next {
             return;
         }

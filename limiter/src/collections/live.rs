@@ -6,6 +6,7 @@ use std::ops::{Deref, DerefMut};
 use crate::collections::lane_order::LaneOrder;
 use crate::collections::queue::Queue;
 use crate::model::block::{Units, units_of};
+use crate::model::ids::LeaseSeq;
 use crate::model::spec::LimitSpec;
 use crate::model::time::LogTime;
 
@@ -17,11 +18,11 @@ pub(crate) struct LiveLeases(Option<Box<Leases>>);
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     pub queue: Queue,
-    pub held: BTreeSet<u64>,
+    pub held: BTreeSet<LeaseSeq>,
     /// Held leases that wait to be recharged. They go before the whole queue, oldest first.
-    pub deferred: BTreeSet<u64>,
+    pub deferred: BTreeSet<LeaseSeq>,
     /// All live leases, ordered by their next timeout.
-    pub timers: BTreeSet<(LogTime, u64)>,
+    pub timers: BTreeSet<(LogTime, LeaseSeq)>,
     /// The lanes, while any is in use.
     pub lanes: Option<Box<LaneOrder>>,
     /// The sums over the blocks of fast grants, while there are any.

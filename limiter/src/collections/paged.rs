@@ -2,20 +2,27 @@
 //! number, so a lookup takes constant time and an insertion moves no value.
 
 use std::collections::BTreeSet;
+use std::marker::PhantomData;
 
 use hashbrown::HashTable;
+
+/// A sequential id.
+pub(crate) trait Id: Copy + Ord + From<u64> + Into<u64> {}
+
+impl<K: Copy + Ord + From<u64> + Into<u64>> Id for K {}
 
 /// Ids per page.
 const PAGE_LEN: usize = 64;
 
 /// An ordered map keyed by sequential ids.
 #[derive(Debug)]
-pub(crate) struct Paged<T> {
+pub(crate) struct Paged<K, T> {
     /// Never iterated, so its order cannot affect a decision.
     pages: HashTable<(u64, Box<Page<T>>)>,
     /// The numbers of the pages.
     order: BTreeSet<u64>,
     len: usize,
+    key: PhantomData<K>,
 }
 
 /// Values are boxed so that a nearly empty page stays small.
@@ -25,9 +32,9 @@ struct Page<T> {
     len: usize,
 }
 
-impl<T> Default for Paged<T> {
+impl<K, T> Default for Paged<K, T> {
     fn default() -> Self {
-        Self { pages: HashTable::new(), order: BTreeSet::new(), len: 0 }
+        Self { pages: HashTable::new(), order: BTreeSet::new(), len: 0, key: PhantomData }
     }
 }
 
@@ -46,25 +53,25 @@ fn hash(number: u64) -> u64 {
     number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-impl<T> Paged<T> {
+impl<K: Id, T> Paged<K, T> {
     fn page(&self, number: u64) -> Option<&Page<T>> {
         self.pages.find(hash(number), |(own, _)| *own == number).map(|(_, page)| &**page)
     }
 
-    pub fn get(&self, id: u64) -> Option<&T> {
-        let (number, slot) = place(id);
+    pub fn get(&self, id: K) -> Option<&T> {
+        let (number, slot) = place(id.into());
         self.page(number)?.slots.get(slot)?.as_deref()
     }
 
-    pub fn get_mut(&mut self, id: u64) -> Option<&mut T> {
-        let (number, slot) = place(id);
+    pub fn get_mut(&mut self, id: K) -> Option<&mut T> {
+        let (number, slot) = place(id.into());
         let (_, page) = self.pages.find_mut(hash(number), |(own, _)| *own == number)?;
         page.slots.get_mut(slot)?.as_deref_mut()
     }
 
     /// Inserts a value and returns the one it replaces.
-    pub fn insert(&mut self, id: u64, value: T) -> Option<T> {
-        let (number, slot) = place(id);
+    pub fn insert(&mut self, id: K, value: T) -> Option<T> {
+        let (number, slot) = place(id.into());
         let entry = self.pages.entry(hash(number), |(own, _)| *own == number, |it| hash(it.0));
         let entry = entry.or_insert_with(|| {
             self.order.insert(number);
@@ -79,8 +86,8 @@ impl<T> Paged<T> {
         before.map(|value| *value)
     }
 
-    pub fn remove(&mut self, id: u64) -> Option<T> {
-        let (number, slot) = place(id);
+    pub fn remove(&mut self, id: K) -> Option<T> {
+        let (number, slot) = place(id.into());
         let mut entry = self.pages.find_entry(hash(number), |(own, _)| *own == number).ok()?;
         let (_, page) = entry.get_mut();
         let value = page.slots.get_mut(slot)?.take()?;
@@ -94,18 +101,18 @@ impl<T> Paged<T> {
     }
 
     /// The first id at or after this one that has a value.
-    pub fn first_from(&self, from: u64) -> Option<u64> {
-        let (start, slot) = place(from);
+    pub fn first_from(&self, from: K) -> Option<K> {
+        let (start, slot) = place(from.into());
         // Pages are never empty, so only the first one can lack an id at or after `from`.
         self.order.range(start..).find_map(|&number| {
             let skip = if number == start { slot } else { 0 };
             let found = self.page(number)?.slots.iter().skip(skip).position(Option::is_some)?;
-            Some(number * PAGE_LEN as u64 + (found + skip) as u64)
+            Some(K::from(number * PAGE_LEN as u64 + (found + skip) as u64))
         })
     }
 
-    pub fn first(&self) -> Option<(u64, &T)> {
-        let id = self.first_from(0)?;
+    pub fn first(&self) -> Option<(K, &T)> {
+        let id = self.first_from(K::from(0))?;
         self.get(id).map(|value| (id, value))
     }
 
@@ -114,12 +121,12 @@ impl<T> Paged<T> {
     }
 
     /// Iterates in id order.
-    pub fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
+    pub fn iter(&self) -> impl Iterator<Item = (K, &T)> {
         let pages = self.order.iter().filter_map(|&number| Some((number, self.page(number)?)));
         pages.flat_map(|(number, page)| {
             (number * PAGE_LEN as u64..)
                 .zip(&page.slots)
-                .filter_map(|(id, value)| Some((id, value.as_deref()?)))
+                .filter_map(|(id, value)| Some((K::from(id), value.as_deref()?)))
         })
     }
 }

@@ -5,10 +5,10 @@ use std::ops::Bound;
 
 /// Ids by prefix.
 #[derive(Debug, Default)]
-pub(crate) struct Prefixes(BTreeMap<String, u64>);
+pub(crate) struct Prefixes<Id>(BTreeMap<String, Id>);
 
-impl Prefixes {
-    pub fn insert(&mut self, prefix: &str, id: u64) {
+impl<Id: Copy> Prefixes<Id> {
+    pub fn insert(&mut self, prefix: &str, id: Id) {
         self.0.insert(prefix.to_owned(), id);
     }
 
@@ -16,7 +16,7 @@ impl Prefixes {
         self.0.remove(prefix);
     }
 
-    pub fn get(&self, prefix: &str) -> Option<u64> {
+    pub fn get(&self, prefix: &str) -> Option<Id> {
         self.0.get(prefix).copied()
     }
 
@@ -25,7 +25,7 @@ impl Prefixes {
     }
 
     /// The longest prefix of `name`, with its id.
-    pub fn longest(&self, mut name: &str) -> Option<(&str, u64)> {
+    pub fn longest(&self, mut name: &str) -> Option<(&str, Id)> {
         // Any prefix of the name is also a prefix of the greatest key that is not above it.
         loop {
             let mut up_to = self.0.range::<str, _>((Bound::Unbounded, Bound::Included(name)));
@@ -39,7 +39,7 @@ impl Prefixes {
     }
 
     /// The ids of the prefixes that start with `prefix`.
-    pub fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = u64> {
+    pub fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Id> {
         under(&self.0, prefix, Bound::Unbounded).map(|(_, id)| *id)
     }
 }
@@ -68,7 +68,7 @@ mod tests {
         for (id, prefix) in (1..).zip(["user:", "user:a", "user:ab", "team"]) {
             prefixes.insert(prefix, id);
         }
-        let id = |prefixes: &Prefixes, name| prefixes.longest(name).map(|(_, id)| id);
+        let id = |prefixes: &Prefixes<u64>, name| prefixes.longest(name).map(|(_, id)| id);
         let found =
             ["user:abc", "user:ac", "user:b", "user:", "user", "z"].map(|n| id(&prefixes, n));
         assert_eq!(found, [Some(3), Some(2), Some(1), Some(1), None, None]);

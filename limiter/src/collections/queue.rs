@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::model::ids::LeaseSeq;
 use crate::model::name::LimitName;
 
 /// Shorter queues are not compacted.
@@ -40,7 +41,7 @@ impl Sum {
 
 #[derive(Debug, Clone, Copy)]
 struct Slot {
-    seq: u64,
+    seq: LeaseSeq,
     load: u64,
     status: Status,
 }
@@ -107,12 +108,12 @@ impl PriorityQueue {
         sum
     }
 
-    fn find(&self, seq: u64) -> Option<usize> {
+    fn find(&self, seq: LeaseSeq) -> Option<usize> {
         self.slots.binary_search_by_key(&seq, |slot| slot.seq).ok()
     }
 
     /// Sets the status of a slot. Returns false if it is missing or already removed.
-    fn set_status(&mut self, seq: u64, status: Status) -> bool {
+    fn set_status(&mut self, seq: LeaseSeq, status: Status) -> bool {
         let Some(at) = self.find(seq) else { return false };
         let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.status != Status::Removed)
         else {
@@ -152,7 +153,7 @@ impl PriorityQueue {
     }
 
     /// The lease with exactly `k` leases before it.
-    fn nth(&self, k: u64) -> Option<u64> {
+    fn nth(&self, k: u64) -> Option<LeaseSeq> {
         if k >= self.total.count {
             return None;
         }
@@ -169,7 +170,7 @@ impl PriorityQueue {
     }
 
     /// The first waiting lease at or after `seq`.
-    fn at_or_after(&self, seq: u64) -> Option<u64> {
+    fn at_or_after(&self, seq: LeaseSeq) -> Option<LeaseSeq> {
         let from = self.slots.partition_point(|slot| slot.seq < seq);
         self.nth(self.prefix(from).count)
     }
@@ -177,7 +178,7 @@ impl PriorityQueue {
 
 impl Queue {
     /// Appends a waiter. `seq` must be higher than every earlier one.
-    pub fn push(&mut self, priority: u8, seq: u64, load: u64) {
+    pub fn push(&mut self, priority: u8, seq: LeaseSeq, load: u64) {
         let queue = self.priorities.entry(priority).or_default();
         debug_assert!(
             queue.slots.last().is_none_or(|last| last.seq < seq),
@@ -187,7 +188,7 @@ impl Queue {
     }
 
     /// Removes a waiter. Returns false if it was not queued.
-    pub fn remove(&mut self, priority: u8, seq: u64) -> bool {
+    pub fn remove(&mut self, priority: u8, seq: LeaseSeq) -> bool {
         self.dimensions.values_mut().for_each(|queue| _ = queue.remove(priority, seq));
         let Some(queue) = self.priorities.get_mut(&priority) else { return false };
         let removed = queue.set_status(seq, Status::Removed);
@@ -198,19 +199,19 @@ impl Queue {
     }
 
     /// Skips a waiter from now on. It keeps its position.
-    pub fn skip(&mut self, priority: u8, seq: u64) {
+    pub fn skip(&mut self, priority: u8, seq: LeaseSeq) {
         self.dimensions.values_mut().for_each(|queue| queue.skip(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Skipped));
     }
 
     /// Stops skipping a waiter.
-    pub fn unskip(&mut self, priority: u8, seq: u64) {
+    pub fn unskip(&mut self, priority: u8, seq: LeaseSeq) {
         self.dimensions.values_mut().for_each(|queue| queue.unskip(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Waiting));
     }
 
     /// Returns true if the lease is queued, skipped or not.
-    pub fn keeps(&self, priority: u8, seq: u64) -> bool {
+    pub fn keeps(&self, priority: u8, seq: LeaseSeq) -> bool {
         let slot =
             self.priorities.get(&priority).and_then(|queue| queue.slots.get(queue.find(seq)?));
         slot.is_some_and(|slot| slot.status != Status::Removed)
@@ -245,13 +246,13 @@ impl Queue {
     }
 
     /// The next waiter to be granted.
-    pub fn head(&self) -> Option<u64> {
+    pub fn head(&self) -> Option<LeaseSeq> {
         self.waiting().next().and_then(|(_, queue)| queue.nth(0))
     }
 
     /// The head or, if there is none, a skipped waiter.
-    pub fn any(&self) -> Option<u64> {
-        self.head().or_else(|| self.kept_from(0, 0).next())
+    pub fn any(&self) -> Option<LeaseSeq> {
+        self.head().or_else(|| self.kept_from(0, LeaseSeq::FIRST).next())
     }
 
     /// Returns true if a new request of this priority would have a waiter ahead of it.
@@ -260,7 +261,7 @@ impl Queue {
     }
 
     /// The totals of the waiters ahead of this position.
-    pub fn ahead(&self, priority: u8, seq: u64) -> Sum {
+    pub fn ahead(&self, priority: u8, seq: LeaseSeq) -> Sum {
         let higher = self
             .priorities
             .range(..priority)
@@ -273,7 +274,7 @@ impl Queue {
     }
 
     /// The first waiter at or after this position that is not skipped.
-    pub fn at_or_after(&self, priority: u8, seq: u64) -> Option<(u8, u64)> {
+    pub fn at_or_after(&self, priority: u8, seq: LeaseSeq) -> Option<(u8, LeaseSeq)> {
         let same = self.priorities.get(&priority).and_then(|queue| queue.at_or_after(seq));
         same.map(|seq| (priority, seq)).or_else(|| {
             let mut lower = self.priorities.range(priority.saturating_add(1)..);
@@ -282,9 +283,9 @@ impl Queue {
     }
 
     /// All waiters from this position on, in order, including the skipped ones.
-    pub fn kept_from(&self, priority: u8, seq: u64) -> impl Iterator<Item = u64> {
+    pub fn kept_from(&self, priority: u8, seq: LeaseSeq) -> impl Iterator<Item = LeaseSeq> {
         self.priorities.range(priority..).flat_map(move |(at, queue)| {
-            let first = if *at == priority { seq } else { 0 };
+            let first = if *at == priority { seq } else { LeaseSeq::FIRST };
             let from = queue.slots.partition_point(|slot| slot.seq < first);
             let slots = queue.slots.iter().skip(from);
             slots.filter(|slot| slot.status != Status::Removed).map(|slot| slot.seq)
@@ -292,7 +293,7 @@ impl Queue {
     }
 
     /// The oldest waiter of each priority.
-    pub fn oldest(&self) -> impl Iterator<Item = u64> {
+    pub fn oldest(&self) -> impl Iterator<Item = LeaseSeq> {
         self.priorities.values().filter_map(|queue| queue.nth(0))
     }
 }
@@ -312,7 +313,7 @@ impl LaneQueue {
     }
 
     /// Appends a waiter. `seq` must be higher than every earlier one of its priority.
-    pub fn push(&mut self, priority: u8, seq: u64, load: u64) {
+    pub fn push(&mut self, priority: u8, seq: LeaseSeq, load: u64) {
         if let Err(place) = self.0.binary_search_by_key(&priority, |(at, _)| *at) {
             self.0.reserve_exact(1);
             self.0.insert(place, (priority, PriorityQueue::default()));
@@ -322,23 +323,23 @@ impl LaneQueue {
         }
     }
 
-    pub fn remove(&mut self, priority: u8, seq: u64) {
+    pub fn remove(&mut self, priority: u8, seq: LeaseSeq) {
         self.of_mut(priority).map(|queue| queue.set_status(seq, Status::Removed));
         self.0.retain(|(_, queue)| queue.kept() > 0);
     }
 
-    pub fn set_skipped(&mut self, priority: u8, seq: u64, is_skipped: bool) {
+    pub fn set_skipped(&mut self, priority: u8, seq: LeaseSeq, is_skipped: bool) {
         let status = if is_skipped { Status::Skipped } else { Status::Waiting };
         self.of_mut(priority).map(|queue| queue.set_status(seq, status));
     }
 
     /// The priority and number of the first waiter that is not skipped.
-    pub fn head(&self) -> Option<(u8, u64)> {
+    pub fn head(&self) -> Option<(u8, LeaseSeq)> {
         self.0.iter().find_map(|(priority, queue)| Some((*priority, queue.nth(0)?)))
     }
 
     /// The totals of the waiters of this priority before the number `seq`.
-    pub fn before(&self, priority: u8, seq: u64) -> Sum {
+    pub fn before(&self, priority: u8, seq: LeaseSeq) -> Sum {
         let before = |queue: &PriorityQueue| {
             queue.prefix(queue.slots.partition_point(|slot| slot.seq < seq))
         };
@@ -365,15 +366,15 @@ mod tests {
     fn agrees_with_a_sorted_list() {
         let mut queue = Queue::default();
         // Priority, number, load, and whether it is passed over.
-        let mut model: Vec<(u8, u64, u64, bool)> = Vec::new();
+        let mut model: Vec<(u8, LeaseSeq, u64, bool)> = Vec::new();
         let mut random = 0x9e37_79b9_u64;
 
-        for seq in 0..8_000 {
+        for seq in (0..8_000).map(LeaseSeq) {
             random = random
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);
             let dice = random >> 33;
-            if dice.is_multiple_of(4) || model.len() < 3 || seq < 300 {
+            if dice.is_multiple_of(4) || model.len() < 3 || seq.0 < 300 {
                 let (priority, load) = (u8::try_from(dice % 3).unwrap_or(0), dice % 1000);
                 queue.push(priority, seq, load);
                 model.push((priority, seq, load, false));
@@ -411,7 +412,7 @@ mod tests {
                 let next = waiting
                     .get(waiting.len() / 2 + 1)
                     .map(|(priority, seq, _, _)| (*priority, *seq));
-                assert_eq!(queue.at_or_after(*priority, *seq + 1), next);
+                assert_eq!(queue.at_or_after(*priority, seq.next()), next);
             }
         }
     }

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_values_are_one_and_others_are_not() {
+    fn only_equal_values_are_shared() {
         let mut shared = Shared::default();
         let all: Vec<_> = (0..10 * KNOWN as u64).map(|n| shared.share(Arc::new(n))).collect();
         assert!(all.iter().map(|value| **value).eq(0..10 * KNOWN as u64));

@@ -2,18 +2,20 @@
 
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
+use crate::lease::transitions::Submission;
 use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
-use crate::model::load::Load;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
-use crate::state::indexes::Retained;
+use crate::state::admission::Request;
+use crate::state::admission::terms::Terms;
 use crate::state::lease::{DEFAULT_LANE, LeaseStage};
-use crate::state::request::{NEW, Request};
+use crate::state::store::indexes::Retained;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
-/// The result of an acquire that is not refused.
+/// The decision of one resource on an acquire that it does not refuse.
 enum Admission {
     Granted,
     Queued,
@@ -27,7 +29,7 @@ impl State {
         mut acquire: Acquire,
         call: u64,
     ) -> Outcome {
-        acquire.lane.take_if(|lane| lane.is_default());
+        acquire.omit_default_lane();
         let body = hash_of(&acquire);
         match self.find_retry(entry, &acquire.request)? {
             Some(Retained::Lease(seq)) => return self.retry_acquire(entry, seq, body, call),
@@ -35,105 +37,66 @@ impl State {
             None => {}
         }
 
-        let seq = if acquire.alternatives.is_empty() {
-            let id = self.resolve_or_instantiate(entry, &acquire.resource)?;
-            acquire.load = self.load_for(id, &acquire)?;
-            self.with_resource(entry, id, Legacy::Settles, |state, entry| {
-                match state.admission(id, &acquire, &acquire.load, entry.now) {
-                    Ok(turn) => Ok(state.accept(entry, (id, None), turn, acquire, (body, call))?),
-                    Err(refusal) => Err(state.refuse(entry, id, &acquire, refusal)?),
-                }
-            })?
-        } else {
-            self.acquire_any(entry, acquire, (body, call))?
-        };
+        let ids = self.resolve_members(entry, &acquire)?;
+        let submission = Submission { acquire, body, call };
+        let seq =
+            self.with_resources(entry, &ids, |state, entry| state.submit(entry, &ids, submission))?;
         self.lease_reply(seq, entry.now).map(Reply::Acquired)
     }
 
-    /// Decides an acquire of a pool: the first resource that can grant it does, and otherwise it
-    /// waits wherever it may.
-    fn acquire_any(
+    /// Offers a new acquire to its resources in order. The first that can grant it does. Otherwise
+    /// it waits wherever it may, or gets the refusal that suggests the earliest retry.
+    fn submit(
         &mut self,
         entry: &mut Entry,
-        mut acquire: Acquire,
-        attempt: (u64, u64),
-    ) -> Result<u64, Refusal> {
-        let mut ids = Vec::new();
-        for name in acquire.members() {
-            let id = match self.resolve_or_instantiate(entry, name) {
-                Err(Refusal::ResourceNotFound) => Err(Refusal::MemberNotFound(name.clone())),
-                found => found,
-            }?;
-            self.touch(id);
-            ids.push(id);
-        }
-        entry.work_left = self.settle_touched(entry, entry.work_left);
-        ids.iter().for_each(|id| self.touch(*id));
-
-        let (mut places, mut refusals) = (Vec::new(), Vec::new());
-        for id in ids {
-            let load = self.load_for(id, &acquire)?;
-            match self.admission(id, &acquire, &load, entry.now) {
-                Ok(Admission::Granted) => {
-                    acquire.load = load;
-                    return Ok(self.accept(
-                        entry,
-                        (id, None),
-                        Admission::Granted,
-                        acquire,
-                        attempt,
-                    )?);
+        ids: &[ResourceId],
+        submission: Submission,
+    ) -> Result<LeaseSeq, Refusal> {
+        let (acquire, is_pool) = (&submission.acquire, ids.len() > 1);
+        let mut queued: Option<(ResourceId, Terms)> = None;
+        let mut others = Vec::new();
+        let mut refused: Option<(ResourceId, Refusal)> = None;
+        for &id in ids {
+            let terms = self.records.resource(id)?.spec.terms(acquire, self.level());
+            match (self.admission(id, acquire, &terms, entry.now), &mut queued) {
+                (Ok(Admission::Granted), _) => {
+                    let seq = self.create_lease(entry, id, submission, terms, None)?;
+                    self.grant(entry, id, seq)?;
+                    return Ok(seq);
                 }
-                Ok(Admission::Queued) => places.push(id),
-                Err(refusal) => refusals.push((id, refusal)),
+                (Ok(Admission::Queued), None) => queued = Some((id, terms)),
+                (Ok(Admission::Queued), Some((_, first))) => {
+                    first.wait_ms = first.wait_ms.max(terms.wait_ms);
+                    others.push(id);
+                }
+                (Err(refusal), _) if !is_pool => {
+                    return Err(self.refuse(entry, id, acquire, refusal)?);
+                }
+                (Err(refusal), _) => {
+                    refused.take_if(|(_, other)| retry_after_ms(&refusal) < retry_after_ms(other));
+                    refused.get_or_insert((id, refusal));
+                }
             }
         }
-        if let Some((id, others)) = places.split_first() {
-            let places = (*id, Some(others.to_vec()));
-            let seq = self.accept(entry, places, Admission::Queued, acquire, attempt)?;
-            entry.work_left = self.settle_touched(entry, entry.work_left);
+
+        if let Some((id, mut terms)) = queued {
+            if is_pool {
+                // The resource that grants it spells the load.
+                terms.load = acquire.load.clone();
+            }
+            let seq = self.create_lease(entry, id, submission, terms, is_pool.then_some(others))?;
+            self.enqueue(entry, seq)?;
             return Ok(seq);
         }
-        let soonest = refusals.into_iter().min_by_key(|(_, refusal)| retry_after_ms(refusal));
-        let (id, refusal) = soonest.ok_or_else(|| InvariantViolation::new("a pool is empty"))?;
-        Err(self.refuse(entry, id, &acquire, refusal)?)
-    }
-
-    /// The load of an acquire as a resource spells it.
-    fn load_for(&self, id: u64, acquire: &Acquire) -> Result<Load, InvariantViolation> {
-        if !self.level().aliases_dimensions() || matches!(acquire.load, Load::Scalar(_)) {
-            return Ok(acquire.load.clone());
-        }
-        let spec = &self.records.resource(id)?.spec;
-        Ok(acquire.load.aliased(|name| spec.counts(name)))
-    }
-
-    /// Creates the lease of an acquire, and grants or enqueues it.
-    fn accept(
-        &mut self,
-        entry: &mut Entry,
-        (id, others): (u64, Option<Vec<u64>>),
-        turn: Admission,
-        acquire: Acquire,
-        (body, call): (u64, u64),
-    ) -> Result<u64, InvariantViolation> {
-        let resource = self.records.resource(id)?;
-        if self.level().counts_all_usage() && resource.spec.ignores(&acquire.load) {
-            entry.emit(resource, EventKind::UsageWarning);
-        }
-        let seq = self.admit(entry, id, acquire, body, call, others)?;
-        match turn {
-            Admission::Granted => self.grant(entry, id, seq)?,
-            Admission::Queued => self.enqueue(entry, seq)?,
-        }
-        Ok(seq)
+        let (id, refusal) = refused.ok_or_else(|| InvariantViolation::new("a pool is empty"))?;
+        Err(self.refuse(entry, id, acquire, refusal)?)
     }
 
     /// Reports a refusal as an event, and returns it.
     fn refuse(
         &self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
         acquire: &Acquire,
         refusal: Refusal,
     ) -> Result<Refusal, InvariantViolation> {
@@ -146,16 +109,16 @@ impl State {
     }
 
     /// Handles a retry, which returns the same lease in its current stage.
-    fn retry_acquire(&mut self, entry: &mut Entry, seq: u64, body: u64, call: u64) -> Outcome {
+    fn retry_acquire(&mut self, entry: &mut Entry, seq: LeaseSeq, body: u64, call: u64) -> Outcome {
         let lease = self.records.lease(seq)?;
         if lease.body != body {
             return Err(Refusal::IdempotencyConflict);
         }
 
-        self.with_resource(entry, lease.resource, Legacy::Settles, |state, entry| {
+        self.with_resource(entry, lease.resource, Legacy::Advances, |state, entry| {
             state.end_overdue(entry, seq)?;
             // The waiter may have been skipped until now.
-            entry.settle_on_exit |= call != NO_CALL;
+            entry.advance_on_exit |= call != NO_CALL;
             Ok(state.attach(entry, seq, call)?)
         })?;
 
@@ -176,24 +139,24 @@ impl State {
     /// Decides whether one resource grants an acquire at once, queues it or refuses it.
     fn admission(
         &mut self,
-        id: u64,
+        id: ResourceId,
         acquire: &Acquire,
-        load: &Load,
+        terms: &Terms,
         now: LogTime,
     ) -> Result<Admission, Refusal> {
-        let lane = acquire.lane.as_ref().unwrap_or(&DEFAULT_LANE);
+        let (load, lane) = (&terms.load, acquire.lane.as_ref().unwrap_or(&DEFAULT_LANE));
         if let Some(refusal) = self.records.resource(id)?.impossible_in(lane, load) {
             return Err(refusal);
         }
         self.open_lane(now, id, lane)?;
 
         let resource = self.records.resource(id)?;
-        let request = Request { load, priority: acquire.priority.get(), lane, seq: NEW };
-        let turn = if self.admits(id, resource, request, now) {
+        let request = Request { load, priority: acquire.priority.get(), lane, seq: LeaseSeq::NEW };
+        let turn = if self.admits(resource.with_id(id), request, now) {
             Admission::Granted
         } else {
-            let blocked = || self.blocked(id, resource, request, now);
-            if acquire.wait_ms.get().min(resource.spec.queue.max_wait_ms) == 0 {
+            let blocked = || self.blocked(resource.with_id(id), request, now);
+            if terms.wait_ms == 0 {
                 return Err(match resource.paused(now) {
                     Some(pause) => Refusal::Paused { retry_after_ms: pause.retry_after_ms() },
                     None => Refusal::LimitExceeded(blocked()),

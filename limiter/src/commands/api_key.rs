@@ -6,7 +6,7 @@ use crate::caps;
 use crate::model::api_key::{Action, ApiKey, KeyId, SecretDigest};
 use crate::model::command::{ChangeKey, KeyChange};
 use crate::model::outcome::{Outcome, Refusal, Reply};
-use crate::state::records::RecordKey;
+use crate::state::store::records::RecordKey;
 use crate::state::{Entry, State};
 
 impl State {

@@ -3,6 +3,7 @@
 use crate::caps;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
+use crate::lease::transitions::GrantStamp;
 use crate::model::api_key::KeyId;
 use crate::model::block::{
     Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, Units,
@@ -10,6 +11,7 @@ use crate::model::block::{
 };
 use crate::model::command::NO_CALL;
 use crate::model::event::EventKind;
+use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId};
@@ -17,10 +19,10 @@ use crate::model::numbers::{Metadata, Priority};
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::{Cost, Grants};
 use crate::model::time::LogTime;
-use crate::state::block::Block;
+use crate::state::blocks::Block;
 use crate::state::lease::{Client, DEFAULT_LANE, LeaseRecord, LeaseStage};
-use crate::state::records::RecordKey;
 use crate::state::resource::Resource;
+use crate::state::store::records::RecordKey;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -28,16 +30,18 @@ impl State {
     pub(crate) fn sync_blocks(&mut self, entry: &mut Entry, sync: SyncBlocks) -> Outcome {
         let mut settles = sync.settles.into_iter().peekable();
         while let Some(first) = settles.next() {
-            let Some((id, block, _)) = self.block_of(first.lease.seq) else { continue };
-            let numbers = id..id + block.permits;
-            let more =
-                std::iter::from_fn(|| settles.next_if(|next| numbers.contains(&next.lease.seq)));
+            let Some((id, block, _)) = self.block_of(first.lease.number()) else { continue };
+            let numbers = id.permit(0)..id.permit(block.permits);
+            let more = std::iter::from_fn(|| {
+                settles.next_if(|next| numbers.contains(&next.lease.number()))
+            });
             self.with_block(entry, id, |state, entry| {
                 let mut all = std::iter::once(first).chain(more);
                 all.try_for_each(|settle| state.settle_permit(entry, id, settle))
             })?;
         }
         for CloseBlock { block, granted } in sync.closes {
+            let block = BlockId(block);
             if self.records.blocks.get(&block).is_some_and(|found| found.settled == granted) {
                 self.end_block(entry, block)?;
             }
@@ -59,11 +63,11 @@ impl State {
     fn with_block(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: BlockId,
         change: impl FnOnce(&mut Self, &mut Entry) -> Result<(), InvariantViolation>,
     ) -> Result<(), Refusal> {
         let resource = self.block(id)?.resource;
-        self.with_resource(entry, resource, Legacy::Settles, |state, entry| {
+        self.with_resource(entry, resource, Legacy::Advances, |state, entry| {
             state.unlist_block(id);
             let result = change(state, entry);
             state.list_block(id);
@@ -71,31 +75,31 @@ impl State {
         })
     }
 
-    fn block(&self, id: u64) -> Result<&Block, InvariantViolation> {
+    fn block(&self, id: BlockId) -> Result<&Block, InvariantViolation> {
         let block = self.records.blocks.get(&id).map(|block| &**block);
         block.ok_or_else(|| InvariantViolation::new("a block is missing"))
     }
 
-    fn edit_block(&mut self, id: u64) -> Result<&mut Block, InvariantViolation> {
+    fn edit_block(&mut self, id: BlockId) -> Result<&mut Block, InvariantViolation> {
         let block = self.records.blocks.get_mut(&id);
         let block = block.ok_or_else(|| InvariantViolation::new("a block is missing"))?;
-        Ok(self.records.changes.edit(RecordKey::Block(id), block))
+        Ok(self.records.changes.edit(id.key(), block))
     }
 
     /// Charges a permit now, without asking whether it fits: its units were reserved until now.
     fn settle_permit(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: BlockId,
         settle: Settle,
     ) -> Result<(), InvariantViolation> {
         let Settle { lease, mut acquire, ttl_ms, call } = settle;
         let block = self.block(id)?;
         let resource = block.resource;
-        if lease.seq != id + block.settled {
+        if lease.number() != id.permit(block.settled) {
             return Ok(());
         }
-        acquire.lane.take_if(|lane| lane.is_default());
+        acquire.omit_default_lane();
         let (body, is_alive) = (hash_of(&acquire), self.is_alive(resource));
 
         let block = self.edit_block(id)?;
@@ -106,7 +110,7 @@ impl State {
             return Ok(());
         }
         let current = self.records.resource(resource)?;
-        let load = load.aliased(|name| current.spec.counts(name));
+        let load = current.spec.spell(&load);
         if current.spec.ignores(&load) {
             entry.emit(current, EventKind::UsageWarning);
         }
@@ -139,18 +143,23 @@ impl State {
         {
             record.edit_share(|share| share.lane = Some(lane));
         }
-        self.hold_permit(entry, id, (lease.seq, record), path)
+        self.hold_permit(entry, id, lease.number(), record, path)
     }
 
     fn hold_permit(
         &mut self,
         entry: &mut Entry,
-        id: u64,
-        (seq, record): (u64, LeaseRecord),
+        id: BlockId,
+        seq: LeaseSeq,
+        record: LeaseRecord,
         path: GrantPath,
     ) -> Result<(), InvariantViolation> {
         let (block, resource) = (self.block(id)?, record.resource);
-        let token = (block.first_token + (seq - id), block.log_index);
+        let stamp = GrantStamp {
+            fencing_token: block.first_token + id.position(seq),
+            log_index: block.log_index,
+            path,
+        };
         if record.named_lane().is_none()
             && self.open_lane(entry.now, resource, &DEFAULT_LANE).is_err()
         {
@@ -158,7 +167,7 @@ impl State {
         }
         self.insert_lease(seq, record);
         self.charge_lane(entry.now, resource, seq)?;
-        self.hold(entry, seq, token, path)?;
+        self.hold(entry, seq, stamp)?;
         // The next permit of the report competes with the turns that this one has moved.
         if self.live(resource).has_waiting() {
             self.refresh_lanes(entry.now, resource, 0)?;
@@ -170,7 +179,7 @@ impl State {
     fn charge_rates(
         &mut self,
         now: LogTime,
-        id: u64,
+        id: ResourceId,
         units: impl Fn(&Cost) -> u64,
     ) -> Result<Vec<(LimitName, u64)>, InvariantViolation> {
         let mut charged = Vec::new();
@@ -183,7 +192,7 @@ impl State {
     }
 
     pub(crate) fn adopt(&mut self, entry: &mut Entry, Adopt { lease, owner }: Adopt) -> Outcome {
-        let block = self.block_of(lease.seq).filter(|_| self.is_unsettled(lease, owner));
+        let block = self.block_of(lease.number()).filter(|_| self.is_unsettled(lease, owner));
         let Some((id, _, nth)) = block else { return Ok(Reply::Noted) };
         self.with_block(entry, id, |state, entry| {
             let block = state.edit_block(id)?;
@@ -192,7 +201,7 @@ impl State {
                 permit_record(block, lease, RequestId::unkeyed(owner, lease.seq), entry.now);
             // The client has presented the id, so its grant is not late.
             record.progress.get_or_insert_default().recharges = caps::RECHARGES_MAX;
-            state.hold_permit(entry, id, (lease.seq, record), GrantPath::Adopted)
+            state.hold_permit(entry, id, lease.number(), record, GrantPath::Adopted)
         })?;
         Ok(Reply::Noted)
     }
@@ -204,7 +213,7 @@ impl State {
         open: OpenBlock,
     ) -> Result<(), Refusal> {
         let Some(id) = self.resolve(entry, &open.resource)? else { return Ok(()) };
-        self.with_resource(entry, id, Legacy::Settles, |state, entry| {
+        self.with_resource(entry, id, Legacy::Advances, |state, entry| {
             let resource = state.records.resource(id)?;
             let own: Vec<_> = state
                 .blocks_named(&resource.name)
@@ -227,8 +236,8 @@ impl State {
             };
 
             let meta = &state.records.meta;
-            let (first, permits) = (meta.leases_made + 1, units_of(&units, &Cost::One));
-            let opened = BlockEvent::Opened { block: first, units: units.clone() };
+            let (first, permits) = (BlockId(meta.leases_made + 1), units_of(&units, &Cost::One));
+            let opened = BlockEvent::Opened { block: first.0, units: units.clone() };
             let block = Block {
                 first_token: meta.fencing_token + 1,
                 permits,
@@ -250,7 +259,7 @@ impl State {
             let meta = state.records.changes.edit(RecordKey::Meta, &mut state.records.meta);
             meta.leases_made += permits;
             meta.fencing_token += permits;
-            let block = state.records.changes.create(RecordKey::Block(first), block);
+            let block = state.records.changes.create(first.key(), block);
             state.records.blocks.insert(first, block);
             state.list_block(first);
             Ok(())
@@ -258,13 +267,13 @@ impl State {
     }
 
     /// Removes a block. The queue gets what it still reserved.
-    fn end_block(&mut self, entry: &mut Entry, id: u64) -> Result<(), Refusal> {
+    fn end_block(&mut self, entry: &mut Entry, id: BlockId) -> Result<(), Refusal> {
         let resource = self.block(id)?.resource;
         self.with_block(entry, id, |state, entry| {
             let block = state.records.blocks.remove(&id);
-            block.map(|block| state.records.changes.remove(RecordKey::Block(id), block));
+            block.map(|block| state.records.changes.remove(id.key(), block));
             if state.is_alive(resource) {
-                let ended = EventKind::Block(BlockEvent::Ended { block: id });
+                let ended = EventKind::Block(BlockEvent::Ended { block: id.0 });
                 entry.emit(state.records.resource(resource)?, ended);
             }
             Ok(())
@@ -272,7 +281,7 @@ impl State {
     }
 
     /// Charges what a silent holder may have granted. Its slots stay reserved for the block's TTL.
-    fn write_off(&mut self, entry: &mut Entry, id: u64) -> Result<(), Refusal> {
+    fn write_off(&mut self, entry: &mut Entry, id: BlockId) -> Result<(), Refusal> {
         self.with_block(entry, id, |state, entry| {
             let block = state.edit_block(id)?;
             let (resource, units) = (block.resource, block.units.clone());
@@ -281,7 +290,7 @@ impl State {
             if state.is_alive(resource) {
                 let debited =
                     state.charge_rates(entry.now, resource, |cost| units_of(&units, cost))?;
-                let event = EventKind::Block(BlockEvent::WrittenOff { block: id, debited });
+                let event = EventKind::Block(BlockEvent::WrittenOff { block: id.0, debited });
                 entry.emit(state.records.resource(resource)?, event);
             }
             Ok(())
@@ -290,7 +299,7 @@ impl State {
 
     /// Writes off and removes the blocks whose time has come. Returns the remaining budget.
     pub(crate) fn run_block_timers(&mut self, entry: &mut Entry, budget: usize) -> usize {
-        // Settling a resource draws on the entry's budget, which is this one meanwhile.
+        // Advancing a resource draws on the entry's budget, which is this one meanwhile.
         let kept = std::mem::replace(&mut entry.work_left, budget);
         while let Some((at, id)) = self.indexes.block_timers.first().copied() {
             if at > entry.now || entry.work_left == 0 {
@@ -300,8 +309,10 @@ impl State {
             let is_written_off = self.block(id).is_ok_and(|block| block.is_written_off);
             let result =
                 if is_written_off { self.end_block(entry, id) } else { self.write_off(entry, id) };
-            entry.defects += u64::from(result.is_err());
-            entry.work_left = self.settle_touched(entry, entry.work_left);
+            if let Err(refusal) = result {
+                entry.violations.push(format!("the timer of a block failed: {refusal:?}"));
+            }
+            entry.work_left = self.advance_touched(entry, entry.work_left);
         }
         std::mem::replace(&mut entry.work_left, kept)
     }

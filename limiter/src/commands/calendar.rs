@@ -1,6 +1,7 @@
 //! Begins the periods of calendars, as the leader reports them.
 
 use crate::model::calendar::BeginPeriod;
+use crate::model::ids::ResourceId;
 use crate::model::outcome::Reply;
 use crate::state::calendar::Calendars;
 use crate::state::{Entry, State};
@@ -14,15 +15,15 @@ impl State {
             return Reply::Noted;
         }
 
-        let Calendars { periods, generations, settle_from, settle_again } = self.edit_calendars();
+        let Calendars { periods, generations, advance_from, advance_again } = self.edit_calendars();
         let Some(current) = periods.get_mut(calendar) else { return Reply::Noted };
         current.ends_at = entry.now.after_ms(*remaining_ms);
         // The first number only names the period that is being counted already.
         if begins && current.number.is_some() {
             *generations += 1;
             current.generation = *generations;
-            *settle_again = settle_from.is_some();
-            settle_from.get_or_insert(0);
+            *advance_again = advance_from.is_some();
+            advance_from.get_or_insert_default();
         }
         if begins {
             (current.number, current.began) = (Some(*number), entry.now);
@@ -31,17 +32,17 @@ impl State {
         Reply::Noted
     }
 
-    /// Settles the resources whose waiters a reset may have admitted. Returns the remaining budget.
+    /// Advances the resources whose waiters a reset may have admitted. Returns the remaining budget.
     pub(crate) fn sweep_resets(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
-        while let Some(from) = self.records.calendars.as_ref().and_then(|all| all.settle_from) {
+        while let Some(from) = self.records.calendars.as_ref().and_then(|all| all.advance_from) {
             let next = self.indexes.awaiting_reset.range(from..).next().copied();
             if next.is_some() && budget == 0 {
                 break;
             }
             let calendars = self.edit_calendars();
-            calendars.settle_from = match next {
-                Some(id) => Some(id + 1),
-                None => std::mem::take(&mut calendars.settle_again).then_some(0),
+            calendars.advance_from = match next {
+                Some(id) => Some(id.next()),
+                None => std::mem::take(&mut calendars.advance_again).then_some(ResourceId(0)),
             };
             if let Some(id) = next {
                 budget = self.visit(entry, id, budget).saturating_sub(1);

@@ -2,10 +2,11 @@
 
 use crate::caps;
 use crate::model::command::Condition;
+use crate::model::ids::ResourceId;
 use crate::model::name::RequestId;
 use crate::model::outcome::{Outcome, Refusal, Reply};
-use crate::state::indexes::Retained;
-use crate::state::records::{RecordKey, RememberedRequest};
+use crate::state::store::indexes::Retained;
+use crate::state::store::records::{RecordKey, RememberedRequest};
 use crate::state::{Entry, State};
 
 impl State {
@@ -51,7 +52,7 @@ impl State {
 
     pub(crate) fn check_condition(
         &self,
-        found: Option<u64>,
+        found: Option<ResourceId>,
         condition: Condition,
     ) -> Result<(), Refusal> {
         let version =

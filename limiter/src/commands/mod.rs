@@ -5,9 +5,9 @@ pub(crate) mod api_key;
 pub(crate) mod block;
 pub(crate) mod calendar;
 pub(crate) mod change;
-pub(crate) mod claim;
-pub(crate) mod holder;
+pub(crate) mod names;
 pub(crate) mod raise;
+pub(crate) mod release;
 pub(crate) mod resource;
 pub(crate) mod template;
 #[cfg(test)]
@@ -20,7 +20,7 @@ use crate::model::command::{Command, NO_CALL};
 use crate::model::event::Event;
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
-use crate::state::records::RecordKey;
+use crate::state::store::records::RecordKey;
 use crate::state::{Entry, State};
 
 /// The result of applying one entry.
@@ -30,6 +30,8 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// The events, in order. Only the leader may act on them.
     pub events: Vec<Event>,
+    /// The invariant violations that the entry met, in its commands or in timed work. Each is a bug.
+    pub violations: Vec<String>,
 }
 
 impl State {
@@ -50,8 +52,8 @@ impl State {
             now,
             events: Vec::new(),
             work_left: caps::WORK_PER_ENTRY_MAX,
-            defects: 0,
-            settle_on_exit: false,
+            violations: Vec::new(),
+            advance_on_exit: false,
             surplus: [].into(),
         };
         self.run_due_work(&mut entry);
@@ -60,7 +62,7 @@ impl State {
             .map(|command| {
                 let outcome = self.decide(&mut entry, command);
                 let budget = entry.work_left;
-                entry.work_left = self.settle_touched(&mut entry, budget);
+                entry.work_left = self.advance_touched(&mut entry, budget);
                 outcome
             })
             .collect();
@@ -70,13 +72,16 @@ impl State {
         if let Err(defect) = self.evict_old(now, entry.events.len()) {
             entry.note(defect);
         }
-        let refused =
-            outcomes.iter().filter(|outcome| matches!(outcome, Err(Refusal::Internal(_))));
-        self.defects += entry.defects + refused.count() as u64;
+        for outcome in &outcomes {
+            if let Err(Refusal::Internal(what)) = outcome {
+                entry.violations.push(what.clone());
+            }
+        }
+        self.defects += entry.violations.len() as u64;
         if self.records.changes.stale_len() > caps::STALE_RECORDS_MAX {
             self.records.rehash();
         }
-        Applied { outcomes, events: entry.events }
+        Applied { outcomes, events: entry.events, violations: entry.violations }
     }
 
     fn decide(&mut self, entry: &mut Entry, command: Command) -> Outcome {

@@ -3,7 +3,7 @@
 use crate::model::level::Features;
 use crate::model::outcome::Reply;
 use crate::state::State;
-use crate::state::records::RecordKey;
+use crate::state::store::records::RecordKey;
 
 impl State {
     /// Creates an empty state at the given feature level.

@@ -8,13 +8,14 @@ use crate::model::command::{
     Condition, DeleteResource, PatchResource, Pause, PutClaimed, PutResource, Resume,
 };
 use crate::model::event::EventKind;
+use crate::model::ids::ResourceId;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Outcome, Refusal, Reply, ResourceView};
 use crate::model::spec::ResourceSpec;
 use crate::state::calendar::Periods;
-use crate::state::pause::INDEFINITE;
-use crate::state::records::RecordKey;
+use crate::state::feedback::pause::INDEFINITE;
 use crate::state::resource::{ResourceRecord, Role};
+use crate::state::store::records::RecordKey;
 use crate::state::{Entry, State};
 
 impl State {
@@ -66,13 +67,13 @@ impl State {
     fn change_resource(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
         spec: ResourceSpec,
         periods: Periods,
     ) -> Result<(), Refusal> {
         let spec = self.specs.share(Arc::new(spec));
         self.with_resource(entry, id, Legacy::Skips, |state, entry| {
-            entry.settle_on_exit = true;
+            entry.advance_on_exit = true;
             Ok(state.replace_spec(entry, id, spec)?)
         })?;
         Ok(self.publish_template(entry, id, periods)?)
@@ -116,7 +117,7 @@ impl State {
         })
     }
 
-    /// Frees the name at once. Settling then rejects the waiters and drops the held leases. An
+    /// Frees the name at once. Advancing then rejects the waiters and drops the held leases. An
     /// override keeps its leases, and becomes an instance again.
     pub(crate) fn delete(&mut self, entry: &mut Entry, delete: DeleteResource) -> Outcome {
         let body = hash_of(&delete);
@@ -130,7 +131,7 @@ impl State {
                 }
             }
             state.with_resource(entry, id, Legacy::Skips, |state, entry| {
-                entry.settle_on_exit = true;
+                entry.advance_on_exit = true;
                 if !state.revert_to_template(entry, id)? {
                     state.mark_deleted(id)?;
                     entry.emit(state.records.resource(id)?, EventKind::Deleted);
@@ -171,7 +172,7 @@ impl State {
         change: impl FnOnce(&mut ResourceRecord),
     ) -> Outcome {
         let id = self.resolve_or_instantiate(entry, name)?;
-        self.with_resource(entry, id, Legacy::Settles, |state, entry| {
+        self.with_resource(entry, id, Legacy::Advances, |state, entry| {
             let record = state.records.edit_resource(id)?;
             let (was_paused, paces) = (record.paused(entry.now).is_some(), record.paces());
             change(record);
@@ -193,7 +194,7 @@ impl State {
         found.is_some_and(|resource| resource.instance().is_none())
     }
 
-    fn resource_reply(&self, id: u64) -> Result<Arc<ResourceView>, Refusal> {
+    fn resource_reply(&self, id: ResourceId) -> Result<Arc<ResourceView>, Refusal> {
         Ok(Arc::new(self.records.resource(id)?.view(self.now())))
     }
 }

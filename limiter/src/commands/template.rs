@@ -5,13 +5,14 @@ use std::ops::Bound;
 use crate::caps;
 use crate::collections::prefixes::under;
 use crate::model::command::PutResource;
+use crate::model::ids::ResourceId;
 use crate::model::name::NamePattern;
 use crate::model::outcome::Refusal;
 use crate::model::spec::InvalidResource;
 use crate::state::calendar::Periods;
-use crate::state::records::RecordKey;
 use crate::state::resource::Role;
-use crate::state::template::{TemplateChange, eviction_time};
+use crate::state::store::records::RecordKey;
+use crate::state::templates::{TemplateChange, eviction_time};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -19,7 +20,7 @@ impl State {
     /// Checks the `match` of a put against its name, and against the other templates.
     pub(crate) fn check_pattern(
         &self,
-        found: Option<u64>,
+        found: Option<ResourceId>,
         put: &PutResource,
     ) -> Result<(), Refusal> {
         let invalid =
@@ -75,7 +76,7 @@ impl State {
     pub(crate) fn publish_template(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
         mut periods: Periods,
     ) -> Result<(), InvariantViolation> {
         let template = self.records.resource(id)?;
@@ -111,7 +112,7 @@ impl State {
     pub(crate) fn revert_to_template(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
     ) -> Result<bool, InvariantViolation> {
         let resource = self.records.resource(id)?;
         let template = self.template_for(resource.name.as_str());
@@ -132,7 +133,10 @@ impl State {
     }
 
     /// Makes an instance an override with the same spec and usage.
-    pub(crate) fn detach_from_template(&mut self, id: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn detach_from_template(
+        &mut self,
+        id: ResourceId,
+    ) -> Result<(), InvariantViolation> {
         let spec = self.records.resource(id)?.spec.clone();
         self.add_calendars(&spec);
         self.set_role(id, Role::Ordinary)
@@ -178,7 +182,7 @@ impl State {
             if eviction_time(interval) > entry.now || budget == 0 {
                 break;
             }
-            // Settling moves the eviction to a later interval.
+            // Advancing moves the eviction to a later interval.
             budget = self.visit(entry, id, budget).saturating_sub(1);
             if self.is_evictable(entry.now, id) {
                 self.mark_deleted(id).unwrap_or_else(|defect| entry.note(defect));

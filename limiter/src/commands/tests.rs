@@ -1,10 +1,10 @@
-//! The handling of invariant violations.
+//! Results of applying an entry that no golden script shows.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::model::command::{Acquire, Command, Condition, PutResource, Release};
 use crate::model::lease_id::LeaseId;
+use crate::model::level::LEVEL_MAX;
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
 use crate::model::numbers::{Metadata, Priority, WaitMs};
@@ -12,6 +12,8 @@ use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::{Kind, LeaseSpec, LimitDraft, QueueSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
+
+const MISSING: &str = "an indexed lease is missing";
 
 fn apply(state: &mut State, second: u64, command: Command) -> Outcome {
     state.apply(second, LogTime(second * 1_000_000), vec![command]).outcomes.remove(0)
@@ -31,22 +33,23 @@ fn acquire(key: &str) -> Command {
     })
 }
 
-/// One slot, which is held, and a waiting lease whose record is not indexed.
-fn broken() -> (State, LeaseId) {
-    let mut state = State::at_level(2);
-    let slots =
-        LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..LimitDraft::default() };
-    let limits = BTreeMap::from([(LimitName::new("slots").unwrap(), slots)]);
-
-    let put = PutResource {
+fn put(limit: LimitDraft) -> Command {
+    let limits = BTreeMap::from([(LimitName::new("limit").unwrap(), limit)]);
+    Command::PutResource(PutResource {
         request: RequestId::new("put").unwrap(),
         resource: ResourceName::new("api").unwrap(),
         spec: ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap(),
         condition: Condition::Any,
         pattern: None,
-    };
+    })
+}
 
-    apply(&mut state, 1, Command::PutResource(put)).unwrap();
+/// One slot, which is held, and a waiting lease whose record is not indexed.
+fn broken() -> (State, LeaseId) {
+    let mut state = State::at_level(2);
+    let slots =
+        LimitDraft { kind: Some(Kind::Concurrency), quota: Some(1), ..LimitDraft::default() };
+    apply(&mut state, 1, put(slots)).unwrap();
     let Ok(Reply::Acquired(held)) = apply(&mut state, 2, acquire("held")) else {
         panic!("it is not held")
     };
@@ -55,25 +58,45 @@ fn broken() -> (State, LeaseId) {
         panic!("it does not wait")
     };
 
-    assert!(state.records.leases.remove(waiting.id.seq).is_some());
+    assert!(state.records.leases.remove(waiting.id.number()).is_some());
     (state, held.id)
 }
 
-/// With assertions, as in every test, the program stops. Without them the command that meets it is
-/// refused, and so often it is counted; time passes it by. Run with `--release` for that.
 #[test]
-fn what_cannot_be_is_refused_and_counted() {
-    let (mut state, held) = broken();
-    let release = Command::Release(Release::new(held, None));
-    let released = catch_unwind(AssertUnwindSafe(|| apply(&mut state, 4, release)));
-    if cfg!(debug_assertions) {
-        assert!(released.is_err(), "the assertion is silent: {released:?}");
-        return;
-    }
+fn depends_on_time_until_the_usage_has_left_its_window() {
+    let mut state = State::at_level(LEVEL_MAX);
+    let (kind, window_ms) = (Some(Kind::Rate), Some(60_000));
+    apply(&mut state, 1, put(LimitDraft { kind, window_ms, quota: Some(1), ..Default::default() }))
+        .unwrap();
+    assert!(!state.depends_on_time());
+    let Ok(Reply::Acquired(held)) = apply(&mut state, 2, acquire("held")) else {
+        panic!("it is not held")
+    };
+    apply(&mut state, 3, Command::Release(Release::new(held.id, None))).unwrap();
 
-    assert!(matches!(released, Ok(Err(Refusal::Internal(_)))), "{released:?}");
+    for (second, depends) in [(60, true), (64, false)] {
+        apply(&mut state, second, Command::Tick).unwrap();
+        let loaded = State::from_records(state.to_records()).unwrap();
+        assert_eq!([state.depends_on_time(), loaded.depends_on_time()], [depends; 2]);
+    }
+}
+
+#[test]
+fn a_violation_in_a_command_refuses_it_and_is_reported() {
+    let (mut state, held) = broken();
+    let applied =
+        state.apply(4, LogTime(4_000_000), vec![Command::Release(Release::new(held, None))]);
+    assert_eq!(applied.outcomes, [Err(Refusal::Internal(MISSING.to_owned()))]);
+    assert_eq!(applied.violations, [MISSING]);
     assert_eq!(state.defects(), 1);
-    // It is overdue after 15 s, and is met again by time alone.
-    assert_eq!(apply(&mut state, 30, Command::Tick), Ok(Reply::Noted));
-    assert!(state.defects() > 1);
+}
+
+#[test]
+fn a_violation_in_timed_work_is_reported() {
+    let (mut state, _) = broken();
+    // The waiter is overdue after 15 s.
+    let applied = state.apply(4, LogTime(30_000_000), vec![Command::Tick]);
+    assert_eq!(applied.outcomes, [Ok(Reply::Noted)]);
+    assert!(applied.violations.iter().any(|what| what.contains("not overdue")), "{applied:?}");
+    assert_eq!(state.defects(), applied.violations.len() as u64);
 }

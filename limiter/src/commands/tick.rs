@@ -25,7 +25,7 @@ impl State {
         entry.work_left = entry.work_left - share + left;
     }
 
-    /// Settles due resources in time order. Returns the remaining budget.
+    /// Advances due resources in time order. Returns the remaining budget.
     fn run_timed(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
         while let Some((at, id)) = self.indexes.due.first().copied() {
             if at > entry.now || budget == 0 {
@@ -46,15 +46,9 @@ impl State {
             while let Some(id) = next.filter(|_| budget > 0) {
                 let given = part.min(budget);
                 budget = (budget - given + self.visit(entry, id, given)).saturating_sub(1);
-                next = self.indexes.left_over.range(id + 1..).next().copied();
+                next = self.indexes.left_over.range(id.next()..).next().copied();
             }
         }
         budget
-    }
-
-    /// Settles and reschedules a resource outside a command. Returns the remaining budget.
-    pub(crate) fn visit(&mut self, entry: &mut Entry, id: u64, budget: usize) -> usize {
-        self.touch(id);
-        self.settle_touched(entry, budget)
     }
 }

@@ -3,19 +3,21 @@
 use crate::caps;
 use crate::lease::access::Legacy;
 use crate::model::command::{Cancel, Detach, Keepalive, NO_CALL, Reattach, Recharge};
+use crate::model::ids::LeaseSeq;
 use crate::model::outcome::{Outcome, Reply};
 use crate::state::{Entry, State};
 
 impl State {
     pub(crate) fn keepalive(&mut self, entry: &mut Entry, keepalive: &Keepalive) -> Outcome {
         for lease in keepalive.leases.iter().take(caps::KEEPALIVE_LEASES_MAX) {
-            let found = self.records.leases.get(lease.seq).filter(|found| found.tag == lease.tag);
+            let found =
+                self.records.leases.get(lease.number()).filter(|found| found.tag == lease.tag);
             let Some(id) = found.filter(|found| found.is_waiting()).map(|found| found.resource)
             else {
                 continue;
             };
             self.with_resource(entry, id, Legacy::Skips, |state, entry| {
-                Ok(state.keep_alive(entry.now, lease.seq)?)
+                Ok(state.keep_alive(entry.now, lease.number())?)
             })?;
         }
         Ok(Reply::Noted)
@@ -24,23 +26,23 @@ impl State {
     pub(crate) fn reattach(&mut self, entry: &mut Entry, reattach: Reattach) -> Outcome {
         let Reattach { lease, call } = reattach;
         self.with_lease(entry, lease, |state, entry, _| {
-            entry.settle_on_exit = true;
-            Ok(state.attach(entry, lease.seq, call)?)
+            entry.advance_on_exit = true;
+            Ok(state.attach(entry, lease.number(), call)?)
         })?;
-        self.lease_reply(lease.seq, entry.now).map(Reply::Attended)
+        self.lease_reply(lease.number(), entry.now).map(Reply::Attended)
     }
 
     pub(crate) fn detach(&mut self, entry: &mut Entry, detach: &Detach) -> Outcome {
         for (lease, call) in detach.calls.iter().take(caps::DETACH_LEASES_MAX) {
             self.with_known_lease(entry, *lease, |state, entry| {
-                if *call == NO_CALL || state.records.lease(lease.seq)?.client.call != *call {
+                if *call == NO_CALL || state.records.lease(lease.number())?.client.call != *call {
                     return Ok(());
                 }
-                entry.settle_on_exit = true;
+                entry.advance_on_exit = true;
                 if detach.for_good {
-                    state.abandon_lease(entry, lease.seq)
+                    state.abandon_lease(entry, lease.number())
                 } else {
-                    state.detach_client(entry, lease.seq)
+                    state.detach_client(entry, lease.number())
                 }
             })?;
         }
@@ -51,14 +53,14 @@ impl State {
         let leases = cancel.leases.iter().take(caps::CANCEL_LEASES_MAX);
         // Last in the queue first. Otherwise cancelling the head could grant one of the others.
         // With lanes that can still happen, and such a grant lapses.
-        let mut leases: Vec<_> = leases.map(|id| (self.cancel_order(id.seq), *id)).collect();
+        let mut leases: Vec<_> = leases.map(|id| (self.cancel_order(id.number()), *id)).collect();
         leases.sort_unstable();
         for (waited, id) in leases.into_iter().rev() {
             self.with_known_lease(entry, id, |state, entry| {
-                let lease = state.records.lease(id.seq)?;
+                let lease = state.records.lease(id.number())?;
                 let was_waiting = waited.is_some() && !lease.is_ended();
                 if was_waiting || lease.is_unclaimed() || lease.is_undelivered() {
-                    state.abandon_lease(entry, id.seq)?;
+                    state.abandon_lease(entry, id.number())?;
                 }
                 Ok(())
             })?;
@@ -67,13 +69,13 @@ impl State {
     }
 
     /// Sorts held leases before waiting ones, and those by priority.
-    fn cancel_order(&self, seq: u64) -> Option<u8> {
+    fn cancel_order(&self, seq: LeaseSeq) -> Option<u8> {
         self.records.leases.get(seq).filter(|lease| lease.is_waiting()).map(|lease| lease.priority)
     }
 
     pub(crate) fn recharge(&mut self, entry: &mut Entry, recharge: Recharge) -> Outcome {
         let lease = recharge.lease;
         self.with_lease(entry, lease, |state, entry, _| Ok(state.defer_if_late(entry, lease)?))?;
-        self.lease_reply(lease.seq, entry.now).map(Reply::Attended)
+        self.lease_reply(lease.number(), entry.now).map(Reply::Attended)
     }
 }

@@ -13,15 +13,16 @@ use crate::holder::demand::Demand;
 use crate::model::api_key::KeyId;
 use crate::model::block::{CloseBlock, HolderId, OpenBlock, Settle, SyncBlocks, Units, permit_id};
 use crate::model::command::Acquire;
+use crate::model::ids::{BlockId, LeaseSeq};
 use crate::model::load::Load;
 use crate::model::name::{RequestId, ResourceName};
-use crate::model::numbers::TtlMs;
 use crate::model::outcome::{Grant, LeaseView, Phase};
 use crate::model::spec::{Grants, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::block::Block;
-use crate::state::estimate::delivery_margin_ms;
+use crate::state::admission::estimate::delivery_margin_ms;
+use crate::state::admission::terms::Terms;
+use crate::state::blocks::Block;
 
 /// The approximate bytes of a settle without its strings, and of a dimension of its load.
 const SETTLE_BYTES: usize = 256;
@@ -92,7 +93,7 @@ impl Report {
 /// A block of this holder.
 #[derive(Debug)]
 struct Held {
-    id: u64,
+    id: BlockId,
     /// The amounts that it began with.
     units: Units,
     /// The amounts that have not been handed out.
@@ -119,7 +120,7 @@ pub struct Holder {
     /// The time of the first request for a block. An earlier holder may have used older blocks.
     first_asked_us: u64,
     /// The newest block that was ever taken up. None is taken up twice, even if a replica lags.
-    newest: u64,
+    newest: BlockId,
 }
 
 fn is_valid(block: &Block, now_us: u64) -> bool {
@@ -139,7 +140,7 @@ impl Holder {
             demand,
             ask_from_us: 0,
             first_asked_us: u64::MAX,
-            newest: 0,
+            newest: BlockId(0),
         }
     }
 
@@ -160,9 +161,7 @@ impl Holder {
         }
         let (_, resource) = state.find_current(&self.resource).ok_or(Miss::Ineligible)?;
         let spec = &*resource.spec;
-        let load = acquire.load.aliased(|name| spec.counts(name));
-        let ttl_ms = acquire.ttl_ms.map_or(spec.lease.default_ttl_ms, TtlMs::get);
-        let ttl_ms = ttl_ms.min(spec.lease.max_ttl_ms);
+        let Terms { load, ttl_ms, .. } = spec.terms(acquire, state.level());
         let is_eligible = acquire.alternatives.is_empty()
             && acquire.validate().is_ok()
             && resource.impossible(&load).is_none()
@@ -192,7 +191,7 @@ impl Holder {
 
         held.left.iter_mut().for_each(|(cost, left)| *left -= load.cost(cost));
         let (lease, token) = (
-            permit_id(block.salt, held.id + held.granted, owner),
+            permit_id(block.salt, held.id.permit(held.granted).0, owner),
             block.first_token + held.granted,
         );
         held.granted += 1;
@@ -232,7 +231,7 @@ impl Holder {
                 fits
             });
             if held.is_stopped && is_complete && report.take_space(SETTLE_BYTES) {
-                report.sync.closes.push(CloseBlock { block: held.id, granted: held.granted });
+                report.sync.closes.push(CloseBlock { block: held.id.0, granted: held.granted });
             } else {
                 open += 1;
             }
@@ -271,8 +270,8 @@ impl Holder {
 
         self.blocks.retain_mut(|held| {
             let block = state.records.blocks.get(&held.id);
-            let next = block.map_or(u64::MAX, |block| held.id + block.settled);
-            while held.unsettled.front().is_some_and(|(settle, _)| settle.lease.seq < next) {
+            let next = block.map_or(LeaseSeq::NEW, |block| held.id.permit(block.settled));
+            while held.unsettled.front().is_some_and(|(settle, _)| settle.lease.number() < next) {
                 if let Some((settle, true)) = held.unsettled.pop_front() {
                     self.keys.remove(&settle.acquire.request);
                 }

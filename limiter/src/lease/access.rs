@@ -1,46 +1,77 @@
 //! The single way for a command to change a resource or its leases.
 //!
-//! On entry the resource is settled, so that no decision sees stale state. On exit it is settled
+//! On entry the resource is advanced, so that no decision sees stale state. On exit it is advanced
 //! again, which grants whatever the command made possible, and rescheduled.
 //!
-//! Settling draws on the entry's work budget, so its exact placement is part of the replicated
-//! rules. Levels 1 to 3 skip it in places, which [`Legacy`] and `Entry::settle_on_exit` reproduce.
+//! Advancing draws on the entry's work budget, so its exact placement is part of the replicated
+//! rules. Levels 1 to 3 skip it in places, which [`Legacy`] and `Entry::advance_on_exit` reproduce.
+
+use smallvec::{SmallVec, smallvec};
 
 use crate::caps;
+use crate::model::command::Acquire;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::name::{RequestId, ResourceName};
 use crate::model::outcome::Refusal;
-use crate::state::indexes::Retained;
+use crate::state::store::indexes::Retained;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 /// The behavior of a command on entry below level 4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Legacy {
-    Settles,
+    Advances,
     Skips,
 }
 
 impl State {
-    /// Runs `change` on a settled resource, then settles and reschedules it, even after a refusal.
+    /// Runs `change` on an advanced resource, then advances and reschedules it, even after a refusal.
     pub(crate) fn with_resource<T>(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
         legacy: Legacy,
         change: impl FnOnce(&mut Self, &mut Entry) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         self.reach(entry, id)?;
-        let always = self.level().always_settles();
+        self.with_reached(entry, id, legacy, change)
+    }
+
+    /// Like [`State::with_resource`], for the members of an acquire, which have been resolved.
+    pub(crate) fn with_resources<T>(
+        &mut self,
+        entry: &mut Entry,
+        ids: &[ResourceId],
+        change: impl FnOnce(&mut Self, &mut Entry) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        if let [id] = ids {
+            return self.with_reached(entry, *id, Legacy::Advances, change);
+        }
+        entry.work_left = self.advance_touched(entry, entry.work_left);
+        ids.iter().for_each(|id| self.touch(*id));
+        let result = change(self, entry);
+        entry.work_left = self.advance_touched(entry, entry.work_left);
+        result
+    }
+
+    fn with_reached<T>(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        legacy: Legacy,
+        change: impl FnOnce(&mut Self, &mut Entry) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let always = self.level().always_advances();
         let is_due = self.records.resources.get(id).is_some_and(|found| found.is_due(entry.now));
-        if is_due && (always || legacy == Legacy::Settles) {
-            self.settle_for_command(entry, id)?;
+        if is_due && (always || legacy == Legacy::Advances) {
+            self.advance_for_command(entry, id)?;
         }
 
-        entry.settle_on_exit = always;
+        entry.advance_on_exit = always;
         let result = change(self, entry);
-        if entry.settle_on_exit {
-            self.settle_for_command(entry, id)?;
+        if entry.advance_on_exit {
+            self.advance_for_command(entry, id)?;
         }
         self.reschedule(id);
         result
@@ -52,12 +83,12 @@ impl State {
         &mut self,
         entry: &mut Entry,
         lease: LeaseId,
-        change: impl FnOnce(&mut Self, &mut Entry, u64) -> Result<T, Refusal>,
+        change: impl FnOnce(&mut Self, &mut Entry, ResourceId) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        self.reach_through(entry, lease.seq)?;
+        self.reach_through(entry, lease.number())?;
         let id = self.resource_of(lease)?;
-        self.with_resource(entry, id, Legacy::Settles, |state, entry| {
-            state.end_overdue(entry, lease.seq)?;
+        self.with_resource(entry, id, Legacy::Advances, |state, entry| {
+            state.end_overdue(entry, lease.number())?;
             change(state, entry, id)
         })
     }
@@ -80,7 +111,7 @@ impl State {
         &mut self,
         entry: &mut Entry,
         name: &ResourceName,
-    ) -> Result<Option<u64>, InvariantViolation> {
+    ) -> Result<Option<ResourceId>, InvariantViolation> {
         let Some(id) = self.find_resource(name) else { return Ok(None) };
         let has_changed = self.reach(entry, id)?;
         Ok((!has_changed || self.is_alive(id)).then_some(id))
@@ -91,26 +122,51 @@ impl State {
         &mut self,
         entry: &mut Entry,
         name: &ResourceName,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<ResourceId, Refusal> {
         if name.is_template() {
             return Err(Refusal::ResourceNotFound);
         }
         self.resolve(entry, name)?.map_or_else(|| self.instantiate(entry, name), Ok)
     }
 
-    /// Applies the template changes and resets that a resource has missed, and settles it if there
+    /// Resolves the resource of an acquire, or those of its pool, for [`State::with_resources`].
+    pub(crate) fn resolve_members(
+        &mut self,
+        entry: &mut Entry,
+        acquire: &Acquire,
+    ) -> Result<SmallVec<[ResourceId; 2]>, Refusal> {
+        if acquire.alternatives.is_empty() {
+            return Ok(smallvec![self.resolve_or_instantiate(entry, &acquire.resource)?]);
+        }
+        let mut ids = SmallVec::new();
+        for name in acquire.members() {
+            let id = match self.resolve_or_instantiate(entry, name) {
+                Err(Refusal::ResourceNotFound) => Err(Refusal::MemberNotFound(name.clone())),
+                found => found,
+            }?;
+            self.touch(id);
+            ids.push(id);
+        }
+        Ok(ids)
+    }
+
+    /// Applies the template changes and resets that a resource has missed, and advances it if there
     /// were any. Returns true in that case.
-    fn reach(&mut self, entry: &mut Entry, id: u64) -> Result<bool, InvariantViolation> {
+    fn reach(&mut self, entry: &mut Entry, id: ResourceId) -> Result<bool, InvariantViolation> {
         let has_changed = self.catch_up(entry, id)?;
         if has_changed {
-            self.settle_for_command(entry, id)?;
+            self.advance_for_command(entry, id)?;
             self.reschedule(id);
         }
         Ok(has_changed)
     }
 
     /// Brings the resource of a lease up to date if a template change may have deleted it.
-    fn reach_through(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+    fn reach_through(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+    ) -> Result<(), InvariantViolation> {
         if !self.records.template_changes.is_empty()
             && let Some(id) = self.records.leases.get(seq).map(|lease| lease.resource)
         {
@@ -119,11 +175,23 @@ impl State {
         Ok(())
     }
 
-    /// Settles the resources that were changed on the side. Returns the remaining budget.
-    pub(crate) fn settle_touched(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
-        // Settling touches further resources only by spending budget.
+    /// Has a resource advanced before the present command or timed work ends.
+    pub(crate) fn touch(&mut self, id: ResourceId) {
+        let touched = &mut self.indexes.touched;
+        touched.extend((touched.back() != Some(&id)).then_some(id));
+    }
+
+    /// Advances and reschedules a resource outside a command. Returns the remaining budget.
+    pub(crate) fn visit(&mut self, entry: &mut Entry, id: ResourceId, budget: usize) -> usize {
+        self.touch(id);
+        self.advance_touched(entry, budget)
+    }
+
+    /// Advances the resources that were changed on the side. Returns the remaining budget.
+    pub(crate) fn advance_touched(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
+        // Advancing touches further resources only by spending budget.
         while let Some(id) = self.indexes.touched.pop_front() {
-            match self.catch_up(entry, id).and_then(|_| self.settle(entry, id, budget)) {
+            match self.catch_up(entry, id).and_then(|_| self.advance(entry, id, budget)) {
                 Ok(left) => budget = left,
                 Err(defect) => entry.note(defect),
             }
@@ -132,24 +200,28 @@ impl State {
         budget
     }
 
-    fn settle_for_command(&mut self, entry: &mut Entry, id: u64) -> Result<(), InvariantViolation> {
+    fn advance_for_command(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+    ) -> Result<(), InvariantViolation> {
         if self.level().shares_work() {
-            entry.work_left = self.settle(entry, id, entry.work_left)?;
+            entry.work_left = self.advance(entry, id, entry.work_left)?;
         } else {
-            self.settle(entry, id, caps::WORK_PER_COMMAND_MAX)?;
+            self.advance(entry, id, caps::WORK_PER_COMMAND_MAX)?;
         }
         Ok(())
     }
 
     /// Finds the resource of a lease. The held leases of a deleted resource no longer exist.
-    fn resource_of(&self, lease: LeaseId) -> Result<u64, Refusal> {
-        let found = self.records.leases.get(lease.seq).filter(|found| found.tag == lease.tag);
+    fn resource_of(&self, lease: LeaseId) -> Result<ResourceId, Refusal> {
+        let found = self.records.leases.get(lease.number()).filter(|found| found.tag == lease.tag);
         let found = found.filter(|found| !found.is_held() || self.is_alive(found.resource));
         found.map(|found| found.resource).ok_or(Refusal::LeaseNotFound)
     }
 
     /// Returns true if the resource exists and is not being deleted.
-    pub(crate) fn is_alive(&self, id: u64) -> bool {
+    pub(crate) fn is_alive(&self, id: ResourceId) -> bool {
         self.records.resources.get(id).is_some_and(|resource| !resource.deleted)
     }
 

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use crate::caps;
 use crate::model::event::EventKind;
 use crate::model::feedback::FeedbackSpec;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::name::ResourceName;
 use crate::model::outcome::Refusal;
 use crate::model::spec::{Cost, Grants, LeaseSpec, QueueSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::calendar::Periods;
-use crate::state::records::RecordKey;
 use crate::state::resource::{Resource, ResourceRecord, Role};
 use crate::state::respec::held_cost;
+use crate::state::store::records::RecordKey;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -24,14 +25,14 @@ impl State {
         entry: &Entry,
         name: ResourceName,
         role: Role,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<ResourceId, Refusal> {
         debug_assert!(self.find_resource(&name).is_none(), "a name belongs to one resource");
         if self.records.resources.count() >= caps::RESOURCES_MAX {
             return Err(Refusal::TooManyResources);
         }
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.resources_made += 1;
-        let id = meta.resources_made;
+        let id = ResourceId(meta.resources_made);
 
         let nothing = ResourceSpec {
             limits: BTreeMap::new(),
@@ -55,7 +56,7 @@ impl State {
         };
         record.edit_sharing(|sharing| sharing.role = role);
         self.indexes.add_resource(id, &record);
-        let record = self.records.changes.create(RecordKey::Resource(id), record);
+        let record = self.records.changes.create(id.key(), record);
         self.records.resources.insert(id, Resource::from(record));
         Ok(id)
     }
@@ -64,7 +65,7 @@ impl State {
     pub(crate) fn replace_spec(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
         spec: Arc<ResourceSpec>,
     ) -> Result<(), InvariantViolation> {
         let before = self.records.resource(id)?.spec.clone();
@@ -84,7 +85,7 @@ impl State {
     /// Carries the usage and the waiters of a resource over to a spec, as of the time `at`.
     pub(crate) fn convert(
         &mut self,
-        id: u64,
+        id: ResourceId,
         spec: Arc<ResourceSpec>,
         at: LogTime,
         periods: &Periods,
@@ -97,20 +98,20 @@ impl State {
         let has_new_dimensions = resource.has_waiting() && before.dimensions() != spec.dimensions();
         let Resource { record, live, .. } = resource;
         let held_cost = |cost: &Cost| held_cost(&live.held, &self.records.leases, cost, level);
-        let record = self.records.changes.edit(RecordKey::Resource(id), record);
+        let record = self.records.changes.edit(id.key(), record);
         if record.respec(spec, at, level, &held_cost) {
-            record.sweep = live.queue.head().map(|_| Box::new((0, 0)));
+            record.sweep = live.queue.head().map(|_| Box::new((0, LeaseSeq::FIRST)));
         }
         record.enter_periods(&record.missed_periods(periods));
 
         // The queue sums only the dimensions that are counted, so it is rebuilt: O(waiters).
         if has_new_dimensions {
-            for seq in std::mem::take(&mut resource.live.queue).kept_from(0, 0) {
+            for seq in std::mem::take(&mut resource.live.queue).kept_from(0, LeaseSeq::FIRST) {
                 let Some(lease) = self.records.leases.get_mut(seq) else { continue };
                 // A new limit on `input_tokens` must also count the waiters that sent `input`.
-                let load = lease.load.aliased(|name| resource.spec.counts(name));
+                let load = resource.spec.spell(&lease.load);
                 if level.aliases_dimensions() && load != lease.load && lease.pool().is_none() {
-                    self.records.changes.edit(RecordKey::Lease(seq), lease).load = load;
+                    self.records.changes.edit(seq.key(), lease).load = load;
                 }
                 resource.push_waiter(seq, lease);
             }
@@ -119,7 +120,11 @@ impl State {
     }
 
     /// Changes the relation of a resource to templates.
-    pub(crate) fn set_role(&mut self, id: u64, role: Role) -> Result<(), InvariantViolation> {
+    pub(crate) fn set_role(
+        &mut self,
+        id: ResourceId,
+        role: Role,
+    ) -> Result<(), InvariantViolation> {
         self.indexes.remove_role(id, self.records.resource(id)?);
         let record = self.records.edit_resource(id)?;
         record.edit_sharing(|sharing| sharing.role = role);
@@ -127,8 +132,8 @@ impl State {
         Ok(())
     }
 
-    /// Frees the name of a resource. Settling then ends its leases and removes it.
-    pub(crate) fn mark_deleted(&mut self, id: u64) -> Result<(), InvariantViolation> {
+    /// Frees the name of a resource. Advancing then ends its leases and removes it.
+    pub(crate) fn mark_deleted(&mut self, id: ResourceId) -> Result<(), InvariantViolation> {
         let record = self.records.edit_resource(id)?;
         record.deleted = true;
         self.indexes.remove_resource(id, record);

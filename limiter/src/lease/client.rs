@@ -15,6 +15,7 @@
 
 use crate::caps;
 use crate::model::command::NO_CALL;
+use crate::model::ids::LeaseSeq;
 use crate::state::lease::{Client, LeaseStage, Presence};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -24,7 +25,7 @@ impl State {
     pub(crate) fn attach(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
         call: u64,
     ) -> Result<(), InvariantViolation> {
         self.keep_alive(entry.now, seq)?;
@@ -58,7 +59,7 @@ impl State {
     }
 
     /// Stops skipping a waiter, and rejects it if its load has become impossible.
-    fn unskip(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+    fn unskip(&mut self, entry: &mut Entry, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         self.set_skipped(seq, false)?;
         for id in self.records.lease(seq)?.places() {
             self.catch_up(entry, id)?;
@@ -71,7 +72,7 @@ impl State {
     pub(crate) fn detach_client(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let claim_ms = self.records.resource(lease.resource)?.spec.queue.claim_ms;
@@ -103,14 +104,14 @@ impl State {
     }
 
     /// Skips a detached waiter, in a queue whose `claim_ms` is 0.
-    pub(crate) fn skip_waiter(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn skip_waiter(&mut self, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         self.edit_live(seq, |lease| lease.client.presence = Presence::Skipped)?;
         self.set_skipped(seq, true)
     }
 
     /// Records proof that a holder has its lease: disconnects no longer count, and it is never
     /// late.
-    pub(crate) fn claim_lease(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn claim_lease(&mut self, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let client = Client { call: NO_CALL, presence: Presence::Attached, claim_until: None };
         let may_be_late =

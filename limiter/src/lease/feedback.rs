@@ -7,12 +7,13 @@ use crate::lease::usage::Report;
 use crate::limit::Limit;
 use crate::model::event::EventKind;
 use crate::model::feedback::{Feedback, WorkOutcome};
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::outcome::Refusal;
 use crate::model::time::LogTime;
+use crate::state::feedback::paces::Attempt;
 use crate::state::lease::{LeaseRecord, LeaseStage};
-use crate::state::paces::Attempt;
-use crate::state::records::{EditLease, RecordKey};
+use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -22,7 +23,11 @@ type Observation = (u32, u64, Option<LogTime>);
 
 impl State {
     /// Checks that every observed limit is a rate limit of the resource.
-    pub(crate) fn check_feedback(&self, id: u64, feedback: &Feedback) -> Result<(), Refusal> {
+    pub(crate) fn check_feedback(
+        &self,
+        id: ResourceId,
+        feedback: &Feedback,
+    ) -> Result<(), Refusal> {
         for name in feedback.observed.keys() {
             let problem = match self.records.resource(id)?.spec.limits.get(name) {
                 Some(limit) if limit.rule.is_rate() => continue,
@@ -44,17 +49,17 @@ impl State {
         report: Report,
         report_usage: impl FnOnce(&mut Self, &mut Entry) -> Result<(), InvariantViolation>,
     ) -> Result<(), InvariantViolation> {
-        let id = self.records.lease(lease.seq)?.resource;
+        let id = self.records.lease(lease.number())?.resource;
         let resource = self.records.resource(id)?;
         let is_plain = resource.pause.is_none() && !resource.spec.feedback.adaptive;
         if is_plain && *feedback == Feedback::default() {
             return report_usage(self, entry);
         }
         let paces = resource.paces();
-        let age_us = entry.now.since_us(attempt_of(self.records.lease(lease.seq)?).sent_at);
-        let observations = self.observations(entry.now, lease.seq, feedback)?;
+        let age_us = entry.now.since_us(attempt_of(self.records.lease(lease.number())?).sent_at);
+        let observations = self.observations(entry.now, lease.number(), feedback)?;
 
-        self.follow_limits(entry.now, lease.seq, feedback)?;
+        self.follow_limits(entry.now, lease.number(), feedback)?;
         match feedback.outcome {
             Some(WorkOutcome::Throttled) => self.apply_rejection(entry, lease, feedback)?,
             Some(outcome @ WorkOutcome::Failed) => {
@@ -63,7 +68,7 @@ impl State {
                 entry.emit(self.records.resource(id)?, event);
             }
             Some(WorkOutcome::Ok) | None if report == Report::Final => {
-                self.apply_success(entry.now, lease.seq, feedback)?;
+                self.apply_success(entry.now, lease.number(), feedback)?;
             }
             Some(WorkOutcome::Ok) | None => {}
         }
@@ -79,7 +84,7 @@ impl State {
     fn observations(
         &self,
         now: LogTime,
-        seq: u64,
+        seq: LeaseSeq,
         feedback: &Feedback,
     ) -> Result<SmallVec<[Observation; 4]>, InvariantViolation> {
         let lease = self.records.lease(seq)?;
@@ -125,14 +130,14 @@ impl State {
     fn follow_limits(
         &mut self,
         now: LogTime,
-        seq: u64,
+        seq: LeaseSeq,
         feedback: &Feedback,
     ) -> Result<(), InvariantViolation> {
         if feedback.quotas.is_empty() {
             return Ok(());
         }
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         let settings = record.spec.feedback;
         for mut limit in record.limits_mut() {
             let quota = feedback.quotas.get(limit.name).and_then(|quota| quota.limit);
@@ -155,8 +160,9 @@ impl State {
             return Ok(());
         }
         let is_gated = self.level().gates_observations();
-        let EditLease { lease: held, resource, changes, .. } = self.records.lease_mut(lease.seq)?;
-        let record = changes.edit(RecordKey::Resource(held.resource), &mut resource.record);
+        let EditLease { lease: held, resource, changes, .. } =
+            self.records.lease_mut(lease.number())?;
+        let record = changes.edit(held.resource.key(), &mut resource.record);
         let settings = record.spec.feedback;
         let mut debited = Vec::new();
         for mut limit in record.limits_mut() {
@@ -186,13 +192,13 @@ impl State {
     fn apply_success(
         &mut self,
         now: LogTime,
-        seq: u64,
+        seq: LeaseSeq,
         feedback: &Feedback,
     ) -> Result<(), InvariantViolation> {
         let counts = self.level().counts_successes();
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         if counts && (feedback.outcome.is_some() || !lease.origin().is_rejected) {
-            let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+            let record = changes.edit(lease.resource.key(), &mut resource.record);
             record.count_success(attempt_of(lease), now);
         }
         Ok(())
@@ -206,7 +212,7 @@ impl State {
         feedback: &Feedback,
     ) -> Result<(), InvariantViolation> {
         let (retry_after_ms, now) = (feedback.retry_after_ms, entry.now);
-        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(id.seq)?;
+        let EditLease { lease, resource, changes, .. } = self.records.lease_mut(id.number())?;
         // A resent extend, or a release that repeats its report, must not lengthen the pause.
         let last = lease.progress.as_ref().and_then(|progress| progress.throttled);
         if last.is_some_and(|(until, delay)| now < until && delay == retry_after_ms) {
@@ -219,7 +225,7 @@ impl State {
         if max_pause_ms == 0 {
             return Ok(());
         }
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         let (attempt, has_delay) = (attempt_of(lease), retry_after_ms.is_some());
         let reacts = record.count_rejection(attempt, has_delay, now);
         let (mut until, mut is_longer) = (now.after_ms(caps::REPEATED_REPORT_MS), false);
@@ -231,7 +237,7 @@ impl State {
         if reacts {
             record.react(attempt, has_delay, now);
         }
-        let lease = changes.edit(RecordKey::Lease(id.seq), lease);
+        let lease = changes.edit(id.number().key(), lease);
         lease.progress.get_or_insert_default().throttled = Some((until, retry_after_ms));
         if let Some(view) = resource.paused(now).filter(|_| is_longer) {
             entry.emit(resource, EventKind::Paused(view));

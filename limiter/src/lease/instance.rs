@@ -1,15 +1,16 @@
 //! The life of an instance: it is created for a request, follows its template, and is evicted once
-//! it equals a new one. `state/template.rs` explains how changes reach it.
+//! it equals a new one. `state/templates/mod.rs` explains how changes reach it.
 
 use crate::caps;
 use crate::model::event::EventKind;
+use crate::model::ids::ResourceId;
 use crate::model::name::ResourceName;
 use crate::model::outcome::Refusal;
 use crate::model::time::LogTime;
 use crate::state::calendar::Periods;
-use crate::state::pause::INDEFINITE;
+use crate::state::feedback::pause::INDEFINITE;
 use crate::state::resource::{ResourceRecord, Role};
-use crate::state::template::Instance;
+use crate::state::templates::Instance;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -19,7 +20,7 @@ impl State {
         &mut self,
         entry: &Entry,
         name: &ResourceName,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<ResourceId, Refusal> {
         let template = self.template_for(name.as_str()).ok_or(Refusal::ResourceNotFound)?;
         if self.indexes.instances_len >= caps::INSTANCES_MAX {
             return Err(Refusal::TooManyInstances);
@@ -48,11 +49,11 @@ impl State {
     }
 
     /// Unpacks a resource, if it exists, and applies the template changes and resets that it has
-    /// missed. Returns true if there were any, in which case it needs settling.
+    /// missed. Returns true if there were any, in which case it needs advancing.
     pub(crate) fn catch_up(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
     ) -> Result<bool, InvariantViolation> {
         self.records.resources.unpack(id, &mut self.records.changes);
         if self.records.template_changes.is_empty() && self.records.calendars.is_none() {
@@ -88,7 +89,7 @@ impl State {
     /// true if any was in another.
     fn enter_periods(
         &mut self,
-        id: u64,
+        id: ResourceId,
         periods: Option<&Periods>,
     ) -> Result<bool, InvariantViolation> {
         let Some(resource) = self.records.resources.get(id) else { return Ok(false) };
@@ -104,7 +105,7 @@ impl State {
     pub(crate) fn schedule_eviction(
         &mut self,
         now: LogTime,
-        id: u64,
+        id: ResourceId,
     ) -> Result<(), InvariantViolation> {
         let Some(resource) = self.records.resources.get(id).filter(|found| !found.deleted) else {
             return Ok(());
@@ -145,7 +146,7 @@ impl State {
     }
 
     /// Returns true for an idle instance that no decision could tell from a new one.
-    pub(crate) fn is_evictable(&self, now: LogTime, id: u64) -> bool {
+    pub(crate) fn is_evictable(&self, now: LogTime, id: ResourceId) -> bool {
         self.records.resources.get(id).is_some_and(|resource| {
             let is_past =
                 |instance: &Instance| instance.eviction.is_some() && instance.keep_until <= now;

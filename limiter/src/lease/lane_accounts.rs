@@ -4,12 +4,13 @@
 use crate::collections::queue::LaneQueue;
 use crate::limit::gate::Origin;
 use crate::limit::{Charge, Counter, Limit};
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::spec::{ResourceSpec, Rule};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lane::{LaneClock, LaneRecord, map_parts_mut, virtual_cost};
+use crate::state::lanes::{LaneClock, LaneRecord, map_parts_mut, virtual_cost};
 use crate::state::lease::{LeaseRecord, Share};
-use crate::state::records::{EditLease, RecordKey};
+use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 
 /// A correction of a lease's charge under one limit.
@@ -82,7 +83,7 @@ impl EditLane<'_> {
 
 impl State {
     /// The lane of a lease in one resource, which counts as changed.
-    fn edit_lane(&mut self, id: u64, seq: u64) -> Option<EditLane<'_>> {
+    fn edit_lane(&mut self, id: ResourceId, seq: LeaseSeq) -> Option<EditLane<'_>> {
         self.records.resources.get(id)?.live.lanes.as_ref()?;
         let lane_id = self.lane_id(id, self.records.leases.get(seq)?.lane())?;
         let (resource, lane) =
@@ -91,7 +92,7 @@ impl State {
         changed.extend((changed.last() != Some(&lane_id)).then_some(lane_id));
         Some(EditLane {
             lease: self.records.leases.get(seq)?,
-            record: self.records.changes.edit(RecordKey::Lane(lane_id), &mut lane.record),
+            record: self.records.changes.edit(lane_id.key(), &mut lane.record),
             queue: &mut lane.queue,
             held: &mut lane.held,
             spec: &resource.record.spec,
@@ -99,14 +100,14 @@ impl State {
         })
     }
 
-    pub(crate) fn join_lane(&mut self, id: u64, seq: u64) {
+    pub(crate) fn join_lane(&mut self, id: ResourceId, seq: LeaseSeq) {
         if let Some(mut lane) = self.edit_lane(id, seq) {
             lane.activate();
             lane.queue.push(lane.lease.priority, seq, lane.lease.load.total());
         }
     }
 
-    pub(crate) fn skip_in_lane(&mut self, id: u64, seq: u64, is_skipped: bool) {
+    pub(crate) fn skip_in_lane(&mut self, id: ResourceId, seq: LeaseSeq, is_skipped: bool) {
         if let Some(mut lane) = self.edit_lane(id, seq) {
             lane.activate();
             lane.queue.set_skipped(lane.lease.priority, seq, is_skipped);
@@ -114,7 +115,7 @@ impl State {
     }
 
     /// Takes a live lease out of its lane, which frees the concurrency of a held one.
-    pub(crate) fn leave_lane(&mut self, id: u64, seq: u64) {
+    pub(crate) fn leave_lane(&mut self, id: ResourceId, seq: LeaseSeq) {
         let Some(mut lane) = self.edit_lane(id, seq) else { return };
         let lease = lane.lease;
         if lease.is_held() {
@@ -129,8 +130,8 @@ impl State {
     pub(crate) fn charge_lane(
         &mut self,
         now: LogTime,
-        id: u64,
-        seq: u64,
+        id: ResourceId,
+        seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         let resource = self.records.resource(id)?;
         if resource.live.lanes.is_none() {
@@ -165,7 +166,7 @@ impl State {
         }
         if is_out_of_turn || !ceilings.is_empty() || !reserves.is_empty() {
             let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
-            changes.edit(RecordKey::Lease(seq), lease).edit_share(|share| {
+            changes.edit(seq.key(), lease).edit_share(|share| {
                 (share.ceilings, share.reserves, share.is_out_of_turn) =
                     (ceilings, reserves, is_out_of_turn);
             });
@@ -177,14 +178,14 @@ impl State {
     pub(crate) fn recharge_lane(
         &mut self,
         now: LogTime,
-        id: u64,
-        seq: u64,
+        id: ResourceId,
+        seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         let Some(mut lane) = self.edit_lane(id, seq) else { return Ok(()) };
         let (ceilings, reserves) = lane.charge_parts(now, false, |rule| rule.is_rate());
 
         let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
-        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        let lease = changes.edit(seq.key(), lease);
         lease.edit_share(|share| (share.ceilings, share.reserves) = (ceilings, reserves));
         Ok(())
     }
@@ -193,8 +194,8 @@ impl State {
     pub(crate) fn correct_lane(
         &mut self,
         now: LogTime,
-        id: u64,
-        seq: u64,
+        id: ResourceId,
+        seq: LeaseSeq,
         of: impl Fn(u32) -> Option<Correction>,
     ) {
         let Some(mut lane) = self.edit_lane(id, seq) else { return };
@@ -213,7 +214,13 @@ impl State {
     }
 
     /// Corrects the virtual time of a lease's lane from one scalar usage to another.
-    pub(crate) fn correct_virtual_time(&mut self, id: u64, seq: u64, before: u64, after: u64) {
+    pub(crate) fn correct_virtual_time(
+        &mut self,
+        id: ResourceId,
+        seq: LeaseSeq,
+        before: u64,
+        after: u64,
+    ) {
         let Some(EditLane { lease, record, spec, clock, .. }) = self.edit_lane(id, seq) else {
             return;
         };

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use crate::caps;
 use crate::collections::lane_order::Listing;
 use crate::limit::{Counter, HeldCost, Limit, part};
+use crate::model::ids::{LaneId, LeaseSeq, ResourceId};
 use crate::model::lane::LaneAmounts;
 use crate::model::load::Load;
 use crate::model::name::LaneName;
@@ -13,19 +14,19 @@ use crate::model::outcome::Refusal;
 use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lane::{LaneClock, LaneRecord, VirtualTimes, map_parts};
+use crate::state::lanes::{LaneClock, LaneRecord, VirtualTimes, map_parts};
 use crate::state::lease::DEFAULT_LANE;
-use crate::state::records::RecordKey;
 use crate::state::resource::ResourceRecord;
+use crate::state::store::records::RecordKey;
 use crate::state::violation::InvariantViolation;
 
 impl State {
     /// Makes sure that a lane exists if its resource needs lanes. It is evicted again when the
-    /// resource is settled, unless it was used.
+    /// resource is advanced, unless it was used.
     pub(crate) fn open_lane(
         &mut self,
         now: LogTime,
-        id: u64,
+        id: ResourceId,
         name: &LaneName,
     ) -> Result<(), Refusal> {
         let resource = self.records.resource(id)?;
@@ -48,13 +49,14 @@ impl State {
 
     /// Gives a resource lanes, with its live leases in the default one. O(live leases), but only
     /// once until the resource has none.
-    fn start_lanes(&mut self, now: LogTime, id: u64) -> Result<(), InvariantViolation> {
+    fn start_lanes(&mut self, now: LogTime, id: ResourceId) -> Result<(), InvariantViolation> {
         let live = &mut self.records.resource_mut(id)?.live;
         if live.lanes.is_some() {
             return Ok(());
         }
         live.lanes = Some(Box::default());
-        let seqs: Vec<u64> = live.queue.kept_from(0, 0).chain(live.held.iter().copied()).collect();
+        let seqs: Vec<LeaseSeq> =
+            live.queue.kept_from(0, LeaseSeq::FIRST).chain(live.held.iter().copied()).collect();
         self.records
             .edit_resource(id)?
             .edit_sharing(|sharing| sharing.lanes = Some(LaneClock::default()));
@@ -72,7 +74,7 @@ impl State {
     }
 
     /// The loads of the held leases of a resource, by lane.
-    fn held_by_lane(&self, id: u64) -> BTreeMap<LaneName, Vec<Load>> {
+    fn held_by_lane(&self, id: ResourceId) -> BTreeMap<LaneName, Vec<Load>> {
         let mut held: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for lease in self.live(id).held.iter().filter_map(|seq| self.records.leases.get(*seq)) {
             held.entry(lease.lane().clone()).or_default().push(lease.load.clone());
@@ -83,10 +85,10 @@ impl State {
     fn create_lane(
         &mut self,
         now: LogTime,
-        id: u64,
+        id: ResourceId,
         name: &LaneName,
         held: &[Load],
-    ) -> Result<u64, InvariantViolation> {
+    ) -> Result<LaneId, InvariantViolation> {
         let resource = self.records.resource(id)?;
         let settings = resource.spec.lane(name);
         let lane = LaneRecord {
@@ -100,10 +102,10 @@ impl State {
         };
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.lanes_made += 1;
-        let lane_id = meta.lanes_made;
-        let lane = self.records.changes.create(RecordKey::Lane(lane_id), lane);
+        let lane_id = LaneId(meta.lanes_made);
+        let lane = self.records.changes.create(lane_id.key(), lane);
         self.records.lanes.insert(lane_id, lane.into());
-        self.indexes.lanes.insert(self.lane_hash(id, name), lane_id);
+        self.indexes.lanes.insert(self.lane_hash(id, name), lane_id.0);
         let order = self.records.resource_mut(id)?.live.lanes.get_or_insert_default();
         order.all.insert(lane_id);
         order.changed.push(lane_id);
@@ -114,7 +116,7 @@ impl State {
     pub(crate) fn respec_lanes(
         &mut self,
         now: LogTime,
-        id: u64,
+        id: ResourceId,
         before: &ResourceSpec,
     ) -> Result<(), InvariantViolation> {
         let resource = self.records.resource(id)?;
@@ -140,7 +142,7 @@ impl State {
     }
 
     /// Moves the fixed windows of every lane to the periods of its resource. O(lanes).
-    pub(crate) fn reset_lanes(&mut self, id: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn reset_lanes(&mut self, id: ResourceId) -> Result<(), InvariantViolation> {
         self.edit_lanes(id, |resource, lane| {
             for counter in lane.ceilings.iter_mut().chain(&mut lane.reserves) {
                 let whole = resource.counters.iter().find(|whole| whole.id == counter.id);
@@ -154,7 +156,7 @@ impl State {
 
     fn edit_lanes(
         &mut self,
-        id: u64,
+        id: ResourceId,
         change: impl Fn(&ResourceRecord, &mut LaneRecord),
     ) -> Result<(), InvariantViolation> {
         if self.records.resource(id)?.live.lanes.is_none() {
@@ -164,10 +166,7 @@ impl State {
         let order = resource.live.lanes.get_or_insert_default();
         for lane_id in &order.all {
             let Some(lane) = self.records.lanes.get_mut(*lane_id) else { continue };
-            change(
-                &resource.record,
-                self.records.changes.edit(RecordKey::Lane(*lane_id), &mut lane.record),
-            );
+            change(&resource.record, self.records.changes.edit(lane_id.key(), &mut lane.record));
             order.changed.push(*lane_id);
         }
         Ok(())
@@ -178,7 +177,7 @@ impl State {
     pub(crate) fn refresh_lanes(
         &mut self,
         now: LogTime,
-        id: u64,
+        id: ResourceId,
         mut budget: usize,
     ) -> Result<usize, InvariantViolation> {
         if self.live(id).lanes.is_none() {
@@ -198,8 +197,12 @@ impl State {
         Ok(budget)
     }
 
-    /// Completes the settling of a resource with lanes, and takes them away if none is left.
-    pub(crate) fn finish_lanes(&mut self, now: LogTime, id: u64) -> Result<(), InvariantViolation> {
+    /// Completes the advancing of a resource with lanes, and takes them away if none is left.
+    pub(crate) fn finish_lanes(
+        &mut self,
+        now: LogTime,
+        id: ResourceId,
+    ) -> Result<(), InvariantViolation> {
         self.refresh_lanes(now, id, 0)?;
         let Some(resource) = self.records.resources.get_mut(id) else { return Ok(()) };
         let Some(order) = &resource.live.lanes else { return Ok(()) };
@@ -210,13 +213,13 @@ impl State {
         } else if resource.spec.lanes.values().any(|lane| !lane.reserve.is_empty())
             && let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut()
         {
-            clock.settled = now;
+            clock.advanced = now;
         }
         Ok(())
     }
 
     /// Blocks, unblocks or evicts a lane, if it exists, and updates its listing.
-    fn refresh_lane(&mut self, now: LogTime, lane_id: u64) -> Result<(), InvariantViolation> {
+    fn refresh_lane(&mut self, now: LogTime, lane_id: LaneId) -> Result<(), InvariantViolation> {
         let Some(lane) = self.records.lanes.get_mut(lane_id) else { return Ok(()) };
         let resource = self.records.resources.get(lane.resource);
         let Some((spec, clock)) =
@@ -229,7 +232,7 @@ impl State {
             head.is_some_and(|head| !lane.ceiling_fit(spec, &head.load_in(spec)).is_by(now));
         let is_idle = lane.is_idle();
 
-        let record = self.records.changes.edit(RecordKey::Lane(lane_id), &mut lane.record);
+        let record = self.records.changes.edit(lane_id.key(), &mut lane.record);
         if record.is_blocked && !is_blocked {
             // Like idleness, the time at a ceiling earns no credit.
             clock.times.0.iter().for_each(|(priority, time)| record.times.raise(*priority, *time));
@@ -253,15 +256,15 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn remove_lane(&mut self, lane_id: u64) {
+    pub(crate) fn remove_lane(&mut self, lane_id: LaneId) {
         let Some(mut lane) = self.records.lanes.remove(lane_id) else { return };
         let resource = self.records.resources.get_mut(lane.resource);
         if let Some(order) = resource.and_then(|resource| resource.live.lanes.as_mut()) {
             order.relist(lane_id, &mut lane.listing, Listing::Unlisted);
             order.all.remove(&lane_id);
         }
-        self.indexes.lanes.remove(self.lane_hash(lane.resource, &lane.name), lane_id);
-        self.records.changes.remove(RecordKey::Lane(lane_id), lane.record);
+        self.indexes.lanes.remove(self.lane_hash(lane.resource, &lane.name), lane_id.0);
+        self.records.changes.remove(lane_id.key(), lane.record);
     }
 }
 

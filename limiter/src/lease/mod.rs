@@ -1,12 +1,13 @@
 //! The lifecycle of a lease.
 //!
 //! Commands reach a resource through `access`, and `transitions` makes every change of stage. The
-//! other modules decide when: on a timer (`overdue`), when capacity is free (`settle`), when a
+//! other modules decide when: on a timer (`overdue`), when capacity is free (`advance`), when a
 //! client disconnects or returns (`client`), on a report (`usage`, `feedback`), on late delivery
 //! (`recharge`), and when an ended lease is evicted (`retention`). `lanes` and `pool` keep the lanes
 //! and the places of a lease in step with it, and `change` and `instance` do the same for the spec.
 
 pub(crate) mod access;
+pub(crate) mod advance;
 pub(crate) mod change;
 pub(crate) mod client;
 pub(crate) mod feedback;
@@ -18,6 +19,5 @@ pub(crate) mod pool;
 pub(crate) mod recharge;
 pub(crate) mod release;
 pub(crate) mod retention;
-pub(crate) mod settle;
 pub(crate) mod transitions;
 pub(crate) mod usage;

@@ -2,9 +2,10 @@
 
 use crate::lease::lane_accounts::Correction;
 use crate::lease::transitions::Ending;
+use crate::model::ids::LeaseSeq;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::state::lease::LeaseStage;
-use crate::state::records::{EditLease, RecordKey};
+use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -13,7 +14,7 @@ impl State {
     pub(crate) fn end_overdue(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
     ) -> Result<bool, InvariantViolation> {
         let Some(lease) = self.records.leases.get(seq).filter(|lease| lease.is_overdue(entry.now))
         else {
@@ -25,8 +26,7 @@ impl State {
                 let (resource, level) = (self.records.resource(lease.resource)?, self.level());
                 let load = lease.load_in(&resource.spec);
                 let mut blocked = self.blocked(
-                    lease.resource,
-                    resource,
+                    resource.with_id(lease.resource),
                     lease.request_with(seq, &load),
                     entry.now,
                 );
@@ -62,14 +62,18 @@ impl State {
     }
 
     /// Ends a grant that no client received. No work was done, so its charges are refunded.
-    pub(crate) fn lapse(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn lapse(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+    ) -> Result<(), InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let LeaseStage::Held(holding) = &lease.stage else {
             return Err(InvariantViolation::new("the lease to lapse is not held"));
         };
 
         let mut ending = Ending::of(LeaseState::Lapsed);
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         for mut limit in record.limits_mut() {
             let Some(charge) = limit.charge_in(&holding.charges) else { continue };
             let refunded = limit.refund(charge, charge.amount, lease.origin(), entry.now);

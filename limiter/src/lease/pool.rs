@@ -3,25 +3,19 @@
 
 use crate::lease::transitions::Ending;
 use crate::model::event::EventKind;
-use crate::model::lease_id::LeaseId;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::{LeaseState, Refusal};
-use crate::state::records::{EditLease, RecordKey};
+use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Has a resource settled before the present command or timed work ends.
-    pub(crate) fn touch(&mut self, id: u64) {
-        let touched = &mut self.indexes.touched;
-        touched.extend((touched.back() != Some(&id)).then_some(id));
-    }
-
     /// Rejects a waiter of one resource. A pool's lease keeps waiting in its other queues.
     pub(crate) fn reject(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
-        id: u64,
+        seq: LeaseSeq,
+        id: ResourceId,
         refusal: Refusal,
     ) -> Result<(), InvariantViolation> {
         if self.records.lease(seq)?.others().is_empty() {
@@ -35,8 +29,8 @@ impl State {
     pub(crate) fn leave_pool(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
-        kept: u64,
+        seq: LeaseSeq,
+        kept: ResourceId,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let Some(ttl_ms) = lease.pool().map(|pool| pool.ttl_ms) else { return Ok(()) };
@@ -46,16 +40,21 @@ impl State {
         self.touch(kept);
 
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        let (lease, ttls) = (changes.edit(RecordKey::Lease(seq), lease), resource.spec.lease);
-        lease.load = lease.load_in(&resource.spec).into_owned();
-        lease.ttl_ms = ttl_ms.unwrap_or(ttls.default_ttl_ms).min(ttls.max_ttl_ms);
+        let lease = changes.edit(seq.key(), lease);
+        lease.load = resource.spec.spell(&lease.load);
+        lease.ttl_ms = resource.spec.lease.ttl_ms(ttl_ms);
         lease.edit_share(|share| share.pool = None);
         Ok(())
     }
 
     /// Takes a pool's lease out of one queue, which must not be its last.
-    fn withdraw(&mut self, entry: &mut Entry, seq: u64, id: u64) -> Result<(), InvariantViolation> {
-        let mut others: Vec<u64> = self.records.lease(seq)?.places().into_vec();
+    fn withdraw(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+        id: ResourceId,
+    ) -> Result<(), InvariantViolation> {
+        let mut others: Vec<ResourceId> = self.records.lease(seq)?.places().into_vec();
         others.retain(|other| *other != id);
         if others.is_empty() {
             return Err(InvariantViolation::new("a waiter leaves its last queue"));
@@ -69,10 +68,10 @@ impl State {
         resource.live.queue.remove(lease.priority, seq);
         lease.timer().map(|at| resource.live.timers.remove(&(at, seq)));
         resource.live.shrink();
-        let withdrawn = EventKind::Withdrawn { lease: LeaseId { seq, tag: lease.tag } };
+        let withdrawn = EventKind::Withdrawn { lease: lease.id(seq) };
         entry.emit_in(resource, lease.named_lane(), withdrawn);
 
-        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        let lease = changes.edit(seq.key(), lease);
         (lease.resource, lease.resource_name) = (first, first_name);
         lease.edit_share(|share| share.pool.get_or_insert_default().others = others);
         Ok(())
@@ -81,7 +80,7 @@ impl State {
     /// Skips a waiter in all its queues, or stops doing so.
     pub(crate) fn set_skipped(
         &mut self,
-        seq: u64,
+        seq: LeaseSeq,
         is_skipped: bool,
     ) -> Result<(), InvariantViolation> {
         for id in self.records.lease(seq)?.places() {

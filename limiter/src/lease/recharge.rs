@@ -11,9 +11,10 @@
 
 use crate::lease::lane_accounts::Correction;
 use crate::model::event::EventKind;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::state::lease::{Deferral, LeaseStage};
-use crate::state::records::{EditLease, RecordKey};
+use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -24,7 +25,7 @@ impl State {
         entry: &mut Entry,
         id: LeaseId,
     ) -> Result<(), InvariantViolation> {
-        let (seq, now) = (id.seq, entry.now);
+        let (seq, now) = (id.number(), entry.now);
         let lease = self.records.lease(seq)?;
         let LeaseStage::Held(holding) = &lease.stage else { return Ok(()) };
         if lease.is_deferred() || !self.grant_view(lease, holding, now).is_late() {
@@ -34,11 +35,11 @@ impl State {
         let (deadline, origin) = (holding.deadline, lease.origin());
         self.correct_lane(now, lease.resource, seq, |_| Some(Correction::Undelivered));
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        let lease = changes.edit(seq.key(), lease);
         let LeaseStage::Held(holding) = &mut lease.stage else { return Ok(()) };
         let mut deferral = Deferral { ttl_left_us: deadline.since_us(now), refunded: [].into() };
         let mut refunded = Vec::new();
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         for mut limit in record.limits_mut() {
             let Some(charge) = limit.charge_in(&holding.charges) else { continue };
             let units = limit.refund(charge, charge.amount, origin, now);
@@ -59,7 +60,7 @@ impl State {
     pub(crate) fn recharge_deferred(
         &mut self,
         entry: &mut Entry,
-        id: u64,
+        id: ResourceId,
         mut budget: usize,
     ) -> Result<usize, InvariantViolation> {
         while budget > 0 {
@@ -80,14 +81,14 @@ impl State {
         Ok(budget)
     }
 
-    fn charge_again(&mut self, entry: &mut Entry, seq: u64) -> Result<(), InvariantViolation> {
+    fn charge_again(&mut self, entry: &mut Entry, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         self.take_deferral(entry, seq)?;
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        let lease = changes.edit(seq.key(), lease);
         let LeaseStage::Held(holding) = &mut lease.stage else {
             return Err(InvariantViolation::new("a deferred lease is not held"));
         };
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         let charges = record.limits_mut().filter_map(|mut limit| {
             if limit.spec.rule.is_rate() {
                 Some(limit.charge(limit.cost(&lease.load), entry.now))
@@ -97,7 +98,7 @@ impl State {
         });
         holding.charges = charges.collect();
         lease.progress.get_or_insert_default().recharged_at = Some(entry.now);
-        entry.emit(resource, EventKind::Recharged { lease: LeaseId { seq, tag: lease.tag } });
+        entry.emit(resource, EventKind::Recharged { lease: lease.id(seq) });
         Ok(())
     }
 
@@ -105,11 +106,11 @@ impl State {
     pub(crate) fn abort_deferral(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         let Some(deferral) = self.take_deferral(entry, seq)? else { return Ok(()) };
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         let (mut debited, mut of_lane) = (Vec::new(), deferral.refunded.clone());
         for mut limit in record.limits_mut() {
             let refunded = deferral.refunded.get(&limit.counter.id).copied().unwrap_or(0);
@@ -123,8 +124,7 @@ impl State {
             }
             limit.list(units, &mut debited);
         }
-        entry
-            .emit(resource, EventKind::Debited { lease: LeaseId { seq, tag: lease.tag }, debited });
+        entry.emit(resource, EventKind::Debited { lease: lease.id(seq), debited });
         let id = lease.resource;
         self.correct_lane(entry.now, id, seq, |limit| {
             of_lane.get(&limit).copied().map(Correction::Debit)
@@ -136,14 +136,14 @@ impl State {
     fn take_deferral(
         &mut self,
         entry: &Entry,
-        seq: u64,
+        seq: LeaseSeq,
     ) -> Result<Option<Deferral>, InvariantViolation> {
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         if !lease.is_deferred() {
             return Ok(None);
         }
         resource.live.deferred.remove(&seq);
-        let progress = changes.edit(RecordKey::Lease(seq), lease).progress.get_or_insert_default();
+        let progress = changes.edit(seq.key(), lease).progress.get_or_insert_default();
         progress.recharges += 1;
         let deferral = progress.deferral.take();
         let ttl_left_us = deferral.as_ref().map_or(0, |deferral| deferral.ttl_left_us);

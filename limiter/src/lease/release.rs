@@ -2,6 +2,7 @@
 
 use crate::lease::transitions::Ending;
 use crate::lease::usage::Report;
+use crate::model::ids::LeaseSeq;
 use crate::model::load::Load;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::state::violation::InvariantViolation;
@@ -12,10 +13,10 @@ impl State {
     pub(crate) fn release_live(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
         used: Option<&Load>,
     ) -> Result<(), InvariantViolation> {
-        entry.settle_on_exit = true;
+        entry.advance_on_exit = true;
         let lease = self.records.lease(seq)?;
         let ending = if lease.is_held() {
             self.abort_deferral(entry, seq)?;
@@ -39,7 +40,7 @@ impl State {
     pub(crate) fn abandon_lease(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         if self.records.lease(seq)?.is_held() && self.level().refunds_undelivered() {
             self.lapse(entry, seq)

@@ -1,10 +1,11 @@
 //! Retention of ended leases and changes, which lets a retry get its original response.
 
 use crate::caps;
+use crate::model::ids::LeaseSeq;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::indexes::Retained;
-use crate::state::records::RecordKey;
+use crate::state::store::indexes::Retained;
+use crate::state::store::records::RecordKey;
 use crate::state::violation::InvariantViolation;
 
 impl State {
@@ -144,7 +145,7 @@ impl State {
     fn strip_oldest(&mut self) -> Result<bool, InvariantViolation> {
         let leases = &self.records.leases;
         let has_metadata =
-            |seq: u64| leases.get(seq).is_some_and(|lease| !lease.metadata.is_empty());
+            |seq: LeaseSeq| leases.get(seq).is_some_and(|lease| !lease.metadata.is_empty());
         let Some(seq) = self.indexes.ended.first_with(has_metadata) else { return Ok(false) };
 
         let Some(lease) = self.records.leases.get_mut(seq) else {
@@ -152,7 +153,7 @@ impl State {
         };
         let bytes = self.indexes.retained_bytes.saturating_sub(lease.metadata_bytes());
         self.indexes.retained_bytes = bytes;
-        self.records.changes.edit(RecordKey::Lease(seq), lease).metadata.clear();
+        self.records.changes.edit(seq.key(), lease).metadata.clear();
         Ok(true)
     }
 }

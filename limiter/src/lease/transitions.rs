@@ -1,7 +1,7 @@
 //! The transitions of a lease. No other module changes its stage.
 //!
 //! ```text
-//!            admit                     grant
+//!         create_lease                 grant
 //!  (none) ----------> waiting -----------------------------> held
 //!                    |  ^  |                                |  ^  |
 //!          enqueue,  +--+  | end: cancelled, timed out,     +--+  | end: released, expired,
@@ -21,15 +21,34 @@ use crate::collections::index;
 use crate::model::block::GrantPath;
 use crate::model::command::Acquire;
 use crate::model::event::{Corrections, EventKind, Rejection};
-use crate::model::lease_id::LeaseId;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::time::LogTime;
-use crate::state::indexes::Retained;
+use crate::state::admission::terms::Terms;
 use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Pool, Presence, Share};
-use crate::state::records::{EditLease, RecordKey};
+use crate::state::store::indexes::Retained;
+use crate::state::store::records::{EditLease, RecordKey};
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
+
+/// A new acquire, and what tells its retries from other requests.
+#[derive(Debug)]
+pub(crate) struct Submission {
+    pub acquire: Acquire,
+    /// The hash of the acquire.
+    pub body: u64,
+    /// The call number of the client's request.
+    pub call: u64,
+}
+
+/// The identity of a grant.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct GrantStamp {
+    pub fencing_token: u64,
+    pub log_index: u64,
+    pub path: GrantPath,
+}
 
 /// The end state of a lease, and the details that its response needs.
 #[derive(Debug)]
@@ -56,27 +75,22 @@ impl Ending {
 impl State {
     /// Creates the lease for an acquire. The caller then grants or enqueues it. `others` are the
     /// further resources in whose queues the lease of a pool will wait.
-    pub(crate) fn admit(
+    pub(crate) fn create_lease(
         &mut self,
-        entry: &Entry,
-        id: u64,
-        acquire: Acquire,
-        body: u64,
-        call: u64,
-        others: Option<Vec<u64>>,
-    ) -> Result<u64, InvariantViolation> {
+        entry: &mut Entry,
+        id: ResourceId,
+        Submission { acquire, body, call }: Submission,
+        Terms { load, ttl_ms, wait_ms }: Terms,
+        others: Option<Vec<ResourceId>>,
+    ) -> Result<LeaseSeq, InvariantViolation> {
         debug_assert!(self.find_request(&acquire.request).is_none(), "a request has one lease");
         let resource = self.records.resource(id)?;
         debug_assert!(!resource.deleted, "nothing is admitted to a deleted resource");
 
-        let ttl_ms = acquire
-            .ttl_ms
-            .map_or(resource.spec.lease.default_ttl_ms, TtlMs::get)
-            .min(resource.spec.lease.max_ttl_ms);
-        let waits = others.iter().flatten().filter_map(|id| self.records.resources.get(*id));
-        let waits = waits.map(|other| other.spec.queue.max_wait_ms);
-        let wait_ms =
-            acquire.wait_ms.get().min(waits.fold(resource.spec.queue.max_wait_ms, u64::max));
+        if self.level().counts_all_usage() && resource.spec.ignores(&load) {
+            entry.emit(resource, EventKind::UsageWarning);
+        }
+
         let pool =
             others.map(|others| Box::new(Pool { others, ttl_ms: acquire.ttl_ms.map(TtlMs::get) }));
         let share = (acquire.lane.is_some() || pool.is_some())
@@ -84,7 +98,7 @@ impl State {
         let resource_name = resource.name.clone();
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.leases_made += 1;
-        let seq = meta.leases_made;
+        let seq = LeaseSeq(meta.leases_made);
 
         let lease = LeaseRecord {
             tag: tag(index::hash(acquire.request.as_str()), seq),
@@ -92,7 +106,7 @@ impl State {
             resource_name,
             request: acquire.request,
             body,
-            load: acquire.load,
+            load,
             priority: acquire.priority.get(),
             ttl_ms,
             metadata: acquire.metadata,
@@ -111,13 +125,11 @@ impl State {
     }
 
     /// Stores a new lease, which is not listed in any resource yet.
-    pub(crate) fn insert_lease(&mut self, seq: u64, lease: LeaseRecord) {
+    pub(crate) fn insert_lease(&mut self, seq: LeaseSeq, lease: LeaseRecord) {
         let request_hash = self.indexes.requests.hash(lease.request.as_str());
         self.indexes.requests.insert(request_hash, Retained::Lease(seq).number());
-        let replaced = self
-            .records
-            .leases
-            .insert(seq, self.records.changes.create(RecordKey::Lease(seq), lease));
+        let replaced =
+            self.records.leases.insert(seq, self.records.changes.create(seq.key(), lease));
         debug_assert!(replaced.is_none(), "the number of a lease is never used twice");
     }
 
@@ -125,7 +137,7 @@ impl State {
     pub(crate) fn enqueue(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         for id in self.records.lease(seq)?.places() {
             self.join_lane(id, seq);
@@ -139,15 +151,18 @@ impl State {
             resource.push_waiter(seq, lease);
             resource.live.timers.extend(lease.timer().map(|at| (at, seq)));
             let (load, priority) = (lease.load.total(), lease.priority);
-            let queued =
-                EventKind::Queued { lease: LeaseId { seq, tag: lease.tag }, load, priority };
+            let queued = EventKind::Queued { lease: lease.id(seq), load, priority };
             entry.emit_in(resource, lease.named_lane(), queued);
         }
         Ok(())
     }
 
     /// Restarts the keepalive timer of a waiting lease.
-    pub(crate) fn keep_alive(&mut self, now: LogTime, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn keep_alive(
+        &mut self,
+        now: LogTime,
+        seq: LeaseSeq,
+    ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         let LeaseStage::Waiting { alive_until, .. } = &lease.stage else { return Ok(()) };
         let next = now.after_us(caps::KEEPALIVE_US);
@@ -169,8 +184,8 @@ impl State {
     pub(crate) fn grant(
         &mut self,
         entry: &mut Entry,
-        id: u64,
-        seq: u64,
+        id: ResourceId,
+        seq: LeaseSeq,
     ) -> Result<(), InvariantViolation> {
         let level = self.level();
         self.charge_lane(entry.now, id, seq)?;
@@ -184,17 +199,16 @@ impl State {
         );
         let meta = changes.edit(RecordKey::Meta, meta);
         meta.fencing_token += 1;
-        let token = (meta.fencing_token, entry.index);
-        self.hold(entry, seq, token, GrantPath::Committed)
+        let (fencing_token, log_index) = (meta.fencing_token, entry.index);
+        self.hold(entry, seq, GrantStamp { fencing_token, log_index, path: GrantPath::Committed })
     }
 
-    /// Makes a new or waiting lease held, with its fencing token and the log index of its grant.
+    /// Makes a new or waiting lease held, and charges it.
     pub(crate) fn hold(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
-        (fencing_token, log_index): (u64, u64),
-        path: GrantPath,
+        seq: LeaseSeq,
+        GrantStamp { fencing_token, log_index, path }: GrantStamp,
     ) -> Result<(), InvariantViolation> {
         let level = self.level();
         let EditLease { lease: tracked, resource, changes, .. } = self.records.lease_mut(seq)?;
@@ -204,8 +218,8 @@ impl State {
         debug_assert!(!resource.deleted, "a deleted resource grants nothing");
 
         let timer = tracked.timer();
-        let lease = changes.edit(RecordKey::Lease(seq), tracked);
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let lease = changes.edit(seq.key(), tracked);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         let charges = record.limits_mut().map(|mut limit| {
             // The rates of an adopted permit are charged by its settle or by the write-off.
             let is_unknown = path == GrantPath::Adopted && limit.spec.rule.is_rate();
@@ -221,7 +235,7 @@ impl State {
         }
         // The client of a permit has been promised its TTL already.
         if level.bounds_carry_over() && !path.is_fast() {
-            lease.ttl_ms = lease.ttl_ms.min(record.spec.lease.max_ttl_ms);
+            lease.ttl_ms = record.spec.lease.ttl_ms(Some(lease.ttl_ms));
         }
         let deadline = entry.now.after_ms(lease.ttl_ms);
         lease.stage = LeaseStage::Held(Holding {
@@ -244,7 +258,7 @@ impl State {
         debug_assert!(!lease.is_overdue(entry.now), "a new grant is not overdue");
 
         let granted = EventKind::Granted {
-            lease: LeaseId { seq, tag: lease.tag },
+            lease: lease.id(seq),
             load: lease.load.total(),
             priority: lease.priority,
             fencing_token,
@@ -259,7 +273,7 @@ impl State {
     pub(crate) fn set_deadline(
         &mut self,
         now: LogTime,
-        seq: u64,
+        seq: LeaseSeq,
         deadline: LogTime,
     ) -> Result<(), InvariantViolation> {
         debug_assert!(deadline >= now, "a deadline is not in the past");
@@ -276,13 +290,13 @@ impl State {
     /// Edits a live lease within its stage, and updates its timer.
     pub(crate) fn edit_live(
         &mut self,
-        seq: u64,
+        seq: LeaseSeq,
         change: impl FnOnce(&mut LeaseRecord),
     ) -> Result<(), InvariantViolation> {
         let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
         debug_assert!(!lease.is_ended(), "an ended lease stays as it is");
         let before = lease.timer();
-        change(changes.edit(RecordKey::Lease(seq), lease));
+        change(changes.edit(seq.key(), lease));
 
         let after = lease.timer();
         debug_assert!(after.is_some(), "a live lease has a timer");
@@ -305,7 +319,7 @@ impl State {
     pub(crate) fn end(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
         ending: Ending,
     ) -> Result<(), InvariantViolation> {
         let state = ending.state;
@@ -328,7 +342,7 @@ impl State {
                 let existed = resource.live.held.remove(&seq);
                 debug_assert!(existed, "a held lease is listed");
                 resource.live.deferred.remove(&seq);
-                let record = changes.edit(RecordKey::Resource(id), &mut resource.record);
+                let record = changes.edit(id.key(), &mut resource.record);
                 record.limits_mut().for_each(|mut limit| limit.free(&lease.load));
                 // An expired lease can still report usage, which needs its instance.
                 if let (LeaseState::Expired, Some(instance)) = (state, record.instance_mut()) {
@@ -343,7 +357,7 @@ impl State {
 
         let rejection = ending.refusal.as_deref().and_then(Rejection::of);
         let corrections = ending.corrections.boxed();
-        let lease = changes.edit(RecordKey::Lease(seq), lease);
+        let lease = changes.edit(seq.key(), lease);
         let used = ending.used.or_else(|| lease.progress.as_ref()?.usage.total);
         lease.finish(Ended {
             state,
@@ -358,7 +372,7 @@ impl State {
         self.indexes.ended.push(entry.now, seq);
 
         let ended = EventKind::Ended {
-            lease: LeaseId { seq, tag: lease.tag },
+            lease: lease.id(seq),
             load: lease.load.total(),
             priority: lease.priority,
             state,
@@ -371,7 +385,7 @@ impl State {
     }
 
     /// Evicts an ended lease, which frees its request id. The caller updates the eviction order.
-    pub(crate) fn evict(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn evict(&mut self, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
         debug_assert!(lease.is_ended(), "only ended leases are evicted");
         self.indexes.retained_bytes =
@@ -381,7 +395,7 @@ impl State {
     }
 
     /// Drops a held lease of a deleted resource.
-    pub(crate) fn drop_held(&mut self, seq: u64) -> Result<(), InvariantViolation> {
+    pub(crate) fn drop_held(&mut self, seq: LeaseSeq) -> Result<(), InvariantViolation> {
         self.leave_lane(self.records.lease(seq)?.resource, seq);
         let EditLease { lease, resource, .. } = self.records.lease_mut(seq)?;
         debug_assert!(
@@ -396,11 +410,11 @@ impl State {
         Ok(())
     }
 
-    fn remove_lease(&mut self, seq: u64) {
+    fn remove_lease(&mut self, seq: LeaseSeq) {
         if let Some(lease) = self.records.leases.remove(seq) {
             let request_hash = self.indexes.requests.hash(lease.request.as_str());
             self.indexes.requests.remove(request_hash, Retained::Lease(seq).number());
-            self.records.changes.remove(RecordKey::Lease(seq), lease);
+            self.records.changes.remove(seq.key(), lease);
         }
     }
 }
@@ -419,7 +433,7 @@ impl LeaseRecord {
 }
 
 /// Derives a tag that cannot be guessed from the lease number without the request id.
-fn tag(request_hash: u64, seq: u64) -> u32 {
-    let mixed = request_hash ^ seq.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+fn tag(request_hash: u64, seq: LeaseSeq) -> u32 {
+    let mixed = request_hash ^ seq.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     u32::try_from(mixed >> 32).unwrap_or(0)
 }

@@ -6,13 +6,14 @@ use crate::caps;
 use crate::lease::access::Legacy;
 use crate::lease::lane_accounts::Correction;
 use crate::model::event::{Corrections, EventKind};
+use crate::model::ids::LeaseSeq;
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
 use crate::model::outcome::Refusal;
 use crate::model::spec::{Cost, ResourceSpec, TrueUp};
 use crate::state::lease::{LeaseRecord, LeaseStage, ReportedUsage};
-use crate::state::records::{EditLease, RecordKey};
+use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
@@ -30,7 +31,7 @@ type LaneCorrections = SmallVec<[(u32, Correction); 4]>;
 
 impl State {
     /// Refuses a running total that would make the lease's record grow without bound.
-    pub(crate) fn check_running_total(&self, seq: u64, used: &Load) -> Result<(), Refusal> {
+    pub(crate) fn check_running_total(&self, seq: LeaseSeq, used: &Load) -> Result<(), Refusal> {
         let lease = self.records.lease(seq)?;
         let mut usage = usage_of(lease);
         usage.record(&aliased(used, lease, &self.records.resource(lease.resource)?.spec));
@@ -51,9 +52,9 @@ impl State {
         used: &Load,
     ) -> Result<(), InvariantViolation> {
         let (Corrections { debited, .. }, _) =
-            self.true_up(entry, lease.seq, used, Report::Running)?;
+            self.true_up(entry, lease.number(), used, Report::Running)?;
         if !debited.is_empty() {
-            let resource = self.records.lease_mut(lease.seq)?.resource;
+            let resource = self.records.lease_mut(lease.number())?.resource;
             entry.emit(resource, EventKind::Debited { lease, debited });
         }
         Ok(())
@@ -71,8 +72,8 @@ impl State {
         let mut surplus = std::mem::take(&mut entry.surplus);
         // Each round needs a new grant, so the work budget bounds the loop.
         while !surplus.is_empty() {
-            let id = self.records.lease(lease.seq)?.resource;
-            self.with_resource(entry, id, Legacy::Settles, |state, entry| {
+            let id = self.records.lease(lease.number())?.resource;
+            self.with_resource(entry, id, Legacy::Advances, |state, entry| {
                 let mut refunded = Vec::new();
                 for mut limit in state.records.edit_resource(id)?.limits_mut() {
                     if let Some(left) = surplus.get_mut(&limit.counter.id) {
@@ -97,7 +98,7 @@ impl State {
     pub(crate) fn true_up(
         &mut self,
         entry: &mut Entry,
-        seq: u64,
+        seq: LeaseSeq,
         used: &Load,
         report: Report,
     ) -> Result<(Corrections, Option<u64>), InvariantViolation> {
@@ -123,7 +124,7 @@ impl State {
         usage.total = actual(&usage, &Cost::Load).or(usage.total);
 
         let (mut corrections, mut of_lane) = (Corrections::default(), LaneCorrections::new());
-        let record = changes.edit(RecordKey::Resource(lease.resource), &mut resource.record);
+        let record = changes.edit(lease.resource.key(), &mut resource.record);
         for mut limit in record.limits_mut().filter(|limit| limit.spec.rule.is_rate()) {
             let Some(actual) = actual(&usage, &limit.spec.cost) else { continue };
             let charge = match &lease.stage {
@@ -155,8 +156,7 @@ impl State {
 
         let total = usage.total;
         if report == Report::Running {
-            changes.edit(RecordKey::Lease(seq), lease).progress.get_or_insert_default().usage =
-                usage;
+            changes.edit(seq.key(), lease).progress.get_or_insert_default().usage = usage;
         }
         self.true_up_lane(entry, seq, report, (known, total), &of_lane)?;
         Ok((corrections, total))
@@ -166,7 +166,7 @@ impl State {
     fn true_up_lane(
         &mut self,
         entry: &Entry,
-        seq: u64,
+        seq: LeaseSeq,
         report: Report,
         (known, total): (Option<u64>, Option<u64>),
         corrections: &LaneCorrections,

@@ -177,7 +177,7 @@ mod tests {
     const RATES: BucketRates = BucketRates { quota: 100, window_us: 60_000_000, burst: 100 };
 
     #[test]
-    fn a_drained_charge_is_not_given_back() {
+    fn a_drained_charge_is_not_refunded() {
         let mut bucket = Bucket::default();
         let mark = bucket.charge(RATES, 100, LogTime(0));
         bucket.charge(RATES, 98, LogTime(59_000_000));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_charge_at_the_tail_of_a_long_queue_is_given_back_whole() {
+    fn the_last_charge_of_a_long_backlog_is_refunded_in_full() {
         let mut bucket = Bucket::default();
         bucket.charge(RATES, 90, LogTime(0));
         let mark = bucket.charge(RATES, 10, LogTime(0));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn two_charges_are_given_back_whole_in_any_order() {
+    fn two_charges_are_refunded_in_full_in_any_order() {
         for order in [[0, 1], [1, 0]] {
             let mut bucket = Bucket::default();
             let marks =

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_admits_its_rate_and_a_second_of_it_at_once() {
+    fn admits_its_rate_with_a_burst_of_one_second() {
         let mut throttle = Throttle::new(4);
         let mut admitted = |at_us| throttle.admit(LogTime(at_us));
         assert_eq!([(); 5].map(|()| admitted(0)), [Ok(()), Ok(()), Ok(()), Ok(()), Err(250_000)]);

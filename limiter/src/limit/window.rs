@@ -179,7 +179,7 @@ mod tests {
     const RATES: WindowRates = WindowRates { quota: 10, window_us: 64_000 };
 
     #[test]
-    fn a_unit_comes_back_when_its_whole_segment_has_left() {
+    fn a_unit_is_free_once_its_whole_segment_has_left() {
         let mut window = Window::default();
         window.charge(RATES, 10, LogTime(500));
         assert_eq!(window.fits_at(RATES, 1), LogTime(65_000));

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_read_back_and_nothing_else_does() {
+    fn key_ids_round_trip_and_other_text_is_rejected() {
         for id in [KeyId(0), KeyId(0xab), KeyId(u64::MAX)] {
             assert_eq!(id.to_string().parse(), Ok(id));
         }

@@ -285,6 +285,11 @@ stored!(Acquire: [request, resource] load [priority, wait_ms, ttl_ms, metadata] 
 });
 
 impl Acquire {
+    /// Omits the default lane, so that naming it makes no other request.
+    pub(crate) fn omit_default_lane(&mut self) {
+        self.lane.take_if(|lane| lane.is_default());
+    }
+
     /// The resource and its alternatives.
     pub fn members(&self) -> impl Iterator<Item = &ResourceName> {
         std::iter::once(&self.resource).chain(&self.alternatives)

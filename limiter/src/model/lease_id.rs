@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::ids::LeaseSeq;
+
 /// The id of a lease within its group, written as 20 characters. The tag keeps a guessed or
 /// mistyped id from naming another lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -13,6 +15,12 @@ pub struct LeaseId {
     pub seq: u64,
     /// A hash of the request id that created the lease.
     pub tag: u32,
+}
+
+impl LeaseId {
+    pub(crate) fn number(self) -> LeaseSeq {
+        LeaseSeq(self.seq)
+    }
 }
 
 /// The text is not a lease id: 20 characters of `0-9 a-z` without `i l o u`.
@@ -66,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_and_back() {
+    fn lease_ids_round_trip_as_text() {
         for (seq, tag) in
             [(0, 0), (1, 2), (u64::MAX, u32::MAX), (0x0123_4567_89ab_cdef, 0xdead_beef)]
         {

@@ -65,8 +65,8 @@ rules! {
     remembers_past_claims since 2;
     /// A leftover waiter of a deleted resource ends as rejected, even if it is released first.
     rejects_left_over since 2;
-    /// Every command settles its resource on entry and on exit.
-    always_settles since 4;
+    /// Every command advances its resource on entry and on exit.
+    always_advances since 4;
     /// An unreported dimension keeps its charge, and an expired lease can still report usage.
     counts_all_usage since 4;
     /// The dimensions `input` and `output` match limits on `input_tokens` and `output_tokens`.

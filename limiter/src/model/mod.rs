@@ -6,6 +6,7 @@ pub(crate) mod calendar;
 pub(crate) mod command;
 pub(crate) mod event;
 pub(crate) mod feedback;
+pub(crate) mod ids;
 pub(crate) mod lane;
 pub(crate) mod lease_id;
 pub(crate) mod level;

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_made_within_its_bounds_only() {
+    fn rejects_a_number_outside_its_bounds() {
         assert_eq!(Priority::new(9).unwrap().get(), 9);
         for number in [10, 256, u64::MAX] {
             assert_eq!(Priority::new(number).unwrap_err().to_string(), "priority must be 0 to 9");
@@ -232,7 +232,7 @@ mod tests {
     /// An old log may hold a number that is out of its bounds. It is read, and has the bytes that
     /// it had.
     #[test]
-    fn a_number_of_an_old_log_is_read_as_it_is() {
+    fn reads_a_number_from_an_old_log_unchecked() {
         let stored = postcard::to_stdvec(&(200_u8, 0_u64, u64::MAX)).unwrap();
         let (priority, ttl, wait): (Priority, TtlMs, WaitMs) =
             postcard::from_bytes(&stored).unwrap();

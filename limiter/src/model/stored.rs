@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::{Error, IntoDeserializer, SeqAccess};
 
+use crate::model::ids::ResourceId;
 use crate::model::time::LogTime;
 
 /// Announces extensions, in place of the anchor's first varint.
@@ -124,6 +125,16 @@ impl<'de> Anchor<'de> for u64 {
 
     fn is_marker(&self) -> bool {
         *self == MARKER
+    }
+}
+
+impl<'de> Anchor<'de> for ResourceId {
+    fn finish<A: SeqAccess<'de>>(first: u64, _: &mut A) -> Result<Self, A::Error> {
+        Ok(Self(first))
+    }
+
+    fn is_marker(&self) -> bool {
+        self.0 == MARKER
     }
 }
 

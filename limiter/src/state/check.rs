@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::caps;
 use crate::limit::Usage;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::outcome::LeaseState;
 use crate::model::spec::{Cost, Rule};
 use crate::model::time::LogTime;
@@ -26,11 +27,11 @@ impl State {
     /// # Errors
     /// [`Broken`] describes the first violation.
     pub fn check(&self) -> Result<(), Broken> {
-        let mut leases: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        let mut leases: BTreeMap<ResourceId, Vec<LeaseSeq>> = BTreeMap::new();
         for (seq, lease) in self.records.leases.iter() {
             lease.places().into_iter().for_each(|id| leases.entry(id).or_default().push(seq));
         }
-        let mut due: BTreeMap<u64, Vec<LogTime>> = BTreeMap::new();
+        let mut due: BTreeMap<ResourceId, Vec<LogTime>> = BTreeMap::new();
         for (at, id) in &self.indexes.due {
             due.entry(*id).or_default().push(*at);
         }
@@ -132,7 +133,7 @@ impl State {
     }
 
     /// The queue and the held set match the lease records.
-    fn check_queue(&self, resource: &Resource, leases: &[u64]) -> Result<(), Broken> {
+    fn check_queue(&self, resource: &Resource, leases: &[LeaseSeq]) -> Result<(), Broken> {
         let mine = leases.iter().filter_map(|seq| Some((*seq, self.records.leases.get(*seq)?)));
         let (mut waiting, mut held, mut load, mut skipped) = (0u64, 0usize, 0u128, 0usize);
         for (seq, lease) in mine {
@@ -178,7 +179,7 @@ impl State {
 
     /// The deferred set and the per-dimension queues match the lease records.
     fn check_deferred_and_dimensions(&self, resource: &Resource) -> Result<(), Broken> {
-        let lease = |seq: u64| self.records.leases.get(seq);
+        let lease = |seq: LeaseSeq| self.records.leases.get(seq);
         let held = resource.live.held.iter();
         let deferred = held.filter(|seq| lease(**seq).is_some_and(|lease| lease.is_deferred()));
         ensure(deferred.eq(&resource.live.deferred), || {
@@ -188,7 +189,7 @@ impl State {
         let queue = &resource.live.queue;
         for name in resource.spec.dimensions() {
             let cost = Cost::Dimension(name.clone());
-            let waiters = queue.kept_from(0, 0).filter_map(lease);
+            let waiters = queue.kept_from(0, LeaseSeq::FIRST).filter_map(lease);
             let waiters = waiters.filter(|lease| lease.client.presence != Presence::Skipped);
             let load: u128 =
                 waiters.map(|lease| u128::from(lease.load_in(&resource.spec).cost(&cost))).sum();
@@ -203,7 +204,7 @@ impl State {
     /// Every timer is scheduled.
     fn check_schedule(
         &self,
-        id: u64,
+        id: ResourceId,
         resource: &Resource,
         listed: &[LogTime],
     ) -> Result<(), Broken> {
@@ -233,9 +234,9 @@ impl State {
     }
 
     /// The head of the queue never waits while it fits, unless its resource is due.
-    fn check_work_conserving(&self, id: u64, resource: &Resource) -> Result<(), Broken> {
+    fn check_work_conserving(&self, id: ResourceId, resource: &Resource) -> Result<(), Broken> {
         let next = Self::head(resource)
-            .and_then(|head| self.next_waiter((id, resource), head, self.now()));
+            .and_then(|head| self.next_waiter(resource.with_id(id), head, self.now()));
         let fits = !resource.deleted && next.is_some_and(|(_, fits)| fits);
         let left_over = resource.is_due(self.now());
         ensure(!fits || left_over, || {
@@ -249,7 +250,7 @@ impl State {
         let mut tokens = std::collections::BTreeSet::new();
         let mut requests = std::collections::BTreeSet::new();
         for (seq, lease) in self.records.leases.iter() {
-            ensure(seq <= self.records.meta.leases_made, || {
+            ensure(seq.0 <= self.records.meta.leases_made, || {
                 format!("lease {seq} has an impossible number")
             })?;
             ensure(requests.insert(&lease.request), || {

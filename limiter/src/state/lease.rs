@@ -11,13 +11,15 @@ use crate::limit::Charge;
 use crate::limit::gate::Origin;
 use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
+use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
-use crate::state::request::Request;
+use crate::state::admission::Request;
 use crate::state::stored::lease::{StoredEnd, StoredLease};
 
 /// A lease in any stage. Its stored form is in `state/stored/`.
@@ -25,7 +27,7 @@ use crate::state::stored::lease::{StoredEnd, StoredLease};
 #[serde(from = "StoredLease")]
 pub struct LeaseRecord {
     pub(crate) tag: u32,
-    pub(crate) resource: u64,
+    pub(crate) resource: ResourceId,
     pub(crate) resource_name: ResourceName,
     pub(crate) request: RequestId,
     /// The hash of the request.
@@ -65,7 +67,7 @@ pub(crate) struct Share {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pool {
     /// The resources in whose queues it waits, besides the one that its record names.
-    pub others: Vec<u64>,
+    pub others: Vec<ResourceId>,
     /// The requested TTL, to which the winner applies its default and its maximum.
     pub ttl_ms: Option<u64>,
 }
@@ -170,6 +172,11 @@ pub(crate) struct Ended {
 }
 
 impl LeaseRecord {
+    /// The id that clients know, given the number of the record.
+    pub(crate) fn id(&self, seq: LeaseSeq) -> LeaseId {
+        LeaseId { seq: seq.0, tag: self.tag }
+    }
+
     /// The lane; `None` for the default one.
     pub(crate) fn named_lane(&self) -> Option<&LaneName> {
         self.share.as_ref()?.lane.as_ref()
@@ -184,12 +191,12 @@ impl LeaseRecord {
     }
 
     /// The further resources in whose queues a pool's lease waits.
-    pub(crate) fn others(&self) -> &[u64] {
+    pub(crate) fn others(&self) -> &[ResourceId] {
         self.pool().map_or(&[], |pool| &pool.others)
     }
 
     /// The resources in which a live lease is listed.
-    pub(crate) fn places(&self) -> SmallVec<[u64; 2]> {
+    pub(crate) fn places(&self) -> SmallVec<[ResourceId; 2]> {
         std::iter::once(self.resource).chain(self.others().iter().copied()).collect()
     }
 
@@ -202,13 +209,13 @@ impl LeaseRecord {
     /// The load as a resource spells it. The resources of a pool may differ in that.
     pub(crate) fn load_in(&self, spec: &ResourceSpec) -> Cow<'_, Load> {
         match self.pool() {
-            Some(_) => Cow::Owned(self.load.aliased(|name| spec.counts(name))),
+            Some(_) => Cow::Owned(spec.spell(&self.load)),
             None => Cow::Borrowed(&self.load),
         }
     }
 
     /// The lease as a request with this load.
-    pub(crate) fn request_with<'a>(&'a self, seq: u64, load: &'a Load) -> Request<'a> {
+    pub(crate) fn request_with<'a>(&'a self, seq: LeaseSeq, load: &'a Load) -> Request<'a> {
         Request { load, priority: self.priority, lane: self.lane(), seq }
     }
 

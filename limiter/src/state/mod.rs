@@ -1,41 +1,34 @@
-//! The state of one group: its records, their indexes, and reads.
+//! The state of one group: its records, their indexes, and reads. Decisions are made in `lease/` and
+//! `commands/`.
 //!
-//! Decisions are made in `lease/` and `commands/`.
+//! | Module | Subject |
+//! |---|---|
+//! | `resource`, `lease` | The two main records |
+//! | `admission` | The terms of a request, whether it fits, and whose turn it is |
+//! | `lanes`, `templates`, `calendar` | Sharing a limit |
+//! | `feedback` | Pauses and the adaptive pace |
+//! | `blocks` | Capacity reserved for fast grants |
+//! | `names` | The catalog of resource names |
+//! | `schedule` | The timed work |
+//! | `store`, `stored` | Tables, indexes and checkpoints; the stored forms of records |
+//! | `views` | Reads |
+//! | `check` | The invariants, as checks that tests run after every step |
 
-pub(crate) mod block;
-pub(crate) mod block_index;
+pub(crate) mod admission;
+pub(crate) mod blocks;
 pub(crate) mod calendar;
-pub(crate) mod catalog;
-pub(crate) mod changes;
 pub(crate) mod check;
-pub(crate) mod check_sharing;
-pub(crate) mod claim;
-pub(crate) mod current;
-pub(crate) mod epoch;
-pub(crate) mod estimate;
-pub(crate) mod indexes;
-pub(crate) mod lane;
-pub(crate) mod lane_index;
+pub(crate) mod feedback;
+pub(crate) mod lanes;
 pub(crate) mod lease;
-pub(crate) mod load;
-pub(crate) mod pacer;
-pub(crate) mod paces;
-pub(crate) mod packed;
-pub(crate) mod pause;
-pub(crate) mod periods;
-pub(crate) mod records;
-pub(crate) mod request;
-pub(crate) mod requests;
+pub(crate) mod names;
 pub(crate) mod resource;
 pub(crate) mod respec;
 pub(crate) mod schedule;
+pub(crate) mod store;
 pub(crate) mod stored;
-pub(crate) mod table;
-pub(crate) mod template;
-pub(crate) mod turn;
-pub(crate) mod view;
-pub(crate) mod view_blocks;
-pub(crate) mod view_resources;
+pub(crate) mod templates;
+pub(crate) mod views;
 pub(crate) mod violation;
 
 use std::collections::BTreeMap;
@@ -46,10 +39,10 @@ use crate::model::level::{LEVEL_FIRST, Level};
 use crate::model::name::LaneName;
 use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
-use crate::state::changes::{Extent, NotCut, Period};
-use crate::state::indexes::Indexes;
-use crate::state::records::{Record, RecordKey, Records};
 use crate::state::resource::Resource;
+use crate::state::store::changes::{CheckpointGeneration, Extent, NotCut};
+use crate::state::store::indexes::Indexes;
+use crate::state::store::records::{Record, RecordKey, Records};
 use crate::state::violation::InvariantViolation;
 
 /// The state of one group. It changes by [`State::apply`] only.
@@ -70,8 +63,8 @@ pub struct Cut {
     pub records: u64,
     /// Their digest.
     pub digest: u64,
-    /// The period that the cut began. Its slot lacks the changes from then on.
-    pub period: Period,
+    /// The generation that the cut began. Its slot lacks the changes from then on.
+    pub generation: CheckpointGeneration,
 }
 
 /// The context shared by the commands of one entry.
@@ -84,9 +77,9 @@ pub(crate) struct Entry {
     /// its commands name.
     pub work_left: usize,
     /// Invariant violations outside any command.
-    pub defects: u64,
-    /// Below level 4, a command sets this to have its resource settled on exit.
-    pub settle_on_exit: bool,
+    pub violations: Vec<String>,
+    /// Below level 4, a command sets this to have its resource advanced on exit.
+    pub advance_on_exit: bool,
     /// Unused units of the current release that exceeded their bucket's backlog, by counter id.
     pub surplus: BTreeMap<u32, u64>,
 }
@@ -108,9 +101,9 @@ impl Entry {
         self.events.push(Event { resource, standing, lane, pattern, kind });
     }
 
-    /// Counts an invariant violation that no command can report.
-    pub fn note(&mut self, _: InvariantViolation) {
-        self.defects += 1;
+    /// Records an invariant violation that no command can report.
+    pub fn note(&mut self, violation: InvariantViolation) {
+        self.violations.push(violation.0.to_owned());
     }
 }
 
@@ -182,29 +175,29 @@ impl State {
         self.records.changes.bytes()
     }
 
-    /// Counts the records changed or removed since a period began; `None` if a full checkpoint is
+    /// Counts the records changed or removed since a generation began; `None` if a full checkpoint is
     /// needed. O(1).
     #[must_use]
-    pub fn changed_since(&self, period: Period) -> Option<u64> {
-        let changed = self.records.changes.changed_since(period)?;
+    pub fn changed_since(&self, generation: CheckpointGeneration) -> Option<u64> {
+        let changed = self.records.changes.changed_since(generation)?;
         Some(u64::try_from(changed).unwrap_or(u64::MAX))
     }
 
-    /// The current period. A slot that was just loaded or cut lacks exactly the changes from this
-    /// period on.
+    /// The current generation. A slot that was just loaded or cut lacks exactly the changes from this
+    /// generation on.
     #[must_use]
-    pub fn period(&self) -> Period {
-        self.records.changes.period()
+    pub fn checkpoint_generation(&self) -> CheckpointGeneration {
+        self.records.changes.generation()
     }
 
     /// Cuts a checkpoint for [`State::drain`], in time independent of the size of the state.
     ///
     /// # Errors
-    /// [`NotCut`] if the previous one is still being drained, or the period is too old.
+    /// [`NotCut`] if the previous one is still being drained, or the generation is too old.
     pub fn freeze(&mut self, extent: Extent) -> Result<Cut, NotCut> {
         let (records, digest) = (self.records(), self.digest());
-        let period = self.records.freeze(extent)?;
-        Ok(Cut { records, digest, period })
+        let generation = self.records.freeze(extent)?;
+        Ok(Cut { records, digest, generation })
     }
 
     /// Abandons the checkpoint being drained, if any.

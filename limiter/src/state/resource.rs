@@ -11,18 +11,19 @@ use crate::collections::live::{Leases, LiveLeases};
 use crate::limit::gate::Gate;
 use crate::limit::{Counter, Fit, Limit};
 use crate::model::feedback::PauseView;
+use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Refusal, ResourceView};
 use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::time::LogTime;
-use crate::state::changes::Tracked;
-use crate::state::lane::LaneClock;
+use crate::state::feedback::pause::{INDEFINITE, PauseState};
+use crate::state::lanes::LaneClock;
 use crate::state::lease::{LeaseRecord, Presence};
-use crate::state::pause::{INDEFINITE, PauseState};
+use crate::state::store::changes::Tracked;
 use crate::state::stored::resource::StoredResource;
-use crate::state::template::Instance;
+use crate::state::templates::Instance;
 
 /// A resource. Its stored form is in `state/stored/`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -37,7 +38,7 @@ pub struct ResourceRecord {
     pub(crate) counters: Box<[Counter]>,
     pub(crate) limits_made: u32,
     /// The queue position from which to search for waiters that a change has made impossible.
-    pub(crate) sweep: Option<Box<(u8, u64)>>,
+    pub(crate) sweep: Option<Box<(u8, LeaseSeq)>>,
     /// True while its leases are being ended after a delete. The name is already free.
     pub(crate) deleted: bool,
     /// `None` unless the resource has been paused or throttled since its last resume.
@@ -201,6 +202,10 @@ pub(crate) struct Resource {
 }
 
 impl Resource {
+    pub fn with_id(&self, id: ResourceId) -> ResourceRef<'_> {
+        ResourceRef { id, resource: self }
+    }
+
     /// The limits, in name order.
     pub fn limits(&self) -> impl Iterator<Item = Limit<'_>> + Clone {
         self.record.limits_with(&self.live)
@@ -221,7 +226,7 @@ impl Resource {
         self.due = due.and_then(|due| NonZeroU64::new(due.0.wrapping_add(1)));
     }
 
-    /// Returns true if the resource needs settling.
+    /// Returns true if the resource needs advancing.
     pub fn is_due(&self, now: LogTime) -> bool {
         self.is_left_over() || self.due().is_some_and(|due| due <= now)
     }
@@ -232,7 +237,7 @@ impl Resource {
     }
 
     /// Appends a waiting lease to the queue.
-    pub fn push_waiter(&mut self, seq: u64, lease: &LeaseRecord) {
+    pub fn push_waiter(&mut self, seq: LeaseSeq, lease: &LeaseRecord) {
         let queue = &mut self.live.queue;
         queue.push(lease.priority, seq, lease.load.total());
         for (name, units) in lease.load_in(&self.record.spec).dimensions() {
@@ -248,6 +253,20 @@ impl Resource {
     /// Returns true if the work budget has left work unfinished.
     pub fn is_left_over(&self) -> bool {
         self.deleted || self.sweep.is_some()
+    }
+}
+
+/// A resource together with its id, by which its lanes are found.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ResourceRef<'a> {
+    pub id: ResourceId,
+    pub resource: &'a Resource,
+}
+
+impl Deref for ResourceRef<'_> {
+    type Target = Resource;
+    fn deref(&self) -> &Resource {
+        self.resource
     }
 }
 

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use crate::collections::paged::Paged;
 use crate::limit::{Counter, HeldCost};
+use crate::model::ids::LeaseSeq;
 use crate::model::level::Level;
 use crate::model::name::LimitName;
 use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
 use crate::model::time::LogTime;
-use crate::state::changes::Tracked;
 use crate::state::lease::LeaseRecord;
 use crate::state::resource::ResourceRecord;
+use crate::state::store::changes::Tracked;
 
 impl ResourceRecord {
     /// Converts the counters to a new spec. Returns true if a load may have become impossible.
@@ -64,8 +65,8 @@ impl ResourceRecord {
 
 /// Sums the cost of the held leases. O(held), so it is used only when limits change.
 pub(crate) fn held_cost(
-    held: &BTreeSet<u64>,
-    leases: &Paged<Tracked<LeaseRecord>>,
+    held: &BTreeSet<LeaseSeq>,
+    leases: &Paged<LeaseSeq, Tracked<LeaseRecord>>,
     cost: &Cost,
     level: Level,
 ) -> HeldCost {

@@ -1,10 +1,11 @@
 //! The schedule of timed work.
 
 use crate::caps;
+use crate::model::ids::ResourceId;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::resource::Resource;
-use crate::state::template::eviction_time;
+use crate::state::templates::eviction_time;
 
 impl State {
     /// The earliest log time at which work is due, if any. O(log n).
@@ -25,6 +26,16 @@ impl State {
             .min()
     }
 
+    /// Returns true while a lease, a pause or counted usage runs out with time. The leader then
+    /// records the time in the log, because a restart resumes from the last entry. It may stay true
+    /// after such a resource is deleted. O(1).
+    #[must_use]
+    pub fn depends_on_time(&self) -> bool {
+        self.leases_live() > 0
+            || self.now() < self.indexes.quiet_from
+            || self.indexes.idle.first().is_some()
+    }
+
     fn next_block_timer(&self) -> Option<LogTime> {
         self.indexes.block_timers.first().map(|(at, _)| *at)
     }
@@ -33,11 +44,11 @@ impl State {
     pub(crate) fn is_sweeping(&self) -> bool {
         let calendars = self.records.calendars.as_ref();
         !self.records.template_changes.is_empty()
-            || calendars.is_some_and(|calendars| calendars.settle_from.is_some())
+            || calendars.is_some_and(|calendars| calendars.advance_from.is_some())
     }
 
     /// The log time at which the leader should propose a tick, if any. Work that no waiter depends
-    /// on is delayed slightly and batched, because any new request settles its resource first.
+    /// on is delayed slightly and batched, because any new request advances its resource first.
     /// O(log n).
     #[must_use]
     pub fn next_tick(&self) -> Option<LogTime> {
@@ -68,7 +79,7 @@ impl State {
     }
 
     /// Updates the position of a resource in the schedule, if it exists.
-    pub(crate) fn reschedule(&mut self, id: u64) {
+    pub(crate) fn reschedule(&mut self, id: ResourceId) {
         let Some(resource) = self.records.resources.get(id) else { return };
         if self.records.calendars.is_some() {
             let is_fixed = || resource.counters.iter().any(|counter| counter.period().is_some());
@@ -82,6 +93,10 @@ impl State {
             self.indexes.left_over.insert(id);
         } else {
             self.indexes.left_over.remove(&id);
+        }
+
+        if resource.live.timers.is_empty() && resource.record.is_stale() {
+            self.indexes.quiet_from = self.indexes.quiet_from.max(quiet_from(resource));
         }
 
         let due = self.due_of(id, resource);
@@ -104,10 +119,12 @@ impl State {
         for id in self.records.resources.iter().map(|(id, _)| id).collect::<Vec<_>>() {
             self.reschedule(id);
         }
+        let quiet = self.records.resources.iter().map(|(_, resource)| quiet_from(resource));
+        self.indexes.quiet_from = quiet.max().unwrap_or_default();
     }
 
     /// The time at which a resource next has timed work.
-    fn due_of(&self, id: u64, resource: &Resource) -> Option<LogTime> {
+    fn due_of(&self, id: ResourceId, resource: &Resource) -> Option<LogTime> {
         // At level 1, leftover work is scheduled before everything else.
         if resource.is_left_over() && !self.level().shares_work() {
             return Some(LogTime(0));
@@ -118,16 +135,23 @@ impl State {
 
         let timer = resource.live.timers.first().map(|(at, _)| *at);
         let lane = resource.live.lanes.as_ref().and_then(|order| Some(order.asleep.first()?.0));
-        let from = resource.lane_clock().map_or(LogTime(0), |clock| clock.settled);
+        let from = resource.lane_clock().map_or(LogTime(0), |clock| clock.advanced);
         let next_grant = match resource.live.deferred.first() {
             Some(seq) => self.recharge_at(*seq, from),
             None => {
-                let reserved = self.reserved_heads(id, resource, from).map(|(_, fit)| fit);
-                self.head_fit(id, resource, from)
+                let reserved = self.reserved_heads(resource.with_id(id), from).map(|(_, fit)| fit);
+                self.head_fit(resource.with_id(id), from)
                     .and_then(|fit| reserved.fold(fit, Ord::min).time())
             }
         };
         let times = [timer, lane, next_grant, resource.resumes_at()];
         times.into_iter().flatten().min().filter(|at| at.0 < u64::MAX)
     }
+}
+
+/// The time by which the usage and the pause of a resource have run out. Calendar periods end by the
+/// leader's wall clock, and do not count.
+fn quiet_from(resource: &Resource) -> LogTime {
+    let sliding = resource.limits().filter(|limit| limit.counter.period().is_none());
+    sliding.map(|limit| limit.empty_at()).chain(resource.resumes_at()).max().unwrap_or_default()
 }

@@ -4,15 +4,16 @@ use crate::model::outcome::Refusal;
 
 /// A bug in the core, such as an indexed lease without a record. It panics in debug builds. In
 /// release builds the command is refused with [`Refusal::Internal`] and counted in
-/// [`crate::State::defects`], identically on every replica.
+/// [`crate::State::defects`] and [`crate::Applied::violations`], identically on every replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct InvariantViolation(&'static str);
+pub(crate) struct InvariantViolation(pub &'static str);
 
 impl InvariantViolation {
     #[cold]
     #[track_caller]
     pub fn new(what: &'static str) -> Self {
-        debug_assert!(false, "{what}");
+        // This crate's unit tests check what a release build does.
+        debug_assert!(cfg!(test), "{what}");
         Self(what)
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Applied, Command, Cut, Extent, LogTime, NotCut, Period, Record, RecordKey, State,
+    Applied, CheckpointGeneration, Command, Cut, Extent, LogTime, NotCut, Record, RecordKey, State,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -94,13 +94,16 @@ struct Checkpointed {
 #[derive(Default)]
 struct Slot {
     records: BTreeMap<RecordKey, Record>,
-    period: Option<Period>,
+    period: Option<CheckpointGeneration>,
 }
 
 impl Checkpointed {
     /// A state that was just loaded from one slot; of the other nothing is known.
     fn new(state: State) -> Self {
-        let loaded = Slot { records: state.to_records().collect(), period: Some(state.period()) };
+        let loaded = Slot {
+            records: state.to_records().collect(),
+            period: Some(state.checkpoint_generation()),
+        };
         Self { state, slots: [Slot::default(), loaded], turn: 0, cut: None, done: 0, begun: 0 }
     }
 
@@ -135,7 +138,7 @@ impl Checkpointed {
         same("the records of a checkpoint", &(slot.records.len() as u64), &cut.records)?;
         let mut stored = rebuild(slot.records.iter().map(|(key, record)| (*key, record.clone())))?;
         same("the digest of a checkpoint", &stored.digest(), &cut.digest)?;
-        slot.period = Some(cut.period);
+        slot.period = Some(cut.generation);
         self.turn = 1 - self.turn;
         self.cut = None;
 

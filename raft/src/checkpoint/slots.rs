@@ -319,7 +319,7 @@ impl Slots {
             sequence,
             received: false,
         };
-        let period = Some(cut.period);
+        let period = Some(cut.generation);
         open.finish(IntactSlot { header: header.clone(), time, bytes, period })?;
         Ok(header)
     }

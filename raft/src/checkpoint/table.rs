@@ -1,7 +1,7 @@
 //! In-memory bookkeeping for the two slots.
 
 use ratequeue_codec::ENVELOPE_BYTES;
-use ratequeue_limiter::{Extent, LogTime, Period, State};
+use ratequeue_limiter::{CheckpointGeneration, Extent, LogTime, State};
 use ratequeue_storage::{Header, Slot, keys};
 
 /// An intact slot and its header.
@@ -29,13 +29,13 @@ pub(crate) struct IntactSlot {
     /// [`stored_bytes`] of the checkpointed state.
     pub bytes: u64,
     /// The period that began at the cut, or `None` if the current state does not descend from it.
-    pub period: Option<Period>,
+    pub period: Option<CheckpointGeneration>,
 }
 
 impl IntactSlot {
     /// Describes a slot that holds the current state.
     pub fn of(header: Header, state: &State) -> Self {
-        let (bytes, period) = (stored_bytes(state), Some(state.period()));
+        let (bytes, period) = (stored_bytes(state), Some(state.checkpoint_generation()));
         Self { header, time: state.now(), bytes, period }
     }
 

@@ -79,11 +79,11 @@ fn evict_at(replica: &Replica, room: DiskPressure) -> LogTime {
     }
 }
 
-/// Returns when a tick should record the current time: while leases are live, unless the disk is
-/// nearly full.
+/// Returns when a tick should record the current time: while the state depends on it, unless the
+/// disk is nearly full.
 fn clock_tick_at(replica: &Replica, room: DiskPressure) -> Option<LogTime> {
     replica.read(|state| {
-        let is_needed = state.leases_live() > 0 && room == DiskPressure::Enough;
+        let is_needed = state.depends_on_time() && room == DiskPressure::Enough;
         is_needed.then(|| after(state.now(), caps::CLOCK_TICK_INTERVAL))
     })
 }
@@ -222,8 +222,12 @@ mod tests {
     /// Returns the times of the first two ticks after a resource is created in an idle group, in
     /// ms.
     async fn ticks_with(room: DiskPressure) -> [u64; 2] {
+        ticks_after(vec![put()], room).await
+    }
+
+    async fn ticks_after(commands: Vec<Command>, room: DiskPressure) -> [u64; 2] {
         let mut machine = Machine::default();
-        machine.state.apply(1, LogTime(0), vec![put()]);
+        machine.state.apply(1, LogTime(0), commands);
         let hand = Arc::new(ManualClock::default());
         let clock = Arc::new(LogClock::new(hand.clone(), LogTime(0)));
         let (checkpoints, _requests) = CheckpointTrigger::new(CheckpointPolicy::default());
@@ -253,6 +257,17 @@ mod tests {
         }
         ticking.abort();
         at_ms
+    }
+
+    #[tokio::test]
+    async fn records_the_time_during_a_pause_without_leases() {
+        let pause = Command::Pause(ratequeue_limiter::Pause {
+            request: RequestId::new("pause").unwrap(),
+            resource: ResourceName::new("r").unwrap(),
+            for_ms: Some(20_000),
+            reason: None,
+        });
+        assert_eq!(ticks_after(vec![put(), pause], DiskPressure::Enough).await[0], 5_000);
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@ pub(crate) mod forwarders;
 pub(crate) mod journal;
 pub(crate) mod measures;
 pub(crate) mod role;
+mod violations;
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::replica::forwarders::Forwarders;
 use crate::replica::journal::{Journal, JournalEntry};
 use crate::replica::measures::Measures;
 use crate::replica::role::{LeaderContact, RoleWatch};
+use crate::replica::violations::ViolationLog;
 use crate::sync::RwLock;
 
 /// The state machine and its position in the log.
@@ -91,6 +93,7 @@ pub(crate) struct Replica {
     is_new: AtomicBool,
     /// Term of the last applied entry whose timestamp came from this node.
     stamped_term: AtomicU64,
+    violations: ViolationLog,
 }
 
 impl Replica {
@@ -128,6 +131,7 @@ impl Replica {
             journal,
             checkpoints,
             measures: Arc::default(),
+            violations: ViolationLog::default(),
         }
     }
 
@@ -150,6 +154,7 @@ impl Replica {
             (applied, machine.state.next_tick())
         };
 
+        self.violations.log(&self.group, id.index, &applied.violations);
         self.due.set(due);
         self.attachments.wake(&applied.events);
         if !applied.events.is_empty() {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::model::event::Corrections;
+use crate::model::ids::ResourceId;
 use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LimitName, RequestId, ResourceName};
@@ -14,7 +15,7 @@ use crate::state::lease::{Client, Ended, Holding, LeaseRecord, LeaseStage, Progr
 
 /// The resource id of a lease, which anchors the record's extensions.
 struct Extended {
-    resource: u64,
+    resource: ResourceId,
     progress: Option<Box<Progress>>,
     share: Option<Box<Share>>,
     is_fast: bool,

@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::limit::gate::Gate;
 use crate::limit::{Counter, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
+use crate::model::ids::LeaseSeq;
 use crate::model::lane::LaneSpec;
 use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_PACE, LEVEL_SHARING};
 use crate::model::name::{LaneKey, LimitName, ResourceName};
 use crate::model::spec::{Grants, LeaseSpec, LimitSpec, QueueSpec, ResourceSpec};
 use crate::model::stored::stored;
-use crate::state::pause::PauseState;
+use crate::state::feedback::pause::PauseState;
 use crate::state::resource::{ResourceRecord, Sharing};
 
 /// The version of a resource, which anchors the record's extensions.
@@ -60,7 +61,7 @@ struct ResourceForm<'a> {
     limits_made: u32,
     queue: &'a QueueSpec,
     lease: &'a LeaseSpec,
-    sweep: &'a Option<Box<(u8, u64)>>,
+    sweep: &'a Option<Box<(u8, LeaseSeq)>>,
     deleted: bool,
 }
 
@@ -110,7 +111,7 @@ pub(crate) struct StoredResource {
     limits_made: u32,
     queue: QueueSpec,
     lease: LeaseSpec,
-    sweep: Option<Box<(u8, u64)>>,
+    sweep: Option<Box<(u8, LeaseSeq)>>,
     deleted: bool,
 }
 

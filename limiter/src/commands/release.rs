@@ -1,0 +1,117 @@
+//! Commands sent by the holder of a lease: release and extend. Both can report usage and feedback.
+
+use crate::lease::usage::Report;
+use crate::model::command::{Extend, Release};
+use crate::model::ids::ResourceId;
+use crate::model::lease_id::LeaseId;
+use crate::model::numbers::TtlMs;
+use crate::model::outcome::{LeaseState, Outcome, Refusal, Released, Reply};
+use crate::state::lease::LeaseStage;
+use crate::state::store::records::EditLease;
+use crate::state::violation::InvariantViolation;
+use crate::state::{Entry, State};
+
+impl State {
+    pub(crate) fn release(&mut self, entry: &mut Entry, release: &Release) -> Outcome {
+        let Release { lease, used, feedback } = release;
+        self.with_lease(entry, *lease, |state, entry, id| {
+            match &state.records.lease(lease.number())?.stage {
+                LeaseStage::Waiting { .. } => {
+                    Ok(state.release_live(entry, lease.number(), None)?)
+                }
+                LeaseStage::Held(_) => {
+                    state.check_feedback(id, feedback)?;
+                    Ok(state.with_feedback(
+                        entry,
+                        *lease,
+                        feedback,
+                        Report::Final,
+                        |state, entry| state.release_live(entry, lease.number(), used.as_ref()),
+                    )?)
+                }
+                LeaseStage::Ended(end) if end.state == LeaseState::Expired => {
+                    state.release_expired(entry, id, release)
+                }
+                LeaseStage::Ended(_) => Ok(()),
+            }
+        })?;
+        self.spend_surplus(entry, *lease)?;
+        self.release_reply(*lease)
+    }
+
+    /// Applies the first report on an expired lease: the longest requests use the most.
+    fn release_expired(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        release: &Release,
+    ) -> Result<(), Refusal> {
+        let Release { lease, used, feedback } = release;
+        let progress = self.records.lease(lease.number())?.progress.as_ref();
+        let is_retry = progress.is_some_and(|progress| progress.is_released);
+        if is_retry || !self.level().counts_all_usage() || !self.is_alive(id) {
+            return Ok(());
+        }
+
+        self.check_feedback(id, feedback)?;
+        self.with_feedback(entry, *lease, feedback, Report::Final, |state, entry| {
+            used.as_ref().map_or(Ok(()), |used| state.debit_usage(entry, *lease, used))
+        })?;
+        let EditLease { lease: record, changes, .. } = self.records.lease_mut(lease.number())?;
+        let record = changes.edit(lease.number().key(), record);
+        record.progress.insert(Box::default()).is_released = true;
+        Ok(())
+    }
+
+    /// The response to a release, which is the same for every retry.
+    fn release_reply(&self, id: LeaseId) -> Outcome {
+        let LeaseStage::Ended(end) = &self.records.lease(id.number())?.stage else {
+            return Err(InvariantViolation::new("a released lease has not ended").into());
+        };
+        match end.state {
+            LeaseState::Released | LeaseState::Cancelled => {
+                let corrections = end.corrections.as_deref().cloned().unwrap_or_default();
+                let (refunded, debited) = (corrections.refunded, corrections.debited);
+                Ok(Reply::Released(Released { id, state: end.state, refunded, debited }))
+            }
+            LeaseState::Expired => Err(Refusal::LeaseExpired),
+            state @ (LeaseState::TimedOut
+            | LeaseState::Rejected
+            | LeaseState::Lapsed
+            | LeaseState::Waiting
+            | LeaseState::Held) => Err(Refusal::LeaseEnded(state)),
+        }
+    }
+
+    pub(crate) fn extend(&mut self, entry: &mut Entry, extend: &Extend) -> Outcome {
+        let Extend { lease, ttl_ms, used, feedback } = extend;
+        let seq = lease.number();
+        self.with_lease(entry, *lease, |state, entry, id| {
+            require_held(&state.records.lease(seq)?.stage)?;
+            state.check_feedback(id, feedback)?;
+            if let Some(used) = used {
+                state.check_running_total(seq, used)?;
+            }
+
+            state.abort_deferral(entry, seq)?;
+            state.claim_lease(seq)?;
+            if !extend.keeps_deadline() {
+                let ttl_ms = state.records.resource(id)?.spec.lease.ttl_ms(ttl_ms.map(TtlMs::get));
+                state.set_deadline(entry.now, seq, entry.now.after_ms(ttl_ms))?;
+            }
+            Ok(state.with_feedback(entry, *lease, feedback, Report::Running, |state, entry| {
+                used.as_ref().map_or(Ok(()), |used| state.debit_usage(entry, *lease, used))
+            })?)
+        })?;
+        self.lease_reply(seq, entry.now).map(Reply::Extended)
+    }
+}
+
+fn require_held(stage: &LeaseStage) -> Result<(), Refusal> {
+    match stage {
+        LeaseStage::Held(_) => Ok(()),
+        LeaseStage::Waiting { .. } => Err(Refusal::LeaseNotHeld(LeaseState::Waiting)),
+        LeaseStage::Ended(end) if end.state == LeaseState::Expired => Err(Refusal::LeaseExpired),
+        LeaseStage::Ended(end) => Err(Refusal::LeaseNotHeld(end.state)),
+    }
+}

@@ -1,0 +1,179 @@
+//! Advances a resource: ends overdue leases, rejects impossible waiters and grants those that fit.
+//! The work is bounded, and later entries continue what is left over.
+
+use crate::model::event::EventKind;
+use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::outcome::Refusal;
+use crate::state::lease::Presence;
+use crate::state::violation::InvariantViolation;
+use crate::state::{Entry, State};
+
+impl State {
+    /// Advances a resource, if it exists. Returns the remaining budget. The caller reschedules it.
+    pub(crate) fn advance(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        budget: usize,
+    ) -> Result<usize, InvariantViolation> {
+        let Some(resource) = self.records.resources.get(id) else { return Ok(budget) };
+        let (mut left, is_shared) = (budget, resource.sharing.is_some());
+        if resource.deleted {
+            left = self.drain_deleted(entry, id, left)?;
+        } else if !resource.live.queue.is_empty()
+            || !resource.live.deferred.is_empty()
+            || resource.is_due(entry.now)
+        {
+            self.end_pause(entry, id);
+            left = self.expire(entry, id, left)?;
+            left = self.sweep(entry, id, left)?;
+            left = self.recharge_deferred(entry, id, left)?;
+            left = self.grant_queue(entry, id, left)?;
+        }
+        if is_shared {
+            self.finish_lanes(entry.now, id)?;
+            self.schedule_eviction(entry.now, id)?;
+        }
+        Ok(left)
+    }
+
+    /// Reports the end of a pause that has run out.
+    fn end_pause(&mut self, entry: &mut Entry, id: ResourceId) {
+        if let Some(resource) = self.records.resources.get_mut(id)
+            && resource.resumes_at().is_some_and(|at| at <= entry.now)
+        {
+            let record = self.records.changes.edit(id.key(), &mut resource.record);
+            let pause = record.pause.get_or_insert_default();
+            (pause.is_active, pause.reason) = (false, None);
+            entry.emit(resource, EventKind::Resumed);
+        }
+    }
+
+    fn expire(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
+        while budget > 0 {
+            let first = self.records.resource(id)?.live.timers.first().copied();
+            let Some((_, seq)) = first.filter(|(at, _)| *at <= entry.now) else { break };
+            budget -= 1;
+            if !self.end_overdue(entry, seq)? {
+                return Err(InvariantViolation::new(
+                    "a fired timer belongs to a lease that is not overdue",
+                ));
+            }
+        }
+        Ok(budget)
+    }
+
+    /// Continues the search for waiters that a change of the limits has made impossible.
+    fn sweep(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
+        while budget > 0 {
+            let Some(resource) = self.records.resources.get_mut(id) else { break };
+            let Some((priority, seq)) = resource.sweep.as_deref().copied() else { break };
+            let next = resource.live.queue.at_or_after(priority, seq);
+            debug_assert!(
+                next.is_none_or(|next| next >= (priority, seq)),
+                "a sweep only moves forward"
+            );
+            let cursor = next.map(|(priority, seq)| (priority, seq.next()));
+            self.records.changes.edit(id.key(), &mut resource.record).sweep = cursor.map(Box::new);
+            budget -= 1;
+
+            let Some((_, seq)) = next else { break };
+            self.reject_if_impossible(entry, seq, id)?;
+        }
+        Ok(budget)
+    }
+
+    /// Rejects a waiter of a resource that can never grant its load.
+    pub(crate) fn reject_if_impossible(
+        &mut self,
+        entry: &mut Entry,
+        seq: LeaseSeq,
+        id: ResourceId,
+    ) -> Result<(), InvariantViolation> {
+        let (lease, resource) = (self.records.lease(seq)?, self.records.resource(id)?);
+        let refusal = resource.impossible_in(lease.lane(), &lease.load_in(&resource.spec));
+        refusal.map_or(Ok(()), |refusal| self.reject(entry, seq, id, refusal))
+    }
+
+    /// Grants waiters from the head of the queue while they fit.
+    fn grant_queue(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
+        while budget > 0 {
+            budget = self.refresh_lanes(entry.now, id, budget)?;
+            let resource = self.records.resource(id)?;
+            let Some(head) = Self::head(resource) else { break };
+            // A head without a lease is a defect, which `next_waiter` would hide.
+            self.records.lease(head)?;
+            let next =
+                self.next_waiter(resource.with_id(id), head, entry.now).filter(|_| budget > 0);
+            let Some((seq, fits)) = next else { break };
+            let lease = self.records.lease(seq)?;
+            if lease.client.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {
+                self.skip_waiter(seq)?;
+                budget -= 1;
+                continue;
+            }
+            if !fits {
+                break;
+            }
+            self.leave_pool(entry, seq, id)?;
+            self.grant(entry, id, seq)?;
+            budget -= 1;
+        }
+
+        Ok(budget)
+    }
+
+    /// Rejects the waiters of a deleted resource, drops its held leases, and finally removes it.
+    fn drain_deleted(
+        &mut self,
+        entry: &mut Entry,
+        id: ResourceId,
+        mut budget: usize,
+    ) -> Result<usize, InvariantViolation> {
+        while budget > 0 {
+            let resource = self.records.resource(id)?;
+            if let Some(seq) = resource.live.queue.any() {
+                self.reject(entry, seq, id, Refusal::ResourceDeleted)?;
+            } else if let Some(seq) = resource.live.held.first().copied() {
+                self.drop_held(seq)?;
+            } else if let Some(lane) =
+                resource.live.lanes.as_ref().and_then(|lanes| lanes.all.first())
+            {
+                self.remove_lane(*lane);
+            } else {
+                self.remove_resource(id);
+                return Ok(budget);
+            }
+            budget -= 1;
+        }
+        Ok(budget)
+    }
+
+    fn remove_resource(&mut self, id: ResourceId) {
+        if let Some(resource) = self.records.resources.remove(id) {
+            debug_assert!(
+                resource.live.timers.is_empty(),
+                "a resource is removed after its leases"
+            );
+            resource.due().map(|at| self.indexes.due.remove(&(at, id)));
+            self.indexes.left_over.remove(&id);
+            self.indexes.awaiting_reset.remove(&id);
+            self.records.changes.remove(id.key(), resource.record);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Wait estimates, and the margin for late delivery.
+
+use crate::caps;
+use crate::collections::queue::Sum;
+use crate::limit::{Fit, Limit};
+use crate::model::ids::LeaseSeq;
+use crate::model::level::Level;
+use crate::model::load::Load;
+use crate::model::name::LimitName;
+use crate::model::outcome::Blocked;
+use crate::model::spec::{Cost, ResourceSpec};
+use crate::model::time::LogTime;
+use crate::state::State;
+use crate::state::admission::Request;
+use crate::state::lanes::{Lane, map_parts};
+use crate::state::lease::LeaseRecord;
+use crate::state::resource::{Resource, ResourceRef};
+
+impl State {
+    /// The reasons why a request cannot be granted now.
+    pub(crate) fn blocked(
+        &self,
+        resource: ResourceRef<'_>,
+        request: Request<'_>,
+        now: LogTime,
+    ) -> Blocked {
+        let (limits, ceilings) = self.exhausted(resource, request, now);
+        let mut violated: Vec<_> = limits.into_iter().map(Some).collect();
+        if violated.is_empty() && ceilings.is_empty() {
+            violated.push(None);
+        }
+        Blocked { violated, ceilings, retry_after_ms: self.estimate_ms(resource, request, now) }
+    }
+
+    /// The limits and the ceilings that a request does not fit now.
+    pub(crate) fn exhausted(
+        &self,
+        resource: ResourceRef<'_>,
+        request: Request<'_>,
+        now: LogTime,
+    ) -> (Vec<LimitName>, Vec<LimitName>) {
+        let fits = |limit: &Limit<'_>| limit.fits(limit.needed(request.load, self.level()), now);
+        let limits = resource.limits().filter(|limit| {
+            !fits(limit) || !self.limit_fit(resource, limit, request, now).is_by(now)
+        });
+        let ceilings = self.lane_in(resource, request).into_iter().flat_map(|lane| {
+            let max = &resource.spec.lane(&lane.name).max;
+            let name = |limit: Limit<'_>| (!fits(&limit)).then(|| limit.name.clone());
+            map_parts(&resource.spec, max, &lane.ceilings, name).flatten()
+        });
+        (limits.map(|limit| limit.name.clone()).collect(), ceilings.collect())
+    }
+
+    fn lane_in(&self, resource: ResourceRef<'_>, request: Request<'_>) -> Option<&Lane> {
+        resource.live.lanes.as_ref().and_then(|_| self.lane(resource.id, request.lane))
+    }
+
+    /// The waiters that will be granted before a request. With lanes this is an estimate, in which
+    /// every other lane has weight 1 and gets its share for as long as the request's own is served.
+    pub(crate) fn ahead(&self, resource: ResourceRef<'_>, request: Request<'_>) -> Sum {
+        let (queue, Request { priority, seq, .. }) = (&resource.live.queue, request);
+        let Some(order) = &resource.live.lanes else { return queue.ahead(priority, seq) };
+        let lane = self.lane(resource.id, request.lane);
+        let own = |seq| lane.map(|lane| lane.queue.before(priority, seq)).unwrap_or_default();
+        let higher = queue.ahead(priority, LeaseSeq::FIRST);
+        let rivals = queue.ahead(priority, LeaseSeq::NEW).minus(higher).minus(own(LeaseSeq::NEW));
+
+        let is_ready = lane.is_some_and(|lane| lane.queue.waiting() > 0 && !lane.is_blocked);
+        let lanes = order.ready.len().saturating_sub(is_ready.into()) as u64;
+        let weight = resource.spec.lane(request.lane).weight.max(1);
+        let count = match Self::head(&resource) == Some(seq) {
+            true => 0,
+            false => ((own(seq).count + 1) * lanes).div_ceil(weight).min(rivals.count),
+        };
+        let load = rivals.load * u128::from(count) / u128::from(rivals.count.max(1));
+        higher.plus(own(seq)).plus(Sum { count, load })
+    }
+
+    /// Estimates the time until a request and everything ahead of it have fit. At least 1 ms.
+    pub(crate) fn estimate_ms(
+        &self,
+        resource: ResourceRef<'_>,
+        request: Request<'_>,
+        now: LogTime,
+    ) -> u64 {
+        let (queue, level) = (&resource.live.queue, self.level());
+        let Request { load, priority, seq, .. } = request;
+        let fits_ms = |limit: Limit<'_>, ahead: Sum| {
+            let cost_ahead = match &limit.spec.cost {
+                Cost::One => u128::from(ahead.count),
+                Cost::Dimension(name) if resource.live.lanes.is_some() => {
+                    let units = queue.dimensions.get(name).map_or(0, |queue| queue.total().load);
+                    units * u128::from(ahead.count) / u128::from(queue.total().count.max(1))
+                }
+                // Level 1 stores its estimates, so it must go on summing all dimensions.
+                Cost::Dimension(name) if level.keeps_no_estimates() => {
+                    queue.dimensions.get(name).map_or(0, |queue| queue.ahead(priority, seq).load)
+                }
+                Cost::Load | Cost::Dimension(_) => ahead.load,
+            };
+            let needed = cost_ahead.saturating_add(u128::from(limit.needed(load, level)));
+            let fits_us = limit.fits_in_us(needed, ahead.count, now);
+            fits_us.map_or(caps::RETRY_AFTER_CONCURRENCY_MS, |us| us.div_ceil(1000))
+        };
+
+        let ahead = self.ahead(resource, request);
+        let mut estimate_ms =
+            resource.limits().map(|limit| fits_ms(limit, ahead)).fold(1, u64::max);
+        if let Some(lane) = self.lane_in(resource, request) {
+            let (spec, own) = (&resource.spec, lane.queue.before(priority, seq));
+            let in_ms = |fit: Fit| fit.time().map(|at| at.in_ms(now).max(1));
+            let shared_ms = in_ms(self.shared_fit(resource, request, now));
+            estimate_ms = estimate_ms.max(shared_ms.unwrap_or(caps::RETRY_AFTER_CONCURRENCY_MS));
+            if own.count == 0 {
+                let reserved_ms = in_ms(self.reserved_fit(&resource, lane, request, now));
+                estimate_ms = estimate_ms.min(reserved_ms.unwrap_or(u64::MAX));
+            }
+            let ceilings = map_parts(spec, &spec.lane(&lane.name).max, &lane.ceilings, |limit| {
+                fits_ms(limit, own)
+            });
+            estimate_ms = ceilings.fold(estimate_ms, u64::max);
+        }
+        let paused_ms = resource.paused(now).map_or(1, |pause| pause.retry_after_ms());
+        estimate_ms.max(paused_ms).min(caps::DURATION_MS_MAX)
+    }
+}
+
+/// The age beyond which a held lease must be recharged before it is delivered; `None` if never.
+pub(crate) fn late_after_ms(resource: &Resource, lease: &LeaseRecord, level: Level) -> Option<u64> {
+    let may_be_late = level.recharges_late_grants() && lease.recharges() < caps::RECHARGES_MAX;
+    delivery_margin_ms(&resource.spec, &lease.load).filter(|_| may_be_late)
+}
+
+/// The age beyond which a grant of this load is late; `None` if no rate limit is charged.
+pub(crate) fn delivery_margin_ms(spec: &ResourceSpec, load: &Load) -> Option<u64> {
+    let charged = spec.limits.values().filter(|limit| load.cost(&limit.cost) > 0);
+    let window_ms = charged.filter_map(|limit| limit.rule.window_ms()).min()?;
+    Some((window_ms / caps::LATE_WINDOW_DIVISOR).max(caps::LATE_MS_MIN))
+}

@@ -1,0 +1,14 @@
+//! The state that a provider's responses leave in a resource: its pause and its paces.
+//!
+//! For example, five workers report a 429 within a second. The [`pacer`] counts them as one streak,
+//! the resource gets one [`pause`], and [`paces`] cuts the pace of the limit that was most in use.
+//! Later successes raise it again.
+//!
+//! # Invariants
+//!
+//! - Feedback only lowers what is admitted. It never raises a limit above its configuration.
+//! - A manual pause and a throttled one never shorten each other.
+
+pub(crate) mod pacer;
+pub(crate) mod paces;
+pub(crate) mod pause;

@@ -1,0 +1,70 @@
+//! Finds the template changes that an instance has missed, and applies them to a copy for reads.
+
+use std::borrow::Cow;
+
+use crate::model::ids::ResourceId;
+use crate::model::name::ResourceName;
+use crate::model::spec::Cost;
+use crate::state::State;
+use crate::state::calendar::Periods;
+use crate::state::resource::{Resource, ResourceRecord};
+use crate::state::respec::held_cost;
+use crate::state::templates::{Instance, TemplateChange};
+
+impl TemplateChange {
+    /// Returns true if the change is to the instance's template, or creates one that takes it over.
+    fn concerns(&self, name: &ResourceName, instance: &Instance) -> bool {
+        let (own, changed) = (instance.pattern.as_str().len(), self.pattern.as_str().len());
+        (changed == own || (changed > own && self.spec.is_some()))
+            && name.as_str().starts_with(self.pattern.prefix())
+    }
+
+    /// Labels an instance as having followed this change, which has the given number.
+    pub(crate) fn label(&self, number: u64, record: &mut ResourceRecord) {
+        (record.version, record.effective_index) = (self.version, self.index);
+        if let Some(instance) = record.instance_mut() {
+            (instance.template, instance.pattern) = (self.template.clone(), self.pattern.clone());
+            instance.followed = number;
+        }
+    }
+}
+
+impl State {
+    /// The template with the longest `match` for a name.
+    pub(crate) fn template_for(&self, name: &str) -> Option<&Resource> {
+        self.records.resources.get(self.indexes.templates.longest(name)?.1)
+    }
+
+    /// The first template change that a resource has yet to follow, with its number.
+    pub(crate) fn missed_change(&self, record: &ResourceRecord) -> Option<(u64, &TemplateChange)> {
+        let instance = record.instance().filter(|_| !record.deleted)?;
+        let mut later = self.records.template_changes.range(instance.followed + 1..);
+        let (number, change) = later.find(|(_, change)| change.concerns(&record.name, instance))?;
+        Some((*number, change))
+    }
+
+    /// The record of a resource as a command would find it; `None` if it is deleted.
+    pub(crate) fn current(&self, id: ResourceId) -> Option<Cow<'_, ResourceRecord>> {
+        let mut record = match self.records.resources.get(id) {
+            Some(resource) => Cow::Borrowed(&*resource.record),
+            None => Cow::Owned(self.records.resources.copy_packed(id)?),
+        };
+        let enter = |record: &mut Cow<'_, ResourceRecord>, periods: &Periods| {
+            let missed = record.missed_periods(periods);
+            if !missed.is_empty() {
+                record.to_mut().enter_periods(&missed);
+            }
+        };
+
+        let level = self.level();
+        let held = |cost: &Cost| held_cost(&self.live(id).held, &self.records.leases, cost, level);
+        while let Some((number, change)) = self.missed_change(&record) {
+            enter(&mut record, &change.periods);
+            record.to_mut().respec(change.spec.clone()?, change.at, level, &held);
+            enter(&mut record, &change.periods);
+            change.label(number, record.to_mut());
+        }
+        enter(&mut record, self.periods());
+        (!record.deleted).then_some(record)
+    }
+}

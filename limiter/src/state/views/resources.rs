@@ -1,0 +1,250 @@
+//! Reads of resources, templates and their usage. They never enter the log.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::ops::Bound;
+
+use crate::collections::live::{self, Leases};
+use crate::collections::prefixes::under;
+use crate::model::ids::ResourceId;
+use crate::model::lane::LaneUsage;
+use crate::model::name::{LaneName, NamePattern, ResourceName};
+use crate::model::outcome::{LiveLeases, QueueHead, ResourceFilter, ResourceUsage, ResourceView};
+use crate::model::time::LogTime;
+use crate::state::State;
+use crate::state::lanes::Lane;
+use crate::state::resource::ResourceRecord;
+
+/// The lowest name that is not a template's.
+const FIRST_NAME: &str = "+";
+
+impl State {
+    /// The live leases of a resource. A packed instance has none.
+    pub(crate) fn live(&self, id: ResourceId) -> &Leases {
+        self.records.resources.get(id).map_or(&live::NONE, |resource| &resource.live)
+    }
+
+    pub(crate) fn find_current(
+        &self,
+        name: &ResourceName,
+    ) -> Option<(ResourceId, Cow<'_, ResourceRecord>)> {
+        let id = self.find_resource(name)?;
+        Some((id, self.current(id)?))
+    }
+
+    /// The names and ids of the resources with a prefix, without templates.
+    fn named<'a>(
+        &'a self,
+        prefix: &'a str,
+        from: Bound<&ResourceName>,
+    ) -> impl Iterator<Item = (&'a ResourceName, &'a ResourceId)> + use<'a> {
+        let from = match from {
+            Bound::Included(name) | Bound::Excluded(name) if !name.is_template() => {
+                from.map(ResourceName::as_str)
+            }
+            Bound::Included(_) | Bound::Excluded(_) | Bound::Unbounded => {
+                Bound::Included(FIRST_NAME)
+            }
+        };
+        under(&self.indexes.names, prefix, from)
+    }
+
+    /// A resource or a template by name. O(log n).
+    #[must_use]
+    pub fn resource(&self, name: &ResourceName) -> Option<ResourceView> {
+        self.resource_at(name, self.now())
+    }
+
+    /// Like [`State::resource`], with the pause as of log time `at`.
+    #[must_use]
+    pub fn resource_at(&self, name: &ResourceName, at: LogTime) -> Option<ResourceView> {
+        self.find_current(name).map(|(_, record)| record.view(at.max(self.now())))
+    }
+
+    /// Returns true if the resource or template exists. O(1) on average.
+    #[must_use]
+    pub fn has_resource(&self, name: &ResourceName) -> bool {
+        let is_current = self.records.template_changes.is_empty();
+        self.find_resource(name).is_some_and(|id| is_current || self.current(id).is_some())
+    }
+
+    /// Returns true if the resource exists and is an instance of a template.
+    #[must_use]
+    pub fn is_instance(&self, name: &ResourceName) -> bool {
+        self.find_current(name).is_some_and(|(_, record)| record.instance().is_some())
+    }
+
+    /// The template with the longest `match` for a name, whether or not the resource exists.
+    #[must_use]
+    pub fn template_of(&self, name: &ResourceName) -> Option<ResourceView> {
+        let template = self.template_for(name.as_str()).filter(|_| !name.is_template())?;
+        Some(template.view(self.now()))
+    }
+
+    /// Up to `max` templates after the name `after`, in name order.
+    #[must_use]
+    pub fn templates(&self, after: Option<&ResourceName>, max: usize) -> Vec<ResourceView> {
+        let after = after.map(ResourceName::of_template);
+        let from = after.as_ref().map_or(Bound::Unbounded, |name| Bound::Excluded(name.as_str()));
+        let ids = under(&self.indexes.names, "*", from).take(max);
+        ids.filter_map(|(_, id)| Some(self.records.resources.get(*id)?.view(self.now()))).collect()
+    }
+
+    /// The number of instances of the template with this `match`. It lags while a new template
+    /// takes over those of another.
+    #[must_use]
+    pub fn instances(&self, pattern: &NamePattern) -> u64 {
+        self.indexes.instances.get(pattern).copied().unwrap_or(0)
+    }
+
+    /// Up to `max` resources in name order, from a name on.
+    #[must_use]
+    pub fn resources(&self, from: Bound<&ResourceName>, max: usize) -> Vec<ResourceView> {
+        self.resources_at(from, max, self.now())
+    }
+
+    /// Like [`State::resources`], with the pauses as of log time `at`.
+    #[must_use]
+    pub fn resources_at(
+        &self,
+        from: Bound<&ResourceName>,
+        max: usize,
+        at: LogTime,
+    ) -> Vec<ResourceView> {
+        let records = self.named("", from).filter_map(|(_, id)| self.current(*id));
+        records.take(max).map(|record| record.view(at.max(self.now()))).collect()
+    }
+
+    /// Examines up to `max` names from `from` on. Returns the resources that pass the filter, and
+    /// the name to continue after, if there may be more.
+    #[must_use]
+    pub fn resources_matching(
+        &self,
+        filter: &ResourceFilter,
+        from: Bound<&ResourceName>,
+        max: usize,
+        at: LogTime,
+    ) -> (Vec<ResourceView>, Option<ResourceName>) {
+        let template = filter.template.as_ref().map(ResourceName::of_template);
+        let pattern = template.as_ref().map(|name| self.resource(name)?.pattern);
+        let prefix = match &pattern {
+            Some(None) => return (Vec::new(), None),
+            Some(Some(pattern)) if pattern.prefix().starts_with(&filter.prefix) => pattern.prefix(),
+            Some(Some(_)) | None => &filter.prefix,
+        };
+
+        let names: Vec<_> = self.named(prefix, from).take(max).collect();
+        let views =
+            names.iter().filter_map(|(_, id)| Some(self.current(**id)?.view(at.max(self.now()))));
+        let views = views.filter(|view| template.is_none() || view.template == template);
+        let views = views.filter(|view| !filter.no_instances || view.template.is_none());
+        let last = names.last().filter(|_| names.len() == max);
+        (views.collect(), last.map(|(name, _)| (*name).clone()))
+    }
+
+    /// The lease counts of up to `max` resources after the name `after`, in name order. O(log n)
+    /// each.
+    #[must_use]
+    pub fn live_leases(&self, after: Option<&ResourceName>, max: usize) -> Vec<LiveLeases> {
+        let names = self.named("", after.map_or(Bound::Unbounded, Bound::Excluded));
+        let counts = names.filter_map(|(name, id)| {
+            let live = self.live(*id);
+            Some(LiveLeases {
+                resource: name.clone(),
+                pattern: self.current(*id)?.instance().map(|instance| instance.pattern.clone()),
+                waiting: live.queue.total().count,
+                waiting_load: u64::try_from(live.queue.total().load).unwrap_or(u64::MAX),
+                held: u64::try_from(live.held.len()).unwrap_or(u64::MAX),
+            })
+        });
+        counts.take(max).collect()
+    }
+
+    /// The number of resources, including instances.
+    #[must_use]
+    pub fn resources_len(&self) -> usize {
+        self.indexes.names.len() - self.indexes.templates.len()
+    }
+
+    /// The usage of a resource at log time `at`. O(limits).
+    #[must_use]
+    pub fn usage(&self, name: &ResourceName, at: LogTime) -> Option<ResourceUsage> {
+        let (id, record) = self.find_current(name)?;
+        let (live, at) = (self.live(id), at.max(self.now()));
+        let total = live.queue.total();
+        let oldest = live.queue.oldest().filter_map(|seq| self.records.leases.get(seq));
+        let oldest = oldest.map(|lease| lease.arrived).min();
+
+        Some(ResourceUsage {
+            queue_depth: total.count,
+            queue_load: u64::try_from(total.load).unwrap_or(u64::MAX),
+            oldest_wait_ms: oldest.map_or(0, |arrived| at.since_us(arrived) / 1000),
+            held: u64::try_from(live.held.len()).unwrap_or(u64::MAX),
+            skipped: live.queue.skipped() as u64,
+            paused: record.paused(at),
+            blocks: live.blocks.as_ref().map_or(0, |blocks| blocks.blocks),
+            limits: record.limits_with(live).map(|limit| limit.view(at)).collect(),
+        })
+    }
+
+    /// The configured lanes of a resource, then up to `busiest` others by their number of leases.
+    /// Empty while it has no lanes. O(lanes), unless `busiest` is 0.
+    #[must_use]
+    pub fn lane_usage(&self, name: &ResourceName, busiest: usize) -> Vec<LaneUsage> {
+        let Some((id, record)) = self.find_current(name) else { return Vec::new() };
+        let usage = |name: LaneName, lane: Option<&Lane>| LaneUsage {
+            weight: record.spec.lane(&name).weight,
+            queue_depth: lane.map_or(0, |lane| lane.queue.waiting()),
+            held: lane.map_or(0, |lane| lane.held),
+            name,
+        };
+        let configured = record.spec.lanes.keys().filter_map(|key| key.lane());
+        let configured = configured.map(|name| usage(name.clone(), self.lane(id, &name)));
+
+        let order = self.live(id).lanes.as_ref().filter(|_| busiest > 0);
+        let lanes = order.into_iter().flat_map(|order| &order.all);
+        let mut others: Vec<_> = lanes
+            .filter_map(|id| self.records.lanes.get(*id))
+            .filter(|lane| !record.spec.lanes.contains_key(lane.name.as_str()))
+            .map(|lane| (Reverse(lane.queue.waiting() + lane.held), &lane.name))
+            .collect();
+        if others.len() > busiest {
+            others.select_nth_unstable(busiest);
+            others.truncate(busiest);
+        }
+        others.sort_unstable();
+        let others = others.into_iter().map(|(_, name)| usage(name.clone(), self.lane(id, name)));
+        configured.chain(others).collect()
+    }
+
+    /// The next waiter of a resource and what blocks it at log time `at`, if any. If ceilings block
+    /// every lane, it is the first by priority and arrival. O(log n + limits).
+    #[must_use]
+    pub fn queue_head(&self, name: &ResourceName, at: LogTime) -> Option<QueueHead> {
+        let id = self.find_resource(name)?;
+        let resource = self.records.resources.get(id)?;
+        let seq = Self::head(resource).or_else(|| resource.live.queue.head())?;
+        let lease = self.records.leases.get(seq)?;
+        let (at, load) = (at.max(self.now()), lease.load_in(&resource.spec));
+
+        let request = lease.request_with(seq, &load);
+        let (violated, ceilings) = self.exhausted(resource.with_id(id), request, at);
+        let ceiling =
+            self.lane(id, lease.lane()).map(|lane| lane.ceiling_fit(&resource.spec, &load));
+        let fit =
+            ceiling.into_iter().fold(self.shared_fit(resource.with_id(id), request, at), Ord::max);
+        let needs =
+            resource.limits().map(|limit| (limit.name.clone(), limit.needed(&load, self.level())));
+        Some(QueueHead {
+            lease: lease.id(seq),
+            load: lease.load.clone(),
+            priority: lease.priority,
+            waited_ms: at.since_us(lease.arrived) / 1000,
+            violated,
+            lane: lease.named_lane().cloned(),
+            ceilings,
+            needs: needs.filter(|(_, needed)| *needed > 0).collect(),
+            fits_in_ms: fit.time().map(|fits_at| fits_at.in_ms(at)),
+        })
+    }
+}
