@@ -9,6 +9,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, VoteRequest,
 };
 use openraft::type_config::TypeConfigExt;
+use ratequeue_storage::LogStore;
 
 use crate::caps;
 use crate::checkpoint::slots::Slots;
@@ -161,11 +162,12 @@ fn to_response(result: Result<StreamAppendResult<Types>, impl ToString>) -> Resp
 /// Receives a snapshot, and responds once it is installed or rejected.
 pub(crate) fn snapshot(
     raft: Raft,
+    log: LogStore,
     slots: Arc<Slots>,
     frames: BoxStream<'static, Bytes>,
 ) -> BoxStream<'static, Bytes> {
     let answer = async move {
-        let response = install(&raft, slots, frames).await.unwrap_or_else(|error| {
+        let response = install(&raft, log, slots, frames).await.unwrap_or_else(|error| {
             tracing::warn!(why = %error, "rejected a snapshot");
             Response::Refused(error.to_string())
         });
@@ -176,6 +178,7 @@ pub(crate) fn snapshot(
 
 async fn install(
     raft: &Raft,
+    log: LogStore,
     slots: Arc<Slots>,
     frames: BoxStream<'static, Bytes>,
 ) -> Result<Response, SnapshotError> {
@@ -185,5 +188,9 @@ async fn install(
     let installed =
         raft.install_full_snapshot(arrived.vote, Snapshot { meta, snapshot: data }).await;
     let installed = installed.map_err(|error| SnapshotError::NotInstalled(error.to_string()))?;
+
+    // openraft responds at once to a snapshot that committed entries already cover, although they
+    // may not be synced yet. The leader counts the response as a durable copy of them.
+    tokio::task::spawn_blocking(move || log.sync()).await?.map_err(std::io::Error::from)?;
     Ok(Response::Snapshot(installed.vote))
 }

@@ -12,12 +12,16 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
-use ratequeue_limiter::{Command, LEVEL_MAX};
-use ratequeue_storage::{StateOptions, StateStore};
+use ratequeue_limiter::{Command, LEVEL_MAX, State};
+use ratequeue_storage::{GroupName, Header, Record, StateOptions, StateStore};
 use tempfile::TempDir;
 
-use crate::format::types::{LeaderId, RaftEntry, RaftLogId, RaftMembership, RaftVote};
-use crate::format::wire::{Request, Response};
+use crate::consensus::snapshot;
+use crate::format::types::{
+    LeaderId, RaftEntry, RaftLogId, RaftMembership, RaftVote, StoredMembership, stored_id,
+};
+use crate::format::wire::{Request, Response, SnapshotFrame};
+use crate::format::{membership, record};
 use crate::transport::{Responses, Target, Transport, TransportError};
 use crate::{
     Address, CheckpointPolicy, Group, GroupOptions, Lane, NoTransport, NodeId, SubmitError, Timing,
@@ -120,6 +124,63 @@ async fn a_commit_index_of_a_later_term_commits_nothing() {
     let own = Some(RaftLogId::new(FIRST, 1));
     send(&group, &heartbeat(FIRST, own)).await;
     assert_eq!(committed().await, own);
+}
+
+/// Returns the frames of a snapshot of an empty state that ends at `applied`.
+fn empty_snapshot(vote: RaftVote, applied: RaftLogId) -> BoxStream<'static, Bytes> {
+    let mut state = State::new();
+    let header = Header {
+        applied: Some(stored_id(&applied)),
+        membership: membership::encode_stored(&StoredMembership::default()).unwrap(),
+        records: state.records(),
+        digest: state.digest(),
+        sequence: 0,
+        received: true,
+    };
+    let header = snapshot::encode_header(&GroupName::new("test").unwrap(), &header).unwrap();
+    let records = state.to_records().map(|(key, record)| {
+        let (kind, id) = record::stored_key(key);
+        Record { kind, id, value: record::encode(&record).unwrap() }
+    });
+    let frames = [
+        SnapshotFrame::Begin { vote, header },
+        SnapshotFrame::Chunk { number: 0, records: records.collect() },
+        SnapshotFrame::End { chunks: 1 },
+    ];
+    futures::stream::iter(frames.map(|frame| frame.encode())).boxed()
+}
+
+#[tokio::test]
+async fn a_redundant_snapshot_is_acknowledged_only_after_the_log_is_synced() {
+    let (_dir, group) = follower().await;
+    // Callbacks run on the log's flush thread, so this one stalls all later syncs.
+    let (resume, stalled) = std::sync::mpsc::channel::<()>();
+    group.log().append(Vec::new(), Box::new(move |_| _ = stalled.recv())).unwrap();
+
+    let (vote, last) = (RaftVote { leader_id: FIRST, committed: true }, RaftLogId::new(FIRST, 2));
+    let append = Request::Append(AppendEntriesRequest {
+        vote,
+        prev_log_id: Some(RaftLogId::new(FIRST, 1)),
+        entries: vec![RaftEntry { log_id: last, payload: EntryPayload::Blank }],
+        leader_commit: Some(last),
+    });
+    let follower = group.clone();
+    let appending = tokio::spawn(async move { send(&follower, &append).await });
+    let is_committed = async {
+        let committed = || group.raft().with_raft_state(|state| state.local_committed().copied());
+        while committed().await.unwrap() != Some(last) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), is_committed).await.unwrap();
+
+    let mut responses = group.receive_stream(Lane::Bulk, empty_snapshot(vote, last));
+    let early = tokio::time::timeout(Duration::from_secs(1), responses.next()).await;
+    drop(resume);
+    assert!(early.is_err(), "{early:?}");
+    let response = Response::decode(responses.next().await.unwrap()).unwrap();
+    assert!(matches!(response, Response::Snapshot(seen) if seen == vote), "{response:?}");
+    assert!(matches!(appending.await.unwrap(), Response::Append(Ok(_))));
 }
 
 /// Followers that accept everything. Once failing, each receives one more entry, acknowledges it

@@ -258,7 +258,8 @@ impl Group {
             }
             Lane::Forward | Lane::Call => Box::pin(futures::stream::empty()),
             Lane::Bulk => {
-                receive::snapshot(self.inner.raft.clone(), Arc::clone(&self.inner.slots), frames)
+                let Inner { raft, log, slots, .. } = &*self.inner;
+                receive::snapshot(raft.clone(), log.clone(), Arc::clone(slots), frames)
             }
         }
     }
@@ -282,6 +283,11 @@ impl Group {
 impl Group {
     pub(crate) fn raft(&self) -> &Raft {
         &self.inner.raft
+    }
+
+    #[cfg(test)]
+    pub(crate) fn log(&self) -> &ratequeue_storage::LogStore {
+        &self.inner.log
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica> {
