@@ -18,6 +18,7 @@ use ratequeue_storage::{
 };
 
 use crate::caps;
+use crate::checkpoint::slots::layout;
 use crate::consensus::snapshot;
 use crate::error::{OpenError, Outdated, TooLarge};
 use crate::format::membership;
@@ -275,7 +276,12 @@ impl GroupBackup {
             sequence: 1,
             received: true,
         };
-        let mut writer = store.begin_empty(&self.group, Slot::Zero)?;
+        // The group writes the other slot when it starts.
+        let mut writer = store.begin_empty(
+            &self.group,
+            Slot::Zero,
+            layout::of_level(self.state.feature_level()),
+        )?;
         for (key, record) in self.state.to_records() {
             let (kind, id) = record::stored_key(key);
             writer.put(kind, id, &record::encode(&record)?)?;

@@ -133,6 +133,10 @@ pub const CHECKPOINT_REQUESTS_MAX: usize = 16;
 /// Delay before retrying a deferred checkpoint.
 pub const CHECKPOINT_RETRY: Duration = Duration::from_secs(5);
 
+/// The feature level from which each checkpoint slot has its own database. No binary that supports
+/// only lower levels can read those, and none can run a group at this level either.
+pub const LEVEL_SEPARATE_SLOTS: u32 = 5;
+
 /// Attempts at a deferred checkpoint that a caller waits for.
 pub const CHECKPOINT_ATTEMPTS: u32 = 20;
 

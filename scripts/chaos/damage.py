@@ -11,7 +11,7 @@ from pathlib import Path
 _FILES = {
     "log": "log/*/wal/*.wal",
     "mark": "log/*/mark",
-    "checkpoints": "state/db",
+    "checkpoints": "state/**/db",
     "identity": "identity.json",
 }
 # A kind, and a way. An identity never changes: its old copy is no damage, and a second flip takes its place.

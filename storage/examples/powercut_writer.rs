@@ -76,7 +76,11 @@ fn store(dir: &Path, votes: bool) {
 }
 
 fn checkpoint(state: &StateStore, group: &GroupName, slot: Slot, sequence: u64, applied: LogId) {
-    let mut writer = state.begin(group, slot).unwrap();
+    let writer = match state.header(group, slot) {
+        Ok(_) => state.begin(group, slot),
+        Err(_) => state.begin_empty(group, slot, ratequeue_storage::Layout::Separate),
+    };
+    let mut writer = writer.unwrap();
     let records = applied.index + 1;
     for id in 0..records {
         writer.put(keys::KIND_META, id, &encode(schema::META, &id).unwrap()).unwrap();

@@ -56,7 +56,7 @@ pub const STATE_CACHE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Records per call of `StateStore::page`.
 pub const STATE_PAGE_RECORDS_MAX: usize = 4_096;
 
-/// Attempts to open sled while an earlier instance in this process still holds its file lock.
+/// Attempts to lock the store or a database while an earlier instance in this process holds it.
 pub const STATE_OPEN_ATTEMPTS_MAX: u32 = 200;
 
 /// Delay between those attempts.

@@ -9,13 +9,15 @@
 //! | `founding.json` | the bootstrap configuration; absent on a node that joined later |
 //! | `log/<group>/wal/` | chunk files of the log |
 //! | `log/<group>/mark` | the minimum that the log must contain |
-//! | `state/` | sled |
-//! | `state.damaged-<n>/` | a corrupt `state/`, quarantined |
+//! | `state/slots/<group>.<slot>/` | the sled database of one checkpoint slot |
+//! | `state/slots/lock` | advisory lock of the checkpoints |
+//! | `state/` | the sled database that all slots share in [`crate::Layout::Shared`] |
+//! | `state.damaged-<n>/` | a corrupt database, quarantined |
 //! | `restored.rqb` | a backup that has not been applied yet |
 //!
 //! # Trees and keys in sled
 //!
-//! A group has two trees, `<group>/0` and `<group>/1` ([`tree_name`]):
+//! In either layout, a slot is the tree `<group>/<slot>` ([`tree_name`]):
 //!
 //! | key | value |
 //! |---|---|
@@ -39,6 +41,8 @@ pub const DIR_WAL: &str = "wal";
 pub const FILE_MARK: &str = "mark";
 /// Directory of the checkpoints.
 pub const DIR_STATE: &str = "state";
+/// Directory of the separate databases, inside [`DIR_STATE`].
+pub const DIR_SLOTS: &str = "slots";
 /// Name of a backup that has not been applied yet.
 pub const FILE_RESTORED: &str = "restored.rqb";
 /// Prefix of a quarantined checkpoint directory.
@@ -101,6 +105,26 @@ pub fn parse_record_key(key: &[u8]) -> Option<(u8, u64)> {
 /// Returns the name of a slot's tree.
 pub fn tree_name(group: &GroupName, slot: Slot) -> String {
     format!("{group}/{slot}")
+}
+
+/// Returns the name of the directory of a slot's separate database.
+pub fn slot_dir_name(group: &GroupName, slot: Slot) -> String {
+    format!("{group}.{slot}")
+}
+
+/// Parses the result of [`tree_name`].
+pub(crate) fn parse_tree_name(name: &str) -> Option<(GroupName, Slot)> {
+    parse_slot(name.split_once('/')?)
+}
+
+/// Parses the result of [`slot_dir_name`].
+pub(crate) fn parse_slot_dir_name(name: &str) -> Option<(GroupName, Slot)> {
+    parse_slot(name.split_once('.')?)
+}
+
+fn parse_slot((group, number): (&str, &str)) -> Option<(GroupName, Slot)> {
+    let slot = Slot::ALL.into_iter().find(|slot| slot.to_string() == number)?;
+    Some((GroupName::new(group).ok()?, slot))
 }
 
 #[cfg(test)]

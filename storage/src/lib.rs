@@ -41,6 +41,6 @@ pub use log::{
 };
 pub use space::{SpaceLimit, SpaceProbe, checkpoint_bytes, free_bytes};
 pub use state::{
-    Header, Opened, Record, RecordKey, RecordSink, Slot, SlotError, SlotWriter, StateError,
-    StateOptions, StateStore,
+    Header, Layout, Opened, Record, RecordKey, RecordSink, Slot, SlotError, SlotSpace, SlotWriter,
+    StateError, StateOptions, StateStore,
 };

@@ -117,7 +117,8 @@ fn a_checkpoint_is_deferred() {
     in_child("a_checkpoint_is_deferred", |dir| {
         let (store, _) = sink::open(dir);
         let whole = fill(&store, Slot::Zero, 1, 50);
-        let mut writer = store.begin_empty(&group(), Slot::One).unwrap();
+        let mut writer =
+            store.begin_empty(&group(), Slot::One, ratequeue_storage::Layout::Separate).unwrap();
         let mut begun = Sink::default();
         begun.records.insert((KIND_META, 0), sink::value(1, 20));
         writer.put(KIND_META, 0, &sink::value(1, 20)).unwrap();

@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use ratequeue_storage::keys::{KIND_LEASE, KIND_META, KIND_RESOURCE, RECORD_KEY_BYTES};
 use ratequeue_storage::{
-    GroupName, Header, LogId, Slot, SlotError, SpaceProbe, StateError, StateOptions, StateStore,
+    GroupName, Header, Layout, LogId, Slot, SlotError, SpaceProbe, StateError, StateOptions,
+    StateStore,
 };
-use sink::{Sink, fill, group, header, open, value};
+use sink::{Sink, fill, fill_in, group, header, open, value};
 
 #[test]
 fn slots_take_turns_and_survive_restarts() {
@@ -116,7 +117,7 @@ fn a_writer_gives_up_before_the_disk_is_full_and_begins_anew_when_there_is_room(
     let options = StateOptions { pause: Duration::ZERO, space, ..StateOptions::default() };
     let (store, _) = StateStore::open(dir.path().join("state"), options).unwrap();
     fill(&store, Slot::One, 1, 300);
-    let mut writer = store.begin_empty(&group(), Slot::Zero).unwrap();
+    let mut writer = store.begin_empty(&group(), Slot::Zero, Layout::Separate).unwrap();
     free.store(1_000_000, Ordering::SeqCst);
     let error = (0..300).find_map(|id| writer.put(KIND_LEASE, id, &value(id, 10)).err()).unwrap();
     assert!(error.is_storage_full() && !error.is_final(), "{error}");
@@ -142,14 +143,15 @@ fn a_slot_is_written_into_what_the_file_has_unused() {
     let space = SpaceProbe::new(move |_| Ok(told.load(Ordering::SeqCst)));
     let options = StateOptions { pause: Duration::ZERO, space, ..StateOptions::default() };
     let (store, _) = StateStore::open(dir.path().join("state"), options).unwrap();
-    assert_eq!(store.unused_bytes(), 0);
-    let mut writer = store.begin_empty(&group(), Slot::Zero).unwrap();
+    let unused = || store.space(&group(), Slot::Zero, Layout::Shared).unused;
+    assert_eq!(unused(), 0);
+    let mut writer = store.begin_empty(&group(), Slot::Zero, Layout::Shared).unwrap();
     (0..40_000).for_each(|id| writer.put(KIND_LEASE, id, &value(id, 1_000)).unwrap());
     drop(writer);
-    assert!(store.unused_bytes() > 20 * MIB, "{}", store.unused_bytes());
+    assert!(unused() > 20 * MIB, "{}", unused());
 
     free.store(20 * MIB, Ordering::SeqCst);
-    fill(&store, Slot::Zero, 1, 600);
+    fill_in(&store, Layout::Shared, Slot::Zero, 1, 600);
     store.read_slot(&group(), Slot::Zero, &mut Sink::default()).unwrap();
     free.store(11 * MIB, Ordering::SeqCst);
     assert!(store.begin(&group(), Slot::Zero).is_err_and(|error| error.is_storage_full()));
@@ -224,8 +226,8 @@ fn groups_and_slots_do_not_mix() {
     assert_eq!(store.slots(&other), [None, None]);
 
     assert_eq!(store.header(&other, Slot::One), Err(SlotError::Empty));
-    store.wipe(&other, Slot::One).unwrap();
-    store.wipe(&group(), Slot::Zero).unwrap();
+    store.begin_empty(&other, Slot::One, Layout::Separate).unwrap();
+    store.begin_empty(&group(), Slot::Zero, Layout::Separate).unwrap();
     let slots = store.slots(&group()).map(|header| header.map(|header| header.records));
     assert_eq!(slots, [None, Some(20)]);
     let mut writer = store.begin(&group(), Slot::Zero).unwrap();
@@ -305,7 +307,7 @@ fn a_sink_can_refuse() {
 fn a_state_that_is_moved_aside_is_kept_and_its_writers_end() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
-    fill(&store, Slot::Zero, 1, 300);
+    fill_in(&store, Layout::Shared, Slot::Zero, 1, 300);
 
     for n in 1..=2 {
         let mut writer = store.begin(&group(), Slot::One).unwrap();
@@ -335,13 +337,13 @@ fn a_state_that_does_not_open_is_moved_aside() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path());
     fill(&store, Slot::Zero, 1, 300);
+    let other = fill(&store, Slot::One, 2, 300).header(2);
     drop(store);
-    let conf = dir.path().join("state/conf");
+    let conf = dir.path().join("state/slots/eu-west-1.0/conf");
     fs::write(&conf, "segment_size: 42\nuse_compression: maybe\nversion: 0.0\n????").unwrap();
     let (store, opened) = open(dir.path());
-    assert!(!opened.recovered);
     assert_eq!(opened.moved_aside, Some(dir.path().join("state.damaged-1")));
-    assert_eq!(store.slots(&group()), [None, None]);
+    assert_eq!(store.slots(&group()), [None, Some(other)]);
     fill(&store, Slot::Zero, 1, 300);
 }
 
@@ -364,4 +366,38 @@ fn large_records_come_back() {
     let mut again = Sink::default();
     store.read_slot(&group(), Slot::Zero, &mut again).unwrap();
     assert_eq!(again.records, sink.records);
+}
+
+#[test]
+fn the_shared_database_is_deleted_once_every_slot_of_every_group_has_moved() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path());
+    let (other, empty) = (GroupName::new("global").unwrap(), Sink::default());
+    store
+        .begin_empty(&other, Slot::Zero, Layout::Shared)
+        .unwrap()
+        .commit(&empty.header(1))
+        .unwrap();
+    let first = fill_in(&store, Layout::Shared, Slot::Zero, 1, 600).header(1);
+    let second = fill_in(&store, Layout::Shared, Slot::One, 2, 600).header(2);
+
+    // An interrupted move leaves the shared copy in use.
+    let mut writer = store.begin_empty(&group(), Slot::Zero, Layout::Separate).unwrap();
+    (0..400).for_each(|id| writer.put(KIND_LEASE, id, &value(id, 10)).unwrap());
+    drop((writer, store));
+    let (store, _) = open(dir.path());
+    assert_eq!(store.slots(&group()), [Some(first), Some(second)]);
+
+    let moved = [(Slot::Zero, 3), (Slot::One, 4)]
+        .map(|(slot, sequence)| Some(fill(&store, slot, sequence, 600).header(sequence)));
+    drop(store);
+    let (store, _) = open(dir.path());
+    assert_eq!(store.slots(&group()), moved);
+    assert_eq!(store.header(&other, Slot::Zero), Ok(empty.header(1)));
+
+    let writer = store.begin_empty(&other, Slot::Zero, Layout::Separate).unwrap();
+    writer.commit(&empty.header(2)).unwrap();
+    let left = fs::read_dir(dir.path().join("state")).unwrap();
+    assert_eq!(left.map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(), ["slots"]);
+    assert_eq!(store.slots(&group()), moved);
 }

@@ -13,25 +13,26 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ratequeue_storage::Slot;
-use sink::{Sink, fill, group, open};
+use ratequeue_storage::{Layout, Slot};
+use sink::{Sink, fill_in, group, open};
 
 /// A state after some checkpoints, and what each of them held.
 struct Template {
     dir: tempfile::TempDir,
+    layout: Layout,
     history: BTreeMap<u64, Sink>,
 }
 
-fn template() -> Template {
+fn template(layout: Layout) -> Template {
     let dir = tempfile::tempdir().unwrap();
     let mut history = BTreeMap::new();
     let mut slot = Slot::Zero;
     for sequence in 1..=4 {
         let (store, _) = open(dir.path());
-        history.insert(sequence, fill(&store, slot, sequence, 3_000));
+        history.insert(sequence, fill_in(&store, layout, slot, sequence, 3_000));
         slot = slot.other();
     }
-    Template { dir, history }
+    Template { dir, layout, history }
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -68,7 +69,7 @@ impl Template {
     ) {
         let dir = tempfile::tempdir().unwrap();
         copy(&self.dir.path().join("state"), &dir.path().join("state"));
-        let path = dir.path().join("state").join(file);
+        let path = dir.path().join(self.database()).join(file);
         let mut bytes = fs::read(&path).unwrap();
         damage(&mut bytes);
         fs::write(&path, bytes).unwrap();
@@ -76,8 +77,10 @@ impl Template {
         let (store, opened) = open(dir.path());
         outcomes.moved_aside += u32::from(opened.moved_aside.is_some());
         for slot in Slot::ALL {
+            let is_independent = self.layout == Layout::Separate && slot == Slot::One;
             let mut sink = Sink::default();
             let Ok(header) = store.read_slot(&group(), slot, &mut sink) else {
+                assert!(!is_independent, "{what}: slot {slot} is lost too");
                 outcomes.noticed += 1;
                 continue;
             };
@@ -90,18 +93,24 @@ impl Template {
         }
 
         // And it can be used again: at the latest after it was moved aside.
-        if Slot::ALL.into_iter().any(|slot| store.wipe(&group(), slot).is_err()) {
+        let is_stuck = |slot| store.begin_empty(&group(), slot, Layout::Shared).is_err();
+        if self.layout == Layout::Shared && Slot::ALL.into_iter().any(is_stuck) {
             store.move_aside(store.generation(), what).unwrap();
         }
 
-        let again = fill(&store, Slot::Zero, 5, 100);
+        let again = fill_in(&store, self.layout, Slot::Zero, 5, 100);
         let mut sink = Sink::default();
         store.read_slot(&group(), Slot::Zero, &mut sink).unwrap();
         assert_eq!(sink, again, "{what}");
     }
 
+    /// Returns the directory of the database that holds slot 0.
+    fn database(&self) -> &'static str {
+        if self.layout == Layout::Shared { "state" } else { "state/slots/eu-west-1.0" }
+    }
+
     fn files(&self) -> Vec<(PathBuf, usize)> {
-        let state = self.dir.path().join("state");
+        let state = self.dir.path().join(self.database());
         let mut files = Vec::new();
         for entry in fs::read_dir(&state).unwrap() {
             let entry = entry.unwrap();
@@ -122,7 +131,16 @@ fn places(len: usize, count: usize) -> impl Iterator<Item = usize> {
 
 #[test]
 fn what_reads_as_whole_is_what_was_written() {
-    let template = template();
+    corrupt_every_file(Layout::Shared);
+}
+
+#[test]
+fn corruption_of_a_separate_slot_leaves_the_other_intact() {
+    corrupt_every_file(Layout::Separate);
+}
+
+fn corrupt_every_file(layout: Layout) {
+    let template = template(layout);
     let mut outcomes = Outcomes::default();
     template.check(Path::new("db"), "no damage", &mut outcomes, |_| {});
     assert_eq!((outcomes.whole, outcomes.noticed), (2, 0), "{outcomes:?}");

@@ -93,8 +93,10 @@ async fn rejects_a_purged_log_without_its_checkpoints() {
     }
     node.stop().await;
 
-    let path = node.data().join("state/db");
-    fs::write(&path, vec![0; fs::read(&path).unwrap().len()]).unwrap();
+    for slot in ["local.0", "local.1"] {
+        let path = node.data().join("state/slots").join(slot).join("db");
+        fs::write(&path, vec![0; fs::read(&path).unwrap().len()]).unwrap();
+    }
     failed(&dev(node.data()).await, 78, &["no checkpoint can be read", "replace-node", "backup"]);
 }
 

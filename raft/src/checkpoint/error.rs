@@ -2,7 +2,7 @@
 
 use ratequeue_codec::CodecError;
 use ratequeue_limiter::NotCut;
-use ratequeue_storage::{SlotError, StateError};
+use ratequeue_storage::{LogError, SlotError, StateError};
 
 use crate::error::Outdated;
 
@@ -28,6 +28,8 @@ pub(crate) enum CheckpointError {
     Slot(#[from] SlotError),
     #[error(transparent)]
     Codec(#[from] CodecError),
+    #[error(transparent)]
+    Log(#[from] LogError),
 }
 
 impl CheckpointError {
@@ -37,7 +39,9 @@ impl CheckpointError {
         match self {
             Self::Busy | Self::NoSpace { .. } | Self::NotCut(_) => true,
             Self::State(error) => !error.is_final() && !matches!(error, StateError::Refused { .. }),
-            Self::Stopped | Self::Outdated(_) | Self::Slot(_) | Self::Codec(_) => false,
+            Self::Stopped | Self::Outdated(_) | Self::Slot(_) | Self::Codec(_) | Self::Log(_) => {
+                false
+            }
         }
     }
 
@@ -51,7 +55,8 @@ impl CheckpointError {
             | Self::Outdated(_)
             | Self::NotCut(_)
             | Self::Slot(_)
-            | Self::Codec(_) => false,
+            | Self::Codec(_)
+            | Self::Log(_) => false,
         }
     }
 

@@ -6,7 +6,7 @@ use ratequeue_storage::{
 };
 
 use crate::caps;
-use crate::checkpoint::table::{Checkpoint, SlotTable};
+use crate::checkpoint::table::{Content, IntactSlot, SlotTable};
 use crate::error::{OpenError, Outdated};
 use crate::format::batch;
 use crate::format::membership::{self, BadMembership};
@@ -71,16 +71,32 @@ pub(crate) fn load(
     candidates.sort_by_key(|(_, header)| std::cmp::Reverse(header.sequence));
     check_reach(&state, &candidates).map_err(|error| OpenError::of_damage(group, &error))?;
     let tried = candidates.len();
+    let mut slots = SlotTable::default();
 
-    for (slot, header) in &candidates {
+    for (nth, (slot, header)) in candidates.iter().enumerate() {
         match load_slot(store, group, *slot, &state) {
             Ok(machine) => {
                 Outdated::check(machine.state.feature_level(), level_max)
                     .map_err(|error| OpenError::of_level(group, error))?;
-                let newest = Checkpoint { slot: *slot, header: header.clone() };
-                return finish(log, machine, Some(newest), group).map(Ok);
+                let intact = |slot: Slot, header: &Header| {
+                    IntactSlot::of(header.clone(), &machine.state, store.layout(group, slot))
+                };
+                slots.set(*slot, Content::Intact(intact(*slot, header)));
+                // The checkpoint thread verifies the older slot. The log need not connect it to a
+                // snapshot from another node.
+                if let Some((slot, older)) = candidates.get(nth.saturating_add(1))
+                    && !header.received
+                    && next_index(older) >= state.first_index()
+                {
+                    let older = IntactSlot { period: None, ..intact(*slot, older) };
+                    slots.set(*slot, Content::Intact(older));
+                } else if state.purged.is_some() && !header.received {
+                    tracing::warn!(%group, slot = %slot.other(), "a checkpoint is missing or unusable; rewriting it");
+                }
+                return finish(log, machine, slots, group).map(Ok);
             }
             Err(error) => {
+                slots.read_errors += u64::from(!matches!(error, Unusable::TooOld { .. }));
                 tracing::error!(%group, %slot, sequence = header.sequence, reason = %error, "a checkpoint is not used");
             }
         }
@@ -100,7 +116,7 @@ pub(crate) fn load(
         tracing::error!(%group, "no checkpoint can be read; the state is rebuilt from the log");
     }
 
-    finish(log, Machine::default(), None, group).map(Ok)
+    finish(log, Machine::default(), slots, group).map(Ok)
 }
 
 /// Checks that the log reaches every checkpoint made from it. Otherwise it has lost acknowledged
@@ -125,7 +141,7 @@ fn load_slot(
 ) -> Result<Machine, Unusable> {
     let mut sink = StateSink::default();
     let header = store.read_slot(group, slot, &mut sink)?;
-    let next = header.applied.map_or(0, |applied| applied.index.saturating_add(1));
+    let next = next_index(&header);
     if next < log.first_index() {
         return Err(Unusable::TooOld { next, first: log.first_index() });
     }
@@ -134,15 +150,19 @@ fn load_slot(
     Ok(Machine { state, applied: header.applied, membership })
 }
 
+/// Returns the index of the first entry that a checkpoint does not include.
+fn next_index(header: &Header) -> u64 {
+    header.applied.map_or(0, |applied| applied.index.saturating_add(1))
+}
+
 fn finish(
     log: &LogStore,
     machine: Machine,
-    newest: Option<Checkpoint>,
+    mut slots: SlotTable,
     group: &GroupName,
 ) -> Result<Loaded, OpenError> {
     let time = continue_from(log, &machine, group)?;
-    // The other slot was not read, so it stays unknown.
-    let slots = SlotTable::loaded(newest, &machine.state);
+    slots.level = machine.state.feature_level();
     Ok(Loaded { machine, slots, time })
 }
 

@@ -12,16 +12,20 @@
 //!
 //! A slot becomes unknown when it is opened for writing, and intact once its header is durable. An
 //! error, a panic or an abandoned snapshot therefore leaves it unknown without any cleanup.
+//!
+//! `layout.rs` chooses the database that a slot is written to, and `repair.rs` decides when a slot
+//! is rewritten although the state has not changed.
 
 pub(crate) mod incoming;
+pub(crate) mod layout;
+mod repair;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ratequeue_limiter::{Extent, Record, RecordKey, State};
-use ratequeue_storage::caps::STATE_BYTES_FACTOR;
 use ratequeue_storage::{
-    GroupName, Header, Slot, SlotWriter, StateError, StateStore, checkpoint_bytes,
+    GroupName, Header, Layout, LogStore, Slot, SlotWriter, StateError, StateStore, checkpoint_bytes,
 };
 
 use crate::checkpoint::error::CheckpointError;
@@ -39,7 +43,7 @@ pub(crate) struct Slots {
     writing: AtomicBool,
     /// The highest feature level that this node supports.
     level_max: u32,
-    /// Every group on this node has other replicas, so a corrupt shared store may be replaced.
+    /// Every group on this node has other replicas, so a corrupt shared database may be replaced.
     is_replaceable: bool,
 }
 
@@ -78,9 +82,19 @@ struct OpenSlot {
     writer: SlotWriter,
     slot: Slot,
     sequence: u64,
-    /// The store's replacement count when the slot was opened.
+    layout: Layout,
+    /// The shared database's replacement count when the slot was opened.
     replaced: u64,
     guard: SlotWriteGuard,
+}
+
+/// The record bytes of a checkpoint.
+#[derive(Debug, Clone, Copy, Default)]
+struct Size {
+    /// All records.
+    full: u64,
+    /// The records that an incremental checkpoint writes.
+    changed: u64,
 }
 
 impl Slots {
@@ -95,19 +109,15 @@ impl Slots {
         Arc::new(Self { store, group, table, writing, level_max, is_replaceable })
     }
 
-    /// Locks the slot table, and resets it if either group has replaced the store.
+    /// Locks the slot table, and updates it if either group has replaced the shared database.
     fn table(&self) -> MutexGuard<'_, SlotTable> {
         let mut table = self.table.lock();
         let replaced = self.store.replaced();
         if table.replaced != replaced {
-            *table = SlotTable { replaced, pins: table.pins, ..SlotTable::default() };
+            table.replaced = replaced;
+            table.forget_shared();
         }
         table
-    }
-
-    /// Returns true if the store was replaced and has no new checkpoint yet.
-    pub fn is_lost(&self) -> bool {
-        self.store.replaced() > 0 && self.newest().is_none()
     }
 
     pub fn newest(&self) -> Option<Checkpoint> {
@@ -126,7 +136,17 @@ impl Slots {
         table
             .newest()
             .and_then(|(slot, _)| table.whole(slot.other()))
+            // An unreadable one may be the later of the two.
+            .filter(|whole| !whole.is_unreadable)
             .map(|whole| whole.header.clone())
+    }
+
+    /// Returns true if the spare slot is older than the newest, or its next write must be a full one.
+    pub fn is_spare_behind(&self) -> bool {
+        let table = self.table();
+        let applied = |slot: Slot| table.whole(slot).map(|whole| whole.header.applied);
+        let spare = table.spare();
+        table.plan(spare) == Extent::Full || applied(spare) != applied(spare.other())
     }
 
     /// Returns the record bytes that the disk reserve must cover: the larger of the next
@@ -139,20 +159,17 @@ impl Slots {
         written.into_iter().fold(grown, u64::max)
     }
 
-    /// Returns the bytes of the checkpoint file that are unused, or will be once the slots that
-    /// need a full write are cleared.
+    /// Returns the bytes on disk that a write to either slot can reuse, and those that clearing the
+    /// slots that need a full write frees.
     pub fn unused_bytes(&self) -> u64 {
-        let unused = self.store.unused_bytes();
+        let [zero, one] = Slot::ALL
+            .map(|slot| self.store.space(&self.group, slot, self.store.layout(&self.group, slot)));
         let table = self.table();
-        let emptied = Slot::ALL.into_iter().filter(|slot| table.plan(*slot) == Extent::Full);
-        let emptied = emptied.map(|slot| self.emptied_bytes(slot));
-        emptied.fold(unused, u64::saturating_add)
-    }
-
-    /// Returns the bytes of the file that clearing this slot frees.
-    fn emptied_bytes(&self, slot: Slot) -> u64 {
-        let bytes = self.store.slot_bytes(&self.group, slot).unwrap_or_default();
-        bytes.saturating_mul(STATE_BYTES_FACTOR)
+        let emptied = Slot::ALL.into_iter().zip([zero, one]);
+        let emptied = emptied.filter(|(slot, _)| table.plan(*slot) == Extent::Full);
+        emptied
+            .map(|(_, space)| space.emptied)
+            .fold(zero.unused.min(one.unused), u64::saturating_add)
     }
 
     pub fn pin_newest(self: &Arc<Self>) -> Option<Pin> {
@@ -184,23 +201,18 @@ impl Slots {
         &self.group
     }
 
-    /// Opens the spare slot for writing about `bytes`. `extent` defaults to what the next
-    /// checkpoint needs.
+    /// Opens the spare slot for a checkpoint of this size, or without one for a snapshot.
     ///
     /// # Errors
     /// [`CheckpointError::NoSpace`] if the write would take space that the log needs. The slot is
     /// then unchanged.
-    fn open(
-        self: &Arc<Self>,
-        extent: Option<Extent>,
-        bytes: u64,
-    ) -> Result<(OpenSlot, Extent), CheckpointError> {
-        match self.try_open(extent, bytes) {
+    fn open(self: &Arc<Self>, size: Option<Size>) -> Result<(OpenSlot, Extent), CheckpointError> {
+        match self.try_open(size) {
             Err(CheckpointError::State(StateError::Damaged { generation, detail }))
                 if self.is_replaceable =>
             {
                 self.store.move_aside(generation, &detail)?;
-                self.try_open(extent, bytes)
+                self.try_open(size)
             }
             opened => opened,
         }
@@ -208,27 +220,35 @@ impl Slots {
 
     fn try_open(
         self: &Arc<Self>,
-        extent: Option<Extent>,
-        bytes: u64,
+        size: Option<Size>,
     ) -> Result<(OpenSlot, Extent), CheckpointError> {
         if self.writing.swap(true, Ordering::SeqCst) {
             return Err(CheckpointError::Busy);
         }
         let guard = SlotWriteGuard(Arc::clone(self));
-        let (free, unused) = (self.store.free_bytes(), self.store.unused_bytes());
+        let free = self.store.free_bytes().ok();
 
-        let (slot, sequence, extent, replaced) = {
+        let (slot, sequence, layout, extent, replaced) = {
             let mut table = self.table();
             let slot = table.spare();
             if table.is_pinned(slot) {
                 return Err(CheckpointError::Busy);
             }
 
-            let extent = extent.unwrap_or_else(|| table.plan(slot));
-            let emptied = if extent == Extent::Full { self.emptied_bytes(slot) } else { 0 };
-            let needed = checkpoint_bytes(bytes, unused.saturating_add(emptied));
+            let Size { full, changed } = size.unwrap_or_default();
+            // A snapshot's size is not known in advance.
+            let likely = full.max(table.newest().map_or(0, |(_, newest)| newest.bytes));
+            let layout = self.layout_for(&table, slot, size.map_or(likely, |_| full), free);
+            let has_base =
+                size.is_some() && table.whole(slot).is_some_and(|old| old.layout == layout);
+            let extent = if has_base { table.plan(slot) } else { Extent::Full };
+            let space = self.store.space(&self.group, slot, layout);
+            let needed = match extent {
+                Extent::Full => checkpoint_bytes(full, space.unused.saturating_add(space.emptied)),
+                Extent::Since(_) => checkpoint_bytes(changed, space.unused),
+            };
             // If free space cannot be read, the write is attempted.
-            if let Ok(free) = free
+            if let Some(free) = free
                 && free < needed
             {
                 return Err(CheckpointError::NoSpace { free, needed });
@@ -238,17 +258,16 @@ impl Slots {
                 table.newest().is_none_or(|(newest, _)| newest != slot),
                 "the newest checkpoint must not be overwritten"
             );
-            let sequence =
-                table.newest().map_or(0, |(_, newest)| newest.header.sequence).saturating_add(1);
+            let sequence = table.next_sequence();
             table.set(slot, Content::Unknown);
-            (slot, sequence, extent, table.replaced)
+            (slot, sequence, layout, extent, table.replaced)
         };
 
         let writer = match extent {
-            Extent::Full => self.store.begin_empty(&self.group, slot)?,
+            Extent::Full => self.store.begin_empty(&self.group, slot, layout)?,
             Extent::Since(_) => self.store.begin(&self.group, slot)?,
         };
-        Ok((OpenSlot { writer, slot, sequence, replaced, guard }, extent))
+        Ok((OpenSlot { writer, slot, sequence, layout, replaced, guard }, extent))
     }
 
     /// Writes a checkpoint of the current state to the spare slot. Blocks, but locks the state only
@@ -259,15 +278,18 @@ impl Slots {
     pub fn checkpoint(
         self: &Arc<Self>,
         replica: &Replica,
+        log: &LogStore,
         records_max: usize,
         stop: &AtomicBool,
     ) -> Result<Header, CheckpointError> {
-        let bytes = {
-            let (machine, table) = (replica.machine.read(), self.table());
-            table.bytes_to_write(table.spare(), &machine.state)
+        let size = {
+            let (machine, mut table) = (replica.machine.read(), self.table());
+            table.level = table.level.max(machine.state.feature_level());
+            let changed = table.bytes_to_write(table.spare(), &machine.state);
+            Size { full: stored_bytes(&machine.state), changed }
         };
-        let (slot, extent) = self.open(None, bytes)?;
-        let made = self.write(slot, extent, replica, records_max, stop);
+        let (slot, extent) = self.open(Some(size))?;
+        let made = self.write(slot, extent, replica, log, records_max, stop);
         if made.is_err() {
             replica.machine.write().state.abandon();
         }
@@ -279,6 +301,7 @@ impl Slots {
         mut open: OpenSlot,
         extent: Extent,
         replica: &Replica,
+        log: &LogStore,
         records_max: usize,
         stop: &AtomicBool,
     ) -> Result<Header, CheckpointError> {
@@ -310,17 +333,29 @@ impl Slots {
             }
         }
 
-        let sequence = open.sequence;
+        // A restart rejects a log that ends before a checkpoint made from it, and an entry can be
+        // applied before it is synced. Right after a snapshot, the log is still behind the state.
+        let received = log.state().last < applied;
+        log.sync()?;
+
+        let (sequence, layout) = (open.sequence, open.layout);
         let header = Header {
             applied,
             membership,
             records: cut.records,
             digest: cut.digest,
             sequence,
-            received: false,
+            received,
         };
-        let period = Some(cut.generation);
-        open.finish(IntactSlot { header: header.clone(), time, bytes, period })?;
+        let (period, is_unreadable) = (Some(cut.generation), false);
+        open.finish(IntactSlot {
+            header: header.clone(),
+            time,
+            bytes,
+            period,
+            layout,
+            is_unreadable,
+        })?;
         Ok(header)
     }
 }
@@ -334,8 +369,8 @@ impl OpenSlot {
         );
         self.writer.commit(&whole.header)?;
         let mut table = self.guard.0.table();
-        if table.replaced != self.replaced {
-            // The other group has replaced the store, so the written data is gone.
+        if self.layout == Layout::Shared && table.replaced != self.replaced {
+            // The other group has replaced the database, so the written data is gone.
             return Err(StateError::Gone);
         }
         table.set(self.slot, Content::Intact(whole));

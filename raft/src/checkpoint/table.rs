@@ -2,7 +2,7 @@
 
 use ratequeue_codec::ENVELOPE_BYTES;
 use ratequeue_limiter::{CheckpointGeneration, Extent, LogTime, State};
-use ratequeue_storage::{Header, Slot, keys};
+use ratequeue_storage::{Header, Layout, Slot, keys};
 
 /// An intact slot and its header.
 #[derive(Debug, Clone)]
@@ -30,13 +30,17 @@ pub(crate) struct IntactSlot {
     pub bytes: u64,
     /// The period that began at the cut, or `None` if the current state does not descend from it.
     pub period: Option<CheckpointGeneration>,
+    pub layout: Layout,
+    /// A read has failed. The slot stays listed until it is rewritten, because openraft must always
+    /// find a snapshot.
+    pub is_unreadable: bool,
 }
 
 impl IntactSlot {
     /// Describes a slot that holds the current state.
-    pub fn of(header: Header, state: &State) -> Self {
+    pub fn of(header: Header, state: &State, layout: Layout) -> Self {
         let (bytes, period) = (stored_bytes(state), Some(state.checkpoint_generation()));
-        Self { header, time: state.now(), bytes, period }
+        Self { header, time: state.now(), bytes, period, layout, is_unreadable: false }
     }
 
     pub fn at(&self, slot: Slot) -> Checkpoint {
@@ -56,8 +60,12 @@ pub(crate) struct SlotTable {
     pub(super) contents: [Content; 2],
     /// Readers per slot.
     pub(super) pins: [u32; 2],
-    /// The store's replacement count for which this table is valid.
+    /// The shared database's replacement count for which this table is valid.
     pub(super) replaced: u64,
+    /// The highest feature level that the group's state was seen to have.
+    pub(super) level: u32,
+    /// The number of checkpoints that have failed a read.
+    pub(super) read_errors: u64,
 }
 
 pub(super) fn index(slot: Slot) -> usize {
@@ -68,13 +76,13 @@ pub(super) fn index(slot: Slot) -> usize {
 }
 
 impl SlotTable {
-    /// Creates the table at startup, given the checkpoint that was loaded.
-    pub fn loaded(newest: Option<Checkpoint>, state: &State) -> Self {
-        let mut table = Self::default();
-        if let Some(Checkpoint { slot, header }) = newest {
-            table.set(slot, Content::Intact(IntactSlot::of(header, state)));
+    /// Forgets the slots in the shared database, after it was replaced.
+    pub(super) fn forget_shared(&mut self) {
+        for content in &mut self.contents {
+            if matches!(content, Content::Intact(whole) if whole.layout == Layout::Shared) {
+                *content = Content::Unknown;
+            }
         }
-        table
     }
 
     pub(super) fn whole(&self, slot: Slot) -> Option<&IntactSlot> {
@@ -94,9 +102,15 @@ impl SlotTable {
         Slot::ALL.into_iter().filter_map(|slot| Some((slot, self.whole(slot)?)))
     }
 
-    /// Returns the checkpoint that a restart would load.
+    /// Returns the checkpoint that a restart would load. An unreadable one ranks last, so it is the
+    /// next to be overwritten unless the other slot is unknown.
     pub(super) fn newest(&self) -> Option<(Slot, &IntactSlot)> {
-        self.intact_slots().max_by_key(|(_, whole)| whole.header.sequence)
+        self.intact_slots().max_by_key(|(_, whole)| (!whole.is_unreadable, whole.header.sequence))
+    }
+
+    pub(super) fn next_sequence(&self) -> u64 {
+        let last = self.intact_slots().map(|(_, whole)| whole.header.sequence).max();
+        last.unwrap_or_default().saturating_add(1)
     }
 
     /// Returns the slot for the next checkpoint.
@@ -106,7 +120,8 @@ impl SlotTable {
 
     /// Returns the extent that a checkpoint into this slot needs.
     pub(super) fn plan(&self, slot: Slot) -> Extent {
-        let period = self.whole(slot).and_then(|whole| whole.period);
+        let base = self.whole(slot).filter(|whole| !whole.is_unreadable);
+        let period = base.and_then(|whole| whole.period);
         period.map_or(Extent::Full, Extent::Since)
     }
 

@@ -88,15 +88,16 @@ impl Worker {
     }
 
     fn run(self, requests: &Receiver<CheckpointRequest>) {
-        let mut at: Option<Instant> = None;
+        self.slots.verify_older(&self.stop);
+        let mut at = self.needs_rewrite().then(Instant::now);
         let mut under_pressure = false;
 
         while !self.stop.load(Ordering::SeqCst) {
-            // Wake up periodically too: the other group may have replaced the store.
+            // Wake up periodically too: a slot may need a repair or a migration.
             let wait = at
                 .map_or(caps::CHECKPOINT_RETRY, |at| at.saturating_duration_since(Instant::now()));
             let wake = requests.recv_timeout(wait.min(caps::CHECKPOINT_RETRY));
-            let is_due = at.is_some_and(|at| at <= Instant::now()) || self.slots.is_lost();
+            let is_due = at.is_some_and(|at| at <= Instant::now()) || self.needs_rewrite();
 
             let asked = match wake {
                 Ok(CheckpointRequest::Dirty) => {
@@ -120,8 +121,13 @@ impl Worker {
             let deferred = result.as_ref().is_err_and(CheckpointError::is_deferred);
             if deferred {
                 at = Some(Instant::now() + caps::CHECKPOINT_RETRY);
+            } else if result.is_ok() && self.needs_rewrite() {
+                at = Some(Instant::now());
             }
             if let Some(answer) = asked {
+                // A deferred rewrite of an unchanged state is no failure for the requester.
+                let result =
+                    result.or_else(|error| self.current().filter(|_| deferred).ok_or(error));
                 // The requester may be gone.
                 let skipped = |error: CheckpointError| {
                     let is_disk_full = error.is_disk_full();
@@ -132,24 +138,33 @@ impl Worker {
         }
     }
 
+    fn needs_rewrite(&self) -> bool {
+        self.slots.needs_rewrite(&self.replica, &self.log)
+    }
+
+    /// Returns the newest checkpoint if it is readable and holds the current state.
+    fn current(&self) -> Option<Header> {
+        let newest = self.slots.newest_intact().filter(|newest| !newest.is_unreadable)?;
+        let machine = self.replica.machine.read();
+        (newest.header.applied == machine.applied).then(|| {
+            self.replica.checkpoints.reset();
+            newest.header
+        })
+    }
+
     /// Writes one checkpoint. Errors fail the group unless deferred or caused by shutdown. An
-    /// unchanged state is written again only `under_pressure`, and only if that lets more log be purged.
+    /// unchanged state is written again only if a slot needs it, or `under_pressure` if that lets
+    /// more log be purged or shrinks the reserve.
     fn checkpoint(&self, under_pressure: bool) -> Result<Header, CheckpointError> {
         let group = &self.replica.group;
-        if let Some(newest) = self.slots.newest() {
-            let machine = self.replica.machine.read();
-            let is_last = newest.header.applied == machine.applied;
-            let keeps_back =
-                || self.slots.older().is_none_or(|older| older.applied != newest.header.applied);
-            if is_last && !(under_pressure && keeps_back()) {
-                self.replica.checkpoints.reset();
-                return Ok(newest.header);
-            }
+        let is_forced = self.needs_rewrite() || (under_pressure && self.slots.is_spare_behind());
+        if !is_forced && let Some(current) = self.current() {
+            return Ok(current);
         }
 
         let begun = Instant::now();
         let records_max = ratequeue_limiter::caps::DRAIN_RECORDS_MAX;
-        let made = self.slots.checkpoint(&self.replica, records_max, &self.stop);
+        let made = self.slots.checkpoint(&self.replica, &self.log, records_max, &self.stop);
         match &made {
             Ok(header) => {
                 tracing::info!(

@@ -58,12 +58,7 @@ fn read_page(slots: &Arc<Slots>, asked: PageRequest) -> Result<Page, SnapshotErr
     let found = &pin.checkpoint;
     let sequence = found.header.sequence;
 
-    let page = slots.store().page(
-        slots.group(),
-        found.slot,
-        asked.after,
-        caps::SNAPSHOT_CHUNK_RECORDS_MAX,
-    );
+    let page = slots.page(found, asked.after);
 
     // Records that do not fit into the frame go into the next page.
     let mut chunks = snapshot::chunked(page?).into_iter();

@@ -196,18 +196,10 @@ pub(crate) fn read_frames(
 
     let header = encode_header(slots.group(), &checkpoint.header)?;
     send(&SnapshotFrame::Begin { vote, header })?;
-    let (mut after, mut chunks) = (None, 0_u64);
+    let mut chunks = 0_u64;
 
-    loop {
-        let page = slots.store().page(
-            slots.group(),
-            checkpoint.slot,
-            after,
-            caps::SNAPSHOT_CHUNK_RECORDS_MAX,
-        );
+    for page in slots.pages(checkpoint) {
         let records = page?;
-        let Some(last) = records.last() else { break };
-        after = Some((last.kind, last.id));
         for records in chunked(records) {
             send(&SnapshotFrame::Chunk { number: chunks, records })?;
             chunks = chunks.saturating_add(1);

@@ -34,8 +34,11 @@ impl Group {
     /// [`BackupError`]. The call may be retried on any node.
     pub async fn copy(&self) -> Result<BoxStream<'static, Bytes>, BackupError> {
         self.read_barrier().await?;
-        self.inner.replica.checkpoints.request_with_retries().await?;
-        let pin = self.inner.slots.pin_newest().ok_or_else(CheckpointSkipped::gone)?;
+        let made = self.inner.replica.checkpoints.request_with_retries().await?;
+        // If that checkpoint has failed a read since, the newest usable one is too old.
+        let pin = self.inner.slots.pin_newest();
+        let pin = pin.filter(|pin| pin.checkpoint.header.applied >= made.applied);
+        let pin = pin.ok_or_else(CheckpointSkipped::unreadable)?;
 
         let (frames, taken) = mpsc::channel(caps::SNAPSHOT_CHUNKS_WAITING_MAX);
         let group = self.name().to_owned();

@@ -191,6 +191,7 @@ impl Group {
             bytes: newest.bytes,
             age: Duration::from_micros(self.inner.replica.clock.now().since_us(newest.time)),
         });
+        status.checkpoint_read_errors = self.inner.slots.read_errors();
         status.log_bytes = self.inner.log.disk_bytes();
         status.replay_bytes = self.inner.replica.checkpoints.bytes();
         status

@@ -41,6 +41,6 @@ pub struct GroupOptions {
     /// If false, elections are disabled until [`Group::may_lead`](crate::Group::may_lead) is
     /// called.
     pub may_lead: bool,
-    /// Every group on this node has other replicas, so a corrupt shared store may be replaced.
+    /// Every group on this node has other replicas, so a corrupt shared database may be replaced.
     pub is_store_replaceable: bool,
 }

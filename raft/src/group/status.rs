@@ -96,6 +96,8 @@ pub struct GroupStatus {
     pub progress: BTreeMap<NodeId, Progress>,
     /// The newest checkpoint on this node.
     pub checkpoint: Option<CheckpointStatus>,
+    /// The number of checkpoints that have failed a read since the group was opened.
+    pub checkpoint_read_errors: u64,
     /// Bytes of this node's log on disk.
     pub log_bytes: u64,
     /// Approximate bytes of entries that a restart would replay.
@@ -147,6 +149,7 @@ impl GroupStatus {
             purged: metrics.purged.as_ref().map(|id| id.index),
             progress: progress.collect(),
             checkpoint: None,
+            checkpoint_read_errors: 0,
             log_bytes: 0,
             replay_bytes: 0,
         }

@@ -60,6 +60,11 @@ impl CheckpointSkipped {
         }
     }
 
+    pub(crate) fn unreadable() -> Self {
+        let why = "the checkpoint cannot be read and is being rewritten".to_owned();
+        Self { deferred: true, is_disk_full: false, why }
+    }
+
     fn too_many() -> Self {
         Self { deferred: true, is_disk_full: false, why: "too many checkpoint requests".to_owned() }
     }

@@ -47,14 +47,15 @@ async fn a_damaged_newest_slot_is_passed_over() {
     assert_eq!(found.iter().map(|(_, header)| header.sequence).collect::<Vec<_>>(), [3, 2]);
 
     let group = reopened_is_equal(dir.path(), digest).await;
-    assert_eq!(group.status().checkpoint.unwrap().sequence, 2);
-    // The damaged slot is written anew, and is whole again.
+    assert_eq!(group.status().checkpoint_read_errors, 1);
+    let is_rewritten = || group.status().checkpoint.filter(|made| made.sequence == 3);
+    eventually("the damaged slot is rewritten", is_rewritten).await;
     work(&group, 4).await;
     group.checkpoint().await.unwrap();
     let digest = group.digest().await.1;
     drop(group);
     let group = reopened_is_equal(dir.path(), digest).await;
-    assert_eq!(group.status().checkpoint.unwrap().sequence, 3);
+    assert_eq!(group.status().checkpoint.unwrap().sequence, 4);
 }
 
 #[tokio::test]
@@ -157,9 +158,11 @@ async fn slow_a_follower_recovers_from_any_checkpoint_corruption() {
         }
         eventually("purged", || cluster.group(victim).status().purged).await;
 
-        let file = cluster.dir(victim).join("state/db");
+        let slots = cluster.dir(victim).join("state/slots");
         cluster.kill(victim);
-        tokio::task::spawn_blocking(move || damage_file(&file, place, PLACES, way)).await.unwrap();
+        let files = ["test.0/db", "test.1/db"].map(|file| slots.join(file));
+        let damage = move || files.iter().for_each(|file| damage_file(file, place, PLACES, way));
+        tokio::task::spawn_blocking(damage).await.unwrap();
         cluster.open(victim).await;
         cluster.digests_are_equal().await;
         cluster.submit(put(&format!("after-{place}-{way}"), 1)).await.outcome.unwrap();

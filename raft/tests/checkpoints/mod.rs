@@ -2,6 +2,7 @@
 
 mod corruption;
 mod full_disk;
+mod migration;
 mod triggers;
 
 use std::path::Path;

@@ -8,7 +8,7 @@
 //!   points.rs       counts the steps of a procedure, then reruns it to crash at each
 //!   directory.rs    copies data directories and replays their logs
 //!   owner.rs        the identity and bootstrap files; the first start of a node
-//!   single_node.rs  a checkpoint and a purge
+//!   single_node.rs  a checkpoint, a purge and the migration of the slots
 //!   install.rs      a snapshot from the leader
 //! ```
 //!

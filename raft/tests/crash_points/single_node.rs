@@ -2,11 +2,13 @@
 //! purge by itself.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ratequeue_limiter::LeaseId;
 use ratequeue_raft::Group;
-use ratequeue_storage::{GroupName, LogStore, Slot, StateStore};
+use ratequeue_storage::{GroupName, Layout, LogStore, Slot, SpaceProbe, StateStore};
 use tempfile::TempDir;
 
 use crate::common::*;
@@ -64,7 +66,8 @@ fn check(before: &Path, dir: TempDir, ran: &Ran) {
         .collect();
     let acked_upto = acked.iter().map(|numbers| numbers[0]).max().unwrap_or_default();
     assert!(last >= acked_upto, "the log ends at {last}, and {acked_upto} was acknowledged");
-    assert!(ran.killed || acked.len() == LATE || ran.said("purged").next().is_some());
+    let has_ended = ["purged", "migrated"].iter().any(|word| ran.said(word).next().is_some());
+    assert!(ran.killed || acked.len() == LATE || has_ended);
 
     let after = run(async {
         let group = open_alone(dir.path()).await;
@@ -133,6 +136,52 @@ fn a_checkpoint() {
     let prepared = prepared();
     let calls = &["write", "fdatasync", "fsync", "rename", "unlink"];
     Procedure { test: "single_node::a_checkpoint", prepared: prepared.path(), calls }
+        .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
+}
+
+/// Rewrites both slots into the shared database, as an earlier release leaves them.
+fn share_slots(dir: &Path) {
+    let (store, group) = (open_store(dir), GroupName::new("test").unwrap());
+    for slot in Slot::ALL {
+        let header = store.header(&group, slot).unwrap();
+        let records = store.page(&group, slot, None, usize::MAX).unwrap();
+        let mut writer = store.begin_empty(&group, slot, Layout::Shared).unwrap();
+        for record in records {
+            writer.put(record.kind, record.id, &record.value).unwrap();
+        }
+        writer.commit(&header).unwrap();
+    }
+    store.close();
+}
+
+#[test]
+fn a_migration() {
+    if let Some(dir) = child_folder() {
+        return run(async {
+            // The migration starts as soon as the group has space for it.
+            let has_space = Arc::new(AtomicBool::new(false));
+            let probed = Arc::clone(&has_space);
+            let space = SpaceProbe::new(move |_| {
+                Ok(if probed.load(Ordering::SeqCst) { u64::MAX } else { 60 * 1024 * 1024 })
+            });
+            let group = open_alone_with(&dir, &Opening { space, ..Opening::default() }).await;
+            group.read_barrier_local().await.unwrap();
+            begin();
+            has_space.store(true, Ordering::SeqCst);
+            // The thread finishes the second slot before it responds to a third request.
+            for _ in 0..3 {
+                group.checkpoint().await.unwrap();
+            }
+            assert_eq!(std::fs::read_dir(dir.join("state")).unwrap().count(), 1);
+            say("migrated both");
+            end()
+        });
+    }
+
+    let prepared = prepared();
+    share_slots(prepared.path());
+    let calls = &["write", "fdatasync", "fsync", "unlink"];
+    Procedure { test: "single_node::a_migration", prepared: prepared.path(), calls }
         .kill_everywhere(|dir, ran| check(prepared.path(), dir, ran));
 }
 

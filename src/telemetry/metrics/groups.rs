@@ -49,6 +49,7 @@ fn expose_log(out: &mut Exposition, of: &[&str], status: &GroupStatus, uptime: D
     out.count(&table::CHECKPOINT_INDEX, of, index);
     out.set(&table::CHECKPOINT_AGE, of, age.as_secs_f64());
     out.count(&table::CHECKPOINT_SIZE, of, bytes);
+    out.count(&table::CHECKPOINT_READ_ERRORS, of, status.checkpoint_read_errors);
 }
 
 fn expose_measures(out: &mut Exposition, of: &[&str], group: &Group) {

@@ -153,6 +153,8 @@ table! {
         "Age of the newest checkpoint in log time, or the time since startup before the first. An idle group makes no checkpoints.";
     CHECKPOINT_SIZE: Gauge "ratequeue_checkpoint_size_bytes", "bytes", ["group"],
         "Size of the records in the newest checkpoint.";
+    CHECKPOINT_READ_ERRORS: Counter "ratequeue_checkpoint_read_errors_total", "checkpoints", ["group"],
+        "Checkpoints that failed a read. The node rewrites them; check its disk.";
     DISK_FREE: Gauge "ratequeue_disk_free_bytes", "bytes", ["group"],
         "Free space on the file system of the log.";
     DISK_RESERVE: Gauge "ratequeue_disk_reserve_bytes", "bytes", ["group"],

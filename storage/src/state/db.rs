@@ -45,7 +45,7 @@ impl Db {
 
         // Opening creates files and may truncate sled's log. Both must be durable before any write.
         db.sync()?;
-        sync_parent(dir).map_err(|error| io_error("syncing the data directory", &error))?;
+        sync_parent(dir).map_err(|error| io_error("syncing the parent directory", &error))?;
         Ok(db)
     }
 
@@ -60,8 +60,9 @@ impl Db {
         if exists { self.tree(name).map(Some) } else { Ok(None) }
     }
 
-    pub(super) fn was_recovered(&self) -> bool {
-        self.sled.as_ref().is_some_and(|sled| sled.was_recovered())
+    pub(super) fn tree_names(&self) -> Vec<String> {
+        let names = self.sled.iter().flat_map(sled::Db::tree_names);
+        names.map(|name| String::from_utf8_lossy(&name).into_owned()).collect()
     }
 
     /// Makes all writes durable.

@@ -1,14 +1,16 @@
 //! The checkpoint store, which spares a restart from replaying the whole log.
 //!
 //! ```text
-//!  group "eu-west-1"        slot 0: intact, sequence 7       tree eu-west-1/0
-//!                           slot 1: being written            tree eu-west-1/1
+//!  group "eu"        slot 0: intact, sequence 7       state/slots/eu.0/
+//!                    slot 1: being written            state/slots/eu.1/
 //! ```
 //!
 //! sled holds the records but is not trusted: it silently drops everything after a corrupt byte,
 //! and its `flush` is not durable. Therefore:
 //!
 //! - A group has two slots that are written alternately, so one is always intact.
+//! - Each slot has its own database, so corruption of one leaves the other usable. `layout.rs`
+//!   describes the shared database of earlier releases, and the migration from it.
 //! - A write starts by durably removing the slot's [`Header`], and ends by writing the new one in
 //!   the last batch. A slot without a header is invalid, and is cleared before its next use.
 //! - The writer counts the records, and rejects a header with another count.
@@ -16,16 +18,19 @@
 //!   fsync fails the store. After any other error, such as a full disk, sled rejects everything and
 //!   is reopened.
 //! - A slot is used only after its record count and digest were verified against its header.
-//! - A corrupt store is quarantined, never deleted.
+//! - A database that does not open is quarantined, not deleted.
 
+mod database;
 mod db;
+mod layout;
 mod read;
 mod slot;
 mod store;
 mod writer;
 
+pub use self::layout::Layout;
 pub use self::slot::{Header, Record, RecordKey, RecordSink, Slot};
-pub use self::store::{Opened, StateOptions, StateStore};
+pub use self::store::{Opened, SlotSpace, StateOptions, StateStore};
 pub use self::writer::SlotWriter;
 
 use std::io;
@@ -98,10 +103,10 @@ pub enum StateError {
     /// sled failed.
     #[error("checkpoint: sled: {0}")]
     Sled(String),
-    /// The slot cannot even be cleared, although the disk has space.
+    /// A slot of the shared database cannot even be cleared, although the disk has space.
     #[error("checkpoint: damaged: {detail}")]
     Damaged {
-        /// The store's generation, for [`StateStore::move_aside`].
+        /// The database's generation, for [`StateStore::move_aside`].
         generation: u64,
         /// The error from sled.
         detail: String,

@@ -71,16 +71,19 @@ impl StateStore {
             Ok((header, bytes))
         })?;
 
-        let name = keys::tree_name(group, slot);
-        let other =
-            self.header(group, slot.other()).is_ok().then(|| keys::tree_name(group, slot.other()));
-        let (writing, mut whole) = (self.inner.writing.lock(), self.inner.whole.lock());
-        if !writing.contains(&name) {
-            whole.insert(name, bytes);
-        }
         // Assume that the unread slot has the same size.
-        if let Some(other) = other.filter(|other| !writing.contains(other)) {
-            whole.entry(other).or_insert(bytes);
+        let has_other = self.header(group, slot.other()).is_ok();
+        let writing = self.inner.writing.lock();
+        for sized in Slot::ALL.into_iter().filter(|sized| *sized == slot || has_other) {
+            let id = (group.clone(), sized);
+            if !writing.contains(&id) {
+                let database = self.inner.databases.of(&id);
+                let mut whole = database.whole.lock();
+                let known = whole.entry(keys::tree_name(group, sized)).or_insert(bytes);
+                if sized == slot {
+                    *known = bytes;
+                }
+            }
         }
         Ok(header)
     }
@@ -128,14 +131,13 @@ impl StateStore {
         slot: Slot,
         read: impl FnOnce(&sled::Tree) -> Result<T, SlotError>,
     ) -> Result<T, SlotError> {
-        let current = self.inner.current.read();
-        let db = current.db.as_ref().ok_or_else(|| SlotError::Sled("closed".to_string()))?;
-        let tree = db.existing_tree(&keys::tree_name(group, slot)).map_err(sled_error)?;
-        read(&tree.ok_or(SlotError::Empty)?)
+        let database = self.inner.databases.of(&(group.clone(), slot));
+        let read = database.with_tree(&keys::tree_name(group, slot), read).map_err(sled_error)?;
+        read.unwrap_or(Err(SlotError::Empty))
     }
 }
 
-fn read_header(tree: &sled::Tree) -> Result<Header, SlotError> {
+pub(super) fn read_header(tree: &sled::Tree) -> Result<Header, SlotError> {
     let value = guarded(|| tree.get(keys::checkpoint_key())).map_err(sled_error)?;
     let value = value.ok_or(SlotError::Empty)?;
     codec::decode(schema::CHECKPOINT, &value).map_err(|error| SlotError::Value {

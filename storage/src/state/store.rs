@@ -1,23 +1,24 @@
 //! [`StateStore`]: the slots of all groups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
-use std::fs;
+use std::fs::{File, TryLockError};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 use super::StateError;
-use super::db::{Db, FILE_DB, io_error};
+use super::db::io_error;
+use super::layout::{Databases, Layout, SlotId};
 use super::slot::Slot;
 use super::writer::{Base, SlotWriter};
 use crate::caps;
-use crate::file::sync_parent;
+use crate::file::{FILE_MODE, create_dir_durable};
 use crate::group::GroupName;
 use crate::keys;
 use crate::space::SpaceProbe;
@@ -25,7 +26,7 @@ use crate::space::SpaceProbe;
 /// Store tuning. Only tests change the defaults.
 #[derive(Debug, Clone)]
 pub struct StateOptions {
-    /// sled's page cache, in bytes.
+    /// sled's page cache for all slots together, in bytes.
     pub cache_bytes: u64,
     /// Delay after each batch of a writer.
     pub pause: Duration,
@@ -46,10 +47,19 @@ impl Default for StateOptions {
 /// The result of opening the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opened {
-    /// True if an existing store was opened. Its slots are verified only when they are read.
+    /// True if an existing database was opened. Its slots are verified only when they are read.
     pub recovered: bool,
-    /// The new path of a corrupt store that was quarantined.
+    /// The new path of a corrupt database that was quarantined.
     pub moved_aside: Option<PathBuf>,
+}
+
+/// Estimates of the disk space that a write to a slot can reuse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SlotSpace {
+    /// Unused bytes in the slot's database. sled never returns them to the file system.
+    pub unused: u64,
+    /// Further bytes that a full write frees.
+    pub emptied: u64,
 }
 
 /// The checkpoints of all groups. Clones share the store.
@@ -61,128 +71,81 @@ pub struct StateStore {
 pub(super) struct Inner {
     pub(super) dir: PathBuf,
     pub(super) options: StateOptions,
-    /// Shared by all users of sled, and locked exclusively to sync, replace or close it.
-    pub(super) current: RwLock<Current>,
-    /// Trees that are being written.
-    pub(super) writing: Mutex<BTreeSet<String>>,
-    /// The record bytes, including keys, of each tree that is known to be intact.
-    pub(super) whole: Mutex<BTreeMap<String, u64>>,
-    /// A write has failed, so sled must be reopened.
-    pub(super) broken: AtomicBool,
-    /// The number of times that the store was replaced.
+    pub(super) databases: Databases,
+    /// Slots that are being written.
+    pub(super) writing: Mutex<BTreeSet<SlotId>>,
+    /// The number of times that the shared database was replaced.
     replaced: AtomicU64,
-}
-
-pub(super) struct Current {
-    /// `None` once closed.
-    pub(super) db: Option<Db>,
-    /// Incremented whenever sled is reopened, to invalidate earlier writers.
-    pub(super) generation: u64,
-    /// The first failed fsync.
-    pub(super) failed: Option<String>,
-}
-
-impl Current {
-    pub(super) fn usable(&self, generation: u64) -> Result<&Db, StateError> {
-        match (&self.failed, &self.db) {
-            (Some(failed), _) => Err(StateError::Failed(failed.clone())),
-            (None, Some(db)) if self.generation == generation => Ok(db),
-            (None, _) => Err(StateError::Gone),
-        }
-    }
-
-    /// Syncs everything. A failed fsync is permanent, because data may be lost and a second fsync
-    /// would not report it.
-    pub(super) fn sync(&mut self, generation: u64) -> Result<(), StateError> {
-        self.usable(generation)?;
-        let Some(db) = self.db.as_mut() else { return Err(StateError::Gone) };
-        db.flush()?;
-        db.sync_files().map_err(|error| {
-            if matches!(error, StateError::NoDescriptors { .. }) {
-                // The file could not be opened, so no fsync has failed.
-                return error;
-            }
-            self.failed = Some(error.to_string());
-            StateError::Failed(error.to_string())
-        })
-    }
-}
-
-impl Inner {
-    /// Returns the disk usage of sled's file.
-    pub(super) fn disk_bytes(&self) -> u64 {
-        let file = fs::metadata(self.dir.join(FILE_DB));
-        // `st_blocks` is in 512-byte units on every file system.
-        file.map_or(0, |file| file.blocks().saturating_mul(512))
-    }
-
-    /// Reopens sled after a failed write. Concurrent readers and writers must start over.
-    fn reopen_if_broken(&self) -> Result<(), StateError> {
-        if !self.broken.load(Ordering::SeqCst) {
-            return Ok(());
-        }
-        let mut current = self.current.write();
-        if let Some(failed) = &current.failed {
-            return Err(StateError::Failed(failed.clone()));
-        }
-        current.generation = current.generation.saturating_add(1);
-        current.db = None;
-        current.db = Some(Db::open(&self.dir, self.options.cache_bytes)?);
-        self.broken.store(false, Ordering::SeqCst);
-        tracing::info!("reopened the checkpoint store after a failed write");
-        Ok(())
-    }
+    /// `None` once closed. It must be the last field, so that it outlives the databases.
+    lock: Mutex<Option<File>>,
 }
 
 impl StateStore {
-    /// Opens the checkpoints in `dir`. A store that sled cannot open is quarantined and replaced
-    /// with an empty one, since the state can be rebuilt from the log or another node.
+    /// Opens the checkpoints in `dir`. A database that sled cannot open is quarantined, since the
+    /// state can be rebuilt from the other slot, the log or another node.
     ///
     /// # Errors
-    /// If no new store can be created either, as without space or permission.
+    /// If the store is in use, or on I/O errors other than corruption.
     pub fn open(
         dir: impl AsRef<Path>,
         options: StateOptions,
     ) -> Result<(Self, Opened), StateError> {
         let dir = dir.as_ref().to_path_buf();
-        let (db, moved_aside) = match Db::open(&dir, options.cache_bytes) {
-            Ok(db) => (db, None),
-            Err(error) if is_damage(&error) => {
-                let aside = rename_aside(&dir, &error.to_string())?;
-                (Db::open(&dir, options.cache_bytes)?, Some(aside))
-            }
-            Err(error) => return Err(error),
-        };
+        let lock = lock(&dir.join(keys::DIR_SLOTS)).map_err(|error| io_error("locking", &error))?;
+        let databases = Databases::new(&dir, options.cache_bytes);
+        let moved_aside = databases.load(data_dir(&dir))?;
+        let recovered = databases.all().iter().any(|database| database.current.read().db.is_some());
 
-        let opened = Opened { recovered: db.was_recovered(), moved_aside };
         let inner = Inner {
             dir,
             options,
-            current: RwLock::new(Current { db: Some(db), generation: 0, failed: None }),
-            writing: Mutex::new(BTreeSet::new()),
-            whole: Mutex::new(BTreeMap::new()),
-            broken: AtomicBool::new(false),
+            databases,
+            writing: Mutex::default(),
             replaced: AtomicU64::new(0),
+            lock: Mutex::new(Some(lock)),
         };
+        Ok((Self { inner: Arc::new(inner) }, Opened { recovered, moved_aside }))
+    }
 
-        Ok((Self { inner: Arc::new(inner) }, opened))
+    /// Returns the layout from which a slot is read.
+    pub fn layout(&self, group: &GroupName, slot: Slot) -> Layout {
+        self.inner.databases.layout(&(group.clone(), slot))
+    }
+
+    /// Returns true if the shared database cannot be deleted until this slot has moved out of it.
+    pub fn needs_migration(&self, group: &GroupName, slot: Slot) -> bool {
+        self.inner.databases.is_shared(&(group.clone(), slot))
+    }
+
+    /// Returns true if a slot of the group was ever written to a separate database.
+    pub fn has_separate(&self, group: &GroupName) -> bool {
+        let has = |slot| self.inner.databases.separate(&(group.clone(), slot)).is_some();
+        Slot::ALL.into_iter().any(has)
     }
 
     /// Returns a slot's record bytes including keys, estimated from the other slot if it was never
     /// read. `None` if unknown or not intact.
     pub fn slot_bytes(&self, group: &GroupName, slot: Slot) -> Option<u64> {
-        self.inner.whole.lock().get(&keys::tree_name(group, slot)).copied()
+        let database = self.inner.databases.of(&(group.clone(), slot));
+        database.whole.lock().get(&keys::tree_name(group, slot)).copied()
     }
 
-    /// Estimates the unused bytes in the checkpoint file. They are never returned to the file
-    /// system, but the next checkpoint reuses them.
-    pub fn unused_bytes(&self) -> u64 {
-        let records =
-            self.inner.whole.lock().values().fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
-        let used = records
-            .saturating_mul(caps::STATE_BYTES_FACTOR)
-            .saturating_add(caps::STATE_EMPTY_BYTES);
-        self.inner.disk_bytes().saturating_sub(used)
+    /// Estimates the space that a write to a slot in this layout can reuse.
+    pub fn space(&self, group: &GroupName, slot: Slot, layout: Layout) -> SlotSpace {
+        let databases = &self.inner.databases;
+        let separate = databases.separate(&(group.clone(), slot));
+        // A full write in either layout deletes the separate database.
+        let deleted = separate.as_ref().map_or(0, |database| database.disk_bytes());
+        if layout == Layout::Separate {
+            let unused = separate.map_or(0, |database| database.unused_bytes());
+            return SlotSpace { unused, emptied: deleted.saturating_sub(unused) };
+        }
+        let bytes = databases.shared.whole.lock().get(&keys::tree_name(group, slot)).copied();
+        let cleared = bytes.unwrap_or_default().saturating_mul(caps::STATE_BYTES_FACTOR);
+        SlotSpace {
+            unused: databases.shared.unused_bytes(),
+            emptied: cleared.saturating_add(deleted),
+        }
     }
 
     /// Starts an incremental write on top of the slot's finished checkpoint, or clears the slot if
@@ -191,27 +154,29 @@ impl StateStore {
     /// # Errors
     /// [`StateError::Busy`] if the slot has a writer, or an error from sled or the system.
     pub fn begin(&self, group: &GroupName, slot: Slot) -> Result<SlotWriter, StateError> {
-        self.inner.reopen_if_broken()?;
-        SlotWriter::begin(self, keys::tree_name(group, slot), Base::Finished)
+        self.writer(group, slot, self.layout(group, slot), Base::Finished)
     }
 
-    /// Starts a full write. Removes the slot's header, and then its records in bounded steps.
+    /// Starts a full write. In the separate layout this replaces the slot's database, which repairs
+    /// any corruption. In the shared one it removes the header, and then the records in bounded steps.
     ///
     /// # Errors
-    /// As [`StateStore::begin`].
-    pub fn begin_empty(&self, group: &GroupName, slot: Slot) -> Result<SlotWriter, StateError> {
-        let begin = || {
-            self.inner.reopen_if_broken()?;
-            SlotWriter::begin(self, keys::tree_name(group, slot), Base::Nothing)
-        };
+    /// As [`StateStore::begin`], and [`StateError::Damaged`] if the shared database is corrupt.
+    pub fn begin_empty(
+        &self,
+        group: &GroupName,
+        slot: Slot,
+        layout: Layout,
+    ) -> Result<SlotWriter, StateError> {
+        let begin = || self.writer(group, slot, layout, Base::Nothing);
         let begun = begin();
-        if !matches!(begun, Err(StateError::Sled(_))) {
+        if layout == Layout::Separate || !matches!(begun, Err(StateError::Sled(_))) {
             return begun;
         }
 
         // An earlier failed write may explain this error. If it recurs after reopening sled with
-        // enough space, the store is corrupt.
-        self.inner.broken.store(true, Ordering::SeqCst);
+        // enough space, the database is corrupt.
+        self.inner.databases.shared.broken.store(true, Ordering::SeqCst);
         let generation = self.generation().saturating_add(1);
         begin().map_err(|error| {
             if let StateError::Sled(detail) = error {
@@ -222,49 +187,49 @@ impl StateStore {
         })
     }
 
-    /// Returns a counter that rises whenever sled is reopened or replaced.
+    fn writer(
+        &self,
+        group: &GroupName,
+        slot: Slot,
+        layout: Layout,
+        base: Base,
+    ) -> Result<SlotWriter, StateError> {
+        if self.inner.lock.lock().is_none() {
+            return Err(StateError::Gone);
+        }
+        SlotWriter::begin(self, (group.clone(), slot), layout, base)
+    }
+
+    /// Returns a counter that rises whenever the shared database is reopened or replaced.
     pub fn generation(&self) -> u64 {
-        self.inner.current.read().generation
+        self.inner.databases.shared.current.read().generation
     }
 
     /// Returns true if one of the group's slots has a writer.
     pub fn is_written(&self, group: &GroupName) -> bool {
-        let writing = self.inner.writing.lock();
-        Slot::ALL.into_iter().any(|slot| writing.contains(&keys::tree_name(group, slot)))
+        self.inner.writing.lock().iter().any(|(written, _)| written == group)
     }
 
-    /// Clears a slot.
+    /// Quarantines a shared database that can no longer be written. Returns its new path, or `None`
+    /// if `generation` was already replaced.
+    ///
+    /// This empties the shared slots of all groups, which notice through [`StateStore::replaced`].
     ///
     /// # Errors
-    /// As [`StateStore::begin`].
-    pub fn wipe(&self, group: &GroupName, slot: Slot) -> Result<(), StateError> {
-        self.begin_empty(group, slot).map(drop)
-    }
-
-    /// Quarantines a store that can no longer be written, and starts an empty one. Returns the new
-    /// path of the old store, or `None` if `generation` was already replaced.
-    ///
-    /// This empties the slots of all groups, which notice through [`StateStore::replaced`].
-    ///
-    /// # Errors
-    /// If the rename or the new store fails. The store is then closed.
+    /// If its files cannot be moved.
     pub fn move_aside(&self, generation: u64, reason: &str) -> Result<Option<PathBuf>, StateError> {
-        let mut current = self.inner.current.write();
-        if current.generation != generation {
+        let databases = &self.inner.databases;
+        let _change = databases.shared_change.lock();
+        if self.generation() != generation {
             return Ok(None);
         }
         self.inner.replaced.fetch_add(1, Ordering::SeqCst);
-        current.generation = current.generation.saturating_add(1);
-        current.db = None;
-        let aside = rename_aside(&self.inner.dir, reason)?;
-        current.db = Some(Db::open(&self.inner.dir, self.inner.options.cache_bytes)?);
-        current.failed = None;
-        self.inner.whole.lock().clear();
-        self.inner.broken.store(false, Ordering::SeqCst);
+        let aside = databases.shared.quarantine(data_dir(&self.inner.dir), reason)?;
+        databases.forget_shared_trees();
         Ok(Some(aside))
     }
 
-    /// Returns how often the store was replaced. Does not block.
+    /// Returns how often the shared database was replaced. Does not block.
     pub fn replaced(&self) -> u64 {
         self.inner.replaced.load(Ordering::SeqCst)
     }
@@ -285,9 +250,10 @@ impl StateStore {
         self.inner.options.space.free_bytes(dir)
     }
 
-    /// Closes sled. Later calls fail.
+    /// Closes all databases. Later calls fail.
     pub fn close(&self) {
-        self.inner.current.write().db = None;
+        let _lock = self.inner.lock.lock().take();
+        self.inner.databases.all().iter().for_each(|database| database.close());
     }
 }
 
@@ -302,48 +268,22 @@ pub(super) fn record_bytes(value: usize) -> u64 {
     u64::try_from(value.saturating_add(keys::RECORD_KEY_BYTES)).unwrap_or(u64::MAX)
 }
 
-/// Returns true if replacing the store could help, unlike with a permission error or a full disk.
-fn is_damage(error: &StateError) -> bool {
-    match error {
-        StateError::Sled(_) | StateError::Damaged { .. } => true,
-        StateError::Io { what, kind, .. } => {
-            use io::ErrorKind::{InvalidData, NotADirectory, UnexpectedEof};
-            *what == "sled"
-                && [InvalidData, NotADirectory, UnexpectedEof, io::ErrorKind::NotFound]
-                    .contains(kind)
-        }
-        StateError::Failed(_)
-        | StateError::Refused { .. }
-        | StateError::NoDescriptors { .. }
-        | StateError::Busy(_)
-        | StateError::Gone
-        | StateError::NoSpace { .. }
-        | StateError::Incomplete { .. } => false,
-    }
+fn data_dir(state_dir: &Path) -> &Path {
+    state_dir.parent().unwrap_or(Path::new("."))
 }
 
-fn rename_aside(dir: &Path, reason: &str) -> Result<PathBuf, StateError> {
-    let io = |error: io::Error| io_error("moving the state aside", &error);
-    let parent = dir.parent().unwrap_or(Path::new("."));
-    for n in 1..=caps::STATE_DAMAGED_KEPT_MAX {
-        let aside = parent.join(format!("{}{n}", keys::DIR_STATE_DAMAGED));
-        if aside.try_exists().map_err(io)? {
-            continue;
+/// Locks the store, and waits briefly for an earlier instance that is being dropped. sled's own
+/// locks do not cover a database that is being created or replaced.
+fn lock(slots_dir: &Path) -> io::Result<File> {
+    create_dir_durable(slots_dir)?;
+    let path = slots_dir.join(keys::FILE_LOCK);
+    let file = File::options().append(true).create(true).mode(FILE_MODE).open(path)?;
+    for _ in 0..caps::STATE_OPEN_ATTEMPTS_MAX {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) => std::thread::sleep(caps::STATE_OPEN_RETRY),
+            Err(TryLockError::Error(error)) => return Err(error),
         }
-        fs::rename(dir, &aside).map_err(io)?;
-        sync_parent(dir).map_err(io)?;
-        tracing::error!(
-            reason,
-            moved_to = %aside.display(),
-            "the checkpoint is damaged: moved aside; it will be rebuilt from the log or from \
-             another node"
-        );
-        return Ok(aside);
     }
-
-    let full = io::Error::other(format!(
-        "there are {} damaged states already",
-        caps::STATE_DAMAGED_KEPT_MAX
-    ));
-    Err(io(full))
+    Err(io::Error::new(io::ErrorKind::WouldBlock, "the store is in use"))
 }

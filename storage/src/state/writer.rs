@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::StateError;
+use super::database::Database;
 use super::db::guarded;
+use super::layout::{Layout, SlotId};
 use super::slot::Header;
 use super::store::{Inner, StateStore, record_bytes};
 use crate::caps;
@@ -24,7 +26,11 @@ pub(super) enum Base {
 
 /// Writes one slot. The slot is invalid unless [`SlotWriter::commit`] succeeds.
 pub struct SlotWriter {
+    database: Arc<Database>,
     inner: Arc<Inner>,
+    id: SlotId,
+    layout: Layout,
+    /// The slot's tree.
     name: String,
     generation: u64,
     /// Pending puts and deletes.
@@ -40,27 +46,36 @@ pub struct SlotWriter {
 }
 
 impl SlotWriter {
-    pub(super) fn begin(store: &StateStore, name: String, base: Base) -> Result<Self, StateError> {
-        let inner = Arc::clone(&store.inner);
-        if !inner.writing.lock().insert(name.clone()) {
+    pub(super) fn begin(
+        store: &StateStore,
+        id: SlotId,
+        layout: Layout,
+        base: Base,
+    ) -> Result<Self, StateError> {
+        let (inner, name) = (Arc::clone(&store.inner), keys::tree_name(&id.0, id.1));
+        if !inner.writing.lock().insert(id.clone()) {
             return Err(StateError::Busy(name));
         }
-        let generation = inner.current.read().generation;
+        let database = inner.databases.get(&id, layout);
         let mut writer = Self {
             pause: inner.options.pause,
-            begun_disk_bytes: inner.disk_bytes(),
-            generation,
+            begun_disk_bytes: database.disk_bytes(),
+            generation: 0,
+            database,
             inner,
+            id,
+            layout,
             name,
             batch: BTreeMap::new(),
             records: 0,
             bytes: 0,
         };
         writer.check_space()?;
+        writer.generation = writer.prepare(base)?;
 
         // Durably remove the header before any record changes, so that a crash leaves the slot
         // invalid.
-        let bytes = writer.inner.whole.lock().remove(&writer.name);
+        let bytes = writer.database.whole.lock().remove(&writer.name);
         let removed = writer.sled(|tree| tree.remove(keys::checkpoint_key()))?;
         if removed.is_some() {
             writer.sync()?;
@@ -75,6 +90,25 @@ impl SlotWriter {
             Some(_) | None => writer.clear()?,
         }
         Ok(writer)
+    }
+
+    /// Makes the database writable, and returns its generation.
+    fn prepare(&self, base: Base) -> Result<u64, StateError> {
+        let databases = &self.inner.databases;
+        databases.set_header(&self.id, false);
+        // A full write starts from a new file, because sled's recovery of a corrupt one may have
+        // left faults behind. A separate database would also hide what a shared write stores.
+        if (base == Base::Nothing || self.layout == Layout::Shared)
+            && let Some(separate) = databases.separate(&self.id)
+        {
+            separate.remove()?;
+        }
+        if self.layout == Layout::Separate {
+            return self.database.prepare();
+        }
+        let _change = databases.shared_change.lock();
+        databases.add_shared_tree(&self.id);
+        self.database.prepare()
     }
 
     /// Inserts or replaces a record.
@@ -124,7 +158,15 @@ impl SlotWriter {
         }
         self.apply(Some(value))?;
         self.sync()?;
-        self.inner.whole.lock().insert(self.name.clone(), self.bytes);
+        self.database.whole.lock().insert(self.name.clone(), self.bytes);
+
+        if self.layout == Layout::Separate {
+            self.inner.databases.set_header(&self.id, true);
+            // The checkpoint is valid regardless, and the next one tries again.
+            if let Err(error) = self.inner.databases.remove_shared_if_unused() {
+                tracing::warn!(%error, "the shared checkpoint database could not be deleted");
+            }
+        }
         Ok(())
     }
 
@@ -205,7 +247,7 @@ impl SlotWriter {
         let Ok(free) = self.inner.options.space.free_bytes(&self.inner.dir) else { return Ok(()) };
         // sled adds a few segments before it reuses old ones.
         let most = self.begun_disk_bytes.saturating_add(caps::STATE_EMPTY_BYTES);
-        let has_grown = || self.inner.disk_bytes() > most;
+        let has_grown = || self.database.disk_bytes() > most;
 
         let is_full = free < caps::STATE_FREE_BYTES_LAST
             || (free < caps::STATE_FREE_BYTES_MIN && has_grown());
@@ -213,24 +255,24 @@ impl SlotWriter {
     }
 
     fn sled<T>(&self, call: impl FnOnce(&sled::Tree) -> sled::Result<T>) -> Result<T, StateError> {
-        let current = self.inner.current.read();
+        let current = self.database.current.read();
         // Look the tree up each time, because holding it would keep a closed store open.
         let done = current
             .usable(self.generation)?
             .tree(&self.name)
             .and_then(|tree| guarded(|| call(&tree)));
-        done.inspect_err(|_| self.inner.broken.store(true, Ordering::SeqCst))
+        done.inspect_err(|_| self.database.broken.store(true, Ordering::SeqCst))
     }
 
     fn sync(&self) -> Result<(), StateError> {
-        let done = self.inner.current.write().sync(self.generation);
-        done.inspect_err(|_| self.inner.broken.store(true, Ordering::SeqCst))
+        let done = self.database.current.write().sync(self.generation);
+        done.inspect_err(|_| self.database.broken.store(true, Ordering::SeqCst))
     }
 }
 
 impl Drop for SlotWriter {
     fn drop(&mut self) {
-        self.inner.writing.lock().remove(&self.name);
+        self.inner.writing.lock().remove(&self.id);
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ratequeue_codec::{encode, schema};
 use ratequeue_storage::keys::{KIND_LEASE, KIND_META, KIND_RESOURCE};
 use ratequeue_storage::{
-    GroupName, Header, LogId, Opened, RecordKey, RecordSink, Slot, SlotError, StateOptions,
+    GroupName, Header, Layout, LogId, Opened, RecordKey, RecordSink, Slot, SlotError, StateOptions,
     StateStore,
 };
 
@@ -74,7 +74,12 @@ pub fn open(dir: &Path) -> (StateStore, Opened) {
 
 /// Writes a slot afresh with `count` records of three kinds.
 pub fn fill(store: &StateStore, slot: Slot, sequence: u64, count: u64) -> Sink {
-    let mut writer = store.begin_empty(&group(), slot).unwrap();
+    fill_in(store, Layout::Separate, slot, sequence, count)
+}
+
+/// Like [`fill`], in either layout.
+pub fn fill_in(store: &StateStore, layout: Layout, slot: Slot, sequence: u64, count: u64) -> Sink {
+    let mut writer = store.begin_empty(&group(), slot, layout).unwrap();
     let mut sink = Sink::default();
     for id in 0..count {
         let kind = match id {

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use ratequeue_limiter::{Extent, State};
+use ratequeue_limiter::State;
 use ratequeue_storage::{Header, RecordSink, SlotError};
 
 use super::{OpenSlot, SlotWriteGuard, Slots};
 use crate::checkpoint::error::CheckpointError;
-use crate::checkpoint::table::{Content, IntactSlot, index};
+use crate::checkpoint::table::{Content, IntactSlot};
 use crate::error::Outdated;
 use crate::format::record::StateSink;
 
 impl Slots {
     /// Opens the spare slot for a snapshot.
     pub fn receive(self: &Arc<Self>) -> Result<Incoming, CheckpointError> {
-        let (open, _) = self.open(Some(Extent::Full), 0)?;
+        let (open, _) = self.open(None)?;
         Ok(Incoming { open, sink: StateSink::default(), records: 0 })
     }
 }
@@ -71,13 +71,10 @@ impl Received {
     /// fsyncs. Keep the guard until the new state is in use, or a checkpoint of the old state could
     /// supersede it.
     pub fn commit(self) -> Result<(Header, State, SlotWriteGuard), CheckpointError> {
-        let slot = self.open.slot;
-        let guard = self.open.finish(IntactSlot::of(self.header.clone(), &self.state))?;
-        // The other slot is no base for an incremental checkpoint of the new state.
-        if let Some(Content::Intact(other)) = guard.0.table().contents.get_mut(index(slot.other()))
-        {
-            other.period = None;
-        }
+        let OpenSlot { slot, layout, .. } = self.open;
+        let guard = self.open.finish(IntactSlot::of(self.header.clone(), &self.state, layout))?;
+        // The log will no longer reach back to the other slot.
+        guard.0.table().set(slot.other(), Content::Unknown);
         Ok((self.header, self.state, guard))
     }
 }

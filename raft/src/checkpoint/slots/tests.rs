@@ -156,3 +156,31 @@ fn a_state_of_a_higher_level_is_refused() {
     );
     assert!(slots.newest().is_none());
 }
+
+#[test]
+fn a_slot_that_fails_a_read_is_reported_and_overwritten_first() {
+    let (disk, mut random) = (Disk::new(), StdRng::seed_from_u64(1));
+    let mut node = Node::new(&disk, 0);
+    for _ in 0..2 {
+        node.apply(&mut random);
+        node.checkpoint();
+    }
+    assert!(!node.slots.needs_rewrite(&node.replica, &node.log));
+
+    // The newest slot loses its records behind the group's back.
+    let (lost, older) = (node.slots.newest().unwrap(), node.slots.older());
+    drop(disk.store.begin_empty(node.slots.group(), lost.slot, Layout::Shared).unwrap());
+    for _ in 0..2 {
+        assert!(node.slots.pages(&lost).any(|page| page.is_err()));
+    }
+    assert_eq!(node.slots.read_errors(), 1);
+    assert_eq!(node.slots.older(), None, "the log must not be purged");
+    assert!(node.slots.needs_rewrite(&node.replica, &node.log));
+
+    node.checkpoint();
+    let rewritten = node.slots.newest().unwrap();
+    assert_eq!((rewritten.slot, node.slots.older()), (lost.slot, older));
+    assert!(node.slots.pages(&rewritten).all(|page| page.is_ok()));
+    assert!(!node.slots.needs_rewrite(&node.replica, &node.log));
+    node.restart();
+}

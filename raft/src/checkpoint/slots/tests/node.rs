@@ -74,6 +74,10 @@ pub(super) struct Node<'a> {
 }
 
 fn commands(index: u64, random: &mut StdRng) -> Vec<Command> {
+    // Some sequences migrate their slots on the way.
+    if index > 8 && random.random_ratio(1, 40) {
+        return vec![Command::RaiseLevel(LEVEL_MAX)];
+    }
     let resource = ResourceName::new(&format!("r{}", random.random_range(0..4))).unwrap();
     let limit = LimitSpec {
         rule: Rule::Concurrency { quota: 2 },
@@ -182,7 +186,7 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn checkpoint(&mut self) {
-        let made = self.slots.checkpoint(&self.replica, 3, &AtomicBool::new(false));
+        let made = self.slots.checkpoint(&self.replica, &self.log, 3, &AtomicBool::new(false));
         self.count(if made.is_ok() { "checkpoints" } else { "deferred for want of room" });
         match made {
             Ok(_) => self.purge(),
@@ -207,7 +211,7 @@ impl<'a> Node<'a> {
 
     /// The process dies in the middle of a checkpoint.
     pub(super) fn kill(&mut self, random: &mut StdRng) {
-        if let Ok((mut open, extent)) = self.slots.open(None, 0) {
+        if let Ok((mut open, extent)) = self.slots.open(Some(super::super::Size::default())) {
             let mut machine = self.replica.machine.write();
             machine.state.freeze(extent).unwrap();
             let mut records = Vec::new();
@@ -323,7 +327,7 @@ impl<'a> Node<'a> {
         let next = std::thread::spawn(move || {
             about.store(true, Ordering::SeqCst);
             loop {
-                match slots.open(None, 0) {
+                match slots.open(Some(super::super::Size::default())) {
                     Err(CheckpointError::Busy) => std::hint::spin_loop(),
                     other => return other.map(drop),
                 }

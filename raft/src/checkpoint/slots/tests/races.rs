@@ -21,7 +21,8 @@ fn beside_a_checkpoint(beside: fn(&Arc<Slots>)) {
 
         let slots = Arc::clone(&node.slots);
         let other = spawn(move || beside(&slots));
-        let made = node.slots.checkpoint(&node.replica, usize::MAX, &AtomicBool::new(false));
+        let made =
+            node.slots.checkpoint(&node.replica, &node.log, usize::MAX, &AtomicBool::new(false));
         assert!(matches!(made, Ok(_) | Err(CheckpointError::Busy)), "{made:?}");
         other.join().unwrap();
 

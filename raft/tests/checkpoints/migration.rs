@@ -1,0 +1,47 @@
+//! The move from the shared database to one per slot.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ratequeue_limiter::LEVEL_MAX;
+use ratequeue_raft::Address;
+use ratequeue_storage::SpaceProbe;
+use tokio::sync::watch;
+
+use super::{reopened_is_equal, work};
+use crate::common::*;
+
+#[tokio::test]
+async fn slots_stay_shared_below_level_5_and_without_space_for_a_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let exists = |file: &str| dir.path().join("state").join(file).exists();
+    let layout = || ["db", "slots/test.0", "slots/test.1"].map(exists);
+    let free = Arc::new(AtomicU64::new(u64::MAX));
+    let probed = Arc::clone(&free);
+    let space = SpaceProbe::new(move |_| Ok(probed.load(Ordering::SeqCst)));
+    let (ceiling, level_ceiling) = watch::channel(Some(4));
+
+    let opening = Opening { space, level_ceiling, ..Opening::default() };
+    let group = try_open(dir.path(), &opening).await.unwrap();
+    group.form(BTreeMap::from([(1, Address::default())])).await.unwrap();
+    eventually("leads", || (group.is_leader() && group.level() == 4).then_some(())).await;
+    for round in 0..3 {
+        work(&group, round).await;
+        group.checkpoint().await.unwrap();
+    }
+    assert_eq!(layout(), [true, false, false]);
+
+    free.store(60 * 1024 * 1024, Ordering::SeqCst);
+    ceiling.send_replace(Some(LEVEL_MAX));
+    eventually("raised", || (group.level() == LEVEL_MAX).then_some(())).await;
+    assert_eq!(group.checkpoint().await.unwrap(), group.applied_index());
+    assert_eq!(layout(), [true, false, false]);
+
+    free.store(u64::MAX, Ordering::SeqCst);
+    group.checkpoint().await.unwrap();
+    eventually("migrated", || (layout() == [false, true, true]).then_some(())).await;
+    let digest = group.digest().await.1;
+    drop(group);
+    reopened_is_equal(dir.path(), digest).await;
+}
