@@ -79,9 +79,9 @@ impl BackupFrame {
 /// A group's state, read from a backup or from a stopped node.
 #[derive(Debug)]
 pub struct GroupBackup {
-    group: GroupName,
-    state: State,
-    index: u64,
+    pub(crate) group: GroupName,
+    pub(crate) state: State,
+    pub(crate) index: u64,
 }
 
 /// The initial members of a restored group.

@@ -47,6 +47,7 @@ mod peers;
 mod propose;
 mod replay;
 mod replica;
+mod salvage;
 #[cfg(test)]
 mod suite;
 mod sync;

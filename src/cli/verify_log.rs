@@ -150,7 +150,8 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    pub fn open(path: &Path) -> Result<Self, Failed> {
+    /// Checks that `path` is the data directory of a node, without changing it.
+    pub fn check(path: &Path) -> Result<(), Failed> {
         let usage = |text: String| Failed::new(Exit::Usage, text);
         let shown = path.display();
         if !path.is_dir() {
@@ -158,14 +159,18 @@ impl Stopped {
                 "directory {shown} does not exist: pass the data directory of a node"
             )));
         }
-        // Check first, because opening a directory creates a lock file in it.
-        let foreign = || usage(format!("{shown} is not the data directory of an initialized node"));
         if !path.join(keys::FILE_IDENTITY).is_file() {
-            return Err(foreign());
+            return Err(foreign(path));
         }
+        Ok(())
+    }
 
+    pub fn open(path: &Path) -> Result<Self, Failed> {
+        // Check first, because opening a directory creates a lock file in it.
+        Self::check(path)?;
+        let shown = path.display();
         let data = DataDir::open(path).map_err(|error| of_data(&error))?;
-        let identity = data.identity().ok_or_else(foreign)?;
+        let identity = data.identity().ok_or_else(|| foreign(path))?;
         if data.restored().exists() {
             let text = format!("{shown}: the restore is incomplete: start the node first");
             return Err(Failed::new(Exit::Data, text));
@@ -177,7 +182,12 @@ impl Stopped {
     }
 }
 
-fn of_data(error: &ratequeue_storage::OpenError) -> Failed {
+fn foreign(path: &Path) -> Failed {
+    let text = format!("{} is not the data directory of an initialized node", path.display());
+    Failed::new(Exit::Usage, text)
+}
+
+pub fn of_data(error: &ratequeue_storage::OpenError) -> Failed {
     let exit = if error.needs_operator() { Exit::Data } else { Exit::Failed };
     Failed::new(exit, error.to_string())
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Mode of new directories: only the owner may enter them.
-const DIR_MODE: u32 = 0o700;
+pub(crate) const DIR_MODE: u32 = 0o700;
 /// Mode of new files in the data directory.
 pub(crate) const FILE_MODE: u32 = 0o600;
 /// Maximum length of a chain of symbolic links, as in Linux.

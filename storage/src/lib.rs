@@ -23,6 +23,7 @@
 pub mod caps;
 pub mod keys;
 
+mod copy;
 mod descriptors;
 mod file;
 mod group;
@@ -32,12 +33,14 @@ mod restored;
 mod space;
 mod state;
 
+pub use copy::DataCopy;
 pub use descriptors::is_out_of_descriptors;
 pub use file::{AtomicFile, write_atomic_with_mode};
 pub use group::{GroupName, InvalidGroupName};
 pub use identity::{DataDir, FORMAT, Identity, OpenError};
 pub use log::{
     Entry, Fsyncs, LogError, LogId, LogOptions, LogState, LogStore, OnDurable, ReadLimit, Vote,
+    salvage,
 };
 pub use space::{SpaceLimit, SpaceProbe, checkpoint_bytes, free_bytes};
 pub use state::{

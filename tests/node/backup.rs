@@ -154,6 +154,54 @@ async fn an_offline_backup_keeps_resources_that_the_catalog_has_not_seen() {
 }
 
 #[tokio::test]
+async fn an_offline_backup_salvages_a_corrupt_log_and_leaves_it_unchanged() {
+    let mut node = Node::start().await;
+    node.client.create("r", concurrency(10)).await;
+    let backup = node.tree().path().join("backup");
+    let mut leases = Vec::new();
+    for job in 0..6 {
+        let body = json!({"ttl_ms": 600_000, "metadata": {"job": format!("job-{job}")}});
+        leases.push(node.client.granted("r", body).await);
+        if job == 1 {
+            assert_exit(&back_up(&node, text(&backup)).await, 0, "");
+        }
+    }
+    node.kill().await;
+
+    // The checkpoint covers the first corrupt entry, but not the second.
+    for file in fs::read_dir(node.data().join("log/local/wal")).unwrap() {
+        let path = file.unwrap().path();
+        let mut bytes = fs::read(&path).unwrap();
+        for job in [b"job-0", b"job-4"] {
+            if let Some(at) = bytes.windows(job.len()).position(|found| found == job) {
+                bytes[at] ^= 1;
+            }
+        }
+        fs::write(path, bytes).unwrap();
+    }
+    let contents = || {
+        let mut tar = std::process::Command::new("tar");
+        let archive = tar.args(["-cf", "-", "-C", text(node.data()), "."]).output().unwrap();
+        assert!(archive.status.success(), "{archive:?}");
+        archive.stdout
+    };
+    let before = contents();
+    let args = ["backup", "--data", text(node.data()), "--to", text(&backup), "--allow-partial"];
+    assert_exit(&run(&args[..5], &[]).await, 78, "still readable, add --allow-partial");
+    let salvaged = format!("salvaged group local up to entry {};", leases[4].log_index() - 1);
+    assert_exit(&run(&args, &[]).await, 0, &salvaged);
+    assert!(contents() == before, "the source has changed");
+
+    let start = Start::dev();
+    let args = ["restore", "--from", text(&backup), "--data", text(&start.data)];
+    assert_exit(&run(&args, &[]).await, 0, "");
+    let restored = start.run().await;
+    for (job, lease) in leases.iter().enumerate() {
+        restored.client.lease(&lease.id()).await.is(if job < 4 { 200 } else { 404 });
+    }
+}
+
+#[tokio::test]
 async fn an_offline_backup_rejects_directories_of_different_clusters() {
     let (mut one, mut two) = tokio::join!(Node::start(), Node::start());
     tokio::join!(one.kill(), two.kill());

@@ -42,6 +42,15 @@ impl Destination {
         &self.path
     }
 
+    /// Returns a directory for temporary files: that of the output if it is a file.
+    pub fn temporary_dir(&self) -> PathBuf {
+        let beside = match &self.kind {
+            Kind::File(atomic) => atomic.temporary_path().parent(),
+            Kind::Stream(_) | Kind::Stdout(_) => None,
+        };
+        beside.map_or_else(std::env::temp_dir, Path::to_path_buf)
+    }
+
     /// Returns true if the backup goes to standard output, so that nothing else may.
     pub fn is_stdout(&self) -> bool {
         matches!(self.kind, Kind::Stdout(_))

@@ -39,7 +39,8 @@ pub struct Backup {
     /// least one node of each region; the newest copy of each group is used
     #[arg(long, value_name = "DIR", conflicts_with_all = ["cluster", "url"])]
     data: Vec<PathBuf>,
-    /// Leave out regions that cannot be copied, with their resources and leases, instead of failing
+    /// Leave out regions that cannot be copied, with their resources and leases, instead of failing.
+    /// With --data, also salvage what is readable of a corrupt log
     #[arg(long)]
     allow_partial: bool,
     /// Print the summary as JSON

@@ -1,13 +1,14 @@
 //! Builds a backup from the data directories of stopped nodes.
 //!
 //! Each group is rebuilt from the directory with the most up-to-date log, by Raft's own rule. The
-//! log is replayed to its end, because a node learns late that an entry is committed.
+//! log is replayed to its end, because a node learns late that an entry is committed. All
+//! reading is done on temporary copies, so the directories never change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use ratequeue_raft::{GroupBackup, Replay};
-use ratequeue_storage::GroupName;
+use ratequeue_raft::{GroupBackup, OpenError, Replay};
+use ratequeue_storage::{DataCopy, GroupName, LogId};
 
 use super::destination::Destination;
 use super::omit_region;
@@ -15,7 +16,7 @@ use super::writer::{Summary, Writer};
 use crate::auth::keyring::unix_ms;
 use crate::backup::{Manifest, placements, reconcile};
 use crate::cli::output::warn;
-use crate::cli::verify_log::Stopped;
+use crate::cli::verify_log::{Stopped, of_data};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
@@ -25,18 +26,19 @@ pub fn back_up(
     destination: Destination,
     allow_partial: bool,
 ) -> Result<Summary, Failed> {
-    let nodes = open_all(directories)?;
+    let nodes = open_all(directories, &destination.temporary_dir())?;
     let mut manifest = manifest_of(&nodes)?;
-    let mut global = rebuild(&nodes, GLOBAL)?;
+    let mut global = rebuild(&nodes, GLOBAL, allow_partial)?;
 
     // A region without resources has nothing to lose, so it needs no directory.
     let mut names = placements(global.state());
-    names.extend(nodes.iter().flat_map(|node| node.groups.clone()));
+    names.extend(nodes.iter().flat_map(|node| node.stopped.groups.clone()));
     names.remove(GLOBAL);
     let mut regions = BTreeMap::new();
     for region in names {
-        match rebuild(&nodes, &region) {
+        match rebuild(&nodes, &region, allow_partial) {
             Ok(group) => drop(regions.insert(region, group)),
+            Err(why) if why.exit == Exit::Data && !allow_partial => return Err(why),
             Err(why) => {
                 omit_region(&region, why, allow_partial)?;
                 manifest.missing_regions.push(region);
@@ -65,17 +67,52 @@ pub fn back_up(
     Ok(summary)
 }
 
-/// Opens and locks each directory once.
-fn open_all(directories: &[PathBuf]) -> Result<Vec<Stopped>, Failed> {
+/// An open copy of a data directory.
+struct Source {
+    /// The original directory.
+    path: PathBuf,
+    stopped: Stopped,
+    /// It must be the last field, so that the files are closed before they are deleted.
+    copy: DataCopy,
+}
+
+impl Source {
+    fn open(path: &Path, temporary_dir: &Path) -> Result<Self, Failed> {
+        Stopped::check(path)?;
+        let copy = DataCopy::new(path, temporary_dir).map_err(|error| of_data(&error))?;
+        let stopped = Stopped::open(copy.path())
+            .map_err(|Failed { exit, text }| Failed::new(exit, of_original(&text, &copy, path)))?;
+        Ok(Self { path: path.to_owned(), stopped, copy })
+    }
+
+    fn unreadable(&self, error: &OpenError) -> Failed {
+        let exit = if error.is_damaged() { Exit::Data } else { Exit::Failed };
+        let text = of_original(&error.to_string(), &self.copy, &self.path);
+        // A recovery has no cluster in which a node could be replaced.
+        let cause = [". This node must not vote", ". Replace this node"]
+            .iter()
+            .find_map(|advice| text.split_once(advice))
+            .map_or(text.as_str(), |(cause, _)| cause);
+        Failed::new(exit, format!("{}: {cause}", self.path.display()))
+    }
+}
+
+/// Makes a message name the original directory instead of its copy.
+fn of_original(text: &str, copy: &DataCopy, original: &Path) -> String {
+    text.replace(&copy.path().display().to_string(), &original.display().to_string())
+}
+
+/// Copies and opens each directory once.
+fn open_all(directories: &[PathBuf], temporary_dir: &Path) -> Result<Vec<Source>, Failed> {
     let mut seen = BTreeSet::new();
     let is_new = |path: &&PathBuf| seen.insert(path.canonicalize().unwrap_or((*path).clone()));
-    directories.iter().filter(is_new).map(|path| Stopped::open(path)).collect()
+    directories.iter().filter(is_new).map(|path| Source::open(path, temporary_dir)).collect()
 }
 
 /// Returns a manifest without groups, after checking that the nodes belong to one cluster.
-fn manifest_of(nodes: &[Stopped]) -> Result<Manifest, Failed> {
+fn manifest_of(nodes: &[Source]) -> Result<Manifest, Failed> {
     let mut identities =
-        nodes.iter().filter_map(|node| Some((node.data.path(), node.data.identity()?)));
+        nodes.iter().filter_map(|node| Some((&node.path, node.stopped.data.identity()?)));
     let Some((first_path, first)) = identities.next() else {
         return Err(Failed::new(Exit::Usage, "--data names no initialized node"));
     };
@@ -93,35 +130,68 @@ fn manifest_of(nodes: &[Stopped]) -> Result<Manifest, Failed> {
     Ok(Manifest::new(&first.cluster_name, &first.cluster_id, unix_ms(), Vec::new()))
 }
 
-/// Rebuilds a group's state from the most up-to-date of the nodes that can be read.
-fn rebuild(nodes: &[Stopped], group: &str) -> Result<GroupBackup, Failed> {
-    let name = GroupName::new(group).map_err(|error| Failed::new(Exit::Data, error.to_string()))?;
-    let mut newest: Option<(&Path, Replay)> = None;
-    let mut errors = Vec::new();
-    for node in nodes.iter().filter(|node| node.groups.iter().any(|own| own == group)) {
-        let path = node.data.path();
-        match Replay::open(&node.data.log_dir(&name), &node.store, name.clone()) {
-            Ok(replay) => {
-                if replay.last() > newest.as_ref().and_then(|(_, newest)| newest.last()) {
-                    newest = Some((path, replay));
-                }
-            }
-            Err(error) => errors.push(unreadable(path, &error)),
-        }
-    }
-
-    let Some((path, replay)) = newest else {
-        let text =
-            format!("no directory has the data of group {group}: add --data for one of its nodes");
-        return Err(errors.pop().unwrap_or_else(|| Failed::new(Exit::Failed, text)));
-    };
-    for error in errors {
-        warn(&format!("using {} for group {group} instead of {}", path.display(), error.text));
-    }
-    GroupBackup::replayed(replay).map_err(|error| unreadable(path, &error))
+/// A group's state as one directory has it.
+struct Candidate<'a> {
+    node: &'a Source,
+    last: LogId,
+    state: GroupBackup,
+    /// The corruption, if the state was salvaged.
+    corruption: Option<String>,
 }
 
-fn unreadable(path: &Path, error: &ratequeue_raft::OpenError) -> Failed {
-    let exit = if error.is_damaged() { Exit::Data } else { Exit::Failed };
-    Failed::new(exit, format!("{}: {error}", path.display()))
+/// Rebuilds a group's state from the most up-to-date of the nodes that can be read, or with
+/// `allow_partial` salvaged.
+fn rebuild(nodes: &[Source], group: &str, allow_partial: bool) -> Result<GroupBackup, Failed> {
+    let name = GroupName::new(group).map_err(|error| Failed::new(Exit::Data, error.to_string()))?;
+    let mut errors = Vec::new();
+    let members = nodes.iter().filter(|node| node.stopped.groups.iter().any(|own| own == group));
+    let candidates = members.filter_map(|node| {
+        read(node, &name, allow_partial).map_err(|error| errors.push(error)).ok().flatten()
+    });
+    let newest = candidates.max_by_key(|found| (found.last, found.corruption.is_none()));
+
+    let Some(Candidate { node, last, state, corruption }) = newest else {
+        let text =
+            format!("no directory has the data of group {group}: add --data for one of its nodes");
+        let mut failed = errors.pop().unwrap_or_else(|| Failed::new(Exit::Failed, text));
+        if failed.exit == Exit::Data && !allow_partial {
+            failed.text += ". To back up what is still readable, add --allow-partial";
+        }
+        return Err(failed);
+    };
+    let path = node.path.display();
+    for error in errors {
+        warn(&format!("using {path} for group {group} instead of {}", error.text));
+    }
+    if let Some(corruption) = corruption {
+        warn(&format!(
+            "salvaged group {group} up to entry {}; any later entries are lost: {corruption}",
+            last.index
+        ));
+    }
+    Ok(state)
+}
+
+/// Reads a group from one directory. Returns `None` if the group is empty there.
+fn read<'a>(
+    node: &'a Source,
+    group: &GroupName,
+    allow_partial: bool,
+) -> Result<Option<Candidate<'a>>, Failed> {
+    let Stopped { data, store, .. } = &node.stopped;
+    let log_dir = data.log_dir(group);
+    let replayed = Replay::open(&log_dir, store, group.clone())
+        .and_then(|replay| Ok((replay.last(), GroupBackup::replayed(replay)?)));
+    match replayed {
+        Ok((last, state)) => Ok(last.map(|last| Candidate { node, last, state, corruption: None })),
+        Err(error @ OpenError::Damaged { .. }) if allow_partial => {
+            let corruption = node.unreadable(&error);
+            let salvaged = GroupBackup::salvaged(&log_dir, store, group.clone());
+            let Some((state, last)) = salvaged.map_err(|error| node.unreadable(&error))? else {
+                return Err(corruption);
+            };
+            Ok(Some(Candidate { node, last, state, corruption: Some(corruption.text) }))
+        }
+        Err(error) => Err(node.unreadable(&error)),
+    }
 }

@@ -26,6 +26,7 @@ mod mark;
 mod open;
 mod read;
 mod record;
+mod salvage;
 mod state;
 mod store;
 mod tail;
@@ -35,6 +36,7 @@ pub use self::durable::OnDurable;
 pub use self::fsyncs::Fsyncs;
 pub use self::read::ReadLimit;
 pub use self::record::{Entry, LogId, Vote};
+pub use self::salvage::salvage;
 pub use self::state::{LogOptions, LogState};
 pub use self::store::LogStore;
 
