@@ -14,7 +14,7 @@ use ratequeue_limiter::{Action, KeyId};
 
 pub use caller::{Caller, includes};
 pub use keyring::{Credentials, ValidKey};
-pub use quotas::{Permit, Traffic};
+pub use quotas::{KeySlot, Traffic};
 
 /// The reason why a request was denied. The request had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -51,12 +51,12 @@ impl Quotas {
         }
     }
 
-    /// Admits a request. It counts as in flight until the permit is dropped.
-    pub fn admit(&self, key: &ApiKey, traffic: Traffic) -> Result<Option<Permit>, NotAdmitted> {
+    /// Admits a request. It counts as in flight until the slot is dropped.
+    pub fn admit(&self, key: &ApiKey, traffic: Traffic) -> Result<Option<KeySlot>, NotAdmitted> {
         if traffic == Traffic::OwnLeaseUpdate {
             return Ok(None);
         }
-        let permit = self.requests.take(key.id).ok_or(NotAdmitted::Requests)?;
+        let slot = self.requests.take(key.id).ok_or(NotAdmitted::Requests)?;
         if let Some(per_s) = key.requests_per_s.filter(|_| traffic != Traffic::OwnLeaseRead) {
             let mut rates = self.rates.lock();
             if rates.len() > 2 * API_KEYS_MAX {
@@ -67,11 +67,11 @@ impl Quotas {
                 rates.entry((key.id, traffic)).or_insert_with(|| Throttle::new(per_s.into()));
             rate.admit(self.now()).map_err(|us| NotAdmitted::Rate(Duration::from_micros(us)))?;
         }
-        Ok(Some(permit))
+        Ok(Some(slot))
     }
 
-    /// Admits an event stream. It counts as open until the permit is dropped.
-    pub fn admit_stream(&self, id: KeyId) -> Result<Permit, NotAdmitted> {
+    /// Admits an event stream. It counts as open until the slot is dropped.
+    pub fn admit_stream(&self, id: KeyId) -> Result<KeySlot, NotAdmitted> {
         self.streams.take(id).ok_or(NotAdmitted::Streams(self.streams.per_key))
     }
 
@@ -97,25 +97,25 @@ impl Shares {
         Arc::new(Self { per_key: capacity - capacity / 4, used: Mutex::default() })
     }
 
-    fn take(self: &Arc<Self>, id: KeyId) -> Option<Permit> {
+    fn take(self: &Arc<Self>, id: KeyId) -> Option<KeySlot> {
         let mut used = self.used.lock();
         let count = used.entry(id).or_default();
         if *count >= self.per_key {
             return None;
         }
         *count += 1;
-        Some(Permit { shares: Arc::clone(self), id })
+        Some(KeySlot { shares: Arc::clone(self), id })
     }
 }
 
 /// One unit of a key's share, returned on drop.
 #[derive(Debug)]
-pub struct Permit {
+pub struct KeySlot {
     shares: Arc<Shares>,
     id: KeyId,
 }
 
-impl Drop for Permit {
+impl Drop for KeySlot {
     fn drop(&mut self) {
         let mut used = self.shares.used.lock();
         let Some(count) = used.get_mut(&self.id) else { return };
@@ -148,13 +148,13 @@ mod tests {
     #[test]
     fn a_key_leaves_a_quarter_to_others_and_can_still_release() {
         let (quotas, key) = (Quotas::new(4, 4), test_key(1));
-        let permits = [(); 3].map(|()| quotas.admit(&key, Traffic::General).unwrap());
+        let slots = [(); 3].map(|()| quotas.admit(&key, Traffic::General).unwrap());
         for traffic in [Traffic::General, Traffic::OwnLeaseRead] {
             assert_eq!(quotas.admit(&key, traffic).unwrap_err(), NotAdmitted::Requests);
         }
         quotas.admit(&key, Traffic::OwnLeaseUpdate).unwrap();
         quotas.admit(&test_key(2), Traffic::General).unwrap();
-        drop(permits);
+        drop(slots);
         assert!(quotas.requests.used.lock().is_empty());
     }
 }

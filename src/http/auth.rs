@@ -17,7 +17,7 @@ use super::extract::{LeasePath, ResourcePath};
 use super::origin;
 use super::problem::Failure;
 use super::relayed::{CALLER_KEY, Relayed};
-use crate::auth::{Caller, Credentials, Denied, Permit, Traffic, secret};
+use crate::auth::{Caller, Credentials, Denied, KeySlot, Traffic, secret};
 use crate::node::NotJoined;
 use crate::service::{Service, ServiceError};
 
@@ -189,7 +189,7 @@ pub async fn guard(service: &Service, request: Request, next: Next) -> Response 
     let is_audited = needs.is_administrative() && !parts.method.is_safe() && !is_relayed(&parts);
     let mut record = is_audited.then(|| AuditRecord::new(service, &parts));
     let (response, is_denied) = match authorize(service, needs, &mut parts, &mut record).await {
-        Ok(_permit) => (next.run(Request::from_parts(parts, body)).await, false),
+        Ok(_slot) => (next.run(Request::from_parts(parts, body)).await, false),
         Err(failure) => (failure.into_response(), true),
     };
     if let Some(record) = record {
@@ -198,14 +198,14 @@ pub async fn guard(service: &Service, request: Request, next: Next) -> Response 
     response
 }
 
-/// Checks a request and stores its [`Caller`] in the extensions. The permit must be held until
+/// Checks a request and stores its [`Caller`] in the extensions. The slot must be held until
 /// the response is ready.
 pub async fn authorize(
     service: &Service,
     needs: Needs,
     parts: &mut Parts,
     record: &mut Option<AuditRecord>,
-) -> Result<Option<Permit>, Failure> {
+) -> Result<Option<KeySlot>, Failure> {
     // The node that received a relayed request has checked its origin and counted it.
     let is_relayed = is_relayed(parts);
     if !is_relayed {
@@ -220,9 +220,9 @@ pub async fn authorize(
     if let Some(record) = record {
         record.set_key(caller.key_id());
     }
-    let mut permit = None;
+    let mut slot = None;
     if !is_relayed && caller.key().is_some() {
-        permit = service.admit_as(&caller, needs.traffic(service, &caller, parts).await)?;
+        slot = service.admit_as(&caller, needs.traffic(service, &caller, parts).await)?;
     }
     if let Err(denied) = needs.check(&caller, parts).await {
         // The key may be valid once the restore completes, so the client should retry.
@@ -230,7 +230,7 @@ pub async fn authorize(
         return Err(if is_restoring { ServiceError::from(NotJoined).into() } else { denied });
     }
     parts.extensions.insert(caller);
-    Ok(permit)
+    Ok(slot)
 }
 
 fn is_relayed(parts: &Parts) -> bool {

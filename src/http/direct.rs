@@ -72,7 +72,7 @@ impl Direct {
 
 async fn handle(service: &Service, route: Route, request: Request) -> Result<Response, Failure> {
     let (mut parts, body) = request.into_parts();
-    let _permit = auth::authorize(service, route.needs(), &mut parts, &mut None).await?;
+    let _key_slot = auth::authorize(service, route.needs(), &mut parts, &mut None).await?;
     match route {
         Route::Acquire => {
             let resource = ResourcePath::from_request_parts(&mut parts, service).await?;

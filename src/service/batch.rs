@@ -1,14 +1,62 @@
 //! Submits commands to a group, one at a time or batched.
 //!
 //! Batching is only a faster way to the log: the commands of one request that belong to the same
-//! group travel to its leader in one frame. Each item then takes the same path as a single request
-//! and finds its command already submitted.
+//! group travel to its leader in one frame. Each item then continues as a single request does.
 
 use ratequeue_limiter::{Call, Command, Extend, LEVEL_PACE, Release};
 use ratequeue_raft::{Applied, Group, SubmitError};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 pub type Decision = Result<Applied, SubmitError>;
+
+/// Collects the commands of a request by group. Each comes with a `T` that receives its decision.
+pub struct Batcher<T> {
+    frames: Vec<Frame<T>>,
+}
+
+struct Frame<T> {
+    group: Group,
+    commands: Vec<Command>,
+    receivers: Vec<T>,
+}
+
+impl<T: Send + 'static> Batcher<T> {
+    pub fn new() -> Self {
+        Self { frames: Vec::new() }
+    }
+
+    pub fn push(&mut self, group: &Group, command: Command, receiver: T) {
+        match self.frames.iter_mut().find(|frame| frame.group.name() == group.name()) {
+            Some(frame) => {
+                frame.commands.push(command);
+                frame.receivers.push(receiver);
+            }
+            None => {
+                let (commands, receivers) = (vec![command], vec![receiver]);
+                self.frames.push(Frame { group: group.clone(), commands, receivers });
+            }
+        }
+    }
+
+    /// Submits each frame in a task of its own, which calls `on_decision` with each decision and
+    /// the time of its arrival. The tasks continue if the request is dropped, and then drop their
+    /// results.
+    pub fn submit<U: Send + 'static>(
+        self,
+        on_decision: fn(T, Decision, Instant) -> U,
+    ) -> Vec<JoinHandle<Vec<U>>> {
+        let spawn = |Frame { group, commands, receivers }| {
+            tokio::spawn(async move {
+                let (decisions, as_of) = (group.submit_all(commands).await, Instant::now());
+                let decided = receivers.into_iter().zip(decisions);
+                decided.map(|(receiver, decision)| on_decision(receiver, decision, as_of)).collect()
+            })
+        };
+        self.frames.into_iter().map(spawn).collect()
+    }
+}
 
 /// A command for a group, which may already be in flight as part of a batch.
 pub struct Submission {
@@ -30,31 +78,16 @@ impl Submission {
         Self { group: group.clone(), command, batched: None }
     }
 
-    /// Starts these submissions with one batch per group. The groups decide concurrently, and
-    /// continue if the request is dropped.
+    /// Starts these submissions as a batch.
     pub fn start_all<'a>(submissions: impl Iterator<Item = &'a mut Self>) {
-        let mut batches: Vec<(Group, Vec<Command>, Vec<_>)> = Vec::new();
+        let mut batcher = Batcher::new();
         for Self { group, command, batched } in submissions {
             let (sender, receiver) = oneshot::channel();
             *batched = Some(receiver);
-            match batches.iter_mut().find(|(other, ..)| other.name() == group.name()) {
-                Some((_, commands, senders)) => {
-                    commands.push(command.clone());
-                    senders.push(sender);
-                }
-                None => batches.push((group.clone(), vec![command.clone()], vec![sender])),
-            }
+            batcher.push(group, command.clone(), sender);
         }
-
-        for (group, commands, senders) in batches {
-            tokio::spawn(async move {
-                for (sender, decision) in senders.into_iter().zip(group.submit_all(commands).await)
-                {
-                    // The receiver is gone only if nothing depends on the decision.
-                    let _ = sender.send(decision);
-                }
-            });
-        }
+        // A receiver is gone only if nothing depends on its decision.
+        batcher.submit(|sender, decision, _| drop(sender.send(decision)));
     }
 
     /// Waits for the decision. If the group's feature level is too low for the command, submits

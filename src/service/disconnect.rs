@@ -81,11 +81,6 @@ impl DisconnectGuard {
         Command::Call(Call { acquire: acquire.clone(), call: self.call })
     }
 
-    /// As [`DisconnectGuard::command`], addressed to the guard's group.
-    pub fn submission(&self, acquire: &Acquire) -> Submission {
-        Submission::new(&self.group, self.command(acquire))
-    }
-
     /// Takes responsibility for the lease that a decision has created, if any.
     pub fn watch(&mut self, decision: &Decision) {
         self.stage = lease_of(decision).map_or(Stage::Idle, Stage::Lease);

@@ -15,7 +15,7 @@ use super::error::{Cause, ServiceError};
 use super::router::decided;
 use super::{Decided, Service};
 use crate::auth::keyring::unix_ms;
-use crate::auth::{Caller, Credentials, Denied, Permit, Traffic, secret};
+use crate::auth::{Caller, Credentials, Denied, KeySlot, Traffic, secret};
 use crate::node::NodeOptions;
 
 /// The delay between attempts to create a key while the cluster is starting.
@@ -117,8 +117,8 @@ impl Service {
         }
     }
 
-    /// Counts a request against the quotas of its key until the permit is dropped.
-    pub fn admit(&self, caller: &Caller) -> Result<Option<Permit>, ServiceError> {
+    /// Counts a request against the quotas of its key until the slot is dropped.
+    pub fn admit(&self, caller: &Caller) -> Result<Option<KeySlot>, ServiceError> {
         self.admit_as(caller, Traffic::General)
     }
 
@@ -127,7 +127,7 @@ impl Service {
         &self,
         caller: &Caller,
         traffic: Traffic,
-    ) -> Result<Option<Permit>, ServiceError> {
+    ) -> Result<Option<KeySlot>, ServiceError> {
         let Some(key) = caller.key() else { return Ok(None) };
         Ok(self.node.keyring.quotas.admit(key, traffic).map_err(Denied::from)?)
     }
@@ -138,15 +138,15 @@ impl Service {
         caller: &Caller,
         group: &str,
         lease: LeaseId,
-    ) -> Result<Option<Permit>, ServiceError> {
+    ) -> Result<Option<KeySlot>, ServiceError> {
         let is_own = self.is_own_lease(caller, group, lease);
         self.admit_as(caller, if is_own { Traffic::OwnLeaseUpdate } else { Traffic::LeaseUpdate })
     }
 
-    /// Counts an event stream against the share of its key until the permit is dropped.
-    pub fn admit_stream(&self, caller: &Caller) -> Result<Option<Permit>, ServiceError> {
-        let permit = caller.key().map(|key| self.node.keyring.quotas.admit_stream(key.id));
-        Ok(permit.transpose().map_err(Denied::from)?)
+    /// Counts an event stream against the share of its key until the slot is dropped.
+    pub fn admit_stream(&self, caller: &Caller) -> Result<Option<KeySlot>, ServiceError> {
+        let slot = caller.key().map(|key| self.node.keyring.quotas.admit_stream(key.id));
+        Ok(slot.transpose().map_err(Denied::from)?)
     }
 
     /// Returns true if the lease is in a group of this node and belongs to the caller's key.

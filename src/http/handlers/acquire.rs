@@ -132,7 +132,7 @@ pub fn item(
         alternatives,
     };
     let hold_until = Instant::now() + Duration::from_millis(body.hold_ms);
-    Ok(AcquireItem { acquire, context, hold_until, with_limits: false, _permit: None })
+    Ok(AcquireItem { acquire, context, hold_until, with_limits: false, _key_slot: None })
 }
 
 /// Returns the status and the body for an acquire: 200 if it is held, 202 if it is waiting.

@@ -54,7 +54,7 @@ fn acquire_item(
     slot: &mut Slot,
     mut body: AcquireItemOptions,
 ) -> Result<AcquireItem, Failure> {
-    let permit = if slot.is_admitted() { None } else { service.admit(&batch.caller())? };
+    let key_slot = if slot.is_admitted() { None } else { service.admit(&batch.caller())? };
     let has_own_key = body.key.is_some();
     let key = RequestId::new(body.key.as_deref().map_or(&slot.key, unquote));
     if let Ok(key) = &key {
@@ -83,7 +83,7 @@ fn acquire_item(
         }
     };
     let item = acquire::item(context.caller.name_request(&key), members, body, context)?;
-    Ok(AcquireItem { _permit: permit, ..item })
+    Ok(AcquireItem { _key_slot: key_slot, ..item })
 }
 
 /// Release several leases
@@ -97,12 +97,12 @@ pub async fn release(
     request: BufferedRequest,
 ) -> Result<Response, Failure> {
     let batch = Arc::new(request);
-    let mut permits = Vec::new();
+    let mut key_slots = Vec::new();
     let (slots, items) = parse(&batch, |slot, item: ReleaseItemOptions| {
         let (id, body) = item.into_parts();
         let lease = LeasePath::of(&id)?;
         if !slot.is_admitted() {
-            permits.push(service.admit_lease_update(&batch.caller(), &lease.group, lease.id)?);
+            key_slots.push(service.admit_lease_update(&batch.caller(), &lease.group, lease.id)?);
         }
         let path = move || format!("/v1/leases/{}/release", segment(&id));
         let context = batch.item_context(&slot.key, false, path, body.clone());

@@ -21,7 +21,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 
 use super::Service;
 use super::error::{Cause, ServiceError};
-use crate::auth::{Caller, Permit};
+use crate::auth::{Caller, KeySlot};
 use crate::node::peer_calls::{EventFilter, EventsCall, EventsPage, PublishedEvent};
 use crate::node::{Member, Node};
 use feed::{EVENTS_AT_ONCE, Feed, Next};
@@ -62,7 +62,7 @@ pub enum StreamItem {
 }
 
 /// The stream's share of the node's and the API key's stream limits.
-type Permits = (OwnedSemaphorePermit, Option<Permit>);
+type Permits = (OwnedSemaphorePermit, Option<KeySlot>);
 
 /// A stream of events. It ends when the node stops, the client lags, or a region is unreachable.
 pub type EventStream = Pin<Box<dyn Stream<Item = StreamItem> + Send>>;

@@ -1,0 +1,104 @@
+//! Step 4 of an acquire: checks that each result is still good, and hands it to the client.
+
+use std::mem;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ratequeue_limiter::{Load, Phase, State};
+use ratequeue_raft::SubmitError;
+
+use super::pending::{PendingItem, PendingLease, SEND_DELAY_MAX};
+use super::{AcquireItem, Acquired};
+use crate::node::peer_calls::Verdict;
+use crate::service::error::ServiceError;
+use crate::service::relay::RemoteLeaseGuard;
+use crate::service::router::{Attempt, local};
+use crate::service::{Decided, Routed, Service, warnings};
+
+/// Number of times that one stale result is refreshed.
+pub const REFRESHES_MAX: u8 = 3;
+
+impl Service {
+    /// Checks the results again that went stale, as after a stall or while they waited for the other
+    /// items. Returns when none is stale.
+    pub(super) async fn refresh_stale(&self, items: &[AcquireItem], pending: &mut [PendingItem]) {
+        while pending.iter().any(|pending| self.is_stale(pending)) {
+            let stale = items.iter().zip(&mut *pending).filter(|(_, it)| self.is_stale(it));
+            let refreshing: Vec<_> =
+                stale.map(|(item, it)| Box::pin(self.refresh(item, it))).collect();
+            join_all(refreshing).await;
+        }
+    }
+
+    fn is_stale(&self, pending: &PendingItem) -> bool {
+        pending.refreshes < REFRESHES_MAX
+            && match &pending.result {
+                Ok(Routed::Local(decided)) => decided.value.is_stale(),
+                Ok(Routed::Relayed(reply)) => {
+                    reply.is_late(&self.node) || reply.has_expired_here(SEND_DELAY_MAX)
+                }
+                Err(_) => false,
+            }
+    }
+
+    async fn refresh(&self, item: &AcquireItem, pending: &mut PendingItem) {
+        let PendingItem { result, remote, refreshes } =
+            mem::replace(pending, PendingItem::unknown());
+        let result = if let Ok(Routed::Local(Decided { mut value, group, index, .. })) = result {
+            let settled = value.guard.settle().await.map_err(ServiceError::after_effect);
+            value.age();
+            let PendingLease { mut guard, view, .. } = value;
+            let lease = (view, index.unwrap_or_default());
+            let polled = match settled {
+                Ok(()) => self.poll(item, &mut guard, lease, Duration::from_millis(1)).await,
+                Err(error) => Err(error),
+            };
+            local(&group, self.hold_result(item, guard, polled).await)
+        } else {
+            // The other region handles the same request as a retry. The lease exists by now, so a
+            // failure must not claim that nothing happened.
+            match self.route(item, None).await {
+                Ok(Routed::Relayed(reply))
+                    if !matches!(reply.verdict, Verdict::Unavailable { .. }) =>
+                {
+                    Ok(Routed::Relayed(reply))
+                }
+                Ok(_) | Err(_) => Err(SubmitError::UnknownOutcome.into()),
+            }
+        };
+        *pending = PendingItem { result, remote, refreshes: refreshes + 1 };
+    }
+
+    /// Disarms the disconnect guard of a result. The caller must send it without further waiting.
+    pub(super) fn deliver(&self, item: &AcquireItem, pending: PendingItem) -> Attempt<Acquired> {
+        self.keep_in_region(self.disarm(item, pending), |_| Some(item.acquire.resource.clone()))
+    }
+
+    fn disarm(&self, item: &AcquireItem, pending: PendingItem) -> Attempt<Acquired> {
+        let PendingItem { result, remote, refreshes: _ } = pending;
+        let Decided { mut value, group, index, .. } = match result? {
+            Routed::Local(decided) => decided,
+            Routed::Relayed(reply) => {
+                remote.into_iter().for_each(RemoteLeaseGuard::commit);
+                return Ok(Routed::Relayed(reply));
+            }
+        };
+        value.age();
+        let PendingLease { guard, view: lease, .. } = value;
+        let (resource, load) = (&lease.resource, &item.acquire.load);
+
+        let with_limits = item.with_limits && matches!(lease.phase, Phase::Held(_));
+        let read = |state: &State, now| {
+            let usage = with_limits.then(|| state.usage(resource, now)).flatten();
+            let warning = warnings::uncounted(state, resource, "load", load);
+            (usage.map(|usage| usage.limits), warning.into_iter().collect())
+        };
+        // Both come from one lock of the state, and only a map can cause a warning.
+        let is_read = with_limits || matches!(load, Load::Map(_));
+        let (limits, warnings) = if is_read { group.read_now(read) } else { (None, Vec::new()) };
+        match self.finish(guard, &item.context.caller, Ok(Acquired { lease, limits, warnings })) {
+            Ok(value) => Ok(Routed::Local(Decided { value, group, index, contact: None })),
+            Err(error) => Err(error.by(&group)),
+        }
+    }
+}

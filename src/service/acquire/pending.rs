@@ -1,0 +1,75 @@
+//! The result of an acquire between its decision and its response.
+
+use std::time::Duration;
+
+use ratequeue_limiter::{LeaseView, Phase};
+use ratequeue_raft::SubmitError;
+use tokio::time::Instant;
+
+use crate::service::disconnect::DisconnectGuard;
+use crate::service::relay::{RemoteLeaseGuard, whole_ms};
+use crate::service::router::Attempt;
+use crate::service::{Decided, Routed};
+
+/// Longest wait for this node to apply a grant, so that it can report the remaining quota.
+pub const CATCH_UP: Duration = Duration::from_millis(20);
+/// The delay that a result may have between its last check and the response. A retried acquire does
+/// not return a lease with less time left, and an older result is checked again.
+pub const SEND_DELAY_MAX: Duration = CATCH_UP.saturating_add(Duration::from_millis(5));
+
+/// A lease of a local group that has not been sent to its client yet.
+pub struct PendingLease {
+    pub guard: DisconnectGuard,
+    pub view: LeaseView,
+    pub as_of: Instant,
+}
+
+/// Brings the time left and the age of a grant from `as_of` to the present, which it returns.
+pub fn age(view: &mut LeaseView, as_of: Instant) -> Instant {
+    let now = Instant::now();
+    if let Phase::Held(grant) = &mut view.phase {
+        grant.age_by(whole_ms(now - as_of));
+    }
+    now
+}
+
+impl PendingLease {
+    pub fn age(&mut self) {
+        self.as_of = age(&mut self.view, self.as_of);
+    }
+
+    pub fn is_stale(&self) -> bool {
+        let delay = self.as_of.elapsed();
+        let Phase::Held(grant) = &self.view.phase else { return false };
+        delay >= SEND_DELAY_MAX && {
+            let mut grant = grant.clone();
+            grant.age_by(whole_ms(delay));
+            grant.expires_in_ms == 0 || grant.is_late()
+        }
+    }
+}
+
+/// An item's result until the response is sent. Dropping it counts as a client disconnect.
+pub struct PendingItem {
+    pub result: Attempt<PendingLease>,
+    pub remote: Option<RemoteLeaseGuard>,
+    pub refreshes: u8,
+}
+
+impl PendingItem {
+    fn new(result: Attempt<PendingLease>) -> Self {
+        Self { result, remote: None, refreshes: 0 }
+    }
+
+    /// The result of a grant that can be sent as it is.
+    pub fn granted(guard: DisconnectGuard, view: LeaseView, as_of: Instant) -> Self {
+        let index = if let Phase::Held(grant) = &view.phase { Some(grant.log_index) } else { None };
+        let (group, value) = (guard.group.clone(), PendingLease { guard, view, as_of });
+        Self::new(Ok(Routed::Local(Decided { value, group, index, contact: None })))
+    }
+
+    /// The result of an item whose outcome is unknown.
+    pub fn unknown() -> Self {
+        Self::new(Err(SubmitError::UnknownOutcome.into()))
+    }
+}
