@@ -5,7 +5,7 @@ import { lagOf, toldBy, verdict } from "../src/words/cluster.ts";
 function group(more: Partial<GroupView>): GroupView {
   const log = { last_log_index: 5_000, applied_index: 5_000, lag: 0 };
   const members = { leader: 1, term: 1, voters: [1, 2, 3], learners: [] };
-  return { role: "follower", feature_level: 2, ...log, ...members, ...more };
+  return { role: "follower", feature_level: 2, digest: "", followers: {}, ...log, ...members, ...more };
 }
 
 function item(node: number, eu: GroupView | null): NodeItem {

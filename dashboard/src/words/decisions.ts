@@ -29,7 +29,6 @@ export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
 export function decisionWords(event: LogEvent): string {
   const weighs = [
     event.lane && `lane ${event.lane}`,
-    event.any_of && `any of ${event.any_of.join(" | ")}`,
     event.load !== undefined && `load ${load(event.load)}`,
   ].filter((part) => typeof part === "string");
   switch (event.kind) {
