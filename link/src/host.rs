@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_can_be_connected_to_is_taken() {
+    fn accepts_connectable_addresses() {
         let longest = format!(
             "{}.{}",
             ["a".repeat(63), "b".repeat(63), "c".repeat(63)].join("."),
@@ -259,7 +259,7 @@ mod tests {
 
     /// Covers every kind of error.
     #[test]
-    fn what_cannot_be_is_refused_with_what_to_write() {
+    fn rejects_an_invalid_address_with_a_hint() {
         let (long_label, long) =
             (format!("{}:1", "a".repeat(64)), format!("{}a:1", "a.".repeat(127)));
         for (text, words) in [

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_what_is_shown() {
+    fn an_address_is_displayed_as_written() {
         for text in [
             ":7600",
             ":0",
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_this_machine_reaches_is_known_beforehand() {
+    fn detects_loopback_addresses_before_binding() {
         for (text, expected) in [
             (":7600", false),
             ("0.0.0.0:7600", false),

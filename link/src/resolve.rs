@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_nobody_waited_for_is_given_once_to_the_next_who_asks() {
+    async fn an_unclaimed_result_is_returned_once_to_the_next_lookup() {
         let (resolver, Host::Name(name)) = (Arc::new(Resolver::default()), Host::localhost())
         else {
             unreachable!()

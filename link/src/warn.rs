@@ -44,7 +44,7 @@ mod tests {
     use super::{Instant, Warnings, caps};
 
     #[test]
-    fn what_is_left_out_is_counted() {
+    fn suppressed_warnings_are_counted() {
         let warnings = Warnings::default();
         let now = Instant::now();
         for _ in 0..caps::WARNINGS_MAX {

@@ -57,7 +57,7 @@ mod tests {
     use super::GroupName;
 
     #[test]
-    fn names_are_safe_as_folders() {
+    fn names_are_safe_as_directories() {
         for good in ["global", "eu-west-1", "A_1", &"x".repeat(64)] {
             assert!(GroupName::new(good).is_ok(), "{good}");
         }

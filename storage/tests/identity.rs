@@ -76,7 +76,7 @@ fn another_owner_is_refused_and_named() {
 }
 
 #[test]
-fn a_foreign_folder_is_refused_and_left_alone() {
+fn a_foreign_directory_is_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("holiday.jpg"), "x").unwrap();
     let error = DataDir::open(dir.path()).unwrap_err();
@@ -90,7 +90,7 @@ fn a_foreign_folder_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_folder_that_lost_its_identity_is_damaged_whatever_lies_beside() {
+fn a_directory_without_its_identity_is_corrupt_despite_other_files() {
     let dir = tempfile::tempdir().unwrap();
     for name in ["log", "state"] {
         fs::create_dir(dir.path().join(name)).unwrap();
@@ -110,7 +110,7 @@ fn a_fresh_volume_is_not_foreign() {
 }
 
 #[test]
-fn a_file_is_not_a_folder() {
+fn a_file_is_not_a_directory() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, "x").unwrap();

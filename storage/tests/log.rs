@@ -101,7 +101,7 @@ fn callbacks_come_in_order_and_once() {
 }
 
 #[test]
-fn what_breaks_the_rules_is_refused_and_changes_nothing() {
+fn an_invalid_write_is_rejected_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (log, _) = LogStore::open(dir.path(), small()).unwrap();
     append(&log, entries(2, 0..10));

@@ -66,7 +66,7 @@ async fn a_node_tells_the_others_where_it_is() {
 
 /// A peer address at which it does not answer is not written down, and the node says so.
 #[tokio::test]
-async fn an_address_at_which_a_node_does_not_answer_is_not_told() {
+async fn an_unreachable_address_is_not_advertised() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     let moved = cluster.follower().await;

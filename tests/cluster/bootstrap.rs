@@ -254,7 +254,7 @@ async fn a_node_that_lost_its_data_does_not_come_back_under_its_id() {
 }
 
 #[tokio::test]
-async fn a_folder_of_another_node_or_cluster_is_refused() {
+async fn a_directory_of_another_node_or_cluster_is_rejected() {
     let _turn = Turn::shared();
     let mut cluster = Cluster::formed(3).await;
     for member in cluster.members.values_mut() {
@@ -283,7 +283,7 @@ async fn a_folder_of_another_node_or_cluster_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_in_a_cluster_file_is_said_with_its_place() {
+async fn an_error_in_a_cluster_file_names_its_location() {
     let _turn = Turn::shared();
     let cluster = Cluster::described(3);
     let good = fs::read_to_string(&cluster.file).unwrap();

@@ -139,7 +139,7 @@ async fn is_formed(cluster: &Cluster, at: u64, group: &str) -> bool {
 
 /// A region has a group and the cluster none yet when a node of another region loses its folder.
 #[tokio::test]
-async fn a_node_that_loses_its_folder_before_the_global_group_is_there_is_founded_with_again() {
+async fn a_node_that_loses_its_directory_before_the_global_group_exists_bootstraps_again() {
     let _turn = Turn::shared();
     for _ in 0..FOUNDINGS_MAX {
         let mut cluster = Cluster::described_in(&[("eu", 2), ("us", 1)]);

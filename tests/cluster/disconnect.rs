@@ -77,7 +77,7 @@ async fn a_caller_that_dies_at_a_follower_costs_the_next_one_little() {
 /// A batch is answered when its slowest call is decided. What the others have come to by then is
 /// nobody's if the caller has gone.
 #[tokio::test]
-async fn a_caller_that_dies_before_his_batch_is_answered_holds_nothing() {
+async fn a_client_that_dies_before_its_batch_response_holds_nothing() {
     let _turn = Turn::shared();
     let cluster = near(&[(EU, 1), (US, 1), (AP, 1)]).await;
     for region in [EU, US, AP] {

@@ -31,7 +31,7 @@ async fn acquire(node: &Client, key: &str) -> Answer {
 }
 
 #[tokio::test]
-async fn what_was_written_is_unknown_and_what_was_not_has_not_happened() {
+async fn a_written_command_is_unknown_and_an_unwritten_one_has_no_effect() {
     let _turn = Turn::shared();
     // With a peer it has the times of a cluster, and its region depends on its own disk alone.
     let mut cluster = Cluster::described_in(&[("eu", 1), ("us", 1)]);

@@ -30,7 +30,7 @@ async fn each_lane_answers_in_both_directions() {
 }
 
 #[tokio::test]
-async fn the_service_learns_who_asks_for_which_group() {
+async fn the_service_receives_the_sender_and_the_group() {
     let (one, _two) = pair(service(|ask| {
         let text = format!("{} {} {} {}", ask.from, ask.lane, ask.group, ask.request.len());
         async move { Ok(text.into()) }.boxed()
@@ -181,7 +181,7 @@ async fn a_call_that_was_never_begun_can_be_cancelled() {
 }
 
 #[tokio::test]
-async fn what_runs_out_of_time_is_lost_and_cancelled() {
+async fn a_timed_out_request_is_lost_and_cancelled() {
     let (silent, mut coming, mut going) = silent();
     let (one, _two) = pair(silent).await;
     let limited = one.call(2, Lane::Forward, GROUP, "x".into(), Duration::from_millis(50));

@@ -44,7 +44,7 @@ async fn before_the_peer_had_it_nothing_happened() {
 }
 
 #[tokio::test]
-async fn after_the_peer_had_it_nobody_knows() {
+async fn the_outcome_is_unknown_once_the_peer_has_the_request() {
     let (silent, mut coming, mut going) = silent();
     let (one, two) = pair(silent).await;
     let open = tokio::spawn(one.call(2, Lane::Forward, GROUP, "x".into(), DEADLINE));
@@ -55,7 +55,7 @@ async fn after_the_peer_had_it_nobody_knows() {
 }
 
 #[tokio::test]
-async fn what_waits_for_a_connection_is_not_sent_when_time_runs_out() {
+async fn a_request_that_times_out_before_connecting_is_not_sent() {
     let (one, listener) = (start(1, echo()).await, listener().await);
     one.set_peer(2, listener.local_addr().unwrap().to_string());
     // Nobody answers the greeting.

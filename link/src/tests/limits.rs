@@ -148,7 +148,7 @@ async fn a_node_has_one_connection_a_lane() {
 }
 
 #[tokio::test]
-async fn whoever_does_not_greet_makes_room_and_is_closed_in_time() {
+async fn a_connection_without_a_greeting_is_evicted_or_times_out() {
     let (one, two) = pair(echo()).await;
     let mut mute = Vec::new();
     let began = Instant::now();

@@ -135,7 +135,7 @@ async fn cluster_ids_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_probe_says_who_is_at_an_address_and_touches_nothing() {
+async fn a_probe_identifies_a_node_without_side_effects() {
     let (one, two) = pair(echo()).await;
     call_until_answered(&one, Lane::Control).await;
     let connections = two.connections();

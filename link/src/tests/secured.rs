@@ -141,7 +141,7 @@ async fn plain_text_and_tls_meet_only_where_both_are_allowed() {
 }
 
 #[tokio::test]
-async fn who_only_looks_whether_the_port_is_open_is_no_reason_to_warn() {
+async fn a_port_check_causes_no_warning() {
     let cluster = Cluster::new("demo");
     let (one, two) = (cluster.node(1), cluster.node(2));
     let me = LocalNode { cluster: "demo".to_owned(), node: 2, incarnation: 1, feature_level: 0 };

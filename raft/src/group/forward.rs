@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lost_once_stays_unknown() {
+    fn an_outcome_stays_unknown_after_a_lost_attempt() {
         let mut budget = retry_budget();
         assert_eq!(budget.after(SubmitError::UnknownOutcome), Ok(()));
         assert_eq!(budget.after(SubmitError::NoQuorum), Ok(()));

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_past_is_forgotten_though_nobody_calls() {
+    async fn old_records_are_evicted_without_requests() {
         assert_eq!(ticks_with(DiskPressure::Enough).await, [120_000, 120_100]);
         assert_eq!(ticks_with(DiskPressure::Low).await, [60_000, 60_100]);
     }

@@ -93,7 +93,7 @@ async fn a_lease_of_another_region_can_be_used_like_any() {
 }
 
 #[tokio::test]
-async fn answers_say_who_served_and_who_leads() {
+async fn responses_name_the_serving_node_and_the_leader() {
     let _turn = Turn::shared();
     let cluster = nine().await;
     for placement in [US, GLOBAL] {
@@ -143,7 +143,7 @@ async fn a_call_waits_in_queue_from_another_region() {
 /// The caller's connection is not that of the region that keeps its place: its leaving must be told
 /// there.
 #[tokio::test]
-async fn who_hangs_up_loses_its_place_in_another_region() {
+async fn a_disconnected_client_loses_its_position_in_another_region() {
     let _turn = Turn::shared();
     let cluster = nine().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
@@ -160,7 +160,7 @@ async fn who_hangs_up_loses_its_place_in_another_region() {
 }
 
 #[tokio::test]
-async fn a_call_that_waits_in_another_region_is_told_when_its_node_stops() {
+async fn a_waiter_in_another_region_is_notified_when_its_node_stops() {
     let _turn = Turn::shared();
     let mut cluster = nine().await;
     let body = json!({"placement": EU, "limits": concurrency(1)});

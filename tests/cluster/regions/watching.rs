@@ -27,7 +27,7 @@ async fn kinds(events: &mut EventReader, count: usize) -> Vec<EventKind> {
 }
 
 #[tokio::test]
-async fn events_of_another_region_are_told_and_its_loss_is_no_silence() {
+async fn events_of_another_region_are_streamed_and_its_loss_is_reported() {
     let _turn = Turn::shared();
     let mut cluster = near(&[(EU, 1), (US, 1)]).await;
     let body = json!({"placement": EU, "limits": concurrency(1)});
