@@ -8,16 +8,8 @@
 //! The types of version 0.1 are exhaustive, so adding a field or a variant would break programs
 //! that use them. They are frozen, and each one that the API has outgrown has a
 //! `#[non_exhaustive]` successor. Build a successor with `default()` or `new()` and set its fields.
-//!
-//! | Frozen | Successor |
-//! |---|---|
-//! | [`Resource`], [`ResourcePatch`] | [`ResourceConfig`], [`ResourceUpdate`] |
-//! | [`resource::Algorithm`] | [`config::RateAlgorithm`] |
-//! | [`AcquireRequest`], [`batch::AcquireItem`] | [`AcquireOptions`], [`acquire::AcquireItemOptions`] |
-//! | [`ReleaseRequest`], [`ExtendRequest`] | [`ReleaseOptions`], [`ExtendOptions`] |
-//! | [`ResourceView`], [`Lease`], [`Released`], stats, series, events | The types in [`detail`] |
-//! | [`event::EventKind`] | [`event::EventType`] |
-//! | [`ErrorCode`] | [`Problem::code_name`] |
+//! Superseded types and methods keep working at their paths, but are hidden from this documentation.
+//! [`ErrorCode`] is frozen too: [`Problem::code_name`] returns a newer code.
 
 pub mod acquire;
 pub mod batch;
@@ -25,7 +17,9 @@ pub mod caps;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod cluster;
+mod compat;
 pub mod config;
+mod convert;
 pub mod detail;
 pub mod error;
 pub mod event;
@@ -44,12 +38,21 @@ pub mod series;
 pub mod template;
 pub mod watch;
 
+/// Compiles the examples of the manual.
+#[cfg(all(doctest, feature = "client"))]
+#[doc = include_str!("../../docs/clients/rust.md")]
+struct Manual;
+
 pub use acquire::AcquireOptions;
 pub use config::{LimitConfig, ResourceConfig, ResourceUpdate};
 pub use detail::{LeaseDetail, ReleasedDetail, ResourceDetail};
 pub use error::{ErrorCode, Problem};
 pub use feedback::{ExtendOptions, Pause, PauseRequest, ReleaseOptions, RequestOutcome};
-pub use lease::{AcquireRequest, ExtendRequest, Lease, LeaseState, Load, ReleaseRequest, Released};
-pub use resource::{Limit, List, Queue, Resource, ResourcePatch, ResourceView};
+#[doc(hidden)]
+pub use lease::{AcquireRequest, ReleaseRequest};
+pub use lease::{ExtendRequest, Lease, LeaseState, Load, Released};
+#[doc(hidden)]
+pub use resource::{Limit, Resource, ResourcePatch, ResourceView};
+pub use resource::{List, Queue};
 pub use secret::Secret;
 pub use template::{TemplateConfig, TemplateDetail};

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use ratequeue_api::AcquireOptions;
-use ratequeue_api::client::{Acquisition, Client, Held};
+use ratequeue_api::client::{Acquisition, Held};
 use ratequeue_api::lease::{AcquireRequest, Load};
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
@@ -126,11 +126,8 @@ async fn acquire(
     let (hold, patience) = if is_deny { DENY_TIMING } else { FALLBACK_TIMING };
     request.hold_ms = millis(hold);
     let mut pending = GiveUpOnDrop { acquisition: None, tasks: &proxy.tasks };
-    let acquisition = pending.acquisition.insert(proxy.acquirer.acquisition_with(
-        name,
-        &request,
-        &Client::new_key(),
-    ));
+    let acquisition = proxy.acquirer.request(name).options(request).start();
+    let acquisition = pending.acquisition.insert(acquisition);
 
     // The client alone would keep a queued request going until its wait is over.
     let progress = Notify::new();

@@ -6,8 +6,8 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use ratequeue_api::client::{Acquisition, Client, ClientError, Held};
-use ratequeue_api::{AcquireOptions, AcquireRequest, Lease, Load, ReleaseRequest, Released};
+use ratequeue_api::client::{Acquisition, Client, ClientError, Held, Report};
+use ratequeue_api::{AcquireOptions, Lease, Load, Released};
 use ratequeue_input::number;
 use tokio::process::{Child, Command};
 
@@ -25,6 +25,7 @@ const SHORTENED_BY_MS: u64 = 5_000;
 ///
 /// The lease is renewed while the command runs and released when it exits. The command gets
 /// RATEQUEUE_LEASE_ID, RATEQUEUE_FENCING_TOKEN and RATEQUEUE_RESOURCE in its environment.
+/// RATEQUEUE_FAST is 1 for a fast grant, whose token is unsafe for fencing, and 0 otherwise.
 ///
 /// Several resources form a pool: the first one that can grant the lease is charged, and
 /// RATEQUEUE_RESOURCE names it.
@@ -136,7 +137,7 @@ impl Acquire {
         let released = if outcome.is_ok() && failure_pipe.is_some_and(FailurePipe::never_ran) {
             held.release_unused().await
         } else {
-            held.release(&ReleaseRequest::default()).await
+            held.release_with(&Report::default()).await
         };
         if !is_lost {
             report_release(released);
@@ -145,13 +146,11 @@ impl Acquire {
     }
 
     fn request(&self) -> AcquireOptions {
-        let mut options = AcquireOptions::from(AcquireRequest {
-            load: self.load.clone(),
-            wait_ms: duration::ms(self.wait),
-            priority: self.priority,
-            ttl_ms: self.ttl.map(duration::ms),
-            ..AcquireRequest::default()
-        });
+        let mut options = AcquireOptions::default();
+        options.load = self.load.clone();
+        options.wait_ms = duration::ms(self.wait);
+        options.priority = self.priority;
+        options.ttl_ms = self.ttl.map(duration::ms);
         // Older servers reject the field.
         options.lane = self.lane.clone().filter(|lane| lane != DEFAULT_LANE);
         options
@@ -163,8 +162,7 @@ impl Acquire {
         client: &Client,
         signals: &mut Signals,
     ) -> Result<WaitResult, Failed> {
-        let mut acquisition =
-            client.acquisition_any(&self.resources, &self.request(), &Client::new_key());
+        let mut acquisition = client.request_any(&self.resources).options(self.request()).start();
         let mut announced = false;
         let on_wait = |lease: &Lease| {
             if !announced && !self.quiet {
@@ -246,6 +244,7 @@ impl Acquire {
                 "RATEQUEUE_FENCING_TOKEN",
                 held.lease().fencing_token.unwrap_or_default().to_string(),
             )
+            .env("RATEQUEUE_FAST", if held.detail().fast { "1" } else { "0" })
             .spawn()
             .map_err(|error| exec::cannot_run(program, &error))?;
         Ok((child, failure_pipe))

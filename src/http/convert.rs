@@ -4,20 +4,19 @@ pub mod lanes;
 
 use std::collections::BTreeMap;
 
-use ratequeue_api::config::{Grants as WireGrants, LimitUpdate, Period, RateAlgorithm};
-use ratequeue_api::detail::{FeedbackSettings, LimitDetail};
+use ratequeue_api::config::LimitUpdate;
 use ratequeue_api::key::KeyAction;
 use ratequeue_api::lease::{LeaseState as WireState, Load as WireLoad, Released as WireReleased};
-use ratequeue_api::resource::{Kind as WireKind, LeaseTimes, TrueUp as WireTrueUp};
+use ratequeue_api::resource::LeaseTimes;
 use ratequeue_api::{
-    ErrorCode, Lease, LeaseDetail, Queue, ReleaseOptions, ReleasedDetail, RequestOutcome,
-    ResourceConfig, ResourceDetail, ResourceUpdate,
+    ErrorCode, Lease, LeaseDetail, Queue, ReleaseOptions, ReleasedDetail, ResourceConfig,
+    ResourceDetail, ResourceUpdate,
 };
 use ratequeue_limiter::{
-    Action, Algorithm, CalendarPeriod, Cost, Feedback, FeedbackPatch, FeedbackSpec, Grants,
-    InvalidResource, Kind, LeasePatch, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName,
-    LimitPatch, LimitSpec, Load, NamePattern, Patch, Phase, ProviderQuota, QueuePatch, QueueSpec,
-    Released, ResourcePatch, ResourceSpec, ResourceView, TrueUp, WorkOutcome, ZoneName,
+    Action, Cost, Feedback, FeedbackPatch, FeedbackSpec, Grants, InvalidResource, LeasePatch,
+    LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName, LimitPatch, Load, NamePattern, Patch,
+    Phase, ProviderQuota, QueuePatch, QueueSpec, Released, ResourcePatch, ResourceSpec,
+    ResourceView, ZoneName,
 };
 use ratequeue_raft::calendar;
 use serde::Deserialize;
@@ -40,38 +39,6 @@ fn invalid(error: InvalidResource) -> Failure {
     Failure::new(ErrorCode::InvalidResource, format!("{error}."))
 }
 
-fn kind(kind: WireKind) -> Kind {
-    match kind {
-        WireKind::Rate => Kind::Rate,
-        WireKind::Concurrency => Kind::Concurrency,
-    }
-}
-
-fn algorithm(algorithm: RateAlgorithm) -> Algorithm {
-    match algorithm {
-        RateAlgorithm::TokenBucket => Algorithm::TokenBucket,
-        RateAlgorithm::FixedWindow => Algorithm::FixedWindow,
-        RateAlgorithm::SlidingWindow | _ => Algorithm::SlidingWindow,
-    }
-}
-
-fn grants(grants: WireGrants) -> Grants {
-    match grants {
-        WireGrants::Fast => Grants::Fast,
-        WireGrants::Committed | _ => Grants::Committed,
-    }
-}
-
-fn period(period: Period) -> CalendarPeriod {
-    match period {
-        Period::Minute => CalendarPeriod::Minute,
-        Period::Hour => CalendarPeriod::Hour,
-        Period::Week => CalendarPeriod::Week,
-        Period::Month => CalendarPeriod::Month,
-        Period::Day | _ => CalendarPeriod::Day,
-    }
-}
-
 fn time_zone(limit: &str, text: &str) -> Result<ZoneName, Failure> {
     calendar::zone(text).map_err(|why| {
         Failure::new(
@@ -84,14 +51,6 @@ fn time_zone(limit: &str, text: &str) -> Result<ZoneName, Failure> {
 /// Validates the `match` of a template.
 pub fn template_pattern(text: &str) -> Result<NamePattern, Failure> {
     NamePattern::of_template(text).map_err(invalid)
-}
-
-fn true_up(true_up: WireTrueUp) -> TrueUp {
-    match true_up {
-        WireTrueUp::Both => TrueUp::Both,
-        WireTrueUp::DebitOnly => TrueUp::DebitOnly,
-        WireTrueUp::None => TrueUp::None,
-    }
 }
 
 fn cost(limit: &str, text: &str) -> Result<Cost, Failure> {
@@ -108,18 +67,30 @@ fn cost(limit: &str, text: &str) -> Result<Cost, Failure> {
 }
 
 pub fn resource_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure> {
+    spec_with(resource, limit_name)
+}
+
+/// Like [`resource_spec`], and accepts the names that only existing limits may have.
+pub fn existing_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure> {
+    spec_with(resource, |name| existing_name(name).or_else(|_| limit_name(name)))
+}
+
+fn spec_with(
+    resource: &ResourceConfig,
+    limit_name: fn(&str) -> Result<LimitName, Failure>,
+) -> Result<ResourceSpec, Failure> {
     let mut limits = BTreeMap::new();
     for (name, limit) in &resource.limits {
         let draft = LimitDraft {
-            kind: Some(kind(limit.kind)),
-            algorithm: limit.algorithm.map(algorithm),
+            kind: Some(limit.kind.into()),
+            algorithm: limit.algorithm.map(Into::into),
             quota: Some(limit.quota),
             window_ms: limit.window_ms,
             burst: limit.burst,
             cost: limit.cost.as_deref().map(|text| cost(name, text)).transpose()?,
-            true_up: limit.true_up.map(true_up),
+            true_up: limit.true_up.map(Into::into),
             overdraft: limit.overdraft,
-            period: limit.period.map(period),
+            period: limit.period.map(Into::into),
             time_zone: limit.time_zone.as_deref().map(|text| time_zone(name, text)).transpose()?,
         };
         limits.insert(limit_name(name)?, draft);
@@ -144,7 +115,7 @@ pub fn resource_spec(resource: &ResourceConfig) -> Result<ResourceSpec, Failure>
     };
 
     let lanes = lanes::specs(&resource.lanes)?;
-    let grants = resource.grants.map(grants).unwrap_or_default();
+    let grants = resource.grants.map(Into::into).unwrap_or_default();
     ResourceSpec::new(limits, queue, lease)
         .and_then(|spec| spec.with_feedback(feedback)?.with_lanes(lanes)?.with_grants(grants))
         .map_err(invalid)
@@ -176,15 +147,15 @@ fn try_patch<T, U>(
 
 fn limit_patch(name: &str, change: &LimitUpdate) -> Result<LimitPatch, Failure> {
     Ok(LimitPatch {
-        kind: patch(change.kind, kind),
-        algorithm: patch(change.algorithm, algorithm),
+        kind: patch(change.kind, Into::into),
+        algorithm: patch(change.algorithm, Into::into),
         quota: patch(change.quota, |n| n),
         window_ms: patch(change.window_ms, |n| n),
         burst: patch(change.burst, |n| n),
         cost: try_patch(&change.cost, |text| cost(name, text))?,
-        true_up: patch(change.true_up, true_up),
+        true_up: patch(change.true_up, Into::into),
         overdraft: patch(change.overdraft, |on| on),
-        period: patch(change.period, period),
+        period: patch(change.period, Into::into),
         time_zone: try_patch(&change.time_zone, |text| time_zone(name, text))?,
     })
 }
@@ -221,7 +192,7 @@ pub fn resource_patch(change: &ResourceUpdate) -> Result<ResourcePatch, Failure>
         lease,
         feedback,
         lanes,
-        grants: patch(change.grants, grants),
+        grants: patch(change.grants, Into::into),
     })
 }
 
@@ -233,59 +204,10 @@ pub fn cost_name(cost: &Cost) -> &str {
     }
 }
 
-fn wire_limit(spec: &LimitSpec) -> LimitDetail {
-    let draft = LimitDraft::from(spec);
-    let algorithm = draft.algorithm.map(|algorithm| match algorithm {
-        Algorithm::SlidingWindow => "sliding_window",
-        Algorithm::TokenBucket => "token_bucket",
-        Algorithm::FixedWindow => "fixed_window",
-    });
-    let true_up = draft.true_up.map(|true_up| match true_up {
-        TrueUp::Both => "both",
-        TrueUp::DebitOnly => "debit_only",
-        TrueUp::None => "none",
-    });
-
-    let mut limit = LimitDetail::default();
-    limit.kind = if spec.rule.is_rate() { "rate" } else { "concurrency" }.to_owned();
-    limit.algorithm = algorithm.map(str::to_owned);
-    limit.quota = spec.rule.quota();
-    limit.window_ms = draft.window_ms;
-    limit.burst = draft.burst;
-    limit.cost = Some(cost_name(&spec.cost).to_owned());
-    limit.true_up = true_up.map(str::to_owned);
-    limit.overdraft = spec.overdraft;
-    limit.period = draft.period.map(|period| period.as_str().to_owned());
-    limit.time_zone = draft.time_zone.map(|zone| zone.to_string());
-    limit
-}
-
 pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
-    let ResourceSpec { limits, queue, lease, feedback, lanes, grants } = &*view.spec;
-    let mut settings = FeedbackSettings::default();
-    settings.max_pause_ms = feedback.max_pause_ms;
-    settings.headroom_percent = feedback.headroom_percent;
-    settings.adaptive = feedback.adaptive;
-
-    let mut resource = ResourceDetail::default();
+    let mut resource = settings(&view.spec);
     resource.name = view.name.template_name().to_owned();
     resource.placement = placement.to_owned();
-    resource.limits =
-        limits.iter().map(|(name, spec)| (name.to_string(), wire_limit(spec))).collect();
-    resource.queue = Queue {
-        max_waiting: u64::from(queue.max_waiting),
-        max_wait_ms: queue.max_wait_ms,
-        claim_ms: queue.claim_ms,
-    };
-    resource.lease =
-        LeaseTimes { default_ttl_ms: lease.default_ttl_ms, max_ttl_ms: lease.max_ttl_ms };
-    resource.feedback = Some(settings);
-    resource.lanes = lanes::details(lanes);
-    let grants = match grants {
-        Grants::Committed => "committed",
-        Grants::Fast => "fast",
-    };
-    resource.grants = Some(grants.to_owned());
     resource.template = view.template.as_ref().map(|name| name.template_name().to_owned());
     resource.paused = view.paused.as_ref().map(wire_pause);
     resource.version = view.version;
@@ -293,13 +215,31 @@ pub fn resource_view(view: &ResourceView, placement: &str) -> ResourceDetail {
     resource
 }
 
+/// Converts a definition. The name, placement and version of the result are empty.
+pub fn settings(spec: &ResourceSpec) -> ResourceDetail {
+    let ResourceSpec { limits, queue, lease, feedback, lanes, grants } = spec;
+    let mut resource = ResourceDetail::default();
+    resource.limits = limits.iter().map(|(name, spec)| (name.to_string(), spec.into())).collect();
+    resource.queue = Queue {
+        max_waiting: u64::from(queue.max_waiting),
+        max_wait_ms: queue.max_wait_ms,
+        claim_ms: queue.claim_ms,
+    };
+    resource.lease =
+        LeaseTimes { default_ttl_ms: lease.default_ttl_ms, max_ttl_ms: lease.max_ttl_ms };
+    resource.feedback = Some(feedback.into());
+    resource.lanes = lanes::details(lanes);
+    let grants = match grants {
+        Grants::Committed => "committed",
+        Grants::Fast => "fast",
+    };
+    resource.grants = Some(grants.to_owned());
+    resource
+}
+
 /// Converts the usage and feedback of a release or extend.
 pub fn report(report: ReleaseOptions) -> Result<(Option<Load>, Feedback), Failure> {
-    let outcome = report.outcome.map(|outcome| match outcome {
-        RequestOutcome::Failed => WorkOutcome::Failed,
-        RequestOutcome::Throttled => WorkOutcome::Throttled,
-        RequestOutcome::Ok | _ => WorkOutcome::Ok,
-    });
+    let outcome = report.outcome.map(Into::into);
     let (mut observed, mut quotas) = (BTreeMap::new(), BTreeMap::new());
     for (name, observation) in &report.observed {
         let bad = |bad| Failure::bad_request(format!("observed.{name}: {bad}."));

@@ -1,7 +1,7 @@
 //! Validates definitions without a node, for `resource apply --dry-run`. The handlers use the same
 //! conversions, so both reach the same verdict.
 
-use ratequeue_api::{Problem, ResourceConfig, TemplateConfig};
+use ratequeue_api::{Problem, ResourceConfig, ResourceDetail, TemplateConfig};
 use ratequeue_limiter::{Command, Condition, NamePattern, PutResource, RequestId, ResourceName};
 
 use super::convert;
@@ -29,6 +29,12 @@ pub fn template(name: &str, config: &TemplateConfig) -> Result<u32, Box<Problem>
         let name = ResourceName::new(name).map_err(bad_request)?.of_template();
         put(request, name, Some(convert::template_pattern(&pattern)?), &config)
     })
+}
+
+/// Returns the settings that a node would report for a definition, with all defaults filled in, or
+/// `None` if the definition is invalid.
+pub fn normalized(config: &ResourceConfig) -> Option<ResourceDetail> {
+    convert::existing_spec(config).ok().as_ref().map(convert::settings)
 }
 
 fn put(

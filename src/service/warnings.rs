@@ -1,6 +1,8 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
-use ratequeue_limiter::{Cost, Load, ResourceName, ResourceSpec, State, caps};
+use ratequeue_limiter::{
+    Cost, Load, Patch, ResourceName, ResourcePatch, ResourceSpec, Rule, State, caps,
+};
 
 /// The warning for a release or extend whose newer fields were dropped.
 pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
@@ -33,6 +35,26 @@ pub fn of_definition<'a>(
     without_cost: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
     [missing_cost(spec, without_cost), open_reserves(spec)].concat()
+}
+
+/// Warns about each token bucket whose quota a patch has set without its explicit burst, which then
+/// is another share of the quota. `spec` is the result of the patch.
+pub fn unscaled_bursts(spec: &ResourceSpec, patch: &ResourcePatch) -> Vec<String> {
+    let warnings = patch.limits.iter().filter_map(|(name, change)| {
+        let change = change.as_ref()?;
+        let Rule::TokenBucket { quota, burst: Some(burst), .. } = spec.limits.get(name)?.rule
+        else {
+            return None;
+        };
+        let sets_only_quota = change.quota != Patch::Keep && change.burst == Patch::Keep;
+        (sets_only_quota && burst != quota).then(|| {
+            format!(
+                "Limit \"{name}\" has a quota of {quota} and keeps its burst of {burst}. Set \
+                 \"burst\" too, or put the preset again if the limit comes from one."
+            )
+        })
+    });
+    warnings.collect()
 }
 
 /// Warns about each lane reserve of an open quota. It scales with the pace, to nothing.

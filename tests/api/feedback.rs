@@ -160,6 +160,29 @@ async fn a_request_limit_without_a_cost_gets_a_warning() {
 }
 
 #[tokio::test]
+async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
+    let node = NodeInside::start().await;
+    let bucket = json!({
+        "kind": "rate", "algorithm": "token_bucket", "quota": 90_000, "window_ms": 60_000, "burst": 3600,
+    });
+    node.client.create("r", json!({"tpm": bucket})).await;
+
+    for (patch, has_warning) in [
+        (json!({"quota": 9000}), true),
+        (json!({"window_ms": 30_000}), false),
+        (json!({"quota": 3600}), false),
+        (json!({"quota": 9000, "burst": 360}), false),
+        (json!({"burst": null}), false),
+        (json!({"quota": 100}), false),
+    ] {
+        let patched = node.client.patch("/v1/resources/r", json!({"limits": {"tpm": patch}})).await;
+        let warning = patched.is(200).body["warnings"][0].as_str();
+        let names_burst = warning.map(|text| text.contains("keeps its burst of 3600"));
+        assert_eq!(names_burst, has_warning.then_some(true), "{patch}");
+    }
+}
+
+#[tokio::test]
 async fn new_settings_are_stored_and_hidden_inside_a_limit_at_their_default() {
     let node = NodeInside::start().await;
     let client = &node.client;

@@ -39,6 +39,26 @@ async fn grants_are_set_by_flags_keys_and_files() {
 }
 
 #[tokio::test]
+async fn acquire_tells_the_command_whether_its_grant_is_fast() {
+    let node = Node::start().await;
+    node.client.create("committed", roomy()).await;
+    node.client.create_fast("fast", roomy()).await;
+    let url = node.url();
+    let exported = async |name| {
+        let args = ["acquire", "--url", &url, name, "--", "sh", "-c", "echo $RATEQUEUE_FAST"];
+        ended(&run(&args, &[]).await, 0)
+    };
+
+    assert_eq!(exported("committed").await.trim(), "0");
+    // The first acquires are committed, until the node has a block.
+    eventually("a grant is fast", || async {
+        node.client.release(&node.client.granted_fast("fast", json!({})).await.id()).await.is(200);
+        (exported("fast").await.trim() == "1").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn fast_leases_and_their_blocks_are_shown_and_verified() {
     let mut node = Node::start().await;
     let client = &node.client;

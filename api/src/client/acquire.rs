@@ -19,7 +19,7 @@ use super::{Client, ClientError, Report};
 use crate::acquire::{AcquireItemOptions, AcquireOptions, PoolRequest};
 use crate::detail::LeaseDetail;
 use crate::error::{ErrorCode, Problem};
-use crate::lease::{AcquireRequest, Lease, LeaseState, Load};
+use crate::lease::{Lease, LeaseState, Load};
 
 /// Time beyond `wait_ms` for which a queued acquire keeps polling.
 const WAIT_GRACE: Duration = Duration::from_secs(5);
@@ -74,61 +74,31 @@ enum Pending {
 
 #[derive(Debug)]
 struct Granted {
-    lease: Lease,
+    lease: LeaseDetail,
     /// When the successful attempt was sent.
     sent: Instant,
 }
 
-impl Client {
-    /// Prepares an acquire that can be interrupted. Its timeouts start now.
-    #[must_use]
-    pub fn acquisition(&self, resource: &str, request: &AcquireRequest, key: &str) -> Acquisition {
-        self.acquisition_with(resource, &request.clone().into(), key)
-    }
-
-    /// Like [`Client::acquisition`], with every option of this version.
-    #[must_use]
-    pub fn acquisition_with(
-        &self,
-        resource: &str,
-        options: &AcquireOptions,
-        key: &str,
-    ) -> Acquisition {
-        self.acquisition_any(&[resource], options, key)
-    }
-
-    /// Like [`Client::acquisition_with`], for whichever of up to 16 resources can grant first.
-    /// They must have the same placement. A list of one resource is an ordinary acquire.
-    #[must_use]
-    pub fn acquisition_any(
-        &self,
-        resources: &[impl AsRef<str>],
-        request: &AcquireOptions,
-        key: &str,
-    ) -> Acquisition {
-        let resources: Vec<_> = resources.iter().map(|name| name.as_ref().to_owned()).collect();
+impl Acquisition {
+    pub(super) fn new(
+        client: &Client,
+        resources: Vec<String>,
+        request: AcquireOptions,
+        key: String,
+    ) -> Self {
         // The members of a pool are in one group, so they have the same leader.
         let first = resources.first().map(|name| resource_path(name, "/acquire"));
         let subject = first.as_deref().and_then(subject_of);
         let path = first.filter(|_| resources.len() == 1).unwrap_or_else(|| "/v1/acquire".into());
-        let now = Instant::now();
-        Acquisition {
-            target: Target {
-                client: self.clone(),
-                resources,
-                subject,
-                path,
-                key: key.to_owned(),
-                request: request.clone(),
-            },
+        let (now, wait) = (Instant::now(), Duration::from_millis(request.wait_ms));
+        Self {
+            target: Target { client: client.clone(), resources, subject, path, key, request },
             pending: Pending::Nothing,
-            retries: self.new_retries(Duration::from_millis(request.wait_ms)),
-            wait_until: now + Duration::from_millis(request.wait_ms) + WAIT_GRACE,
+            retries: client.new_retries(wait),
+            wait_until: now + wait + WAIT_GRACE,
         }
     }
-}
 
-impl Acquisition {
     /// Acquires, waits in the queue for up to `wait_ms`, and keeps the lease renewed. `on_wait` is
     /// called after each poll that finds the lease still queued. Requires a Tokio runtime.
     ///
@@ -154,7 +124,7 @@ impl Acquisition {
     }
 
     /// Like [`Acquisition::hold`], and cleans up on failure.
-    pub(super) async fn hold_or_give_up(
+    pub(crate) async fn hold_or_give_up(
         mut self,
         on_wait: impl FnMut(&Lease),
     ) -> Result<Held, ClientError> {
@@ -167,10 +137,10 @@ impl Acquisition {
     }
 
     /// Acquires, and cleans up on failure.
-    pub(super) async fn finish(
+    pub(crate) async fn finish(
         mut self,
         on_wait: impl FnMut(&Lease),
-    ) -> Result<Lease, ClientError> {
+    ) -> Result<LeaseDetail, ClientError> {
         match self.grant(on_wait).await {
             Ok(granted) => {
                 self.pending = Pending::Nothing;
@@ -215,8 +185,7 @@ impl Acquisition {
                 return Ok(Granted { lease, sent: response.sent });
             }
             // A late grant that no longer fits waits even with `wait_ms` 0. Giving up releases it.
-            let is_deferred = || response.read::<LeaseDetail>().is_ok_and(|lease| lease.deferred);
-            if self.target.request.wait_ms == 0 && is_deferred() {
+            if self.target.request.wait_ms == 0 && lease.deferred {
                 let detail = "The grant arrived late, its load no longer fits, and wait_ms is 0.";
                 let mut problem = Problem::new(ErrorCode::LimitExceeded, detail);
                 problem.retry_after_ms = lease.retry_after_ms;
@@ -272,8 +241,8 @@ impl Acquisition {
     }
 
     /// Parses the lease, and routes later requests for its group to the resource's leader.
-    fn read(&mut self, response: &Response) -> Result<Lease, ClientError> {
-        let lease: Lease = response.read()?;
+    fn read(&mut self, response: &Response) -> Result<LeaseDetail, ClientError> {
+        let lease: LeaseDetail = response.read()?;
         self.target.prefer_group_of(&lease);
         if lease.state == LeaseState::Held || lease.state == LeaseState::Waiting {
             self.pending = Pending::Lease(lease.id.clone());

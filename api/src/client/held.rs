@@ -9,7 +9,8 @@ use super::acquire::nothing_used;
 use super::error::Unavailable;
 use super::{Client, ClientError, Report};
 use crate::acquire::AcquireOptions;
-use crate::lease::{AcquireRequest, ExtendRequest, Lease, LeaseState, ReleaseRequest, Released};
+use crate::detail::LeaseDetail;
+use crate::lease::{ExtendRequest, Lease, LeaseState, Released};
 
 /// A lease is renewed after this fraction (1/n) of its remaining time.
 const EXTEND_AFTER: u32 = 3;
@@ -33,49 +34,12 @@ const RELEASE_GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Held {
     client: Client,
-    lease: Lease,
+    lease: LeaseDetail,
     unused: Report,
     /// The local deadline, or `None` once the lease is lost.
     trusted_until: watch::Receiver<Option<Instant>>,
     renewer: JoinHandle<()>,
     released: bool,
-}
-
-impl Client {
-    /// Acquires like [`Client::acquire`], and renews the lease until it is released or dropped.
-    /// Requires a Tokio runtime.
-    pub async fn hold(
-        &self,
-        resource: &str,
-        request: &AcquireRequest,
-        key: &str,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<Held, ClientError> {
-        self.acquisition(resource, request, key).hold_or_give_up(on_wait).await
-    }
-
-    /// Like [`Client::hold`], with every option of this version.
-    pub async fn hold_with(
-        &self,
-        resource: &str,
-        options: &AcquireOptions,
-        key: &str,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<Held, ClientError> {
-        self.acquisition_with(resource, options, key).hold_or_give_up(on_wait).await
-    }
-
-    /// Like [`Client::hold_with`], from whichever of these resources can grant first. The lease's
-    /// `resource` names the one that was charged.
-    pub async fn hold_any(
-        &self,
-        resources: &[impl AsRef<str>],
-        options: &AcquireOptions,
-        key: &str,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<Held, ClientError> {
-        self.acquisition_any(resources, options, key).hold_or_give_up(on_wait).await
-    }
 }
 
 /// Returns how long a lease may be trusted, counted from when its request was sent.
@@ -121,7 +85,7 @@ pub(super) async fn confirm(
 
 async fn renew(
     client: Client,
-    lease: Lease,
+    id: String,
     request: ExtendRequest,
     mut trusted_until: Instant,
     trust: watch::Sender<Option<Instant>>,
@@ -131,7 +95,7 @@ async fn renew(
         tokio::time::sleep((left / EXTEND_AFTER).max(RENEW_INTERVAL_MIN).min(left)).await;
 
         let left = trusted_until.saturating_duration_since(Instant::now());
-        match tokio::time::timeout(left, client.extend_within(left, &lease.id, &request)).await {
+        match tokio::time::timeout(left, client.extend_within(left, &id, &request)).await {
             // A lost lease stays lost, even if a late response says otherwise.
             Ok(Ok((lease, sent)))
                 if lease.state == LeaseState::Held && Instant::now() < trusted_until =>
@@ -154,13 +118,13 @@ impl Held {
     pub(super) fn start(
         client: &Client,
         request: &AcquireOptions,
-        lease: Lease,
+        lease: LeaseDetail,
         trusted_until: Instant,
     ) -> Self {
         let (trust, trusted) = watch::channel(Some(trusted_until));
         let extend = ExtendRequest { ttl_ms: request.ttl_ms };
         let renewer =
-            tokio::spawn(renew(client.clone(), lease.clone(), extend, trusted_until, trust));
+            tokio::spawn(renew(client.clone(), lease.id.clone(), extend, trusted_until, trust));
 
         let unused = nothing_used(&request.load);
         Self {
@@ -173,7 +137,13 @@ impl Held {
         }
     }
 
-    /// Returns the lease as it was granted.
+    /// Returns the lease as it was granted. If it is `fast`, do not fence with its token.
+    #[must_use]
+    pub fn detail(&self) -> &LeaseDetail {
+        &self.lease
+    }
+
+    /// Returns the fields of [`Held::detail`] that version 0.1 also has.
     #[must_use]
     pub fn lease(&self) -> &Lease {
         &self.lease
@@ -190,11 +160,6 @@ impl Held {
     pub async fn lost(&mut self) {
         // The sender is dropped only after it has reported the loss.
         let _ = self.trusted_until.wait_for(Option::is_none).await;
-    }
-
-    /// Releases the lease. If that fails, it expires at its deadline.
-    pub async fn release(self, request: &ReleaseRequest) -> Result<Released, ClientError> {
-        self.release_with(&request.into()).await
     }
 
     /// Reports usage or provider feedback while the lease is held. See [`Client::report`].

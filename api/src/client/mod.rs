@@ -5,9 +5,8 @@
 //! takes effect twice. Responses name the leader, and later requests for the same resource or Raft
 //! group go there first.
 //!
-//! [`Client::hold`] returns a lease that is renewed in the background and released on drop.
-//! [`Acquisition`] offers the same in steps, for callers that may be interrupted. Acquires and
-//! releases that start at the same time are sent as one batch.
+//! [`Client::request`] builds an acquire. Its lease is renewed in the background and released on
+//! drop. Acquires and releases that start at the same time are sent as one batch.
 //!
 //! A release always waits for the log, even for a resource with fast grants. To keep it off the
 //! caller's path, drop the lease or use [`Held::release_in_background`], and call [`Client::flush`]
@@ -27,9 +26,8 @@ use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::acquire::AcquireOptions;
 pub use crate::feedback::RequestOutcome as Outcome;
-use crate::lease::{AcquireRequest, ExtendRequest, Lease, ReleaseRequest, Released};
+use crate::lease::{ExtendRequest, Lease};
 use crate::path;
 use crate::secret::Secret;
 
@@ -46,6 +44,7 @@ mod keys;
 mod nodes;
 mod read;
 mod report;
+mod request;
 mod resources;
 mod retry;
 mod stream;
@@ -65,6 +64,7 @@ pub use held::Held;
 use nodes::Nodes;
 use report::OmitDetails;
 pub use report::Report;
+pub use request::LeaseRequest;
 use retry::Retries;
 pub use stream::ByteStream;
 use tls::Trust;
@@ -135,11 +135,6 @@ impl Client {
         Ok(Self { connector: Arc::new(connector), nodes, batcher: Arc::default(), ..self })
     }
 
-    /// An alias of [`Client::with_ca`].
-    pub fn trusting(self, ca: &Path) -> Result<Self, ClientError> {
-        self.with_ca(ca)
-    }
-
     /// Reads the API key from a file. The file is read again when the server rejects the key, so
     /// the key can be rotated without a restart.
     ///
@@ -156,11 +151,6 @@ impl Client {
         let (trust, file) = (self.connector.get().0, self.connector.ca_file.clone());
         let connector = Arc::new(Connector::new(trust, file, timeout.min(CONNECT_TIMEOUT))?);
         Ok(Self { connector, failover_timeout: Some(timeout), ..self })
-    }
-
-    /// An alias of [`Client::with_failover_timeout`].
-    pub fn hasty(self, timeout: Duration) -> Result<Self, ClientError> {
-        self.with_failover_timeout(timeout)
     }
 
     /// Passes each distinct warning to `handler` instead of logging it with `tracing`. The server
@@ -180,53 +170,6 @@ impl Client {
     #[must_use]
     pub fn new_key() -> String {
         format!("{:032x}", rand::rng().random::<u128>())
-    }
-
-    /// Acquires a lease, waiting in the queue for up to the request's `wait_ms`, across node
-    /// failures. `on_wait` is called after each poll that finds the lease still queued. On failure,
-    /// or if the future is dropped, the queue position or lease is given up.
-    ///
-    /// The lease is not renewed; see [`Client::hold`].
-    pub async fn acquire(
-        &self,
-        resource: &str,
-        request: &AcquireRequest,
-        key: &str,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<Lease, ClientError> {
-        self.acquisition(resource, request, key).finish(on_wait).await
-    }
-
-    /// Like [`Client::acquire`], with every option of this version.
-    pub async fn acquire_with(
-        &self,
-        resource: &str,
-        options: &AcquireOptions,
-        key: &str,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<Lease, ClientError> {
-        self.acquisition_with(resource, options, key).finish(on_wait).await
-    }
-
-    /// Like [`Client::acquire_with`], from whichever of these resources can grant first. The
-    /// lease's `resource` names the one that was charged.
-    pub async fn acquire_any(
-        &self,
-        resources: &[impl AsRef<str>],
-        options: &AcquireOptions,
-        key: &str,
-        on_wait: impl FnMut(&Lease),
-    ) -> Result<Lease, ClientError> {
-        self.acquisition_any(resources, options, key).finish(on_wait).await
-    }
-
-    /// Releases a lease. [`Client::release_with`] also sends provider feedback.
-    pub async fn release(
-        &self,
-        lease: &str,
-        request: &ReleaseRequest,
-    ) -> Result<Released, ClientError> {
-        self.release_with(lease, &request.into()).await
     }
 
     /// Sets a new deadline for a held lease.

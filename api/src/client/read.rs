@@ -7,22 +7,12 @@ use super::{Client, ClientError, param};
 use crate::lease::{Lease, LeaseState};
 use crate::path;
 use crate::resource::List;
-use crate::series::StatsSeries;
-use crate::watch::ResourceStats;
 
 impl Client {
     /// Returns per-second statistics of the last minute, as one node saw them, for the `limit`
     /// resources with the longest queues. `region` is a region or `global`; without it, both groups
     /// of that node are included.
-    pub async fn last_minute(
-        &self,
-        region: Option<&str>,
-        limit: u64,
-    ) -> Result<StatsSeries, ClientError> {
-        self.last_minute_as(region, limit).await
-    }
-
-    /// Like [`Client::last_minute`], parsed as `T`.
+    /// `T` is typically [`crate::detail::SeriesDetail`].
     pub async fn last_minute_as<T: DeserializeOwned>(
         &self,
         region: Option<&str>,
@@ -32,11 +22,7 @@ impl Client {
     }
 
     /// Returns the current statistics of a resource, as one node sees them.
-    pub async fn stats(&self, resource: &str) -> Result<ResourceStats, ClientError> {
-        self.stats_as(resource).await
-    }
-
-    /// Like [`Client::stats`], parsed as `T`.
+    /// `T` is typically [`crate::detail::StatsDetail`].
     pub async fn stats_as<T: DeserializeOwned>(&self, resource: &str) -> Result<T, ClientError> {
         self.get(&resource_path(resource, "/stats")).await
     }

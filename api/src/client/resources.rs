@@ -1,45 +1,27 @@
 //! Creating, changing, pausing and reading resources.
 //!
-//! [`Resource`] and [`ResourceView`] lack the newer settings. The generic methods take and return any
-//! serde type, typically [`crate::ResourceConfig`] and [`ResourceDetail`].
+//! The generic methods take and return any serde type, typically [`crate::ResourceConfig`] and
+//! [`ResourceDetail`].
 
 use std::time::Duration;
 
 use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::Map;
 
 use super::{Client, ClientError, param};
 use crate::detail::ResourceDetail;
 use crate::error::ErrorCode;
 use crate::feedback::PauseRequest;
 use crate::path;
-use crate::resource::{LeaseTimes, List, Queue, Resource, ResourceView};
+use crate::resource::List;
 
 pub(super) fn resource_path(name: &str, suffix: &str) -> String {
     format!("/v1/resources/{}{suffix}", path::segment(name))
 }
 
 impl Client {
-    /// Creates or replaces a resource. Queue and lease settings at their default are not sent, so
-    /// a server that predates one of them accepts the request.
-    pub async fn put_resource(
-        &self,
-        name: &str,
-        resource: &Resource,
-    ) -> Result<ResourceView, ClientError> {
-        let mut body = json!(resource);
-        let defaults =
-            [("queue", json!(Queue::default())), ("lease", json!(LeaseTimes::default()))];
-        for (section, default) in defaults {
-            if let Some(Value::Object(fields)) = body.get_mut(section) {
-                fields.retain(|field, value| default.get(field) != Some(value));
-            }
-        }
-        self.put_resource_as(name, &body).await
-    }
-
     /// Creates or replaces a resource from any serializable definition.
     pub async fn put_resource_as<T: DeserializeOwned>(
         &self,
@@ -86,11 +68,6 @@ impl Client {
     }
 
     /// Returns a resource, or `None` if it does not exist.
-    pub async fn resource(&self, name: &str) -> Result<Option<ResourceView>, ClientError> {
-        self.resource_as(name).await
-    }
-
-    /// Like [`Client::resource`], parsed as `T`.
     pub async fn resource_as<T: DeserializeOwned>(
         &self,
         name: &str,
@@ -102,15 +79,6 @@ impl Client {
     }
 
     /// Returns one page of resources, ordered by name.
-    pub async fn resources(
-        &self,
-        limit: u64,
-        cursor: Option<&str>,
-    ) -> Result<List<ResourceView>, ClientError> {
-        self.resources_as(limit, cursor).await
-    }
-
-    /// Like [`Client::resources`], with each resource parsed as `T`.
     pub async fn resources_as<T: DeserializeOwned>(
         &self,
         limit: u64,

@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_api::config::{Grants, RateAlgorithm};
-use ratequeue_api::resource::{Kind, LeaseTimes, TrueUp};
+use ratequeue_api::config::{FeedbackConfig, Grants};
 use ratequeue_api::template::TemplateDetail;
-use ratequeue_api::{Queue, ResourceConfig, ResourceDetail, TemplateConfig};
-use ratequeue_limiter::FeedbackSpec;
+use ratequeue_api::{ResourceConfig, ResourceDetail, TemplateConfig};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::output::NONE;
-use crate::http::validate::READ_ONLY;
+use crate::http::validate::{READ_ONLY, normalized};
 
 /// Values by dotted path, such as `limits.tpm.quota`.
 type Fields = BTreeMap<String, Value>;
@@ -23,39 +21,16 @@ pub fn created(config: &impl Serialize) -> Vec<String> {
 
 /// Lists the changes that replacing `current` with `config` would make.
 pub fn planned(current: &ResourceDetail, config: &ResourceConfig) -> Vec<String> {
-    // Fill in the server's defaults, so that they do not show as changes.
-    let mut config = config.clone();
-    config.placement.get_or_insert_with(|| current.placement.clone());
-    config.grants.get_or_insert(Grants::Committed);
-    for (name, limit) in &mut config.limits {
-        let is_rate = limit.kind == Kind::Rate;
-        limit.cost.get_or_insert_with(|| if is_rate { "load" } else { "one" }.to_owned());
-        limit.overdraft = limit.overdraft.filter(|overdraft| *overdraft);
-        if limit.period.is_some() {
-            limit.algorithm.get_or_insert(RateAlgorithm::FixedWindow);
-            let zone = limit.time_zone.get_or_insert_with(|| "UTC".to_owned());
-            let stored = current.limits.get(name).and_then(|limit| limit.time_zone.as_ref());
-            if let Some(stored) = stored.filter(|stored| stored.eq_ignore_ascii_case(zone)) {
-                zone.clone_from(stored);
-            }
-        }
-        if is_rate {
-            limit.algorithm.get_or_insert(RateAlgorithm::SlidingWindow);
-            limit.true_up.get_or_insert(TrueUp::Both);
-        }
-    }
-    for lane in config.lanes.values_mut() {
-        lane.weight.get_or_insert(1);
-    }
-    let mut new = flatten(&json!({"queue": Queue::default(), "lease": LeaseTimes::default()}));
+    let Some(mut new) = normalized(config) else {
+        // The write or the dry run that follows reports why the definition is invalid.
+        return compare(&settings(current), &flatten(config));
+    };
+    new.placement = config.placement.as_ref().unwrap_or(&current.placement).clone();
     // Servers before version 0.2 have no feedback settings.
-    if current.feedback.is_some() {
-        let FeedbackSpec { max_pause_ms, headroom_percent, .. } = FeedbackSpec::default();
-        let feedback = json!({"max_pause_ms": max_pause_ms, "headroom_percent": headroom_percent});
-        new.extend(flatten(&json!({"feedback": feedback})));
+    if current.feedback.is_none() && config.feedback == FeedbackConfig::default() {
+        new.feedback = None;
     }
-    new.extend(flatten(&config));
-    compare(&settings(current), &new)
+    between(current, &new)
 }
 
 /// Like [`planned`], for a template.

@@ -165,7 +165,9 @@ pub async fn patch_with(
             let is_default = limit.cost.as_ref().map_or(limit.kind.is_some(), Option::is_none);
             is_default.then_some(name)
         });
-        render(&view, group, warnings::of_definition(&view.spec, without_cost))
+        let mut warnings = warnings::of_definition(&view.spec, without_cost);
+        warnings.extend(warnings::unscaled_bursts(&view.spec, &patch.patch));
+        render(&view, group, warnings)
     }))
 }
 

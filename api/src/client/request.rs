@@ -1,0 +1,107 @@
+//! The builder of an acquire.
+
+use std::time::Duration;
+
+use super::acquire::Acquisition;
+use super::held::Held;
+use super::{Client, ClientError};
+use crate::acquire::AcquireOptions;
+use crate::detail::LeaseDetail;
+use crate::lease::Load;
+
+/// An acquire that has not been sent yet. By default it has a load of 1 and does not wait.
+#[derive(Debug, Clone)]
+#[must_use = "nothing is sent until hold, acquire or start is called"]
+pub struct LeaseRequest<'a> {
+    client: &'a Client,
+    resources: Vec<String>,
+    options: AcquireOptions,
+    key: Option<String>,
+}
+
+impl Client {
+    /// Builds an acquire of a resource.
+    pub fn request(&self, resource: &str) -> LeaseRequest<'_> {
+        self.request_any(&[resource])
+    }
+
+    /// Builds an acquire of whichever of up to 16 resources can grant first. They must have the
+    /// same placement. The lease's `resource` names the one that was charged.
+    pub fn request_any(&self, resources: &[impl AsRef<str>]) -> LeaseRequest<'_> {
+        let resources = resources.iter().map(|name| name.as_ref().to_owned()).collect();
+        LeaseRequest { client: self, resources, options: AcquireOptions::default(), key: None }
+    }
+}
+
+impl LeaseRequest<'_> {
+    /// Sets the load: a number, or a [`Load::Map`] of dimensions.
+    pub fn load(mut self, load: impl Into<Load>) -> Self {
+        self.options.load = load.into();
+        self
+    }
+
+    /// Sets the maximum wait in the queue.
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.options.wait_ms = millis(wait);
+        self
+    }
+
+    /// Sets the time to live of the lease. Defaults to the resource's.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.options.ttl_ms = Some(millis(ttl));
+        self
+    }
+
+    /// Sets the priority, from 0 (first) to 9 (last). Defaults to 5.
+    pub fn priority(mut self, priority: u8) -> Self {
+        self.options.priority = priority.into();
+        self
+    }
+
+    /// Sets the lane.
+    pub fn lane(mut self, lane: impl Into<String>) -> Self {
+        self.options.lane = Some(lane.into());
+        self
+    }
+
+    /// Adds a string that is returned with the lease.
+    pub fn metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.options.metadata.insert(key.into(), value.into());
+        self
+    }
+
+    /// Replaces the whole request body, including the settings made so far.
+    pub fn options(mut self, options: AcquireOptions) -> Self {
+        self.options = options;
+        self
+    }
+
+    /// Sets the idempotency key. Defaults to a random one.
+    pub fn key(mut self, key: impl Into<String>) -> Self {
+        self.key = Some(key.into());
+        self
+    }
+
+    /// Acquires the lease, and renews it until it is released or dropped. On failure, or if the
+    /// future is dropped, the queue position or lease is given up. Requires a Tokio runtime.
+    pub async fn hold(self) -> Result<Held, ClientError> {
+        self.start().hold_or_give_up(|_| {}).await
+    }
+
+    /// Like [`LeaseRequest::hold`], but the lease is neither renewed nor released on drop.
+    pub async fn acquire(self) -> Result<LeaseDetail, ClientError> {
+        self.start().finish(|_| {}).await
+    }
+
+    /// Prepares an acquire that reports its queue position and can be interrupted. Its timeouts
+    /// start now.
+    #[must_use]
+    pub fn start(self) -> Acquisition {
+        let key = self.key.unwrap_or_else(Client::new_key);
+        Acquisition::new(self.client, self.resources, self.options, key)
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
