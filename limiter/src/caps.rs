@@ -177,7 +177,7 @@ pub const BLOCK_DEMAND_US: u64 = 30_000_000;
 pub const BLOCK_RETRY_US: u64 = 250_000;
 /// Settles, closes and opens of one command.
 pub const SYNC_ITEMS_MAX: usize = 1_000;
-/// An upper estimate of the bytes of one such command. It must fit the peer link's forward lane.
+/// An upper estimate of the bytes of one such command. It must fit the peer link's forward channel.
 pub const SYNC_BYTES_MAX: usize = 240 * 1024;
 /// On an adaptive resource, a quota of at least this stands for an unknown one.
 pub const OPEN_QUOTA: u64 = 1_000_000_000_000;

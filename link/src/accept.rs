@@ -68,24 +68,26 @@ async fn handshake(shared: &Shared, tcp: TcpStream) -> Result<Connection, Handsh
 }
 
 async fn admit(shared: &Shared, established: Connection, from: SocketAddr) {
-    let (node, lane) = (established.peer.from, established.lane);
+    let (node, channel) = (established.peer.from, established.channel);
     let admission =
-        match shared.known.admit(node, established.peer.incarnation, lane, established.serial) {
+        match shared.known.admit(node, established.peer.incarnation, channel, established.serial) {
             Ok(admission) => admission,
             Err(refusal) => {
-                return shared
-                    .warn(&format_args!("no {lane} lane from node {node} at {from}: {refusal}"));
+                return shared.warn(&format_args!(
+                    "no {channel} channel from node {node} at {from}: {refusal}"
+                ));
             }
         };
 
     admission.turn().await;
     match serve::run(established, &admission, Arc::clone(&shared.service)).await {
         Some(error) if error.is_violation() => {
-            shared
-                .warn(&format_args!("closed the {lane} lane from node {node} at {from}: {error}"));
+            shared.warn(&format_args!(
+                "closed the {channel} channel from node {node} at {from}: {error}"
+            ));
         }
-        Some(error) => debug!(node, %lane, %error, "lane from a peer broke"),
-        None => debug!(node, %lane, "lane from a peer was closed"),
+        Some(error) => debug!(node, %channel, %error, "channel from a peer broke"),
+        None => debug!(node, %channel, "channel from a peer was closed"),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::lane::Lane;
+use super::channel::Channel;
 
 /// The cluster's unique id, as text.
 pub const CLUSTER_ID_BYTES_MAX: usize = 64;
@@ -55,7 +55,7 @@ pub const CALL_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// Accepted connections with a pending handshake. One more evicts the oldest.
 pub const PENDING_HANDSHAKES_MAX: usize = 64;
 
-/// Established inbound connections. Further ones are rejected. Each node has at most one per lane.
+/// Established inbound connections. Further ones are rejected. Each node has at most one per channel.
 pub const CONNECTIONS_MAX: usize = 320;
 
 /// Nodes whose incarnation is tracked. Further nodes are rejected.
@@ -70,7 +70,7 @@ pub const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// A connection that lasts this long resets the backoff.
 pub const STABLE_AFTER: Duration = Duration::from_secs(1);
 
-/// A lane without calls for this long is not reconnected until the next call.
+/// A channel without calls for this long is not reconnected until the next call.
 pub const DEMAND_WINDOW: Duration = Duration::from_secs(10);
 
 /// Idle time before the first TCP keepalive probe.
@@ -107,12 +107,12 @@ pub const WARNINGS_MAX: u32 = 10;
 /// See [`WARNINGS_MAX`].
 pub const WARN_WINDOW: Duration = Duration::from_secs(10);
 
-/// The limits of one lane to one peer.
+/// The limits of one channel to one peer.
 ///
 /// `calls_max` and `open_bytes_max` bound both ends. A caller never has more outstanding than the
 /// callee reads ahead, so a cancellation cannot be stuck behind abandoned requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LaneCaps {
+pub struct ChannelCaps {
     /// The largest frame, including its header. Larger messages are rejected before they are sent.
     pub frame_bytes_max: usize,
     /// Outstanding calls.
@@ -126,36 +126,36 @@ pub struct LaneCaps {
 const KIB: usize = 1_024;
 const MIB: usize = 1_024 * KIB;
 
-/// Returns the limits of `lane`.
-pub const fn lane(lane: Lane) -> LaneCaps {
-    match lane {
-        Lane::Control => LaneCaps {
+/// Returns the limits of `channel`.
+pub const fn channel(channel: Channel) -> ChannelCaps {
+    match channel {
+        Channel::Control => ChannelCaps {
             frame_bytes_max: MIB,
             calls_max: 1_024,
             open_bytes_max: 4 * MIB,
             concurrency: 64,
         },
-        Lane::Log => LaneCaps {
+        Channel::Log => ChannelCaps {
             frame_bytes_max: 8 * MIB,
             calls_max: 1_024,
             open_bytes_max: 32 * MIB,
             concurrency: 64,
         },
         // A 1 MiB snapshot chunk plus overhead.
-        Lane::Bulk => LaneCaps {
+        Channel::Bulk => ChannelCaps {
             frame_bytes_max: MIB + 4 * KIB,
             calls_max: 16,
             open_bytes_max: 8 * MIB,
             concurrency: 4,
         },
-        Lane::Forward => LaneCaps {
+        Channel::Forward => ChannelCaps {
             frame_bytes_max: 256 * KIB,
             calls_max: 8_192,
             open_bytes_max: 16 * MIB,
             concurrency: 4_096,
         },
         // The largest page of a list plus overhead.
-        Lane::Call => LaneCaps {
+        Channel::Call => ChannelCaps {
             frame_bytes_max: 5 * MIB,
             calls_max: 16_384,
             open_bytes_max: 32 * MIB,

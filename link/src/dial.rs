@@ -1,4 +1,4 @@
-//! The client side of a lane: connects, writes requests, reads responses and reconnects.
+//! The client side of a channel: connects, writes requests, reads responses and reconnects.
 
 use std::io;
 use std::sync::Arc;
@@ -10,35 +10,35 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::channel::Channel;
 use super::error::{CallError, ProbeError};
 use super::frame::{Batch, Frame, FrameError, FrameReader, Kind};
 use super::handshake::{Connection, HandshakeError, client_handshake, probe as probe_handshake};
 use super::hello::cut;
-use super::lane::Lane;
 use super::queue::{CallQueue, Outgoing};
 use super::shared::{Peer, Shared};
 use super::status::PeerInfo;
 use super::stream::{Dialing, Sink, Source, Stream};
 use super::{NodeId, caps};
 
-/// Runs a lane until it is idle or the peer is removed.
-pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
+/// Runs a channel until it is idle or the peer is removed.
+pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, channel: Channel) {
     tokio::select! {
         biased;
         () = peer.close.cancelled() => {
             let (waiting, sent) = shared.closing_reasons();
-            peer.queues.get(lane).close(&waiting, &sent);
+            peer.queues.get(channel).close(&waiting, &sent);
         }
-        () = keep(&shared, &peer, lane) => {}
+        () = keep(&shared, &peer, channel) => {}
     }
 }
 
-async fn keep(shared: &Shared, peer: &Peer, lane: Lane) {
-    let queue = peer.queues.get(lane);
+async fn keep(shared: &Shared, peer: &Peer, channel: Channel) {
+    let queue = peer.queues.get(channel);
     let mut failures: u32 = 0;
 
     loop {
-        let reason = match connect(shared, peer, lane).await {
+        let reason = match connect(shared, peer, channel).await {
             Ok((established, current)) => {
                 queue.connected(established.rtt);
                 let began = Instant::now();
@@ -50,7 +50,7 @@ async fn keep(shared: &Shared, peer: &Peer, lane: Lane) {
                 };
                 if error.is_violation() {
                     shared.warn(&format_args!(
-                        "closed the {lane} lane to node {}: {error}",
+                        "closed the {channel} channel to node {}: {error}",
                         peer.node
                     ));
                 }
@@ -66,7 +66,7 @@ async fn keep(shared: &Shared, peer: &Peer, lane: Lane) {
                         | HandshakeError::NotOurs
                 ) {
                     shared.warn(&format_args!(
-                        "no {lane} lane to node {} at {}: {error}",
+                        "no {channel} channel to node {} at {}: {error}",
                         peer.node, peer.address
                     ));
                 }
@@ -74,7 +74,7 @@ async fn keep(shared: &Shared, peer: &Peer, lane: Lane) {
             }
         };
 
-        debug!(node = peer.node, %lane, reason, failures, "lane is not connected");
+        debug!(node = peer.node, %channel, reason, failures, "channel is not connected");
         if !queue.failed(&reason, failures > 0) {
             return;
         }
@@ -98,10 +98,10 @@ fn backoff(failures: u32) -> Duration {
 async fn connect(
     shared: &Shared,
     peer: &Peer,
-    lane: Lane,
+    channel: Channel,
 ) -> Result<(Connection, CancellationToken), HandshakeError> {
     let handshake_at =
-        |stream| client_handshake(stream, &shared.me, peer.node, lane, &shared.known);
+        |stream| client_handshake(stream, &shared.me, peer.node, channel, &shared.known);
     let (established, current) = first_handshake(shared, &peer.address, handshake_at).await?;
     let Connection { peer: said, .. } = &established;
     *peer.met.lock() =

@@ -13,10 +13,10 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use super::channel::{Channel, EachChannel};
 use super::error::{CallError, LinkError, Lost, NotSent, ProbeError};
 use super::frame::body_bytes_max;
 use super::handshake::LocalNode;
-use super::lane::{EachLane, Lane};
 use super::listen::ListenAddress;
 use super::queue::{CallQueue, Entered};
 use super::registry::PeerRegistry;
@@ -108,7 +108,7 @@ impl Link {
             return;
         }
 
-        let queues = EachLane::new(|lane| Arc::new(CallQueue::new(lane)));
+        let queues = EachChannel::new(|channel| Arc::new(CallQueue::new(channel)));
         let close = self.shared.stop.child_token();
         let peer = Arc::new(Peer { node, address, queues, met: Mutex::new(None), close });
         let old = peers.insert(node, peer);
@@ -128,7 +128,7 @@ impl Link {
     }
 
     /// Sends a request with a timeout of at most [`caps::CALL_TIME_MAX`]. The request is queued
-    /// before this returns, so calls on one lane and connection arrive in order. Dropping the
+    /// before this returns, so calls on one channel and connection arrive in order. Dropping the
     /// future cancels the call on both nodes.
     ///
     /// # Errors
@@ -136,13 +136,13 @@ impl Link {
     pub fn call(
         &self,
         to: NodeId,
-        lane: Lane,
+        channel: Channel,
         group: &str,
         request: Bytes,
         timeout: Duration,
     ) -> impl Future<Output = Result<Bytes, CallError>> + Send + use<> {
         let deadline = Instant::now() + timeout.min(caps::CALL_TIME_MAX);
-        let entered = self.enter(to, lane, group, request);
+        let entered = self.enter(to, channel, group, request);
         async move {
             let Entered { ticket, mut answer, .. } = entered.map_err(CallError::NotSent)?;
             if let Ok(answered) = timeout_at(deadline, &mut answer).await {
@@ -156,11 +156,11 @@ impl Link {
         }
     }
 
-    /// Queues a call, and starts the lane's task if necessary.
+    /// Queues a call, and starts the channel's task if necessary.
     fn enter(
         &self,
         to: NodeId,
-        lane: Lane,
+        channel: Channel,
         group: &str,
         request: Bytes,
     ) -> Result<Entered, NotSent> {
@@ -168,7 +168,7 @@ impl Link {
             return Err(NotSent::GroupName);
         }
 
-        let max = body_bytes_max(lane.caps().frame_bytes_max, 1 + group.len());
+        let max = body_bytes_max(channel.caps().frame_bytes_max, 1 + group.len());
         if request.len() > max {
             return Err(NotSent::TooLarge { bytes: request.len(), max });
         }
@@ -182,10 +182,10 @@ impl Link {
             });
         };
 
-        let entered = peer.queues.get(lane).enter(group, request)?;
+        let entered = peer.queues.get(channel).enter(group, request)?;
         if entered.start {
             // Spawn under the lock, so that shutdown waits for the task.
-            self.shared.spawn(dial::run(Arc::clone(&self.shared), Arc::clone(peer), lane));
+            self.shared.spawn(dial::run(Arc::clone(&self.shared), Arc::clone(peer), channel));
         }
 
         Ok(entered)
@@ -206,7 +206,10 @@ impl Link {
             node: peer.node,
             address: peer.address.clone(),
             met: *peer.met.lock(),
-            lanes: Lane::ALL.into_iter().map(|lane| peer.queues.get(lane).status()).collect(),
+            channels: Channel::ALL
+                .into_iter()
+                .map(|channel| peer.queues.get(channel).status())
+                .collect(),
         };
         self.shared.peers.read().values().map(status).collect()
     }

@@ -36,15 +36,15 @@ pub enum NotSent {
     /// There is no connection, and none could be made.
     #[error("the peer is down: {0}")]
     Down(String),
-    /// The lane's queue is full.
+    /// The channel's queue is full.
     #[error("the peer's send queue is full")]
     QueueFull,
-    /// The request does not fit into a frame of its lane.
+    /// The request does not fit into a frame of its channel.
     #[error("the request has {bytes} bytes, {max} are allowed")]
     TooLarge {
         /// Bytes of the request.
         bytes: usize,
-        /// Bytes allowed on this lane with this group name.
+        /// Bytes allowed on this channel with this group name.
         max: usize,
     },
     /// The name of the group is empty or too long.

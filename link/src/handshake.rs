@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::caps;
+use super::channel::Channel;
 use super::frame::{self, FrameReader, Frames, is_of_codec};
 use super::hello::{Hello, Message, Refusal, RefusalCode, WIRE_MAX, WIRE_MIN, decode, encode};
-use super::lane::Lane;
 use super::registry::PeerRegistry;
 use super::stream::{Sink, Source, Stream};
 
@@ -40,7 +40,7 @@ pub(crate) struct Connection {
     pub(crate) sink: Sink,
     /// The session number for outgoing frames.
     pub(crate) session: u64,
-    pub(crate) lane: Lane,
+    pub(crate) channel: Channel,
     pub(crate) peer: Hello,
     /// The time from hello to welcome. Zero on the callee.
     pub(crate) rtt: Duration,
@@ -102,7 +102,7 @@ pub(crate) async fn client_handshake(
     stream: Stream,
     me: &LocalNode,
     to: u64,
-    lane: Lane,
+    channel: Channel,
     known: &PeerRegistry,
 ) -> Result<(Connection, CancellationToken), HandshakeError> {
     let Stream { source, mut sink, identity } = stream;
@@ -112,7 +112,7 @@ pub(crate) async fn client_handshake(
     let mut frames = frame::frames(source, caps::HANDSHAKE_BYTES_MAX);
     let session = rand::random();
     let began = Instant::now();
-    let peer = hello(&mut frames, &mut sink, me, to, lane, session).await?;
+    let peer = hello(&mut frames, &mut sink, me, to, channel, session).await?;
     let rtt = began.elapsed();
 
     let current = match known.seen(peer.from, peer.incarnation) {
@@ -120,8 +120,8 @@ pub(crate) async fn client_handshake(
         Err(refusal) => return Err(refuse(&mut sink, refusal).await),
     };
     send(&mut sink, &Message::Confirm { echo: peer.session }).await?;
-    let reader = FrameReader::new(frames, lane.caps().frame_bytes_max, session);
-    Ok((Connection { reader, sink, session: peer.session, lane, peer, rtt, serial: 0 }, current))
+    let reader = FrameReader::new(frames, channel.caps().frame_bytes_max, session);
+    Ok((Connection { reader, sink, session: peer.session, channel, peer, rtt, serial: 0 }, current))
 }
 
 /// Verifies the peer's identity and disconnects. Without a confirmation the peer admits no
@@ -132,7 +132,7 @@ pub(crate) async fn probe(stream: Stream, me: &LocalNode, to: u64) -> Result<(),
         return Err(refuse(&mut sink, refusal).await);
     }
     let mut frames = frame::frames(source, caps::HANDSHAKE_BYTES_MAX);
-    hello(&mut frames, &mut sink, me, to, Lane::Control, rand::random()).await.map(drop)
+    hello(&mut frames, &mut sink, me, to, Channel::Control, rand::random()).await.map(drop)
 }
 
 /// Sends a hello and verifies the welcome. An unexpected peer gets a rejection.
@@ -141,14 +141,14 @@ async fn hello(
     sink: &mut Sink,
     me: &LocalNode,
     to: u64,
-    lane: Lane,
+    channel: Channel,
     session: u64,
 ) -> Result<Hello, HandshakeError> {
-    let hello = greeting(me, to, lane.code(), session, 0, (WIRE_MIN, WIRE_MAX));
+    let hello = greeting(me, to, channel.code(), session, 0, (WIRE_MIN, WIRE_MAX));
     send(sink, &Message::Hello(hello)).await?;
 
     let refusal = match receive(frames, sink).await? {
-        Message::Welcome(peer) => match check_welcome(me, to, lane, session, &peer) {
+        Message::Welcome(peer) => match check_welcome(me, to, channel, session, &peer) {
             Ok(()) => return Ok(peer),
             Err(refusal) => refusal,
         },
@@ -170,20 +170,22 @@ pub(crate) async fn server_handshake(
         Message::Hello(peer) => identity
             .check(peer.from)
             .and_then(|()| check_hello(me, &peer))
-            .and_then(|lane| known.check(peer.from, peer.incarnation).map(|serial| (lane, serial)))
-            .map(|(lane, serial)| (peer, lane, serial)),
+            .and_then(|channel| {
+                known.check(peer.from, peer.incarnation).map(|serial| (channel, serial))
+            })
+            .map(|(channel, serial)| (peer, channel, serial)),
         Message::Refusal(refusal) => return Err(HandshakeError::Refused(refusal)),
         Message::Welcome(_) | Message::Confirm { .. } => Err(out_of_turn()),
     };
 
-    let (peer, lane, serial) = match verdict {
+    let (peer, channel, serial) = match verdict {
         Ok(verdict) => verdict,
         Err(refusal) => return Err(refuse(&mut sink, refusal).await),
     };
 
     let session = rand::random();
     let wire = peer.wire_max.min(WIRE_MAX);
-    let answer = greeting(me, peer.from, lane.code(), session, peer.session, (wire, wire));
+    let answer = greeting(me, peer.from, channel.code(), session, peer.session, (wire, wire));
     send(&mut sink, &Message::Welcome(answer)).await?;
 
     match receive(&mut frames, &mut sink).await? {
@@ -194,11 +196,26 @@ pub(crate) async fn server_handshake(
         }
     }
 
-    let reader = FrameReader::new(frames, lane.caps().frame_bytes_max, session);
-    Ok(Connection { reader, sink, session: peer.session, lane, peer, rtt: Duration::ZERO, serial })
+    let reader = FrameReader::new(frames, channel.caps().frame_bytes_max, session);
+    Ok(Connection {
+        reader,
+        sink,
+        session: peer.session,
+        channel,
+        peer,
+        rtt: Duration::ZERO,
+        serial,
+    })
 }
 
-fn greeting(me: &LocalNode, to: u64, lane: u8, session: u64, echo: u64, wire: (u16, u16)) -> Hello {
+fn greeting(
+    me: &LocalNode,
+    to: u64,
+    channel: u8,
+    session: u64,
+    echo: u64,
+    wire: (u16, u16),
+) -> Hello {
     let (wire_min, wire_max) = wire;
     Hello {
         wire_min,
@@ -207,7 +224,7 @@ fn greeting(me: &LocalNode, to: u64, lane: u8, session: u64, echo: u64, wire: (u
         to,
         incarnation: me.incarnation,
         feature_level: me.feature_level,
-        lane,
+        channel,
         session,
         echo,
         cluster: me.cluster.clone(),
@@ -241,7 +258,7 @@ async fn refuse(sink: &mut Sink, refusal: Refusal) -> HandshakeError {
     }
 }
 
-fn check_hello(me: &LocalNode, peer: &Hello) -> Result<Lane, Refusal> {
+fn check_hello(me: &LocalNode, peer: &Hello) -> Result<Channel, Refusal> {
     check_cluster(me, peer)?;
     if peer.to != me.node {
         let reason =
@@ -252,14 +269,15 @@ fn check_hello(me: &LocalNode, peer: &Hello) -> Result<Lane, Refusal> {
         let reason = format!("node {} connected to itself, or two nodes share this id", me.node);
         return Err(Refusal::new(RefusalCode::Node, reason));
     }
-    let unknown = || Refusal::new(RefusalCode::Malformed, format!("unknown lane {}", peer.lane));
-    Lane::from_code(peer.lane).ok_or_else(unknown)
+    let unknown =
+        || Refusal::new(RefusalCode::Malformed, format!("unknown channel {}", peer.channel));
+    Channel::from_code(peer.channel).ok_or_else(unknown)
 }
 
 fn check_welcome(
     me: &LocalNode,
     to: u64,
-    lane: Lane,
+    channel: Channel,
     session: u64,
     peer: &Hello,
 ) -> Result<(), Refusal> {
@@ -271,7 +289,7 @@ fn check_welcome(
         );
         return Err(Refusal::new(RefusalCode::Node, reason));
     }
-    if peer.echo != session || peer.lane != lane.code() {
+    if peer.echo != session || peer.channel != channel.code() {
         return Err(Refusal::new(RefusalCode::Malformed, "the welcome belongs to another hello"));
     }
     Ok(())

@@ -10,7 +10,7 @@
 //!
 //! | kind | fields |
 //! |---|---|
-//! | 1 hello, 2 welcome | wire version min u16, max u16, from u64, to u64, incarnation u64, feature level u32, lane u8, session u64, echo u64, length of the cluster id u8, the cluster id |
+//! | 1 hello, 2 welcome | wire version min u16, max u16, from u64, to u64, incarnation u64, feature level u32, channel u8, session u64, echo u64, length of the cluster id u8, the cluster id |
 //! | 3 confirm | echo u64 |
 //! | 4 refusal | code u8, reason (UTF-8, to the end) |
 //!
@@ -45,8 +45,8 @@ pub(crate) struct Hello {
     pub(crate) to: u64,
     pub(crate) incarnation: u64,
     pub(crate) feature_level: u32,
-    /// The lane's code, not yet validated.
-    pub(crate) lane: u8,
+    /// The channel's code, not yet validated.
+    pub(crate) channel: u8,
     /// The random number that every frame to this side must carry.
     pub(crate) session: u64,
     /// The peer's session number, or 0 in a hello.
@@ -150,7 +150,7 @@ fn put_hello(body: &mut BytesMut, kind: u8, greeting: &Hello) {
     body.put_u64_le(greeting.to);
     body.put_u64_le(greeting.incarnation);
     body.put_u32_le(greeting.feature_level);
-    body.put_u8(greeting.lane);
+    body.put_u8(greeting.channel);
     body.put_u64_le(greeting.session);
     body.put_u64_le(greeting.echo);
     let cluster = cut(&greeting.cluster, caps::CLUSTER_ID_BYTES_MAX);
@@ -212,7 +212,7 @@ fn greeting(mut bytes: Bytes) -> Result<Hello, Refusal> {
     let to = bytes.get_u64_le();
     let incarnation = bytes.get_u64_le();
     let feature_level = bytes.get_u32_le();
-    let lane = bytes.get_u8();
+    let channel = bytes.get_u8();
     let session = bytes.get_u64_le();
 
     let echo = bytes.get_u64_le();
@@ -231,7 +231,7 @@ fn greeting(mut bytes: Bytes) -> Result<Hello, Refusal> {
         to,
         incarnation,
         feature_level,
-        lane,
+        channel,
         session,
         echo,
         cluster,

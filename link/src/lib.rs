@@ -2,18 +2,18 @@
 //!
 //! # Model
 //! [`Link::call`] sends a request to another node, whose [`Service`] produces the response. Each
-//! [`Lane`] has its own TCP connection per peer and direction, opened on the first call, so that
+//! [`Channel`] has its own TCP connection per peer and direction, opened on the first call, so that
 //! log entries, snapshots and long polls never delay a heartbeat.
 //!
 //! ```text
 //!  call ──> queue ──> write ═══ request, cancel ═══> read ──> backlog ──> Service::handle
-//!   ^      per lane             one connection               in order            │
+//!   ^      per channel             one connection               in order            │
 //!   └────── settle <── read ══ response, rejection ══ write <── outbox <─────────┘
 //!                                                         in any order
 //! ```
 //!
 //! # Invariants
-//! - Requests on one lane reach the service in call order, and those of an abandoned connection
+//! - Requests on one channel reach the service in call order, and those of an abandoned connection
 //!   never follow those of its successor.
 //! - [`CallError::NotSent`] means that the call had no effect. If that is uncertain, the error is
 //!   [`CallError::Lost`].
@@ -31,6 +31,7 @@
 pub mod caps;
 
 mod accept;
+mod channel;
 mod dial;
 mod endpoint;
 mod error;
@@ -40,7 +41,6 @@ pub mod fuzz;
 mod handshake;
 mod hello;
 mod host;
-mod lane;
 mod listen;
 mod outbox;
 mod queue;
@@ -59,12 +59,12 @@ mod tests;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+pub use channel::Channel;
 pub use endpoint::{Link, LinkOptions};
 pub use error::{CallError, CallRefused, LinkError, Lost, NotSent, ProbeError};
 pub use host::{Host, HostName, HostPort, InvalidHost};
-pub use lane::Lane;
 pub use listen::{ListenAddress, ListenError, Listeners};
-pub use status::{LaneState, LaneStatus, PeerInfo, PeerStatus};
+pub use status::{ChannelState, ChannelStatus, PeerInfo, PeerStatus};
 
 /// A node's id. Never reused within a cluster.
 pub type NodeId = u64;
@@ -73,8 +73,8 @@ pub type NodeId = u64;
 pub trait Service: Send + Sync + 'static {
     /// Starts handling a request. The future yields the response or a rejection.
     ///
-    /// This is called in call order for each node and lane, and the futures run concurrently, up to
-    /// [`caps::LaneCaps::concurrency`] per connection. Work that depends on the order must be done
+    /// This is called in call order for each node and channel, and the futures run concurrently, up to
+    /// [`caps::ChannelCaps::concurrency`] per connection. Work that depends on the order must be done
     /// before returning, without blocking. The future is dropped if the caller cancels or
     /// disconnects.
     ///
@@ -83,7 +83,7 @@ pub trait Service: Send + Sync + 'static {
     fn handle(
         &self,
         from: NodeId,
-        lane: Lane,
+        channel: Channel,
         group: &str,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, CallRefused>>;

@@ -1,4 +1,4 @@
-//! The outstanding calls on one lane to one peer.
+//! The outstanding calls on one channel to one peer.
 //!
 //! Calls are queued synchronously, so they are written in call order. A call certainly has no
 //! effect until the writer takes it. After that its outcome is unknown until a response arrives.
@@ -13,15 +13,15 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::caps;
+use super::channel::Channel;
 use super::error::{CallError, Lost, NotSent};
-use super::lane::Lane;
-use super::status::{LaneState, LaneStatus};
+use super::status::{ChannelState, ChannelStatus};
 
 type Outcome = Result<Bytes, CallError>;
 
 #[derive(Debug)]
 pub(crate) struct CallQueue {
-    lane: Lane,
+    channel: Channel,
     /// Signals that there is something to write.
     pub(crate) wake: Notify,
     state: Mutex<State>,
@@ -103,12 +103,12 @@ pub(crate) struct Ticket {
 pub(crate) struct Entered {
     pub(crate) ticket: Ticket,
     pub(crate) answer: oneshot::Receiver<Outcome>,
-    /// The caller must start the lane's task.
+    /// The caller must start the channel's task.
     pub(crate) start: bool,
 }
 
 impl CallQueue {
-    pub(crate) fn new(lane: Lane) -> Self {
+    pub(crate) fn new(channel: Channel) -> Self {
         let state = State {
             phase: Phase::Idle,
             next: 1,
@@ -120,12 +120,12 @@ impl CallQueue {
             error: None,
             rtt: None,
         };
-        Self { lane, wake: Notify::new(), state: Mutex::new(state) }
+        Self { channel, wake: Notify::new(), state: Mutex::new(state) }
     }
 
     /// Queues a call.
     pub(crate) fn enter(self: &Arc<Self>, group: &str, payload: Bytes) -> Result<Entered, NotSent> {
-        let caps = self.lane.caps();
+        let caps = self.channel.caps();
         let mut state = self.state.lock();
         state.called_at = Instant::now();
 
@@ -204,7 +204,7 @@ impl CallQueue {
     }
 
     /// Records a failed connection: fails the sent calls, and the unsent ones too if the peer is
-    /// `down`. Returns true if the lane should reconnect.
+    /// `down`. Returns true if the channel should reconnect.
     pub(crate) fn failed(&self, reason: &str, down: bool) -> bool {
         let mut state = self.state.lock();
         state.error = Some(reason.to_owned());
@@ -215,12 +215,12 @@ impl CallQueue {
         state.go_on(if down { Phase::Down } else { Phase::Connecting })
     }
 
-    /// Returns true if the lane should reconnect after its backoff.
+    /// Returns true if the channel should reconnect after its backoff.
     pub(crate) fn wanted(&self) -> bool {
         self.state.lock().go_on(Phase::Down)
     }
 
-    /// Closes the lane permanently.
+    /// Closes the channel permanently.
     pub(crate) fn close(&self, waiting: &NotSent, sent: &Lost) {
         let mut state = self.state.lock();
         if matches!(state.phase, Phase::Closed(_)) {
@@ -231,16 +231,16 @@ impl CallQueue {
         state.fail(false, &CallError::NotSent(waiting.clone()));
     }
 
-    pub(crate) fn status(&self) -> LaneStatus {
+    pub(crate) fn status(&self) -> ChannelStatus {
         let state = self.state.lock();
         let phase = match state.phase {
-            Phase::Idle | Phase::Closed(_) => LaneState::Idle,
-            Phase::Connecting => LaneState::Connecting,
-            Phase::Connected => LaneState::Connected,
-            Phase::Down => LaneState::Down,
+            Phase::Idle | Phase::Closed(_) => ChannelState::Idle,
+            Phase::Connecting => ChannelState::Connecting,
+            Phase::Connected => ChannelState::Connected,
+            Phase::Down => ChannelState::Down,
         };
-        LaneStatus {
-            lane: self.lane,
+        ChannelStatus {
+            channel: self.channel,
             state: phase,
             calls_open: state.calls.len(),
             rtt: state.rtt,

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //! - Only the highest known incarnation of a node has connections.
-//! - Per node and lane, one inbound connection is served at a time. Its replacement waits for it to
+//! - Per node and channel, one inbound connection is served at a time. Its replacement waits for it to
 //!   end, and older ones are never served. Requests of an abandoned connection therefore never
 //!   follow those of its successor.
 
@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::caps;
+use super::channel::{Channel, EachChannel};
 use super::hello::{Refusal, RefusalCode};
-use super::lane::{EachLane, Lane};
 
 #[derive(Debug)]
 pub(crate) struct PeerRegistry {
@@ -36,9 +36,9 @@ struct Met {
     incarnation: u64,
     /// Parent of the tokens of all connections with this incarnation, in both directions.
     current: CancellationToken,
-    accepted: EachLane<Option<Accepted>>,
-    /// The highest serial admitted on each lane.
-    newest: EachLane<u64>,
+    accepted: EachChannel<Option<Accepted>>,
+    /// The highest serial admitted on each channel.
+    newest: EachChannel<u64>,
 }
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ struct Accepted {
 pub(crate) struct Admission {
     known: Arc<PeerRegistry>,
     node: u64,
-    lane: Lane,
+    channel: Channel,
     serial: u64,
     close: CancellationToken,
     replaced: Option<CancellationToken>,
@@ -97,7 +97,7 @@ impl PeerRegistry {
         self: &Arc<Self>,
         node: u64,
         incarnation: u64,
-        lane: Lane,
+        channel: Channel,
         serial: u64,
     ) -> Result<Admission, Refusal> {
         let mut nodes = self.nodes.lock();
@@ -106,16 +106,16 @@ impl PeerRegistry {
         }
 
         let met = nodes.meet(node, incarnation, &self.stop)?;
-        if serial < *met.newest.get(lane) {
+        if serial < *met.newest.get(channel) {
             return Err(Refusal::new(RefusalCode::Replaced, "replaced by a newer connection"));
         }
-        *met.newest.get_mut(lane) = serial;
+        *met.newest.get_mut(channel) = serial;
 
         let close = met.current.child_token();
         let ended = CancellationToken::new();
         let accepted = Accepted { serial, close: close.clone(), ended: ended.clone() };
 
-        let replaced = met.accepted.get_mut(lane).replace(accepted).map(|old| {
+        let replaced = met.accepted.get_mut(channel).replace(accepted).map(|old| {
             old.close.cancel();
             old.ended
         });
@@ -124,7 +124,7 @@ impl PeerRegistry {
         Ok(Admission {
             known: Arc::clone(self),
             node,
-            lane,
+            channel,
             serial,
             close,
             replaced,
@@ -149,8 +149,8 @@ impl Nodes {
         let fresh = || Met {
             incarnation,
             current: stop.child_token(),
-            accepted: EachLane::default(),
-            newest: EachLane::default(),
+            accepted: EachChannel::default(),
+            newest: EachChannel::default(),
         };
 
         match self.met.entry(node) {
@@ -192,7 +192,7 @@ impl Drop for Admission {
         let mut nodes = self.known.nodes.lock();
         nodes.connections = nodes.connections.saturating_sub(1);
         if let Some(met) = nodes.met.get_mut(&self.node) {
-            let accepted = met.accepted.get_mut(self.lane);
+            let accepted = met.accepted.get_mut(self.channel);
             if accepted.as_ref().is_some_and(|accepted| accepted.serial == self.serial) {
                 *accepted = None;
             }

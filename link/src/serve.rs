@@ -1,4 +1,4 @@
-//! The server side of a lane: starts requests in order, and writes responses as they complete.
+//! The server side of a channel: starts requests in order, and writes responses as they complete.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
@@ -12,10 +12,10 @@ use futures::stream::FuturesUnordered;
 use tokio::io::AsyncWriteExt;
 
 use super::caps;
+use super::channel::Channel;
 use super::frame::{Batch, Frame, FrameError, FrameReader, Kind, body_bytes_max, split_request};
 use super::handshake::Connection;
 use super::hello::cut;
-use super::lane::Lane;
 use super::outbox::{Outbox, Response};
 use super::registry::Admission;
 use super::stream::{Sink, Source};
@@ -28,9 +28,9 @@ pub(crate) async fn run(
     admission: &Admission,
     service: Arc<dyn Service>,
 ) -> Option<FrameError> {
-    let Connection { mut reader, mut sink, session, lane, peer, .. } = established;
+    let Connection { mut reader, mut sink, session, channel, peer, .. } = established;
     let outbox = Outbox::default();
-    let mut serving = Serving::new(peer.from, lane, service, &outbox);
+    let mut serving = Serving::new(peer.from, channel, service, &outbox);
     // Both loops share a task, so that an immediate response needs no wakeup.
     tokio::select! {
         biased;
@@ -68,7 +68,7 @@ struct Waiting {
 
 struct Serving<'a> {
     from: NodeId,
-    lane: Lane,
+    channel: Channel,
     service: Arc<dyn Service>,
     outbox: &'a Outbox,
     backlog: VecDeque<Waiting>,
@@ -80,10 +80,10 @@ struct Serving<'a> {
 }
 
 impl<'a> Serving<'a> {
-    fn new(from: NodeId, lane: Lane, service: Arc<dyn Service>, outbox: &'a Outbox) -> Self {
+    fn new(from: NodeId, channel: Channel, service: Arc<dyn Service>, outbox: &'a Outbox) -> Self {
         Self {
             from,
-            lane,
+            channel,
             service,
             outbox,
             backlog: VecDeque::new(),
@@ -95,12 +95,12 @@ impl<'a> Serving<'a> {
     }
 
     async fn run(&mut self, reader: &mut FrameReader<Source>) -> Result<(), FrameError> {
-        let caps = self.lane.caps();
+        let caps = self.channel.caps();
         let mut frames: u32 = 0;
 
         loop {
             self.begin();
-            // A correct caller never exceeds the limits (see `LaneCaps`), so a cancellation can
+            // A correct caller never exceeds the limits (see `ChannelCaps`), so a cancellation can
             // still be read at the limit.
             let room =
                 self.backlog.len() <= caps.calls_max && self.backlog_bytes <= caps.open_bytes_max;
@@ -126,13 +126,13 @@ impl<'a> Serving<'a> {
     /// Starts requests in order, up to the concurrency limit. Unwritten responses count toward it,
     /// so that a caller that does not read cannot make them accumulate.
     fn begin(&mut self) {
-        let concurrency = self.lane.caps().concurrency;
+        let concurrency = self.channel.caps().concurrency;
         while self.outbox.has_capacity(self.running.len(), concurrency) {
             let Some(Waiting { call, group, payload }) = self.backlog.pop_front() else { return };
             self.backlog_bytes = self.backlog_bytes.saturating_sub(payload.len());
             // Validated on arrival.
             let group = std::str::from_utf8(&group).unwrap_or_default();
-            let handling = self.service.handle(self.from, self.lane, group, payload);
+            let handling = self.service.handle(self.from, self.channel, group, payload);
             let (abort, registration) = AbortHandle::new_pair();
             self.aborts.insert(call, abort);
             self.running.push(Running { call, handling: Abortable::new(handling, registration) });
@@ -177,7 +177,7 @@ impl<'a> Serving<'a> {
 
     fn finish(&mut self, call: u64, result: Result<Result<Bytes, CallRefused>, Aborted>) {
         self.aborts.remove(&call);
-        let bytes_max = body_bytes_max(self.lane.caps().frame_bytes_max, 0);
+        let bytes_max = body_bytes_max(self.channel.caps().frame_bytes_max, 0);
         let answer = match result {
             // The call was cancelled.
             Err(Aborted) => return,

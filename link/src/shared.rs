@@ -12,9 +12,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
+use super::channel::{Channel, EachChannel};
 use super::error::{Lost, NotSent};
 use super::handshake::LocalNode;
-use super::lane::{EachLane, Lane};
 use super::queue::CallQueue;
 use super::registry::PeerRegistry;
 use super::status::PeerInfo;
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
     pub(crate) address: String,
-    pub(crate) queues: EachLane<Arc<CallQueue>>,
+    pub(crate) queues: EachChannel<Arc<CallQueue>>,
     pub(crate) met: Mutex<Option<PeerInfo>>,
     pub(crate) close: CancellationToken,
 }
@@ -70,8 +70,8 @@ impl Shared {
     /// Fails the calls and closes the connections of a removed peer.
     pub(crate) fn close(&self, peer: &Peer) {
         let (waiting, sent) = self.closing_reasons();
-        for lane in Lane::ALL {
-            peer.queues.get(lane).close(&waiting, &sent);
+        for channel in Channel::ALL {
+            peer.queues.get(channel).close(&waiting, &sent);
         }
         peer.close.cancel();
     }

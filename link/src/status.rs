@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::NodeId;
-use super::lane::Lane;
+use super::channel::Channel;
 
 /// The status of outbound connections to one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,8 +14,8 @@ pub struct PeerStatus {
     pub address: String,
     /// Its last handshake, if any.
     pub met: Option<PeerInfo>,
-    /// Its lanes.
-    pub lanes: Vec<LaneStatus>,
+    /// Its channels.
+    pub channels: Vec<ChannelStatus>,
 }
 
 /// A peer's handshake information.
@@ -27,13 +27,13 @@ pub struct PeerInfo {
     pub feature_level: u32,
 }
 
-/// One lane of a peer.
+/// One channel of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LaneStatus {
-    /// The lane.
-    pub lane: Lane,
+pub struct ChannelStatus {
+    /// The channel.
+    pub channel: Channel,
     /// Its connection state.
-    pub state: LaneState,
+    pub state: ChannelState,
     /// Outstanding calls, sent or not.
     pub calls_open: usize,
     /// The round-trip time of the last handshake, if any.
@@ -42,9 +42,9 @@ pub struct LaneStatus {
     pub error: Option<String>,
 }
 
-/// A lane's connection state.
+/// A channel's connection state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LaneState {
+pub enum ChannelState {
     /// Disconnected, without recent calls.
     Idle,
     /// Connecting. Calls wait.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ratequeue_codec::caps as codec;
 use ratequeue_limiter::caps::SYNC_BYTES_MAX;
-use ratequeue_link::Lane;
+use ratequeue_link::Channel;
 
 /// Commands queued for the proposer. Further ones fail with `Overloaded`.
 pub const COMMANDS_WAITING_MAX: usize = 16_384;
@@ -244,28 +244,28 @@ pub const FAILURE_WARN_INTERVAL: Duration = Duration::from_secs(60);
 const HEADERS_BYTES: usize = 4 * 1024;
 
 /// The largest reply to a forwarded request. The commands of a larger one are retried individually.
-pub const FORWARD_REPLY_BYTES_MAX: usize = Lane::Forward.caps().frame_bytes_max - HEADERS_BYTES;
+pub const FORWARD_REPLY_BYTES_MAX: usize = Channel::Forward.caps().frame_bytes_max - HEADERS_BYTES;
 
-/// Returns true if a message of this size fits into a frame of the lane.
-const fn fits(bytes: usize, lane: Lane) -> bool {
-    bytes + HEADERS_BYTES <= lane.caps().frame_bytes_max
+/// Returns true if a message of this size fits into a frame of the channel.
+const fn fits(bytes: usize, channel: Channel) -> bool {
+    bytes + HEADERS_BYTES <= channel.caps().frame_bytes_max
 }
 
-// A receiver closes the connection on an oversized frame, so the lanes' limits cannot be raised
+// A receiver closes the connection on an oversized frame, so the channels' limits cannot be raised
 // while older nodes may run. The messages must fit them.
 const _: () = {
-    assert!(fits(SYNC_BYTES_MAX, Lane::Forward));
-    assert!(fits(codec::NODE_CALL_BYTES_MAX, Lane::Call));
-    assert!(fits(codec::NODE_ANSWER_BYTES_MAX, Lane::Call));
-    assert!(fits(FRAME_BYTES_MAX, Lane::Log));
+    assert!(fits(SYNC_BYTES_MAX, Channel::Forward));
+    assert!(fits(codec::NODE_CALL_BYTES_MAX, Channel::Call));
+    assert!(fits(codec::NODE_ANSWER_BYTES_MAX, Channel::Call));
+    assert!(fits(FRAME_BYTES_MAX, Channel::Log));
     assert!(codec::FORWARD_BYTES_MAX <= ENTRY_BYTES_MAX);
     assert!(REPLICATE_BYTES_MAX + ENTRY_BYTES_MAX + HEADERS_BYTES <= FRAME_BYTES_MAX);
-    // A node's two groups share the log lane.
-    assert!(2 * (APPEND_WINDOW_BYTES + FRAME_BYTES_MAX) <= Lane::Log.caps().open_bytes_max);
+    // A node's two groups share the log channel.
+    assert!(2 * (APPEND_WINDOW_BYTES + FRAME_BYTES_MAX) <= Channel::Log.caps().open_bytes_max);
 
     // A page is a chunk and a header. A chunk always has room for the largest record.
     let page = SNAPSHOT_CHUNK_BYTES_MAX + codec::RECORD_BYTES_MAX;
-    assert!(codec::RECORD_BYTES_MAX <= SNAPSHOT_CHUNK_BYTES_MAX && fits(page, Lane::Bulk));
+    assert!(codec::RECORD_BYTES_MAX <= SNAPSHOT_CHUNK_BYTES_MAX && fits(page, Channel::Bulk));
     let page_s = (page / LINK_BYTES_PER_S_MIN as usize) as u64;
     assert!(page_s < SNAPSHOT_STUCK.as_secs() && page_s < PEER_CALL_TIMEOUT.as_secs());
     let window_s = (APPEND_WINDOW_BYTES / LINK_BYTES_PER_S_MIN as usize) as u64;

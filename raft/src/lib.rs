@@ -77,4 +77,4 @@ pub use replica::journal::{
     EntrySource, EventBatch, EventReader, EventsError, JournalEntry, JournalGap,
 };
 pub use timing::Timing;
-pub use transport::{Lane, NoTransport, Responses, Target, Transport, TransportError};
+pub use transport::{Channel, NoTransport, Responses, Target, Transport, TransportError};

@@ -4,20 +4,20 @@
 //! name.
 //!
 //! ```text
-//!  lane     carries                            handler             responses
+//!  channel     carries                            handler             responses
 //!  Control  votes, heartbeats, transfers       receive             one per frame
 //!  Log      appends                            receive_stream      one per frame, in order
 //!  Bulk     a snapshot                         receive_stream      one at the end
 //!  Forward  commands and reads for the leader  receive_forwarded   one per frame
 //! ```
-//! Lanes must not block each other: a heartbeat stuck behind a snapshot causes an election.
+//! Channels must not block each other: a heartbeat stuck behind a snapshot causes an election.
 
 use std::fmt::Debug;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-pub use ratequeue_link::Lane;
+pub use ratequeue_link::Channel;
 use tokio::sync::mpsc;
 
 use crate::node::{Address, NodeId};
@@ -60,7 +60,7 @@ pub trait Transport: Debug + Send + Sync + 'static {
     fn call(
         &self,
         to: &Target,
-        lane: Lane,
+        channel: Channel,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
 
@@ -69,7 +69,7 @@ pub trait Transport: Debug + Send + Sync + 'static {
     fn stream(
         &self,
         to: &Target,
-        lane: Lane,
+        channel: Channel,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Responses, TransportError>>;
 }
@@ -92,7 +92,7 @@ impl Transport for NoTransport {
     fn call(
         &self,
         _to: &Target,
-        _lane: Lane,
+        _channel: Channel,
         _frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         Box::pin(std::future::ready(Err(Self::nobody())))
@@ -101,7 +101,7 @@ impl Transport for NoTransport {
     fn stream(
         &self,
         _to: &Target,
-        _lane: Lane,
+        _channel: Channel,
         _frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Responses, TransportError>> {
         Box::pin(std::future::ready(Err(Self::nobody())))

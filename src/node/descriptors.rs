@@ -14,7 +14,7 @@ const CONNECTIONS_MIN: u64 = 16;
 pub const SURPLUS: u32 = 16;
 /// Descriptors for the two logs, the checkpoints and the runtime.
 const FILES: u64 = 80;
-/// Connections per peer: five lanes in each direction.
+/// Connections per peer: five channels in each direction.
 const LINKS_PER_NODE: u64 = 10;
 /// Incoming peer connections that have not identified themselves yet.
 const LINKS_UNKNOWN: u64 = 64;

@@ -1,7 +1,7 @@
 //! Typed node-level requests over the peer link, outside of consensus.
 //!
 //! ```text
-//!  Regions::call_node ── PeerCall ══ Lane::Call ══> service/relay.rs on another node
+//!  Regions::call_node ── PeerCall ══ Channel::Call ══> service/relay.rs on another node
 //!                     <─ PeerAnswer ═══════════════
 //! ```
 //! A relayed API request is sent as the client's original bytes ([`ApiCall`]). If the client

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use ratequeue_api::AcquireRequest;
 use ratequeue_api::client::Client;
 use ratequeue_api::lease::ReleaseRequest;
-use ratequeue_link::{CallRefused, Lane, Link, LinkOptions, Service};
+use ratequeue_link::{CallRefused, Channel, Link, LinkOptions, Service};
 use ratequeue_tls::issue::{Authority, Issued, authority};
 use ratequeue_tls::{Certificates, Clients, Files, PortTls};
 use serde_json::json;
@@ -174,7 +174,7 @@ impl Service for Nothing {
     fn handle(
         &self,
         _from: u64,
-        _lane: Lane,
+        _channel: Channel,
         _group: &str,
         _request: bytes::Bytes,
     ) -> BoxFuture<'static, Result<bytes::Bytes, CallRefused>> {

@@ -8,35 +8,38 @@ use tokio::sync::Semaphore;
 use super::*;
 
 #[tokio::test]
-async fn each_lane_answers_in_both_directions() {
+async fn each_channel_answers_in_both_directions() {
     let (one, two) = pair(echo()).await;
     two.set_peer(1, one.address().to_string());
-    for lane in Lane::ALL {
-        assert_eq!(call(&one, lane, "hello").await.unwrap(), "hello");
+    for channel in Channel::ALL {
+        assert_eq!(call(&one, channel, "hello").await.unwrap(), "hello");
         assert_eq!(
-            within(two.call(1, lane, GROUP, "back".into(), DEADLINE)).await.unwrap(),
+            within(two.call(1, channel, GROUP, "back".into(), DEADLINE)).await.unwrap(),
             "back"
         );
-        assert_eq!(call(&one, lane, "").await.unwrap(), "");
+        assert_eq!(call(&one, channel, "").await.unwrap(), "");
     }
 
-    let lanes = Lane::ALL.len();
-    assert_eq!((one.connections(), two.connections()), (lanes, lanes));
+    let channels = Channel::ALL.len();
+    assert_eq!((one.connections(), two.connections()), (channels, channels));
     let status = one.peers();
     assert_eq!(status[0].met.unwrap().feature_level, 3);
     assert!(
-        status[0].lanes.iter().all(|lane| lane.state == LaneState::Connected && lane.rtt.is_some())
+        status[0]
+            .channels
+            .iter()
+            .all(|channel| channel.state == ChannelState::Connected && channel.rtt.is_some())
     );
 }
 
 #[tokio::test]
 async fn the_service_receives_the_sender_and_the_group() {
     let (one, _two) = pair(service(|ask| {
-        let text = format!("{} {} {} {}", ask.from, ask.lane, ask.group, ask.request.len());
+        let text = format!("{} {} {} {}", ask.from, ask.channel, ask.group, ask.request.len());
         async move { Ok(text.into()) }.boxed()
     }))
     .await;
-    assert_eq!(call(&one, Lane::Bulk, "abc").await.unwrap(), "1 bulk eu-west-1 3");
+    assert_eq!(call(&one, Channel::Bulk, "abc").await.unwrap(), "1 bulk eu-west-1 3");
 }
 
 #[tokio::test]
@@ -44,7 +47,7 @@ async fn a_refusal_carries_its_reason() {
     let (one, _two) =
         pair(service(|_| async { Err(CallRefused("not the leader".to_owned())) }.boxed())).await;
     let refused = CallError::Refused { reason: "not the leader".to_owned() };
-    assert_eq!(call(&one, Lane::Forward, "x").await.unwrap_err(), refused);
+    assert_eq!(call(&one, Channel::Forward, "x").await.unwrap_err(), refused);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,7 +68,7 @@ async fn ten_thousand_pipelined_calls_keep_their_order() {
             assert_eq!(answer.unwrap(), number.to_le_bytes().as_slice());
         }
         let request = Bytes::copy_from_slice(&number.to_le_bytes());
-        open.push_back((number, one.call(2, Lane::Log, GROUP, request, DEADLINE).boxed()));
+        open.push_back((number, one.call(2, Channel::Log, GROUP, request, DEADLINE).boxed()));
     }
 
     for (number, call) in open {
@@ -81,7 +84,7 @@ async fn the_order_is_that_of_the_calls_not_of_the_polls() {
     let (one, _two) = pair(silent).await;
     let names = ["a", "b", "c", "d"];
     let calls: Vec<_> = names
-        .map(|name| one.call(2, Lane::Log, GROUP, name.into(), DEADLINE))
+        .map(|name| one.call(2, Channel::Log, GROUP, name.into(), DEADLINE))
         .into_iter()
         .collect();
     let polled = tokio::spawn(join_all(calls.into_iter().rev()));
@@ -103,15 +106,15 @@ async fn answers_come_in_any_order() {
         .boxed()
     }))
     .await;
-    let slow = one.call(2, Lane::Log, GROUP, "slow".into(), DEADLINE);
-    assert_eq!(call(&one, Lane::Log, "fast").await.unwrap(), "fast");
+    let slow = one.call(2, Channel::Log, GROUP, "slow".into(), DEADLINE);
+    assert_eq!(call(&one, Channel::Log, "fast").await.unwrap(), "fast");
     assert!(slow.now_or_never().is_none());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_more_than_the_lane_allows_are_handled_at_a_time() {
-    for lane in Lane::ALL {
-        let limit = lane.caps().concurrency;
+async fn no_more_than_the_channel_allows_are_handled_at_a_time() {
+    for channel in Channel::ALL {
+        let limit = channel.caps().concurrency;
         let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
         let gate = Arc::new(Semaphore::new(0));
         let state = (Arc::clone(&running), Arc::clone(&most), Arc::clone(&gate));
@@ -128,15 +131,15 @@ async fn no_more_than_the_lane_allows_are_handled_at_a_time() {
         }))
         .await;
 
-        let count = (limit + limit / 2).min(lane.caps().calls_max);
+        let count = (limit + limit / 2).min(channel.caps().calls_max);
         let calls: Vec<_> =
-            (0..count).map(|_| one.call(2, lane, GROUP, "x".into(), DEADLINE)).collect();
+            (0..count).map(|_| one.call(2, channel, GROUP, "x".into(), DEADLINE)).collect();
         let calls = tokio::spawn(join_all(calls));
         until("the limit is reached", || running.load(Ordering::SeqCst) == limit).await;
         gate.add_permits(count);
 
         assert!(within(calls).await.unwrap().iter().all(Result::is_ok));
-        assert_eq!(most.load(Ordering::SeqCst), limit, "{lane}");
+        assert_eq!(most.load(Ordering::SeqCst), limit, "{channel}");
         one.shutdown().await;
         two.shutdown().await;
     }
@@ -146,8 +149,8 @@ async fn no_more_than_the_lane_allows_are_handled_at_a_time() {
 async fn a_dropped_call_is_dropped_at_the_peer() {
     let (silent, mut coming, mut going) = silent();
     let (one, _two) = pair(silent).await;
-    let mut dropped = one.call(2, Lane::Forward, GROUP, "dropped".into(), DEADLINE).boxed();
-    let mut kept = one.call(2, Lane::Forward, GROUP, "kept".into(), DEADLINE).boxed();
+    let mut dropped = one.call(2, Channel::Forward, GROUP, "dropped".into(), DEADLINE).boxed();
+    let mut kept = one.call(2, Channel::Forward, GROUP, "kept".into(), DEADLINE).boxed();
     assert!((&mut dropped).now_or_never().is_none() && (&mut kept).now_or_never().is_none());
     assert_eq!(within(coming.recv()).await.unwrap(), "dropped");
     assert_eq!(within(coming.recv()).await.unwrap(), "kept");
@@ -156,19 +159,19 @@ async fn a_dropped_call_is_dropped_at_the_peer() {
     assert!(going.try_recv().is_err());
     drop(kept);
     assert_eq!(within(going.recv()).await.unwrap(), "kept");
-    assert_eq!(one.peers()[0].lanes.iter().map(|lane| lane.calls_open).sum::<usize>(), 0);
+    assert_eq!(one.peers()[0].channels.iter().map(|channel| channel.calls_open).sum::<usize>(), 0);
 }
 
 #[tokio::test]
 async fn a_call_that_was_never_begun_can_be_cancelled() {
     let (silent, mut coming, mut going) = silent();
     let (one, _two) = pair(silent).await;
-    let limit = Lane::Bulk.caps().concurrency;
+    let limit = Channel::Bulk.caps().concurrency;
     let first: Vec<_> =
-        (0..limit).map(|_| one.call(2, Lane::Bulk, GROUP, "first".into(), DEADLINE)).collect();
+        (0..limit).map(|_| one.call(2, Channel::Bulk, GROUP, "first".into(), DEADLINE)).collect();
 
-    let waiting = one.call(2, Lane::Bulk, GROUP, "waiting".into(), DEADLINE);
-    let last = one.call(2, Lane::Bulk, GROUP, "last".into(), DEADLINE);
+    let waiting = one.call(2, Channel::Bulk, GROUP, "waiting".into(), DEADLINE);
+    let last = one.call(2, Channel::Bulk, GROUP, "last".into(), DEADLINE);
     for _ in 0..limit {
         assert_eq!(within(coming.recv()).await.unwrap(), "first");
     }
@@ -184,7 +187,7 @@ async fn a_call_that_was_never_begun_can_be_cancelled() {
 async fn a_timed_out_request_is_lost_and_cancelled() {
     let (silent, mut coming, mut going) = silent();
     let (one, _two) = pair(silent).await;
-    let limited = one.call(2, Lane::Forward, GROUP, "x".into(), Duration::from_millis(50));
+    let limited = one.call(2, Channel::Forward, GROUP, "x".into(), Duration::from_millis(50));
     assert_eq!(within(limited).await.unwrap_err(), CallError::Lost(crate::Lost::TimedOut));
     within(coming.recv()).await.unwrap();
     within(going.recv()).await.unwrap();
@@ -193,13 +196,13 @@ async fn a_timed_out_request_is_lost_and_cancelled() {
 #[tokio::test]
 async fn large_requests_and_answers_are_whole() {
     let (one, _two) = pair(echo()).await;
-    for lane in Lane::ALL {
-        let max = lane.caps().frame_bytes_max - 29 - 1 - GROUP.len();
+    for channel in Channel::ALL {
+        let max = channel.caps().frame_bytes_max - 29 - 1 - GROUP.len();
         for bytes in [4 * 1024, 4 * 1024 + 1, max] {
             let request: Bytes = (0..bytes).map(|at| u8::try_from(at % 251).unwrap()).collect();
-            let answers = (0..3).map(|_| one.call(2, lane, GROUP, request.clone(), DEADLINE));
+            let answers = (0..3).map(|_| one.call(2, channel, GROUP, request.clone(), DEADLINE));
             for answer in within(join_all(answers)).await {
-                assert!(answer.unwrap() == request, "{bytes} bytes over {lane}");
+                assert!(answer.unwrap() == request, "{bytes} bytes over {channel}");
             }
         }
     }

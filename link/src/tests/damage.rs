@@ -16,14 +16,14 @@ async fn guarded() -> (Link, Link, mpsc::UnboundedReceiver<Bytes>) {
         async move { Ok(ask.request) }.boxed()
     }))
     .await;
-    assert!(call(&one, Lane::Log, "before").await.is_ok());
+    assert!(call(&one, Channel::Log, "before").await.is_ok());
     (one, two, coming)
 }
 
 async fn unaffected(one: &Link, two: &Link) {
-    assert_eq!(call(one, Lane::Log, "after").await.unwrap(), "after");
+    assert_eq!(call(one, Channel::Log, "after").await.unwrap(), "after");
     until("only the honest one is left", || two.connections() == 1).await;
-    assert!(one.peers()[0].lanes.iter().all(|lane| lane.error.is_none()));
+    assert!(one.peers()[0].channels.iter().all(|channel| channel.error.is_none()));
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn garbage_closes_the_connection_and_nothing_else() {
         let mut raw = Raw::open(&two).await;
         raw.send(garbage).await;
         raw.closed().await;
-        let mut raw = Raw::established(&two, 7, Lane::Log).await;
+        let mut raw = Raw::established(&two, 7, Channel::Log).await;
         raw.send(garbage).await;
         raw.closed().await;
     }
@@ -53,8 +53,8 @@ async fn garbage_closes_the_connection_and_nothing_else() {
 #[tokio::test]
 async fn a_claim_of_four_gigabytes_closes_the_connection_at_once() {
     let (one, two, _coming) = guarded().await;
-    for claim in [u32::MAX, u32::try_from(Lane::Forward.caps().frame_bytes_max).unwrap() + 1] {
-        let mut raw = Raw::established(&two, 7, Lane::Forward).await;
+    for claim in [u32::MAX, u32::try_from(Channel::Forward.caps().frame_bytes_max).unwrap() + 1] {
+        let mut raw = Raw::established(&two, 7, Channel::Forward).await;
         raw.send(&claim.to_le_bytes()).await;
         raw.closed().await;
     }
@@ -67,7 +67,7 @@ async fn a_claim_of_four_gigabytes_closes_the_connection_at_once() {
 #[tokio::test]
 async fn half_a_frame_is_no_request() {
     let (one, two, mut coming) = guarded().await;
-    let mut raw = Raw::established(&two, 7, Lane::Log).await;
+    let mut raw = Raw::established(&two, 7, Channel::Log).await;
     let frames = requests(raw.session, &["whole", "half"]);
     raw.send(&frames[..frames.len() - 1]).await;
     assert_eq!(within(coming.recv()).await.unwrap(), "whole");
@@ -80,7 +80,7 @@ async fn half_a_frame_is_no_request() {
 #[tokio::test]
 async fn frames_of_an_older_connection_are_refused() {
     let (one, two, mut coming) = guarded().await;
-    let mut raw = Raw::established(&two, 7, Lane::Log).await;
+    let mut raw = Raw::established(&two, 7, Channel::Log).await;
     let recorded = requests(raw.session, &["whole"]);
     raw.send(&recorded).await;
     assert_eq!(within(coming.recv()).await.unwrap(), "whole");
@@ -88,7 +88,7 @@ async fn frames_of_an_older_connection_are_refused() {
     raw.send(&recorded).await;
     raw.closed().await;
     // And on a later one: it carries another session.
-    let mut raw = Raw::established(&two, 7, Lane::Log).await;
+    let mut raw = Raw::established(&two, 7, Channel::Log).await;
     raw.send(&recorded).await;
     raw.closed().await;
     assert!(coming.try_recv().is_err());
@@ -100,7 +100,7 @@ async fn frames_that_are_missing_or_swapped_are_noticed() {
     let (one, two, mut coming) = guarded().await;
     let len = requests(0, &["whole"]).len();
     for swapped in [false, true] {
-        let mut raw = Raw::established(&two, 7, Lane::Log).await;
+        let mut raw = Raw::established(&two, 7, Channel::Log).await;
         let frames = requests(raw.session, &["whole", "later"]);
         if swapped {
             raw.send(&[&frames[len..], &frames[..len]].concat()).await;
@@ -118,7 +118,7 @@ async fn no_flipped_bit_reaches_the_service() {
     let (one, two, mut coming) = guarded().await;
     let len = requests(0, &["whole"]).len();
     for bit in 0..len * 8 {
-        let mut raw = Raw::established(&two, 7, Lane::Control).await;
+        let mut raw = Raw::established(&two, 7, Channel::Control).await;
         let mut frame = requests(raw.session, &["whole"]);
         frame[bit / 8] ^= 1 << (bit % 8);
         raw.send(&frame).await;
@@ -142,7 +142,7 @@ async fn well_formed_nonsense_closes_the_connection() {
     ];
 
     for (kind, call, body) in frames {
-        let mut raw = Raw::established(&two, 7, Lane::Control).await;
+        let mut raw = Raw::established(&two, 7, Channel::Control).await;
         let mut batch = Batch::new(raw.session);
         batch.push(kind, call, &[], Bytes::from_static(body));
         raw.send(&written(batch)).await;
@@ -151,7 +151,7 @@ async fn well_formed_nonsense_closes_the_connection() {
 
     assert!(coming.try_recv().is_err());
     // A cancellation of what is not there is no offence: the answer may just have left.
-    let mut raw = Raw::established(&two, 7, Lane::Control).await;
+    let mut raw = Raw::established(&two, 7, Channel::Control).await;
     let mut batch = Batch::new(raw.session);
     batch.push(Kind::Cancel, 5, &[], Bytes::new());
     batch.push(Kind::Request, 6, b"\x01g", Bytes::from_static(b"whole"));
@@ -171,7 +171,7 @@ async fn a_caller_does_not_believe_damaged_answers() {
         let caller = one.clone();
         let waiting = tokio::spawn(async move {
             loop {
-                match call(&caller, Lane::Log, "x").await {
+                match call(&caller, Channel::Log, "x").await {
                     Err(CallError::NotSent(_)) => {
                         tokio::time::sleep(Duration::from_millis(1)).await
                     }
@@ -206,10 +206,10 @@ async fn a_connection_that_was_delayed_never_follows_its_successor() {
     let (one, two, mut coming) = guarded().await;
     for successor_gone in [false, true] {
         let mut delayed = Raw::open(&two).await;
-        let Message::Welcome(welcome) = delayed.exchange(greeting(7, 2, Lane::Log)).await else {
+        let Message::Welcome(welcome) = delayed.exchange(greeting(7, 2, Channel::Log)).await else {
             panic!("not welcome")
         };
-        let mut successor = Raw::established(&two, 7, Lane::Log).await;
+        let mut successor = Raw::established(&two, 7, Channel::Log).await;
         successor.send(&requests(successor.session, &["whole"])).await;
         assert_eq!(within(coming.recv()).await.unwrap(), "whole");
         if successor_gone {
@@ -238,9 +238,9 @@ async fn a_service_that_panics_costs_one_connection() {
         .boxed()
     }))
     .await;
-    assert!(call(&one, Lane::Log, "x").await.is_ok());
-    assert!(matches!(call(&one, Lane::Forward, "boom").await, Err(CallError::Lost(_))));
-    assert_eq!(lane_state(&one, Lane::Log), LaneState::Connected);
-    call_until_answered(&one, Lane::Forward).await;
+    assert!(call(&one, Channel::Log, "x").await.is_ok());
+    assert!(matches!(call(&one, Channel::Forward, "boom").await, Err(CallError::Lost(_))));
+    assert_eq!(channel_state(&one, Channel::Log), ChannelState::Connected);
+    call_until_answered(&one, Channel::Forward).await;
     assert_eq!(two.connections(), 2);
 }

@@ -14,7 +14,7 @@ fn lost(result: Result<Bytes, CallError>) -> Lost {
 #[tokio::test]
 async fn calls_go_on_after_the_peer_was_replaced_or_started_again() {
     let (one, two) = pair(echo()).await;
-    assert!(call(&one, Lane::Log, "x").await.is_ok());
+    assert!(call(&one, Channel::Log, "x").await.is_ok());
     let listen = two.address();
     two.shutdown().await;
     // The same node starts again, then another folder takes its place.
@@ -22,7 +22,7 @@ async fn calls_go_on_after_the_peer_was_replaced_or_started_again() {
         let listen = ListenAddress::At(listen);
         let again =
             Link::start(LinkOptions { incarnation, listen, ..options(2) }, echo()).await.unwrap();
-        call_until_answered(&one, Lane::Log).await;
+        call_until_answered(&one, Channel::Log).await;
         assert_eq!(one.peers()[0].met.unwrap().incarnation, incarnation);
         again.shutdown().await;
     }
@@ -31,11 +31,14 @@ async fn calls_go_on_after_the_peer_was_replaced_or_started_again() {
 #[tokio::test]
 async fn before_the_peer_had_it_nothing_happened() {
     let (one, two) = pair(echo()).await;
-    assert!(call(&one, Lane::Forward, "x").await.is_ok());
+    assert!(call(&one, Channel::Forward, "x").await.is_ok());
     two.shutdown().await;
-    until("the break is noticed", || lane_state(&one, Lane::Forward) != LaneState::Connected).await;
+    until("the break is noticed", || {
+        channel_state(&one, Channel::Forward) != ChannelState::Connected
+    })
+    .await;
     let began = Instant::now();
-    let results = join_all((0..100).map(|_| call(&one, Lane::Forward, "y"))).await;
+    let results = join_all((0..100).map(|_| call(&one, Channel::Forward, "y"))).await;
     assert!(
         results.iter().all(|result| result.as_ref().is_err_and(CallError::is_certain)),
         "{results:?}"
@@ -47,7 +50,7 @@ async fn before_the_peer_had_it_nothing_happened() {
 async fn the_outcome_is_unknown_once_the_peer_has_the_request() {
     let (silent, mut coming, mut going) = silent();
     let (one, two) = pair(silent).await;
-    let open = tokio::spawn(one.call(2, Lane::Forward, GROUP, "x".into(), DEADLINE));
+    let open = tokio::spawn(one.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
     within(coming.recv()).await.unwrap();
     two.shutdown().await;
     within(going.recv()).await.unwrap();
@@ -59,7 +62,7 @@ async fn a_request_that_times_out_before_connecting_is_not_sent() {
     let (one, listener) = (start(1, echo()).await, listener().await);
     one.set_peer(2, listener.local_addr().unwrap().to_string());
     // Nobody answers the greeting.
-    let limited = one.call(2, Lane::Log, GROUP, "x".into(), Duration::from_millis(50));
+    let limited = one.call(2, Channel::Log, GROUP, "x".into(), Duration::from_millis(50));
     assert_eq!(within(limited).await, Err(CallError::NotSent(NotSent::TimedOut)));
 }
 
@@ -67,7 +70,7 @@ async fn a_request_that_times_out_before_connecting_is_not_sent() {
 async fn nothing_of_a_call_without_a_greeting_leaves_this_node() {
     let (one, listener) = (start(1, echo()).await, listener().await);
     one.set_peer(2, listener.local_addr().unwrap().to_string());
-    let open = tokio::spawn(one.call(2, Lane::Log, GROUP, "x".into(), DEADLINE));
+    let open = tokio::spawn(one.call(2, Channel::Log, GROUP, "x".into(), DEADLINE));
     drop(within(listener.accept()).await.unwrap());
     let result = within(open).await.unwrap();
     assert!(matches!(result, Err(CallError::NotSent(NotSent::Down(_)))), "{result:?}");
@@ -76,10 +79,10 @@ async fn nothing_of_a_call_without_a_greeting_leaves_this_node() {
 #[tokio::test]
 async fn an_unknown_peer_is_not_called() {
     let (one, _two) = pair(echo()).await;
-    let unknown = one.call(3, Lane::Log, GROUP, "x".into(), DEADLINE);
+    let unknown = one.call(3, Channel::Log, GROUP, "x".into(), DEADLINE);
     assert_eq!(within(unknown).await, Err(CallError::NotSent(NotSent::NoPeer)));
     one.remove_peer(2);
-    assert_eq!(call(&one, Lane::Log, "x").await, Err(CallError::NotSent(NotSent::NoPeer)));
+    assert_eq!(call(&one, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::NoPeer)));
 }
 
 #[tokio::test]
@@ -90,11 +93,11 @@ async fn calls_to_a_removed_or_moved_peer_end() {
 
     for moved in [true, false] {
         one.set_peer(2, two.address().to_string());
-        let open = tokio::spawn(one.call(2, Lane::Forward, GROUP, "x".into(), DEADLINE));
+        let open = tokio::spawn(one.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE));
         within(coming.recv()).await.unwrap();
         if moved {
             one.set_peer(2, three.address().to_string());
-            assert_eq!(call(&one, Lane::Forward, "moved").await.unwrap(), "moved");
+            assert_eq!(call(&one, Channel::Forward, "moved").await.unwrap(), "moved");
         } else {
             one.remove_peer(2);
         }
@@ -109,11 +112,11 @@ async fn calls_to_a_removed_or_moved_peer_end() {
 async fn setting_the_same_peer_again_changes_nothing() {
     let (silent, mut coming, _going) = silent();
     let (one, two) = pair(silent).await;
-    let mut open = one.call(2, Lane::Forward, GROUP, "x".into(), DEADLINE).boxed();
+    let mut open = one.call(2, Channel::Forward, GROUP, "x".into(), DEADLINE).boxed();
     within(coming.recv()).await.unwrap();
     one.set_peer(2, two.address().to_string());
     assert!((&mut open).now_or_never().is_none());
-    assert_eq!(lane_state(&one, Lane::Forward), LaneState::Connected);
+    assert_eq!(channel_state(&one, Channel::Forward), ChannelState::Connected);
 }
 
 #[tokio::test]
@@ -121,25 +124,26 @@ async fn a_shutdown_ends_every_task_and_call() {
     let (silent, mut coming, mut going) = silent();
     let (one, two) = pair(silent).await;
     two.set_peer(1, one.address().to_string());
-    let lanes = Lane::ALL.map(|lane| tokio::spawn(one.call(2, lane, GROUP, "x".into(), DEADLINE)));
+    let channels =
+        Channel::ALL.map(|channel| tokio::spawn(one.call(2, channel, GROUP, "x".into(), DEADLINE)));
     for _ in 0..4 {
         within(coming.recv()).await.unwrap();
     }
 
-    assert!(within(two.call(1, Lane::Log, GROUP, "x".into(), DEADLINE)).await.is_ok());
+    assert!(within(two.call(1, Channel::Log, GROUP, "x".into(), DEADLINE)).await.is_ok());
     let _mute = Raw::open(&one).await;
-    until("five tasks for lanes, one that accepts, one that waits", || one.tasks() == 7).await;
+    until("five tasks for channels, one that accepts, one that waits", || one.tasks() == 7).await;
     within(one.shutdown()).await;
     assert_eq!((one.tasks(), one.connections()), (0, 0));
 
-    for open in lanes {
+    for open in channels {
         assert_eq!(lost(within(open).await.unwrap()), Lost::Shutdown);
         within(going.recv()).await.unwrap();
     }
 
-    assert_eq!(call(&one, Lane::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
+    assert_eq!(call(&one, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
     one.set_peer(2, two.address().to_string());
-    assert_eq!(call(&one, Lane::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
+    assert_eq!(call(&one, Channel::Log, "x").await, Err(CallError::NotSent(NotSent::Shutdown)));
     assert!(tokio::net::TcpStream::connect(one.address()).await.is_err());
     until("the other side notices", || two.connections() == 0).await;
     within(two.shutdown()).await;
@@ -150,9 +154,9 @@ async fn a_shutdown_ends_every_task_and_call() {
 async fn dropping_the_last_handle_ends_the_link() {
     let (one, two) = pair(echo()).await;
     let clone = one.clone();
-    assert!(call(&one, Lane::Log, "x").await.is_ok());
+    assert!(call(&one, Channel::Log, "x").await.is_ok());
     drop(one);
-    assert!(call(&clone, Lane::Log, "x").await.is_ok());
+    assert!(call(&clone, Channel::Log, "x").await.is_ok());
     let address = clone.address();
     drop(clone);
     until("the other side notices", || two.connections() == 0).await;
@@ -170,10 +174,11 @@ async fn a_link_works_after_many_failed_attempts() {
     drop(gone);
     one.set_peer(2, listen.to_string());
     for _ in 0..50 {
-        down_reason(&one, Lane::Control).await;
+        down_reason(&one, Channel::Control).await;
     }
-    until("it is known to be down", || lane_state(&one, Lane::Control) == LaneState::Down).await;
+    until("it is known to be down", || channel_state(&one, Channel::Control) == ChannelState::Down)
+        .await;
     let listen = ListenAddress::At(listen);
     let _two = Link::start(LinkOptions { listen, ..options(2) }, echo()).await.unwrap();
-    call_until_answered(&one, Lane::Control).await;
+    call_until_answered(&one, Channel::Control).await;
 }

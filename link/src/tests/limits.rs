@@ -13,9 +13,9 @@ fn not_sent(result: Result<Bytes, CallError>) -> NotSent {
 #[tokio::test]
 async fn a_frame_that_is_too_large_is_refused_before_it_is_sent() {
     let (one, two) = pair(echo()).await;
-    let max = Lane::Control.caps().frame_bytes_max - 29 - 1 - GROUP.len();
+    let max = Channel::Control.caps().frame_bytes_max - 29 - 1 - GROUP.len();
     let request = Bytes::from(vec![0; max + 1]);
-    let answer = within(one.call(2, Lane::Control, GROUP, request, DEADLINE)).await;
+    let answer = within(one.call(2, Channel::Control, GROUP, request, DEADLINE)).await;
     assert_eq!(not_sent(answer), NotSent::TooLarge { bytes: max + 1, max });
     assert_eq!(two.connections(), 0);
 }
@@ -24,11 +24,11 @@ async fn a_frame_that_is_too_large_is_refused_before_it_is_sent() {
 async fn an_answer_that_is_too_large_is_a_refusal() {
     let (one, _two) =
         pair(service(|_| async { Ok(Bytes::from(vec![0; 300 * 1024])) }.boxed())).await;
-    let Err(CallError::Refused { reason }) = call(&one, Lane::Forward, "x").await else {
+    let Err(CallError::Refused { reason }) = call(&one, Channel::Forward, "x").await else {
         panic!("not refused")
     };
     assert_eq!(reason, "the response has 307200 bytes, 262115 are allowed");
-    assert_eq!(lane_state(&one, Lane::Forward), LaneState::Connected);
+    assert_eq!(channel_state(&one, Channel::Forward), ChannelState::Connected);
 }
 
 #[tokio::test]
@@ -36,26 +36,26 @@ async fn names_of_groups_are_bounded() {
     let (one, _two) = pair(echo()).await;
     for name in [String::new(), "x".repeat(caps::GROUP_NAME_BYTES_MAX + 1)] {
         assert_eq!(
-            not_sent(within(one.call(2, Lane::Log, &name, "x".into(), DEADLINE)).await),
+            not_sent(within(one.call(2, Channel::Log, &name, "x".into(), DEADLINE)).await),
             NotSent::GroupName
         );
     }
     let name = "x".repeat(caps::GROUP_NAME_BYTES_MAX);
-    assert!(within(one.call(2, Lane::Log, &name, "x".into(), DEADLINE)).await.is_ok());
+    assert!(within(one.call(2, Channel::Log, &name, "x".into(), DEADLINE)).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_full_queue_is_not_sent() {
     let (silent, mut coming, _going) = silent();
     let (one, _two) = pair(silent).await;
-    for lane in Lane::ALL {
-        let max = lane.caps().calls_max;
+    for channel in Channel::ALL {
+        let max = channel.caps().calls_max;
         let open: Vec<_> =
-            (0..max).map(|_| one.call(2, lane, GROUP, "x".into(), DEADLINE)).collect();
-        assert_eq!(not_sent(call(&one, lane, "one more").await), NotSent::QueueFull);
+            (0..max).map(|_| one.call(2, channel, GROUP, "x".into(), DEADLINE)).collect();
+        assert_eq!(not_sent(call(&one, channel, "one more").await), NotSent::QueueFull);
         within(coming.recv()).await.unwrap();
         drop(open);
-        let mut again = one.call(2, lane, GROUP, "again".into(), DEADLINE).boxed();
+        let mut again = one.call(2, channel, GROUP, "again".into(), DEADLINE).boxed();
         assert!((&mut again).now_or_never().is_none(), "there is room again");
         while within(coming.recv()).await.unwrap() != "again" {}
     }
@@ -67,22 +67,22 @@ async fn bytes_that_are_open_are_bounded() {
     let (one, _two) = pair(silent).await;
     let large = Bytes::from(vec![0; 1024 * 1024]);
     let open: Vec<_> =
-        (0..8).map(|_| one.call(2, Lane::Bulk, GROUP, large.clone(), DEADLINE)).collect();
+        (0..8).map(|_| one.call(2, Channel::Bulk, GROUP, large.clone(), DEADLINE)).collect();
 
     for _ in 0..4 {
         within(coming.recv()).await.unwrap();
     }
 
-    assert_eq!(not_sent(call(&one, Lane::Bulk, "x").await), NotSent::QueueFull);
+    assert_eq!(not_sent(call(&one, Channel::Bulk, "x").await), NotSent::QueueFull);
     drop(open);
     let _again: Vec<_> =
-        (0..8).map(|_| one.call(2, Lane::Bulk, GROUP, large.clone(), DEADLINE)).collect();
+        (0..8).map(|_| one.call(2, Channel::Bulk, GROUP, large.clone(), DEADLINE)).collect();
 
     for _ in 0..4 {
         within(coming.recv()).await.unwrap();
     }
 
-    assert_eq!(not_sent(call(&one, Lane::Bulk, "x").await), NotSent::QueueFull);
+    assert_eq!(not_sent(call(&one, Channel::Bulk, "x").await), NotSent::QueueFull);
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn a_peer_that_reads_no_answers_cannot_pile_them_up() {
     )
     .await;
 
-    let mut raw = Raw::established(&two, 1, Lane::Forward).await;
+    let mut raw = Raw::established(&two, 1, Channel::Forward).await;
     raw.send(&requests(raw.session, &["x"; 8_000])).await;
     until("it works", || handled.load(std::sync::atomic::Ordering::SeqCst) > 60).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -115,17 +115,17 @@ async fn a_peer_that_reads_no_answers_cannot_pile_them_up() {
 async fn connections_are_bounded_in_number() {
     let two = start(2, echo()).await;
     let mut open = Vec::new();
-    let nodes = u64::try_from(caps::CONNECTIONS_MAX / Lane::ALL.len()).unwrap();
+    let nodes = u64::try_from(caps::CONNECTIONS_MAX / Channel::ALL.len()).unwrap();
 
     for node in 100..100 + nodes {
-        for lane in Lane::ALL {
-            open.push(Raw::established(&two, node, lane).await);
+        for channel in Channel::ALL {
+            open.push(Raw::established(&two, node, channel).await);
         }
     }
 
     until("all are admitted", || two.connections() == caps::CONNECTIONS_MAX).await;
     let Message::Refusal(refusal) =
-        Raw::open(&two).await.exchange(greeting(1, 2, Lane::Control)).await
+        Raw::open(&two).await.exchange(greeting(1, 2, Channel::Control)).await
     else {
         panic!("not refused")
     };
@@ -133,14 +133,14 @@ async fn connections_are_bounded_in_number() {
     assert_eq!(refusal.code, RefusalCode::Busy);
     open.truncate(1);
     until("they are gone", || two.connections() == 1).await;
-    Raw::established(&two, 1, Lane::Control).await;
+    Raw::established(&two, 1, Channel::Control).await;
 }
 
 #[tokio::test]
-async fn a_node_has_one_connection_a_lane() {
+async fn a_node_has_one_connection_a_channel() {
     let two = start(2, echo()).await;
-    let mut old = Raw::established(&two, 1, Lane::Log).await;
-    let mut new = Raw::established(&two, 1, Lane::Log).await;
+    let mut old = Raw::established(&two, 1, Channel::Log).await;
+    let mut new = Raw::established(&two, 1, Channel::Log).await;
     old.closed().await;
     until("one is left", || two.connections() == 1).await;
     new.send(&requests(new.session, &["x"])).await;
@@ -157,7 +157,7 @@ async fn a_connection_without_a_greeting_is_evicted_or_times_out() {
     }
 
     // The oldest make room for an honest peer.
-    assert!(call(&one, Lane::Control, "x").await.is_ok());
+    assert!(call(&one, Channel::Control, "x").await.is_ok());
     for raw in &mut mute[..10] {
         raw.closed().await;
     }
@@ -178,7 +178,7 @@ async fn a_connection_without_a_greeting_is_evicted_or_times_out() {
 #[tokio::test]
 async fn a_greeting_in_drops_is_closed_in_time() {
     let two = start(2, echo()).await;
-    let hello = super::super::hello::encode(&Message::Hello(greeting(1, 2, Lane::Log)));
+    let hello = super::super::hello::encode(&Message::Hello(greeting(1, 2, Channel::Log)));
     let mut raw = Raw::open(&two).await;
     let began = Instant::now();
     for byte in hello.iter().cycle() {

@@ -21,10 +21,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    CallError, CallRefused, LaneState, Link, LinkOptions, ListenAddress, NodeId, NotSent, Service,
+    CallError, CallRefused, ChannelState, Link, LinkOptions, ListenAddress, NodeId, NotSent,
+    Service,
 };
 
-pub(super) use super::Lane;
+pub(super) use super::Channel;
 
 /// No wait of a test is longer.
 pub(super) const DEADLINE: Duration = Duration::from_secs(10);
@@ -32,7 +33,7 @@ pub(super) const GROUP: &str = "eu-west-1";
 
 pub(super) struct Ask {
     pub(super) from: NodeId,
-    pub(super) lane: Lane,
+    pub(super) channel: Channel,
     pub(super) group: String,
     pub(super) request: Bytes,
 }
@@ -42,8 +43,8 @@ pub(super) type Reply = BoxFuture<'static, Result<Bytes, CallRefused>>;
 struct FnService<F>(F);
 
 impl<F: Fn(Ask) -> Reply + Send + Sync + 'static> Service for FnService<F> {
-    fn handle(&self, from: NodeId, lane: Lane, group: &str, request: Bytes) -> Reply {
-        self.0(Ask { from, lane, group: group.to_owned(), request })
+    fn handle(&self, from: NodeId, channel: Channel, group: &str, request: Bytes) -> Reply {
+        self.0(Ask { from, channel, group: group.to_owned(), request })
     }
 }
 
@@ -119,26 +120,30 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-pub(super) async fn call(link: &Link, lane: Lane, text: &'static str) -> Result<Bytes, CallError> {
-    within(link.call(2, lane, GROUP, Bytes::from_static(text.as_bytes()), DEADLINE)).await
+pub(super) async fn call(
+    link: &Link,
+    channel: Channel,
+    text: &'static str,
+) -> Result<Bytes, CallError> {
+    within(link.call(2, channel, GROUP, Bytes::from_static(text.as_bytes()), DEADLINE)).await
 }
 
 /// Calls until an answer comes.
-pub(super) async fn call_until_answered(link: &Link, lane: Lane) {
+pub(super) async fn call_until_answered(link: &Link, channel: Channel) {
     let began = Instant::now();
-    while call(link, lane, "again").await.is_err() {
+    while call(link, channel, "again").await.is_err() {
         assert!(began.elapsed() < DEADLINE, "no answer: {:?}", link.peers());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
-pub(super) fn lane_state(link: &Link, lane: Lane) -> LaneState {
-    link.peers()[0].lanes.iter().find(|status| status.lane == lane).unwrap().state
+pub(super) fn channel_state(link: &Link, channel: Channel) -> ChannelState {
+    link.peers()[0].channels.iter().find(|status| status.channel == channel).unwrap().state
 }
 
 /// Calls, expects that there is no connection, and gives the reason.
-pub(super) async fn down_reason(link: &Link, lane: Lane) -> String {
-    match call(link, lane, "x").await {
+pub(super) async fn down_reason(link: &Link, channel: Channel) -> String {
+    match call(link, channel, "x").await {
         Err(CallError::NotSent(NotSent::Down(reason))) => reason,
         other => panic!("expected a peer that is down, got {other:?}"),
     }

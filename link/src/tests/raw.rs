@@ -6,7 +6,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::super::frame::{Batch, Kind};
 use super::super::hello::{Hello, Message, WIRE_MAX, WIRE_MIN, decode, encode};
-use super::{GROUP, Ipv4Addr, Lane, Link, within};
+use super::{Channel, GROUP, Ipv4Addr, Link, within};
 
 pub(super) struct Raw {
     pub(super) stream: TcpStream,
@@ -14,7 +14,7 @@ pub(super) struct Raw {
     pub(super) session: u64,
 }
 
-pub(super) fn greeting(from: u64, to: u64, lane: Lane) -> Hello {
+pub(super) fn greeting(from: u64, to: u64, channel: Channel) -> Hello {
     Hello {
         wire_min: WIRE_MIN,
         wire_max: WIRE_MAX,
@@ -22,7 +22,7 @@ pub(super) fn greeting(from: u64, to: u64, lane: Lane) -> Hello {
         to,
         incarnation: 1,
         feature_level: 0,
-        lane: lane.code(),
+        channel: channel.code(),
         session: 77,
         echo: 0,
         cluster: "c-1".to_owned(),
@@ -35,9 +35,9 @@ impl Raw {
     }
 
     /// Connects to node 2 as `from` and greets.
-    pub(super) async fn established(link: &Link, from: u64, lane: Lane) -> Self {
+    pub(super) async fn established(link: &Link, from: u64, channel: Channel) -> Self {
         let mut raw = Self::open(link).await;
-        let Message::Welcome(welcome) = raw.exchange(greeting(from, 2, lane)).await else {
+        let Message::Welcome(welcome) = raw.exchange(greeting(from, 2, channel)).await else {
             panic!("not welcome")
         };
         raw.session = welcome.session;
@@ -51,8 +51,8 @@ impl Raw {
         let mut raw = Self { stream, session: 0 };
         let Message::Hello(hello) = raw.message().await else { panic!("no hello") };
         raw.session = hello.session;
-        let mut welcome = greeting(2, hello.from, Lane::Control);
-        welcome.lane = hello.lane;
+        let mut welcome = greeting(2, hello.from, Channel::Control);
+        welcome.channel = hello.channel;
         welcome.echo = hello.session;
         raw.send(&encode(&Message::Welcome(welcome))).await;
         assert_eq!(raw.message().await, Message::Confirm { echo: 77 });

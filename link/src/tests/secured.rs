@@ -62,19 +62,19 @@ async fn secured(node: NodeId, tls: Option<PortTls>, service: Arc<dyn Service>) 
 async fn reason(one: Option<PortTls>, two: &Link) -> String {
     let one = secured(1, one, echo()).await;
     one.set_peer(2, two.address().to_string());
-    down_reason(&one, Lane::Control).await
+    down_reason(&one, Channel::Control).await
 }
 
 #[tokio::test]
-async fn nodes_with_certificates_talk_on_every_lane() {
+async fn nodes_with_certificates_talk_on_every_channel() {
     let cluster = Cluster::new("demo");
     let (one, two) = (cluster.start(1, echo()).await, cluster.start(2, echo()).await);
     one.set_peer(2, two.address().to_string());
-    for lane in Lane::ALL {
+    for channel in Channel::ALL {
         // More than one record of TLS, and more than its buffer.
         let request = Bytes::from(vec![7; 200 * 1024]);
-        let answer = within(one.call(2, lane, GROUP, request.clone(), DEADLINE)).await;
-        assert_eq!(answer.unwrap(), request, "{lane}");
+        let answer = within(one.call(2, channel, GROUP, request.clone(), DEADLINE)).await;
+        assert_eq!(answer.unwrap(), request, "{channel}");
     }
 }
 
@@ -136,7 +136,7 @@ async fn plain_text_and_tls_meet_only_where_both_are_allowed() {
     ] {
         let one = secured(1, one, echo()).await;
         one.set_peer(2, two.address().to_string());
-        call_until_answered(&one, Lane::Log).await;
+        call_until_answered(&one, Channel::Log).await;
     }
 }
 

@@ -28,7 +28,7 @@ use crate::format::page::{Page, PageRequest};
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
 use crate::replica::{Machine, Replica};
-use crate::transport::{Lane, Target, Transport};
+use crate::transport::{Channel, Target, Transport};
 
 /// Returns a checkpoint page. If no checkpoint is recent enough for a first page, starts one and
 /// returns an error so that the requester retries: a checkpoint can outlast the request.
@@ -140,7 +140,7 @@ impl Sources {
 
     async fn ask(&self, target: &Target, asked: PageRequest) -> Result<Page, SnapshotError> {
         let frame = Request::Page(asked).encode()?;
-        let call = self.transport.call(target, Lane::Bulk, frame);
+        let call = self.transport.call(target, Channel::Bulk, frame);
         let answer = tokio::time::timeout(caps::PEER_CALL_TIMEOUT, call).await;
         match Response::decode(answer.map_err(|_late| SnapshotError::NoAnswer)??)? {
             Response::Page(page) => Ok(page),

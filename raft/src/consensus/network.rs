@@ -30,7 +30,7 @@ use crate::format::types::{RaftLogId, RaftVote, Snapshot, Types, without_later_c
 use crate::format::wire::{Request, Response};
 use crate::node::{Address, NodeId};
 use crate::replica::forwarders::Forwarders;
-use crate::transport::{self, Lane, Responses, Target, Transport, TransportError};
+use crate::transport::{self, Channel, Responses, Target, Transport, TransportError};
 
 type Append = AppendEntriesRequest<Types>;
 type AppendItem = Result<StreamAppendResult<Types>, RPCError<Types>>;
@@ -55,7 +55,7 @@ pub(crate) struct Peer {
     timeout: Duration,
     ack_error_max: Duration,
     holdoff: VoteHoldoff,
-    /// Sends each request separately on the control lane, so that heartbeats bypass entries.
+    /// Sends each request separately on the control channel, so that heartbeats bypass entries.
     heartbeats: bool,
     acknowledged: Acknowledged,
     failures: FailureStreak,
@@ -140,7 +140,7 @@ impl Peer {
 
     async fn call(&self, request: Request, limit: Duration) -> Result<Response, RPCError<Types>> {
         let frame = request.encode().map_err(broken)?;
-        let answer = self.transport.call(&self.target, Lane::Control, frame);
+        let answer = self.transport.call(&self.target, Channel::Control, frame);
         match tokio::time::timeout(limit, answer).await {
             Ok(Ok(frame)) => Response::decode(frame).map_err(broken),
             Ok(Err(error)) => Err(rpc_error(error)),
@@ -213,7 +213,8 @@ impl RaftNetworkV2<Types> for Peer {
 
         Box::pin(async move {
             let (frames, taken) = mpsc::channel(caps::APPENDS_WAITING_MAX);
-            let opening = self.transport.stream(&self.target, Lane::Log, transport::frames(taken));
+            let opening =
+                self.transport.stream(&self.target, Channel::Log, transport::frames(taken));
             let responses = tokio::time::timeout(self.timeout, opening)
                 .await
                 .unwrap_or_else(|_| Err(TransportError::Unreachable("connection timed out".into())))

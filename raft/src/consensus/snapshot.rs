@@ -30,7 +30,7 @@ use crate::checkpoint::slots::{Pin, SlotWriteGuard, Slots};
 use crate::consensus::error::SnapshotError;
 use crate::format::types::RaftVote;
 use crate::format::wire::{Response, SnapshotFrame};
-use crate::transport::{self, Lane, Target, Transport};
+use crate::transport::{self, Channel, Target, Transport};
 
 /// A snapshot to send or to install.
 pub(crate) enum SnapshotData {
@@ -127,7 +127,7 @@ pub(crate) async fn send(
     let read = Arc::clone(&pin);
     // Ends when all frames are sent or the transport drops the receiver.
     let reading = tokio::task::spawn_blocking(move || read_frames(vote, &read, &frames));
-    let opening = transport.stream(target, Lane::Bulk, sent.counted(transport::frames(taken)));
+    let opening = transport.stream(target, Channel::Bulk, sent.counted(transport::frames(taken)));
     let mut responses = opening.await?;
 
     let answer = tokio::select! {

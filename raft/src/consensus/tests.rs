@@ -24,7 +24,8 @@ use crate::format::wire::{Request, Response, SnapshotFrame};
 use crate::format::{membership, record};
 use crate::transport::{Responses, Target, Transport, TransportError};
 use crate::{
-    Address, CheckpointPolicy, Group, GroupOptions, Lane, NoTransport, NodeId, SubmitError, Timing,
+    Address, Channel, CheckpointPolicy, Group, GroupOptions, NoTransport, NodeId, SubmitError,
+    Timing,
 };
 
 const FIRST: LeaderId = LeaderId { term: 1, node_id: 4 };
@@ -118,7 +119,7 @@ async fn a_commit_index_of_a_later_term_commits_nothing() {
     let stale = heartbeat(FIRST, Some(RaftLogId::new(LeaderId { term: 3, node_id: 4 }, 2)));
     send(&group, &stale).await;
     let frames = futures::stream::iter([stale.encode().unwrap()]).boxed();
-    group.receive_stream(Lane::Log, frames).next().await.unwrap();
+    group.receive_stream(Channel::Log, frames).next().await.unwrap();
     assert_eq!(committed().await, None);
 
     let own = Some(RaftLogId::new(FIRST, 1));
@@ -174,7 +175,7 @@ async fn a_redundant_snapshot_is_acknowledged_only_after_the_log_is_synced() {
     };
     tokio::time::timeout(Duration::from_secs(30), is_committed).await.unwrap();
 
-    let mut responses = group.receive_stream(Lane::Bulk, empty_snapshot(vote, last));
+    let mut responses = group.receive_stream(Channel::Bulk, empty_snapshot(vote, last));
     let early = tokio::time::timeout(Duration::from_secs(1), responses.next()).await;
     drop(resume);
     assert!(early.is_err(), "{early:?}");
@@ -211,7 +212,7 @@ impl Transport for FailingFollowers {
     fn call(
         &self,
         _: &Target,
-        _: Lane,
+        _: Channel,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         if self.0.load(Ordering::SeqCst) {
@@ -223,7 +224,7 @@ impl Transport for FailingFollowers {
     fn stream(
         &self,
         to: &Target,
-        _: Lane,
+        _: Channel,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Responses, TransportError>> {
         // Node 2 commits the entry after 200 ms, and node 3 responds after the commit notice.

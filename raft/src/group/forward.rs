@@ -24,7 +24,7 @@ use crate::node::NodeId;
 use crate::propose::proposal::Applied;
 use crate::propose::space::DiskPressure;
 use crate::time_left;
-use crate::transport::{Lane, Target, TransportError};
+use crate::transport::{Channel, Target, TransportError};
 
 /// A request to the leader.
 #[derive(Debug, Serialize, Deserialize)]
@@ -316,7 +316,7 @@ impl Group {
         let frame = codec::encode(schema::FORWARD_QUESTION, request)
             .map_err(|_too_large| SubmitError::Overloaded)?;
         let to = Target { group: self.name().to_owned(), node, address };
-        let call = self.transport().call(&to, Lane::Forward, frame.into());
+        let call = self.transport().call(&to, Channel::Forward, frame.into());
 
         let reply = match tokio::time::timeout(self.forward_timeout(request), call).await {
             Ok(Ok(reply)) => reply,

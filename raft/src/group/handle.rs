@@ -30,7 +30,7 @@ use crate::replica::journal::EventReader;
 use crate::replica::role::Role;
 use crate::time_left;
 use crate::timing::Timing;
-use crate::transport::{Lane, Transport};
+use crate::transport::{Channel, Transport};
 
 /// One Raft group on this node. Clones share the group. It stops gracefully with
 /// [`Group::shutdown`], or abruptly when the last handle is dropped.
@@ -250,15 +250,15 @@ impl Group {
     #[must_use]
     pub fn receive_stream(
         &self,
-        lane: Lane,
+        channel: Channel,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxStream<'static, Bytes> {
-        match lane {
-            Lane::Control | Lane::Log => {
+        match channel {
+            Channel::Control | Channel::Log => {
                 receive::appends(&self.inner.raft, Arc::clone(&self.inner.replica), frames)
             }
-            Lane::Forward | Lane::Call => Box::pin(futures::stream::empty()),
-            Lane::Bulk => {
+            Channel::Forward | Channel::Call => Box::pin(futures::stream::empty()),
+            Channel::Bulk => {
                 let Inner { raft, log, slots, .. } = &*self.inner;
                 receive::snapshot(raft.clone(), log.clone(), Arc::clone(slots), frames)
             }

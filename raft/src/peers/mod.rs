@@ -9,9 +9,9 @@
 //!  1   a frame of a stream     u64 stream number, then the frame
 //!  2   the end of a stream     u64 stream number
 //! ```
-//! On the log lane the group responds to each frame. On the bulk lane each frame is only
+//! On the log channel the group responds to each frame. On the bulk channel each frame is only
 //! acknowledged, and the group's response comes with the end. A new stream replaces the sender's
-//! previous one for that lane and group.
+//! previous one for that channel and group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,7 +33,7 @@ use self::serve::{Incoming, Service};
 use crate::caps;
 use crate::group::Group;
 use crate::node::{Address, NodeId};
-use crate::transport::{Lane, Responses, Target, Transport, TransportError};
+use crate::transport::{Channel, Responses, Target, Transport, TransportError};
 
 const ALONE: u8 = 0;
 const ITEM: u8 = 1;
@@ -62,8 +62,8 @@ struct Shared {
     groups: RwLock<BTreeMap<String, Group>>,
     /// The next outgoing stream number: a random process id and a counter.
     streams_made: AtomicU64,
-    /// Incoming streams, one per node, lane and group.
-    incoming: Mutex<BTreeMap<(NodeId, Lane, String), Incoming>>,
+    /// Incoming streams, one per node, channel and group.
+    incoming: Mutex<BTreeMap<(NodeId, Channel, String), Incoming>>,
 }
 
 impl Peers {
@@ -114,7 +114,7 @@ impl Peers {
         frame: Bytes,
         limit: Duration,
     ) -> Result<Bytes, TransportError> {
-        self.shared.call(&itself(node, address), Lane::Call, frame, limit).await
+        self.shared.call(&itself(node, address), Channel::Call, frame, limit).await
     }
 
     /// Measures the round-trip time to a node.
@@ -128,7 +128,7 @@ impl Peers {
         limit: Duration,
     ) -> Result<Duration, TransportError> {
         let since = Instant::now();
-        self.shared.call(&itself(node, address), Lane::Control, Bytes::new(), limit).await?;
+        self.shared.call(&itself(node, address), Channel::Control, Bytes::new(), limit).await?;
         Ok(since.elapsed())
     }
 
@@ -189,7 +189,7 @@ impl Shared {
     fn call(
         &self,
         to: &Target,
-        lane: Lane,
+        channel: Channel,
         request: Bytes,
         limit: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
@@ -202,7 +202,7 @@ impl Shared {
         let address = addresses.get(&to.node).unwrap_or(&to.address);
         link.set_peer(to.node, address.0.split(' ').next().unwrap_or_default());
         drop(addresses);
-        let answer = link.call(to.node, lane, &to.group, request, limit);
+        let answer = link.call(to.node, channel, &to.group, request, limit);
         answer.map(|answer| answer.map_err(transport_error)).boxed()
     }
 }
@@ -215,21 +215,21 @@ impl Transport for Peers {
     fn call(
         &self,
         to: &Target,
-        lane: Lane,
+        channel: Channel,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        self.shared.call(to, lane, request(ALONE, None, &frame), caps::PEER_CALL_TIMEOUT)
+        self.shared.call(to, channel, request(ALONE, None, &frame), caps::PEER_CALL_TIMEOUT)
     }
 
     fn stream(
         &self,
         to: &Target,
-        lane: Lane,
+        channel: Channel,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Responses, TransportError>> {
         let number = self.shared.streams_made.fetch_add(1, Ordering::Relaxed);
         let (shared, to) = (Arc::clone(&self.shared), to.clone());
-        let answers: Responses = if lane == Lane::Bulk {
+        let answers: Responses = if channel == Channel::Bulk {
             Box::pin(stream::once(send_bulk(shared, to, number, frames)))
         } else {
             let (calls, called) = mpsc::channel(caps::STREAM_FRAMES_MAX);
@@ -263,7 +263,7 @@ async fn send_log(
         let Ok(place) = calls.reserve().await else { break };
         place.send(shared.call(
             &to,
-            Lane::Log,
+            Channel::Log,
             request(ITEM, Some(number), &frame),
             caps::BULK_CALL_TIMEOUT,
         ));
@@ -271,7 +271,7 @@ async fn send_log(
 
     // Best effort: the next stream would end this one too.
     let _ = shared
-        .call(&to, Lane::Log, request(END, Some(number), &Bytes::new()), caps::PEER_CALL_TIMEOUT)
+        .call(&to, Channel::Log, request(END, Some(number), &Bytes::new()), caps::PEER_CALL_TIMEOUT)
         .await;
 }
 
@@ -283,7 +283,12 @@ async fn send_bulk(
     frames: BoxStream<'static, Bytes>,
 ) -> Result<Bytes, TransportError> {
     let send = |frame: Bytes| {
-        shared.call(&to, Lane::Bulk, request(ITEM, Some(number), &frame), caps::BULK_CALL_TIMEOUT)
+        shared.call(
+            &to,
+            Channel::Bulk,
+            request(ITEM, Some(number), &frame),
+            caps::BULK_CALL_TIMEOUT,
+        )
     };
     let mut taken = frames.map(send).buffered(caps::BULK_FRAMES_IN_FLIGHT);
     while let Some(result) = taken.next().await {
@@ -291,6 +296,11 @@ async fn send_bulk(
     }
     drop(taken);
     shared
-        .call(&to, Lane::Bulk, request(END, Some(number), &Bytes::new()), caps::BULK_CALL_TIMEOUT)
+        .call(
+            &to,
+            Channel::Bulk,
+            request(END, Some(number), &Bytes::new()),
+            caps::BULK_CALL_TIMEOUT,
+        )
         .await
 }

@@ -15,7 +15,7 @@ use super::{ALONE, END, ITEM, NODE, SESSION_SHIFT, Shared};
 use crate::caps;
 use crate::group::Group;
 use crate::node::NodeId;
-use crate::transport::Lane;
+use crate::transport::Channel;
 
 /// An incoming stream.
 pub(super) struct Incoming {
@@ -34,17 +34,17 @@ impl ratequeue_link::Service for Service {
     fn handle(
         &self,
         from: NodeId,
-        lane: Lane,
+        channel: Channel,
         group: &str,
         mut request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, CallRefused>> {
         let refuse = |why: &str| std::future::ready(Err(CallRefused(why.to_owned()))).boxed();
         let Some(shared) = self.0.upgrade() else { return refuse("this node is stopping") };
         if group == NODE {
-            return match (lane, shared.calls.get().and_then(Weak::upgrade)) {
-                (Lane::Control, _) => std::future::ready(Ok(Bytes::new())).boxed(),
-                (Lane::Call, Some(calls)) => calls.handle(from, request),
-                (Lane::Call | Lane::Log | Lane::Bulk | Lane::Forward, _) => {
+            return match (channel, shared.calls.get().and_then(Weak::upgrade)) {
+                (Channel::Control, _) => std::future::ready(Ok(Bytes::new())).boxed(),
+                (Channel::Call, Some(calls)) => calls.handle(from, request),
+                (Channel::Call | Channel::Log | Channel::Bulk | Channel::Forward, _) => {
                     refuse("this node does not handle such requests")
                 }
             };
@@ -56,7 +56,7 @@ impl ratequeue_link::Service for Service {
 
         let Ok(kind) = request.try_get_u8() else { return refuse("empty request") };
         if kind == ALONE {
-            return if lane == Lane::Forward {
+            return if channel == Channel::Forward {
                 found.replica().forwarders.record(from, tokio::time::Instant::now());
                 async move { found.receive_forwarded(request).await }.boxed()
             } else {
@@ -69,8 +69,8 @@ impl ratequeue_link::Service for Service {
         };
 
         match kind {
-            ITEM => shared.item(from, lane, &found, number, request),
-            END => shared.end(from, lane, &found, number),
+            ITEM => shared.item(from, channel, &found, number, request),
+            END => shared.end(from, channel, &found, number),
             _ => refuse("unknown request kind"),
         }
     }
@@ -82,14 +82,14 @@ impl Shared {
     fn item(
         &self,
         from: NodeId,
-        lane: Lane,
+        channel: Channel,
         group: &Group,
         number: u64,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, CallRefused>> {
         let refuse = |why: &str| std::future::ready(Err(CallRefused(why.to_owned()))).boxed();
         let mut incoming = self.incoming.lock();
-        let key = (from, lane, group.name().to_owned());
+        let key = (from, channel, group.name().to_owned());
         let known = incoming.get(&key).map(|stream| stream.number);
 
         if known.is_some_and(|known| {
@@ -99,12 +99,12 @@ impl Shared {
         }
 
         if known != Some(number) {
-            incoming.insert(key.clone(), open(group, lane, number));
+            incoming.insert(key.clone(), open(group, channel, number));
         }
 
         let Some(stream) = incoming.get(&key) else { return refuse("the stream is gone") };
         let (answer, answered) = oneshot::channel();
-        let taken = if lane == Lane::Bulk {
+        let taken = if channel == Channel::Bulk {
             stream.frames.try_send((frame, Some(answer)))
         } else {
             match &mut *stream.answers.lock() {
@@ -122,16 +122,16 @@ impl Shared {
         async move { answered.await.map_err(|_gone| CallRefused("the stream has ended".to_owned())) }.boxed()
     }
 
-    /// Ends a stream. On the bulk lane, returns the group's response.
+    /// Ends a stream. On the bulk channel, returns the group's response.
     fn end(
         &self,
         from: NodeId,
-        lane: Lane,
+        channel: Channel,
         group: &Group,
         number: u64,
     ) -> BoxFuture<'static, Result<Bytes, CallRefused>> {
         let mut incoming = self.incoming.lock();
-        let key = (from, lane, group.name().to_owned());
+        let key = (from, channel, group.name().to_owned());
         if incoming.get(&key).is_none_or(|stream| stream.number != number) {
             return std::future::ready(Ok(Bytes::new())).boxed();
         }
@@ -141,7 +141,7 @@ impl Shared {
         };
 
         drop(incoming);
-        if lane != Lane::Bulk {
+        if channel != Channel::Bulk {
             return std::future::ready(Ok(Bytes::new())).boxed();
         }
 
@@ -159,7 +159,7 @@ impl Shared {
 }
 
 /// Passes a stream to its group, and routes the responses back in order.
-fn open(group: &Group, lane: Lane, number: u64) -> Incoming {
+fn open(group: &Group, channel: Channel, number: u64) -> Incoming {
     let (frames, coming) =
         mpsc::channel::<(Bytes, Option<oneshot::Sender<Bytes>>)>(caps::STREAM_FRAMES_MAX);
     let coming = stream::unfold(coming, |mut coming| async {
@@ -169,7 +169,7 @@ fn open(group: &Group, lane: Lane, number: u64) -> Incoming {
         Some((frame, coming))
     });
 
-    let mut responses = group.receive_stream(lane, coming.boxed());
+    let mut responses = group.receive_stream(channel, coming.boxed());
     let answers: Responders = Arc::new(Mutex::new(Some(VecDeque::new())));
     let waiting = Arc::clone(&answers);
 

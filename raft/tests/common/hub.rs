@@ -13,7 +13,7 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use ratequeue_limiter::{Command, LEVEL_MAX};
 use ratequeue_raft::{
-    Address, Applied, Group, Lane, NodeId, Responses, SubmitError, Target, Transport,
+    Address, Applied, Channel, Group, NodeId, Responses, SubmitError, Target, Transport,
     TransportError,
 };
 use tempfile::TempDir;
@@ -166,21 +166,26 @@ impl Transport for Link {
     fn call(
         &self,
         to: &Target,
-        lane: Lane,
+        channel: Channel,
         frame: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let (hub, from, to) = (Arc::clone(&self.hub), self.from, to.node);
         Box::pin(async move {
             hub.pass(from, to).await?;
             let group = hub.group(to)?;
-            let answer = match lane {
-                Lane::Forward => group
+            let answer = match channel {
+                Channel::Forward => group
                     .receive_forwarded(frame)
                     .await
                     .map_err(|refused| TransportError::Broken(refused.0))?,
-                Lane::Control | Lane::Log | Lane::Bulk | Lane::Call => group.receive(frame).await,
+                Channel::Control | Channel::Log | Channel::Bulk | Channel::Call => {
+                    group.receive(frame).await
+                }
             };
-            assert!(answer.len() < lane.caps().frame_bytes_max, "the link would reject this reply");
+            assert!(
+                answer.len() < channel.caps().frame_bytes_max,
+                "the link would reject this reply"
+            );
             drop(group);
             hub.pass(to, from).await?;
             Ok(answer)
@@ -190,7 +195,7 @@ impl Transport for Link {
     fn stream(
         &self,
         to: &Target,
-        lane: Lane,
+        channel: Channel,
         frames: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'static, Result<Responses, TransportError>> {
         let (hub, from, to) = (Arc::clone(&self.hub), self.from, to.node);
@@ -198,13 +203,13 @@ impl Transport for Link {
             hub.pass(from, to).await?;
             let group = hub.group(to)?;
             let there = Arc::clone(&hub);
-            if lane == Lane::Bulk {
+            if channel == Channel::Bulk {
                 hub.snapshot.lock().clear();
             }
             let frames = frames.then(move |frame| {
                 let hub = Arc::clone(&there);
                 async move {
-                    if lane == Lane::Bulk {
+                    if channel == Channel::Bulk {
                         hub.bulk.fetch_add(1, Ordering::SeqCst);
                         hub.snapshot.lock().push(frame.clone());
                         if hub.faults.lock().breaks_snapshots && hub.snapshot.lock().len() > 1 {
@@ -212,7 +217,7 @@ impl Transport for Link {
                             return None;
                         }
                     }
-                    while lane == Lane::Log && hub.faults.lock().starved.contains(&to) {
+                    while channel == Channel::Log && hub.faults.lock().starved.contains(&to) {
                         tokio::time::sleep(STARVED_PAUSE).await;
                     }
                     let bandwidth = hub.faults.lock().bytes_per_s.get(&to).copied();
@@ -227,7 +232,7 @@ impl Transport for Link {
             let frames = frames
                 .take_while(|frame| std::future::ready(frame.is_some()))
                 .filter_map(std::future::ready);
-            let answers = group.receive_stream(lane, Box::pin(frames));
+            let answers = group.receive_stream(channel, Box::pin(frames));
             let answers = answers.then(move |answer| {
                 let hub = Arc::clone(&hub);
                 async move { hub.pass(to, from).await.map(|()| answer) }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use ratequeue_raft::{Lane, NodeId};
+use ratequeue_raft::{Channel, NodeId};
 use tempfile::TempDir;
 
 use crate::common::hub::Cluster;
@@ -179,7 +179,7 @@ async fn take_it(dir: &Path) {
     let (has, files) = (group.status().checkpoint.unwrap(), files_of_log(dir));
     begin();
     let frames = futures::stream::iter(frames).boxed();
-    group.receive_stream(Lane::Bulk, frames).next().await.unwrap();
+    group.receive_stream(Channel::Bulk, frames).next().await.unwrap();
     let newer = || group.status().checkpoint.filter(|made| made.sequence > has.sequence);
     let made = eventually("installed", newer).await;
     say("acked it");

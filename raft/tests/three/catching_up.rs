@@ -2,7 +2,7 @@
 
 use futures::{StreamExt, stream};
 use ratequeue_limiter::{Command, Metadata};
-use ratequeue_raft::{Lane, NodeId};
+use ratequeue_raft::{Channel, NodeId};
 
 use super::{acquire_anywhere, three};
 use crate::common::hub::Cluster;
@@ -84,7 +84,7 @@ async fn slow_a_stalled_snapshot_transfer_releases_its_slot() {
     cluster.digests_are_equal().await;
 
     let begun = stream::iter(cluster.hub.snapshot_frames()).take(2).chain(stream::pending());
-    let mut answers = cluster.group(away).receive_stream(Lane::Bulk, begun.boxed());
+    let mut answers = cluster.group(away).receive_stream(Channel::Bulk, begun.boxed());
     soon("it is given up", answers.next()).await;
 
     acquire_anywhere(&cluster, "after").await;

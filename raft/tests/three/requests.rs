@@ -148,7 +148,7 @@ async fn timed_an_isolated_leader_fails_every_request_of_a_flood() {
     assert!(begun.elapsed() < Duration::from_secs(5));
 }
 
-/// Each grant lists 16 long limit names, so the replies to the batch exceed the forward lane's frame.
+/// Each grant lists 16 long limit names, so the replies to the batch exceed the forward channel's frame.
 #[tokio::test]
 async fn a_batch_with_an_oversized_reply_is_granted_once() {
     let cluster = three().await;

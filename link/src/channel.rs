@@ -1,12 +1,12 @@
-//! The lanes between two nodes.
+//! The channels between two nodes.
 
 use std::fmt;
 
-use super::caps::{self, LaneCaps};
+use super::caps::{self, ChannelCaps};
 
 /// A class of traffic. Each has its own connection, to avoid head-of-line blocking.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Lane {
+pub enum Channel {
     /// Votes, heartbeats and other urgent messages.
     Control,
     /// Log entries, in order.
@@ -19,8 +19,8 @@ pub enum Lane {
     Call,
 }
 
-impl Lane {
-    /// Every lane.
+impl Channel {
+    /// Every channel.
     pub const ALL: [Self; 5] = [Self::Control, Self::Log, Self::Bulk, Self::Forward, Self::Call];
 
     /// Returns the name used in logs and status output.
@@ -34,9 +34,9 @@ impl Lane {
         }
     }
 
-    /// Returns the lane's limits.
-    pub const fn caps(self) -> LaneCaps {
-        caps::lane(self)
+    /// Returns the channel's limits.
+    pub const fn caps(self) -> ChannelCaps {
+        caps::channel(self)
     }
 
     /// Returns the wire code, which is never reused.
@@ -51,19 +51,19 @@ impl Lane {
     }
 
     pub(crate) fn from_code(code: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|lane| lane.code() == code)
+        Self::ALL.into_iter().find(|channel| channel.code() == code)
     }
 }
 
-impl fmt::Display for Lane {
+impl fmt::Display for Channel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-/// One value per lane.
+/// One value per channel.
 #[derive(Debug, Default)]
-pub(crate) struct EachLane<T> {
+pub(crate) struct EachChannel<T> {
     control: T,
     log: T,
     bulk: T,
@@ -71,34 +71,34 @@ pub(crate) struct EachLane<T> {
     call: T,
 }
 
-impl<T> EachLane<T> {
-    pub(crate) fn new(mut make: impl FnMut(Lane) -> T) -> Self {
+impl<T> EachChannel<T> {
+    pub(crate) fn new(mut make: impl FnMut(Channel) -> T) -> Self {
         Self {
-            control: make(Lane::Control),
-            log: make(Lane::Log),
-            bulk: make(Lane::Bulk),
-            forward: make(Lane::Forward),
-            call: make(Lane::Call),
+            control: make(Channel::Control),
+            log: make(Channel::Log),
+            bulk: make(Channel::Bulk),
+            forward: make(Channel::Forward),
+            call: make(Channel::Call),
         }
     }
 
-    pub(crate) fn get(&self, lane: Lane) -> &T {
-        match lane {
-            Lane::Control => &self.control,
-            Lane::Log => &self.log,
-            Lane::Bulk => &self.bulk,
-            Lane::Forward => &self.forward,
-            Lane::Call => &self.call,
+    pub(crate) fn get(&self, channel: Channel) -> &T {
+        match channel {
+            Channel::Control => &self.control,
+            Channel::Log => &self.log,
+            Channel::Bulk => &self.bulk,
+            Channel::Forward => &self.forward,
+            Channel::Call => &self.call,
         }
     }
 
-    pub(crate) fn get_mut(&mut self, lane: Lane) -> &mut T {
-        match lane {
-            Lane::Control => &mut self.control,
-            Lane::Log => &mut self.log,
-            Lane::Bulk => &mut self.bulk,
-            Lane::Forward => &mut self.forward,
-            Lane::Call => &mut self.call,
+    pub(crate) fn get_mut(&mut self, channel: Channel) -> &mut T {
+        match channel {
+            Channel::Control => &mut self.control,
+            Channel::Log => &mut self.log,
+            Channel::Bulk => &mut self.bulk,
+            Channel::Forward => &mut self.forward,
+            Channel::Call => &mut self.call,
         }
     }
 }
