@@ -173,6 +173,22 @@ def test_a_backlog_leaves_slots_for_other_queues():
     assert slots.claim(Waiter("third"), 0)
 
 
+def test_queues_that_do_not_move_leave_slots_for_one_that_does():
+    times = [0.0]
+    slots = PollSlots(lambda: 16, lambda: times[-1])
+    stalled = [Waiter(tenant) for tenant in range(50)]
+    assert sum(slots.claim(waiter, 0) for waiter in stalled) == 16
+    times.append(5.0)
+    for waiter in stalled:
+        slots.claim(waiter, 0)
+    assert sum(waiter.has_slot for waiter in stalled) == 14
+
+    first, second = Waiter("quick"), Waiter("quick")
+    assert [slots.claim(first, 1), slots.claim(second, 2)] == [True, False]
+    slots.leave(first)
+    assert second.has_slot
+
+
 def failing_among_others(failures, choice="allow"):
     """Plays a node at which an acquire times out, while other acquires of its resource are granted."""
 

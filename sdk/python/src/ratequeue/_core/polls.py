@@ -4,7 +4,8 @@ A waiter with a slot learns of its grant at once. The others are *parked*: they 
 and are woken when a slot is handed to them. A free slot goes to the queue that has the fewest, and there to the oldest waiter.
 
 A queue also leaves as many slots free as it has, up to a quarter of all. With 100 slots, a backlog of thousands takes 75, and
-the first waiters of another resource or priority still find one at once.
+the first waiters of another resource or priority still find one at once. A queue that has not moved for a while leaves at
+least an eighth, so that hundreds of slow queues do not delay a quick one.
 """
 
 from __future__ import annotations
@@ -17,12 +18,15 @@ from collections.abc import Hashable
 from typing import Any, Callable, Optional
 
 from . import descriptors
+from .clock import now
 
 PARK_MIN = 1.0
 PARK_MAX = 4.0
 """Range of the seconds between the polls of a parked waiter. The maximum is below a long poll's duration."""
 PER_QUEUE_MAX = 256
 """Slots of one queue. At a round trip of 80 ms, they deliver 3,200 grants per second."""
+STALLED_AFTER = 3.0
+"""Seconds since a queue formed or a waiter left it, after which it is stalled."""
 
 
 class Waiter:
@@ -47,7 +51,8 @@ _Entry = tuple[Any, int, Waiter]
 
 
 class _Queue:
-    def __init__(self) -> None:
+    def __init__(self, moved_at: float) -> None:
+        self.moved_at = moved_at
         self.active: set[Waiter] = set()
         self.parked: dict[Waiter, _Entry] = {}
         self.heap: list[_Entry] = []
@@ -57,7 +62,8 @@ class _Queue:
 class PollSlots:
     """Assigns long-poll slots. Thread-safe."""
 
-    def __init__(self, capacity: Callable[[], int] = descriptors.long_polls) -> None:
+    def __init__(self, capacity: Callable[[], int] = descriptors.long_polls, clock: Callable[[], float] = now) -> None:
+        self._clock = clock
         self._capacity = capacity
         self.reset()
 
@@ -77,23 +83,27 @@ class PollSlots:
         A waiter keeps its slot between polls, unless a parked one has a better claim to it.
         """
         with self._lock:
+            queue = self._queues.get(waiter.queue) or _Queue(self._clock())
             self._remove(waiter)
-            queue = self._queues.get(waiter.queue) or self._queues.setdefault(waiter.queue, _Queue())
+            queue = self._queues.setdefault(waiter.queue, queue)
             entry = queue.parked[waiter] = (rank, next(self._order), waiter)
             self.parked += 1
             heapq.heappush(queue.heap, entry)
             self._wanting[queue] = None
-            promoted = self._promote()
+            promoted = self._assign(queue)
         _wake(promoted)
         return waiter.has_slot
 
     def leave(self, waiter: Waiter) -> None:
         """Removes a waiter, and hands its slot on."""
-        if waiter.queue not in self._queues:
+        queue = self._queues.get(waiter.queue)
+        if queue is None:
             return
         with self._lock:
+            if waiter.has_slot or waiter in queue.parked:
+                queue.moved_at = self._clock()
             self._remove(waiter)
-            promoted = self._promote()
+            promoted = self._assign(queue)
         _wake(promoted)
 
     def _remove(self, waiter: Waiter) -> None:
@@ -114,24 +124,35 @@ class PollSlots:
             if not queue.active:
                 self._queues.pop(waiter.queue, None)
 
-    def _promote(self) -> list[Waiter]:
+    def _assign(self, changed: _Queue) -> list[Waiter]:
+        """Hands out free slots. The queue that has just changed may get one that stalled queues must leave."""
         promoted = []
         capacity = self._capacity()
-        while self.active < capacity and (queue := self._neediest()) is not None:
-            count = len(queue.active)
-            if count >= PER_QUEUE_MAX or capacity - self.active <= min(count, capacity // 4):
-                break
-            entry = heapq.heappop(queue.heap)
-            waiter = entry[2]
-            if queue.parked.get(waiter) is entry:
-                del queue.parked[waiter], self._wanting[queue]
-                if queue.parked:
-                    self._wanting[queue] = None
-                queue.active.add(waiter)
-                self.active, self.parked = self.active + 1, self.parked - 1
-                waiter.has_slot = True
-                promoted.append(waiter)
+        while self.active < capacity and (
+            waiter := self._promote(self._neediest(), capacity) or self._promote(changed, capacity)
+        ):
+            promoted.append(waiter)
         return promoted
+
+    def _promote(self, queue: Optional[_Queue], capacity: int) -> Optional[Waiter]:
+        """Gives a slot to the first parked waiter of a queue, unless the queue may not have another."""
+        if queue is None or not queue.parked:
+            return None
+        count, is_stalled = len(queue.active), self._clock() - queue.moved_at > STALLED_AFTER
+        reserve = max(min(count, capacity // 4), capacity // 8 if is_stalled else 0)
+        if count >= PER_QUEUE_MAX or capacity - self.active <= reserve:
+            return None
+        entry = heapq.heappop(queue.heap)
+        while queue.parked.get(entry[2]) is not entry:
+            entry = heapq.heappop(queue.heap)
+        waiter = entry[2]
+        del queue.parked[waiter], self._wanting[queue]
+        if queue.parked:
+            self._wanting[queue] = None
+        queue.active.add(waiter)
+        self.active, self.parked = self.active + 1, self.parked - 1
+        waiter.has_slot = True
+        return waiter
 
     def _neediest(self) -> Optional[_Queue]:
         """Returns the queue with parked waiters that has the fewest slots."""
