@@ -250,9 +250,10 @@ fix: ## Format the code and regenerate the OpenAPI document and the command, Pyt
 golden: ## Rewrite the expected output of the golden scripts
 	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test golden
 
-bench: release-build ## Compare with Redis and a null server, and check the targets (about five minutes)
+bench: release-build ## Compare with Redis and a null server, time the clients, and check the targets (about eight minutes)
 	scripts/setup.sh bench
 	scripts/bench/compare.py --binary target/release/ratequeue
+	scripts/bench/callers.py --binary target/release/ratequeue
 
 bench-providers: release-build ## Run provider workloads with and without RateQueue: ROWS='nginx*' (about ten minutes)
 	scripts/setup.sh providers

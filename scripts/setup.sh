@@ -153,7 +153,7 @@ case "${1:-}" in
   lint) need_cargo; need_python; need_node; need_shellcheck ;;
   browser) need_cargo; need_node; need_browser; need_nginx ;;
   system) need_system; need_cargo; need_python; need_node ;;
-  bench) need_cargo; need_peers ;;
+  bench) need_cargo; need_python; need_node; need_peers ;;
   providers) need_python; need_node; need_nginx ;;
   *) say "usage: scripts/setup.sh build|test|lint|system|browser|sdk|bench|providers"; exit 2 ;;
 esac

@@ -26,6 +26,7 @@ import idle_memory
 import peers
 import servers
 import systems
+from targets import Target, print_table, print_targets
 
 WARM_UP_S = 0.5
 BATCH_ITEMS = 64
@@ -61,14 +62,6 @@ class Sample:
     p99_ms: float
     per_s: float
     cpu_us: float
-
-
-@dataclass(frozen=True)
-class Target:
-    name: str
-    goal: str
-    measured: str
-    is_met: bool
 
 
 NULL = Row("Null handler", "null")
@@ -126,12 +119,6 @@ def measure_speed(binary: Path, rounds: int, seconds: float) -> Samples:
             with systems.slower_fsync(), start() as server:
                 samples.rounds[row, SLOW].append(sample(binary, server, row, SLOW, seconds / 2))
     return samples
-
-
-def print_table(header: list[str], rows: list[list[str]]) -> None:
-    for cells in (header, ["---"] * len(header), *rows):
-        print(f"| {' | '.join(cells)} |")
-    print(flush=True)
 
 
 def print_speed(samples: Samples) -> None:
@@ -224,8 +211,7 @@ def main() -> None:
             targets += region_targets(global_grants.measure(binary))
         if node:
             targets += memory_targets(*node.measure())
-    rows = [[each.name, each.goal, each.measured, "met" if each.is_met else "MISSED"] for each in targets]
-    print_table(["Target", "Goal", "Measured", "Result"], rows)
+    print_targets(targets)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,8 @@
 #   test   the quick tests
 #   slow   leader loss under load
 #   package  the packed tarball on Node.js, Deno and Bun
-#   build  compile the tests and bench/worker.ts into build/
+#   build  compile the tests and bench/ into build/
+#   bench  build, and install the libraries that the benchmark compares with
 # The server binary is RATEQUEUE_BIN, or target/debug/ratequeue of this repository.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -65,5 +66,9 @@ package)
   node --test --test-reporter=spec --test-concurrency=1 --test-timeout=600000 build/test/package/*.test.js
   ;;
 build) build ;;
-*) fail "usage: check.sh lint|test|slow|package|build" 2 ;;
+bench)
+  build
+  install bench/peers
+  ;;
+*) fail "usage: check.sh lint|test|slow|package|build|bench" 2 ;;
 esac

@@ -1,0 +1,250 @@
+#!/usr/bin/env python3
+"""Measures the clients in the caller's process, beside bare sockets and libraries on Redis, and checks their targets.
+
+latency: the time to enter a lease's block, with three nodes and one call every 5 ms. The callers take
+turns. A figure is the median of its rounds, and a ratio is the median of the ratios within each round.
+The CPU time includes the release, and the caller's sleep between calls.
+
+backlog: 10,000 waiters in one process, with on_unavailable "allow" and the node 80 ms away.
+
+A missed target is reported, and does not change the exit code.
+"""
+
+# Each caller is a worker process with the arguments KIND URL RESOURCE. It reads a number per line, and
+# responds with a line of JSON. A latency worker makes that many calls. A backlog worker starts that
+# many waiters at the first line, and reports its totals at every line.
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import os
+import runpy
+import select
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import peers
+import servers
+import systems
+from targets import Target, print_table, print_targets
+
+PYTHON_SDK, TYPESCRIPT_SDK = servers.ROOT / "sdk" / "python", servers.ROOT / "sdk" / "typescript"
+# Loaded by its path, because tests/testnet has a module of the same name.
+Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
+PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")
+NODE = ("node", TYPESCRIPT_SDK / "build" / "bench" / "caller.js")
+PARTS = ("latency", "backlog")
+CALLS = 200
+# Enough for a node to reserve a block again.
+WARM_UP_CALLS = 40
+WAITERS = 10_000
+ROUND_TRIP_S = 0.08
+QUOTA_PER_S = 20
+FILL_S_MAX = 30
+# A worker that takes longer to respond is stopped. Thousands of threads can stall the whole machine.
+RESPONSE_S_MAX = 30
+# Longer than the 15 s after which the server drops a waiter that is not polled.
+BACKLOG_S = 20
+
+Ask = Callable[[int], dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class Caller:
+    name: str
+    command: tuple[object, ...]
+    modes: tuple[str, ...] = ("committed", "fast")
+
+
+@dataclass(frozen=True)
+class Sample:
+    p50_ms: float
+    cpu_ms: float
+    fast_percent: float
+
+
+ASYNCIO = Caller("Python, asyncio", (*PYTHON, "asyncio"))
+BLOCKING = Caller("Python, blocking", (*PYTHON, "blocking"))
+TYPESCRIPT = Caller("TypeScript", (*NODE, "client"))
+SOCKET = Caller("A bare asyncio socket, acquire only", (*PYTHON, "bare"))
+NODE_HTTP = Caller("Bare `node:http`, acquire only", (*NODE, "bare"))
+LIMITS_ASYNCIO = Caller("`limits`, asyncio", (*PYTHON, "limits-asyncio"), ("redis",))
+LIMITS_BLOCKING = Caller("`limits`, blocking", (*PYTHON, "limits-blocking"), ("redis",))
+FLEXIBLE = Caller("`rate-limiter-flexible`", (*NODE, "flexible"), ("redis",))
+CALLERS = (ASYNCIO, BLOCKING, TYPESCRIPT, SOCKET, NODE_HTTP, LIMITS_ASYNCIO, LIMITS_BLOCKING, FLEXIBLE)
+BACKLOGS = (
+    Caller(ASYNCIO.name, (*PYTHON, "backlog-asyncio")),
+    Caller(BLOCKING.name, (*PYTHON, "backlog-blocking")),
+    Caller(TYPESCRIPT.name, (*NODE, "backlog")),
+)
+
+Samples = dict[tuple[Caller, str], list[Sample]]
+
+
+def install() -> None:
+    """Builds the clients, and installs the libraries that they are compared with."""
+    subprocess.run([PYTHON_SDK / "install.sh"], check=True, stdout=sys.stderr)
+    subprocess.run([TYPESCRIPT_SDK / "check.sh", "bench"], check=True, stdout=sys.stderr)
+
+
+@contextlib.contextmanager
+def worker(caller: Caller, url: str, resource: str) -> Iterator[Ask]:
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RATEQUEUE_")}
+    command = [*map(str, caller.command), url, resource]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment
+    ) as process:
+
+        def ask(number: int) -> dict[str, Any]:
+            assert process.stdin and process.stdout
+            print(number, file=process.stdin, flush=True)
+            if not select.select([process.stdout], [], [], RESPONSE_S_MAX)[0]:
+                raise TimeoutError(f"{caller.name}: no response from the worker within {RESPONSE_S_MAX} s")
+            return dict(json.loads(process.stdout.readline() or sys.exit(f"the worker of {caller.name} failed")))
+
+        try:
+            yield ask
+        finally:
+            process.kill()
+
+
+def measure_latency(binary: Path, rounds: int) -> Samples:
+    samples: Samples = defaultdict(list)
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(servers.cluster(binary))
+        urls = [f"http://{place}" for place in cluster.places]
+        limits = {"tpm": {"kind": "rate", "quota": 10**12, "window_ms": 60_000}}
+        for grants in ("committed", "fast"):
+            systems.put_resource(urls[0], grants, {"limits": limits, "grants": grants})
+        leader, redis = str(cluster.leader()[1]), str(stack.enter_context(peers.redis()).leader()[1])
+        workers = {}
+        for caller in CALLERS:
+            for mode in caller.modes:
+                url = redis if mode == "redis" else leader if caller in (SOCKET, NODE_HTTP) else ",".join(urls)
+                workers[caller, mode] = stack.enter_context(worker(caller, url, mode))
+        # The first round lets the runtimes load and compile their code.
+        for number in range(rounds + 1):
+            print(f"round {number} of {rounds}" if number else "warming up", file=sys.stderr)
+            for row, ask in workers.items():
+                ask(WARM_UP_CALLS)
+                turn = ask(CALLS)
+                p50_ms, cpu_ms = 1000 * statistics.median(turn["latencies"]), 1000 * turn["cpu"] / CALLS
+                if number:
+                    samples[row].append(Sample(p50_ms, cpu_ms, 100 * turn["fast"] / CALLS))
+    return samples
+
+
+def print_latency(samples: Samples) -> None:
+    def cells(caller: Caller, mode: str) -> list[str]:
+        rounds = samples[caller, mode]
+        latencies = [each.p50_ms for each in rounds]
+        return [
+            caller.name,
+            "One Redis, no disk" if mode == "redis" else mode.capitalize(),
+            f"{statistics.median(latencies):.2f} ({min(latencies):.2f} to {max(latencies):.2f})",
+            f"{statistics.median(each.cpu_ms for each in rounds):.2f}",
+            f"{statistics.mean(each.fast_percent for each in rounds):.0f} %" if mode == "fast" else "",
+        ]
+
+    header = ["Caller", "Grants", "Median, ms", "Client CPU per lease, ms", "Fast grants"]
+    print_table(header, [cells(*row) for row in samples])
+
+
+def latency_targets(samples: Samples) -> Iterator[Target]:
+    def ratio(figure: str, own: tuple[Caller, str], other: tuple[Caller, str], most: float) -> Target:
+        pairs = zip(samples[own], samples[other], strict=True)
+        value = statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
+        name = f"{own[0].name}, {own[1]}: {'median' if figure == 'p50_ms' else 'CPU'} relative to {other[0].name}"
+        return Target(name, f"<= {most}", f"{value:.2f}", value <= most)
+
+    for caller, peer in ((ASYNCIO, LIMITS_ASYNCIO), (BLOCKING, LIMITS_BLOCKING)):
+        yield ratio("p50_ms", (caller, "fast"), (peer, "redis"), 1)
+        yield ratio("cpu_ms", (caller, "fast"), (peer, "redis"), 2)
+        yield ratio("p50_ms", (caller, "committed"), (SOCKET, "committed"), 1.25)
+    yield ratio("p50_ms", (TYPESCRIPT, "fast"), (NODE_HTTP, "fast"), 1.25)
+
+
+def is_filled(url: str, waiters: int, totals: dict[str, Any]) -> bool:
+    """Returns True once every waiter is queued or has ended, except for a few in transit."""
+    with urllib.request.urlopen(f"{url}/v1/resources/backlog/stats", timeout=FILL_S_MAX) as response:
+        queued = json.load(response)["queue_depth"]
+    return bool(queued + totals["granted"] + totals["degraded"] + totals["errors"] >= waiters - QUOTA_PER_S)
+
+
+def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Target]:
+    print(f"backlog: {caller.name}", file=sys.stderr)
+    with servers.cluster(binary) as cluster:
+        limits = {"rate": {"kind": "rate", "quota": QUOTA_PER_S, "window_ms": 1000, "cost": "one"}}
+        definition: dict[str, object] = {"limits": limits, "queue": {"max_wait_ms": 3_600_000}}
+        systems.put_resource(f"http://{cluster.places[0]}", "backlog", definition)
+        leader = str(cluster.leader()[1])
+        with Relay(leader, delay=ROUND_TRIP_S) as relay, worker(caller, relay.url, "backlog") as ask:
+            began = time.monotonic()
+            while not is_filled(leader, waiters, ask(waiters)) and time.monotonic() < began + FILL_S_MAX:
+                time.sleep(0.5)
+            fill_s, first = time.monotonic() - began, ask(0)
+            time.sleep(BACKLOG_S)
+            last = ask(0)
+
+    seconds = last["time"] - first["time"]
+    used = 100 * (last["granted"] - first["granted"]) / (QUOTA_PER_S * seconds)
+    core = 100 * (last["cpu"] - first["cpu"]) / seconds
+    name, failures = f"{waiters:,} waiters, {caller.name}", f"{last['degraded']}, {last['errors']}"
+    yield Target(f"{name}: fallbacks, errors", "0, 0", failures, failures == "0, 0")
+    yield Target(f"{name}: quota used", ">= 95 %", f"{used:.0f} %", used >= 95)
+    start = f"after {first['cpu']:.1f} s of CPU to queue them in {fill_s:.0f} s"
+    yield Target(f"{name}: share of a core", "< 20 %", f"{core:.0f} %, {start}", core < 20)
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--binary", type=Path, required=True, help="a release build")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--waiters", type=int, default=WAITERS)
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
+    args = parser.parse_args()
+    if args.rounds < 1 or not 1000 <= args.waiters <= WAITERS:
+        parser.error(f"--rounds must be at least 1, and --waiters between 1000 and {WAITERS}")
+    if not os.access(args.binary, os.X_OK):
+        parser.error(f"{args.binary} is not executable: run `cargo build --release`")
+    if "latency" in args.only and not shutil.which("redis-server"):
+        parser.error("redis-server is not installed: run `scripts/setup.sh bench`")
+    return args
+
+
+def main() -> None:
+    args = arguments()
+    binary = args.binary.resolve()
+    # Unwind, so that the servers are stopped.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    install()
+
+    targets: list[Target] = []
+    if "latency" in args.only:
+        samples = measure_latency(binary, args.rounds)
+        print_latency(samples)
+        targets += latency_targets(samples)
+    if "backlog" in args.only:
+        for caller in BACKLOGS:
+            try:
+                targets += backlog_targets(binary, caller, args.waiters)
+            except (TimeoutError, urllib.error.URLError) as error:
+                targets.append(Target(f"{args.waiters:,} waiters, {caller.name}", "Completes", str(error), False))
+    print_targets(targets)
+
+
+if __name__ == "__main__":
+    main()
