@@ -16,6 +16,7 @@ import ratequeue
 from ratequeue._core import backlog, descriptors, flows, polls, wire
 from ratequeue._core.polls import PollSlots, Waiter
 from ratequeue._core.wire import NoResponse
+from ratequeue._runtime import batch
 from ratequeue.aio import AsyncClient
 
 QUEUE = {"max_wait_ms": 600_000}
@@ -187,6 +188,25 @@ def test_queues_that_do_not_move_leave_slots_for_one_that_does():
     assert [slots.claim(first, 1), slots.claim(second, 2)] == [True, False]
     slots.leave(first)
     assert second.has_slot
+
+
+def test_a_burst_after_lone_requests_is_still_batched(ratequeue_node, make):
+    name = make(slots=100)
+
+    async def run(url):
+        async with AsyncClient(url) as client:
+
+            async def work():
+                async with client.acquire(name):
+                    pass
+
+            for _ in range(batch.LONE_MIN):
+                await work()
+            await asyncio.gather(*(work() for _ in range(50)))
+
+    with gateway(ratequeue_node.url) as gate:
+        asyncio.run(run(gate.url))
+        assert [len(body["items"]) for body in gate.bodies("acquire:batch")] == [49]
 
 
 def failing_among_others(failures, choice="allow"):

@@ -11,7 +11,6 @@ import threading
 import warnings
 import weakref
 from collections.abc import Mapping
-from dataclasses import replace
 from functools import partial
 from typing import Any, Generic, Optional, Protocol, TypeVar
 
@@ -19,7 +18,7 @@ from . import _usage
 from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import Flow, MakeFlow
-from ._core.feedback import Feedback, Observed, Outcome, checked
+from ._core.feedback import NO_FEEDBACK, Feedback, Observed, Outcome, checked
 from ._core.flows import Core, Grant, Release
 from ._core.log import log, warn_once
 from ._core.wire import AcquireRequest, Load
@@ -64,8 +63,8 @@ class LeaseState(Generic[E]):
         self._latest_extend: Optional[object] = None
 
         self._lock = threading.RLock()
-        self._deferred = Feedback()
-        self._queued = Feedback()
+        self._deferred = NO_FEEDBACK
+        self._queued = NO_FEEDBACK
         self._in_flight: Optional[Feedback] = None
         runner.cleanups[self] = self.release
 
@@ -95,7 +94,7 @@ class LeaseState(Generic[E]):
     def _final_feedback(self) -> Feedback:
         with self._lock:
             # A background report may lose the race against the release, so the release repeats it.
-            unacknowledged = (self._in_flight or Feedback()).merged(self._queued)
+            unacknowledged = (self._in_flight or NO_FEEDBACK).merged(self._queued)
             feedback = unacknowledged.without_refund(self.request.load).merged(self._deferred)
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
@@ -140,7 +139,7 @@ class LeaseState(Generic[E]):
             self._queued = self._queued.merged(feedback)
             if self._in_flight is not None:
                 return
-            self._in_flight = Feedback()
+            self._in_flight = NO_FEEDBACK
         try:
             self.runner.in_background(self._send_feedback)
         except RuntimeError as error:
@@ -153,7 +152,7 @@ class LeaseState(Generic[E]):
         if self.grant.debit is not None and used is not None:
             # Estimates err low, so a local limit that ignored the usage would admit too much.
             self.grant.debit({**load, **used} if isinstance(load, Mapping) and isinstance(used, Mapping) else used)
-        self.add_feedback(replace(feedback, observed={}), defer=True)
+        self.add_feedback(Feedback(used, feedback.outcome, feedback.retry_after_ms), defer=True)
         with self._lock:
             self._queued = self._queued.merged(Feedback(observed=feedback.observed))
 
@@ -166,14 +165,14 @@ class LeaseState(Generic[E]):
                     self._in_flight = None
                     return
                 self._in_flight = sending = self._queued
-                self._queued = Feedback()
+                self._queued = NO_FEEDBACK
             applied = False
             try:
                 applied = yield from self.core.report(self.grant.view, sending)
             finally:
                 with self._lock:
                     if applied:
-                        self._in_flight = Feedback()
+                        self._in_flight = NO_FEEDBACK
                     else:
                         self._in_flight, self._queued = None, sending.merged(self._queued)
 

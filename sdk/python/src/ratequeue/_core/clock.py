@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import sys
 import time
 from typing import Any, Callable
@@ -14,9 +15,9 @@ def including_sleep(source: Any, platform: str) -> Callable[[], float]:
     Other systems have only ``time.monotonic``.
     """
     if hasattr(source, "CLOCK_BOOTTIME"):
-        return lambda: float(source.clock_gettime(source.CLOCK_BOOTTIME))
+        return functools.partial(source.clock_gettime, source.CLOCK_BOOTTIME)
     if platform == "darwin" and hasattr(source, "CLOCK_MONOTONIC"):
-        return lambda: float(source.clock_gettime(source.CLOCK_MONOTONIC))
+        return functools.partial(source.clock_gettime, source.CLOCK_MONOTONIC)
     monotonic: Callable[[], float] = source.monotonic
     return monotonic
 

@@ -41,7 +41,7 @@ class Feedback:
     observed: Mapping[str, Observation] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
-        return bool(self.fields())
+        return self.used is not None or self.outcome != "ok" or self.retry_after_ms is not None or bool(self.observed)
 
     def fields(self) -> dict[str, Any]:
         """Returns the fields of the request body. Defaults are omitted, because older servers reject unknown fields."""
@@ -55,6 +55,8 @@ class Feedback:
 
     def merged(self, newer: Feedback) -> Feedback:
         """Combines two reports: the newer numbers, the more severe outcome and the longer delay win."""
+        if not (self and newer):
+            return self or newer
         used = self.used if newer.used is None else newer.used
         if isinstance(self.used, Mapping) and isinstance(newer.used, Mapping):
             used = {**self.used, **newer.used}
@@ -75,9 +77,14 @@ class Feedback:
     def without_refund(self, load: Load) -> Feedback:
         """Raises a running total to at least ``load``, so that a release that carries it only debits."""
         used = self.used
+        if used is None:
+            return self
         if isinstance(used, Mapping) and isinstance(load, Mapping):
             return replace(self, used={name: max(amount, load.get(name, 0)) for name, amount in used.items()})
-        return self if used is None or wire.total(used) > wire.total(load) else replace(self, used=None)
+        return self if wire.total(used) > wire.total(load) else replace(self, used=None)
+
+
+NO_FEEDBACK = Feedback()
 
 
 def checked(

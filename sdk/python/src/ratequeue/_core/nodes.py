@@ -42,9 +42,11 @@ class Nodes:
 
         The scheme is ignored, because a cluster that is migrating to TLS may advertise https to a client that uses http.
         """
-        url = self._by_address.get(_address(leader or ""))
+        if leader is None or subject is None:
+            return
+        url = self._by_address.get(_address(leader))
         with self._lock:
-            if subject is not None and url is not None and now >= self._suspect_until.get(url, now):
+            if url is not None and now >= self._suspect_until.get(url, now):
                 self._leaders.store(subject, url)
 
     def responded(self, url: str) -> None:

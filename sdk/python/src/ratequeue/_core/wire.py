@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import math
 import numbers
@@ -214,7 +215,7 @@ def check_retry_timeout(duration: Duration) -> float:
 
 def check_target(target: Target) -> tuple[str, ...]:
     """Returns the names of a resource or a pool. Raises :class:`ConfigurationError`."""
-    if not isinstance(target, Sequence) or isinstance(target, (str, bytes)):
+    if isinstance(target, (str, bytes)) or not isinstance(target, Sequence):
         return (check_name(target),)
     names = tuple(map(check_name, target))
     if not 1 <= len(names) <= POOL_MAX or len(set(names)) < len(names):
@@ -252,13 +253,14 @@ def check_name(resource: str, kind: str = "resource") -> str:
     return resource
 
 
+@functools.lru_cache(maxsize=1024)
 def resource_path(resource: str) -> str:
     return f"/v1/resources/{quote(resource, safe='')}"
 
 
 def check_load(argument: str, load: Load) -> Load:
     """Validates a load, and copies it if it is a map. Raises :class:`ConfigurationError`."""
-    if not isinstance(load, Mapping):
+    if isinstance(load, int) or not isinstance(load, Mapping):
         return check_amount(argument, load, ", or a dict of such integers")
     checked = {name: check_amount(f"{argument}[{name!r}]", amount) for name, amount in load.items()}
     for name in checked:
@@ -289,6 +291,8 @@ def is_number(value: Any) -> bool:
 
 def is_integer(value: Any, minimum: int, maximum: int) -> bool:
     """Returns True for a number in the range that has an integer value, such as 2000.0 or a NumPy integer."""
+    if type(value) is int:
+        return minimum <= value <= maximum
     return is_number(value) and bool(minimum <= value <= maximum and value == int(value))
 
 

@@ -2,6 +2,7 @@
 
 A program that starts a thousand tasks makes a thousand acquires in one iteration of its event loop. They are sent as a few
 batch requests at the end of that iteration. No request waits for others to arrive, and a lone request is sent as it is.
+While requests keep coming one at a time, they do not even wait for the end of the iteration.
 
 A larger burst is sent in turns, so that the node never has more work from it than it can finish within a timeout.
 """
@@ -25,6 +26,8 @@ from . import transport
 
 IN_FLIGHT_MAX = 4 * wire.BATCH_ITEMS_MAX
 """Items of one queue whose batches have no response yet."""
+LONE_MIN = 8
+"""Lone requests in a row after which the next is sent at once, although a batch may follow it."""
 
 BatchKey = tuple[str, str, Optional[str], int]
 """Node, batch route, subject and the magnitude of the timeout. Items with one subject go to one Raft group, so none waits
@@ -53,6 +56,9 @@ class Batcher:
         self._queues: dict[BatchKey, _Queue] = {}
         self._in_flight: dict[tuple[str, str], Batch] = {}
         """Batches without a response yet, by node and by the text of each item."""
+        self._lone_in_a_row = 0
+        self._singles: set[BatchKey] = set()
+        """The keys of the requests in flight that did not wait for a flush."""
 
     async def send(self, send: Send) -> Reply:
         item = send.request.item
@@ -65,6 +71,13 @@ class Batcher:
             await asyncio.wait({earlier}, timeout=send.timeout)
 
         key = (send.url, item.path, send.request.subject, math.frexp(send.timeout)[1])
+        if self._lone_in_a_row >= LONE_MIN and key not in self._singles and key not in self._queues:
+            self._singles.add(key)
+            try:
+                return await self._exchange(send)
+            finally:
+                self._singles.discard(key)
+
         queue = self._queues.get(key) or self._queues.setdefault(key, _Queue())
         result: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
         queue.pending.append((send, result))
@@ -88,6 +101,7 @@ class Batcher:
         """Sends pending requests while there is capacity, except those that were cancelled."""
         while queue.pending and queue.in_flight < IN_FLIGHT_MAX:
             chunk = _take_chunk(queue.pending)
+            self._lone_in_a_row = self._lone_in_a_row + 1 if len(chunk) < 2 else 0
             if len(chunk) < 2 or self._is_disabled(*key[:2]):
                 for _, result in chunk:
                     result.set_result(None)
