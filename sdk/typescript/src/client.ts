@@ -17,7 +17,7 @@ import { ResourceCache } from "./resource-cache.js";
 import { Resources } from "./resources.js";
 import { retryTimeoutOf, Settings } from "./settings.js";
 import { Templates } from "./templates.js";
-import { onAbort } from "./time.js";
+import { Cancellation, onAbort, type Signal } from "./time.js";
 import type { AcquireOptions, ClientOptions, Target, TryAcquireOptions } from "./types.js";
 import { checkOnUnavailable, checkOptions } from "./validate.js";
 
@@ -44,7 +44,7 @@ export class RateQueue implements AsyncDisposable {
   readonly #reports: Reports;
   readonly #releases: BackgroundReleases;
   readonly #polls = new LongPolls();
-  readonly #pending = new Map<AbortController, Promise<unknown>>();
+  readonly #pending = new Map<Cancellation, Promise<unknown>>();
   #closed: ConfigurationError | undefined;
 
   constructor(options: ClientOptions = {}) {
@@ -147,9 +147,9 @@ export class RateQueue implements AsyncDisposable {
   async #open(resource: Target, options: AcquireOptions): Promise<Lease> {
     if (this.#closed) throw this.#closed;
     options.signal?.throwIfAborted();
-    const cancel = new AbortController();
+    const cancel = new Cancellation();
     const unsubscribe = onAbort(options.signal, () => cancel.abort(options.signal?.reason));
-    const lease = this.#run(resource, options, cancel.signal);
+    const lease = this.#run(resource, options, cancel);
     this.#pending.set(cancel, lease);
     try {
       return await lease;
@@ -159,7 +159,7 @@ export class RateQueue implements AsyncDisposable {
     }
   }
 
-  async #run(resource: Target, options: AcquireOptions, signal: AbortSignal): Promise<Lease> {
+  async #run(resource: Target, options: AcquireOptions, signal: Signal): Promise<Lease> {
     const { settings } = this.#cluster;
     const choice = checkOnUnavailable(options.onUnavailable ?? settings.onUnavailable);
     const patienceMs = retryTimeoutOf(options, settings.patienceMs);

@@ -17,7 +17,7 @@ import { Nodes } from "./nodes.js";
 import { Recent } from "./recent.js";
 import { errorOf, NOT_ENABLED, OVERLOADED, retryAfterOf } from "./replies.js";
 import type { Settings } from "./settings.js";
-import { now, type Signal, sleep } from "./time.js";
+import { Cancellation, now, type Signal, sleep } from "./time.js";
 import { type Call, type NoReply, type Reply, Transport } from "./transport.js";
 import { checkResource, isObject } from "./validate.js";
 
@@ -70,19 +70,19 @@ export class Cluster {
   readonly #batcher: Batcher;
   readonly #warned = new Recent<true>();
   readonly #tasks = new Set<Promise<unknown>>();
-  readonly #closed = new AbortController();
+  readonly #closed = new Cancellation();
 
   constructor(readonly settings: Settings) {
     this.nodes = new Nodes(settings.urls);
     this.#transport = new Transport(settings);
-    this.#batcher = new Batcher(this.#transport, this.#closed.signal);
+    this.#batcher = new Batcher(this.#transport, this.#closed);
   }
 
   /** Returns the first successful response. Throws the server's error, `PollInterrupted` or `Unavailable`. */
   async call(call: Call, options: RetryOptions = {}): Promise<Reply> {
     const { budgetMs = this.settings.patienceMs, share = 1 / 2 } = options;
     let { until = Infinity } = options;
-    const signal = options.signal ?? this.#closed.signal;
+    const signal = options.signal ?? this.#closed;
     const failures = new Failures(this.nodes.urls);
     let deadline = Math.min(now() + (call.holdMs ?? 0) + budgetMs, until);
     let left = budgetMs;
@@ -182,7 +182,7 @@ export class Cluster {
   background(task: Promise<unknown>): void {
     const tracked = task
       .catch((error) => {
-        if (!this.#closed.signal.aborted) this.warn(messageOf(error));
+        if (!this.#closed.aborted) this.warn(messageOf(error));
       })
       .finally(() => this.#tasks.delete(tracked));
     this.#tasks.add(tracked);
@@ -190,7 +190,7 @@ export class Cluster {
 
   /** Waits up to `graceMs` for background tasks, then cancels them and closes all connections. */
   async close(graceMs: number, reason: RateQueueError): Promise<void> {
-    const timeout = sleep(graceMs, this.#closed.signal).catch(() => {});
+    const timeout = sleep(graceMs, this.#closed).catch(() => {});
     const drained = async () => {
       while (this.#tasks.size > 0) await Promise.all(this.#tasks);
     };

@@ -7,7 +7,7 @@ import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
 import type { BackgroundReleases } from "./releases.js";
 import { NOT_ENABLED } from "./replies.js";
 import type { Report, Reports } from "./reports.js";
-import { after, now } from "./time.js";
+import { after, Cancellation, now, onAbort, type Signal } from "./time.js";
 import type { Load } from "./types.js";
 import { isObject } from "./validate.js";
 
@@ -23,7 +23,8 @@ let exitHookInstalled = false;
 
 /** It has no reference to the public `Lease`, so that a dropped `Lease` can be garbage collected. */
 export class Holder {
-  readonly lost = new AbortController();
+  readonly lost = new Cancellation();
+  #signal: AbortSignal | undefined;
   validUntil: number;
   used: Load | undefined;
   /** Feedback fields that are sent with the release. */
@@ -32,8 +33,8 @@ export class Holder {
   releasing: Promise<void> | undefined;
   /** Extensions run one at a time, so that the last response has the deadline that counts. */
   #extensions: Promise<unknown> = Promise.resolve();
-  /** Cancels an extension in flight when the lease ends. */
-  readonly #ended = new AbortController();
+  /** Cancels the extension in flight when the lease ends. */
+  #extension: Cancellation | undefined;
   #timers: (() => void)[] = [];
 
   constructor(
@@ -58,6 +59,21 @@ export class Holder {
     return `lease ${this.grant.view.id} of ${this.grant.view.resource}`;
   }
 
+  /** The public form of `lost`. It is created on first use, because most work does not need it. */
+  get signal(): AbortSignal {
+    if (this.#signal) return this.#signal;
+    const controller = new AbortController();
+    const abort = () => controller.abort(this.lost.reason);
+    if (this.lost.aborted) abort();
+    else onAbort(this.lost, abort);
+    this.#signal = controller.signal;
+    return this.#signal;
+  }
+
+  get #hasEnded(): boolean {
+    return this.releasing !== undefined || this.lost.aborted;
+  }
+
   /** Marks the lease as lost if its time is up. Timers run late while the event loop is blocked. */
   expireIfDue(): void {
     if (!this.releasing && now() >= this.validUntil) {
@@ -70,7 +86,7 @@ export class Holder {
   check(): void {
     if (this.releasing) throw new LeaseLost(`The ${this.name} was released.`, { state: "released" });
     this.expireIfDue();
-    this.lost.signal.throwIfAborted();
+    this.lost.throwIfAborted();
   }
 
   extend(ttlMs?: number): Promise<void> {
@@ -87,12 +103,14 @@ export class Holder {
       // A shorter time to live may take effect even if no response arrives.
       this.validUntil = Math.min(this.validUntil, now() + ttlMs);
     }
+    this.#extension = new Cancellation();
     try {
-      const until = validUntil(await this.#send({ ttl_ms: this.ttlMs }, this.#ended.signal));
+      const until = validUntil(await this.#send({ ttl_ms: this.ttlMs }, this.#extension));
       // A lease that was lost in the meantime stays lost.
       this.check();
       this.validUntil = until;
     } finally {
+      this.#extension = undefined;
       this.#schedule();
     }
   }
@@ -103,7 +121,7 @@ export class Holder {
     if (!this.grant.releaseLocal) await this.#send(fields);
   }
 
-  async #send(fields: Report, signal?: AbortSignal) {
+  async #send(fields: Report, signal?: Signal) {
     // Each attempt gets a third of the time, so that two of three nodes may hang.
     const budgetMs = Math.min(this.validUntil - now(), this.cluster.settings.patienceMs);
     const options = { budgetMs, share: 1 / 3, signal };
@@ -119,19 +137,21 @@ export class Holder {
 
   #schedule(): void {
     this.#stopTimers();
-    if (this.#ended.signal.aborted || this.grant.releaseLocal) return;
-    const left = this.validUntil - now();
-    // A failed heartbeat schedules the next one, until the lease expires.
-    const heartbeat = () => this.extend().catch(() => {});
+    if (this.#hasEnded || this.grant.releaseLocal) return;
     const watch = () => {
       this.expireIfDue();
       // Timers can fire early.
-      if (!this.#ended.signal.aborted) this.#timers.push(after(this.validUntil - now(), watch, true));
+      if (!this.#hasEnded) this.#timers.push(after(this.validUntil - now(), watch, true));
     };
-    this.#timers = [
-      after(Math.max(left * HEARTBEAT_AFTER, HEARTBEAT_MS_MIN), heartbeat, true),
-      after(left, watch, true),
-    ];
+    // Most leases end before their first heartbeat, so the expiry gets its timer only then.
+    const heartbeat = () => {
+      watch();
+      // A failed heartbeat schedules the next one, until the lease expires.
+      this.extend().catch(() => {});
+    };
+    const left = this.validUntil - now();
+    const delayMs = Math.max(left * HEARTBEAT_AFTER, HEARTBEAT_MS_MIN);
+    this.#timers = [delayMs < left ? after(delayMs, heartbeat, true) : after(left, watch, true)];
   }
 
   #stopTimers(): void {
@@ -139,9 +159,9 @@ export class Holder {
   }
 
   #lose(error: LeaseLost): void {
-    if (this.lost.signal.aborted) return;
+    if (this.lost.aborted) return;
     this.#stopTimers();
-    this.#ended.abort(error);
+    this.#extension?.abort(error);
     this.cluster.warn(`lost the ${this.name}: ${error.message}`);
     this.lost.abort(error);
   }
@@ -161,7 +181,7 @@ export class Holder {
   async dispose(): Promise<void> {
     const { id, fast } = this.grant.view;
     const isBatchable = fast === true && Object.keys(this.feedback).length === 0;
-    if (!isBatchable || this.releasing || this.lost.signal.aborted || !this.releases.accepts(id)) {
+    if (!isBatchable || this.releasing || this.lost.aborted || !this.releases.accepts(id)) {
       return this.release();
     }
     void this.#end(() => this.releases.add({ id, used: this.used }, () => this.#release(true)));
@@ -171,7 +191,7 @@ export class Holder {
     if (!this.releasing) {
       holders.delete(this);
       this.#stopTimers();
-      this.#ended.abort(new LeaseLost(`The ${this.name} was released.`, { state: "released" }));
+      this.#extension?.abort(new LeaseLost(`The ${this.name} was released.`, { state: "released" }));
       this.grant.releaseLocal?.(this.used);
       this.releasing = this.grant.releaseLocal ? Promise.resolve() : send();
       this.cluster.background(this.releasing);
@@ -182,7 +202,7 @@ export class Holder {
   async #release(inBackground: boolean): Promise<void> {
     const budgetMs = Math.min(this.cluster.settings.patienceMs, Math.max(this.validUntil - now(), 0) + 1000);
     const failed = (error: unknown) => {
-      if (this.lost.signal.aborted) return;
+      if (this.lost.aborted) return;
       this.cluster.warn(`cannot release the ${this.name}, so it will expire: ${messageOf(error)}`);
     };
     try {

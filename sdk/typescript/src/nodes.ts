@@ -25,7 +25,8 @@ export class Nodes {
 
   /** Records a leader. The scheme is ignored, because it differs while a cluster moves to TLS. */
   prefer(subject: string, leader: string | undefined): void {
-    const url = leader && this.urls.find((each) => address(each) === address(leader));
+    if (!leader || leader === this.#leaders.get(subject)) return;
+    const url = this.urls.find((each) => address(each) === address(leader));
     if (url && now() >= (this.#suspectUntil.get(url) ?? 0)) this.#leaders.set(subject, url);
   }
 

@@ -48,11 +48,29 @@ export function countdown(ms: number, callback: () => void): () => void {
   return () => clearTimeout(timer);
 }
 
-/** The part of an `AbortSignal` that the client needs. */
-export type Signal = AbortSignal;
+/** An abort controller and its signal in one. An `AbortSignal` is slow to create and to subscribe to. */
+export class Cancellation {
+  aborted = false;
+  reason: unknown;
+  readonly callbacks = new Set<() => void>();
+
+  abort(reason: unknown): void {
+    if (this.aborted) return;
+    this.aborted = true;
+    this.reason = reason;
+    for (const each of [...this.callbacks]) each();
+    this.callbacks.clear();
+  }
+
+  throwIfAborted(): void {
+    if (this.aborted) throw this.reason;
+  }
+}
+
+export type Signal = AbortSignal | Cancellation;
 
 /** Waits, or rejects with the signal's reason. */
-export function sleep(ms: number, signal?: AbortSignal, detached = false): Promise<void> {
+export function sleep(ms: number, signal?: Signal, detached = false): Promise<void> {
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
     const done = () => {
@@ -73,18 +91,17 @@ const listeners = new WeakMap<AbortSignal, Set<() => void>>();
  * Subscribes to a signal and returns a function that unsubscribes. All subscribers share one event
  * listener, because Node.js warns about more than ten and many acquires may share a signal.
  */
-export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
+export function onAbort(signal: Signal | undefined, callback: () => void): () => void {
   if (!signal) return () => {};
-  const known = listeners.get(signal);
-  const callbacks = known ?? new Set();
-  if (!known) {
-    listeners.set(signal, callbacks);
-    const notify = () => {
-      for (const each of [...callbacks]) each();
-      callbacks.clear();
-    };
-    signal.addEventListener("abort", notify, { once: true });
-  }
+  const callbacks =
+    signal instanceof Cancellation ? signal.callbacks : (listeners.get(signal) ?? listen(signal));
   callbacks.add(callback);
   return () => callbacks.delete(callback);
+}
+
+function listen(signal: AbortSignal): Set<() => void> {
+  const cancellation = new Cancellation();
+  listeners.set(signal, cancellation.callbacks);
+  signal.addEventListener("abort", () => cancellation.abort(signal.reason), { once: true });
+  return cancellation.callbacks;
 }

@@ -124,7 +124,9 @@ describe("backlog", { concurrency: 3 }, () => {
     const alone = connect(t, hung, { onUnavailable: "allow", retryTimeoutMs: 500 });
     const degraded = crowd(alone.rq, "hung", 2000);
     await until(() => degraded.length === 2000);
-    assert.deepEqual([new Set(degraded), alone.warnings.length], [new Set(["degraded"]), 1]);
+    assert.deepEqual(new Set(degraded), new Set(["degraded"]));
+    // One warning for each 5 s of the outage, and not for each waiter.
+    assert.ok(alone.warnings.length >= 1 && alone.warnings.length <= 7, alone.warnings.join());
 
     await connect(t, url).rq.resources.put("hung", {
       limits: { slots: { kind: "concurrency", quota: 2000 } },
