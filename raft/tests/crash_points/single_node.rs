@@ -164,8 +164,9 @@ fn a_migration() {
             let space = SpaceProbe::new(move |_| {
                 Ok(if probed.load(Ordering::SeqCst) { u64::MAX } else { 60 * 1024 * 1024 })
             });
-            let group = open_alone_with(&dir, &Opening { space, ..Opening::default() }).await;
-            group.read_barrier_local().await.unwrap();
+            // A non-member adds no entries, so the log still follows the prepared checkpoint.
+            let opening = Opening { node: 2, space, ..Opening::default() };
+            let group = try_open(&dir, &opening).await.unwrap();
             begin();
             has_space.store(true, Ordering::SeqCst);
             // The thread finishes the second slot before it responds to a third request.
@@ -179,6 +180,7 @@ fn a_migration() {
     }
 
     let prepared = prepared();
+    run(async { open_alone(prepared.path()).await.shutdown().await.unwrap() });
     share_slots(prepared.path());
     let calls = &["write", "fdatasync", "fsync", "unlink"];
     Procedure { test: "single_node::a_migration", prepared: prepared.path(), calls }

@@ -6,10 +6,14 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use super::StateError;
+use ratequeue_codec::{self as codec, schema};
+
+use super::slot::Header;
+use super::{SlotError, StateError};
 use crate::caps;
 use crate::descriptors::is_out_of_descriptors;
 use crate::file::{create_dir_durable, sync_dir, sync_parent};
+use crate::keys;
 
 /// sled's main file, which holds the records.
 pub(super) const FILE_DB: &str = "db";
@@ -173,4 +177,19 @@ pub(super) fn io_error(what: &'static str, error: &io::Error) -> StateError {
         return StateError::NoDescriptors { what, detail: error.to_string() };
     }
     StateError::Io { what, kind: error.kind(), detail: error.to_string() }
+}
+
+pub(super) fn read_header(tree: &sled::Tree) -> Result<Header, SlotError> {
+    let value = guarded(|| tree.get(keys::checkpoint_key())).map_err(sled_error)?;
+    let value = value.ok_or(SlotError::Empty)?;
+    codec::decode(schema::CHECKPOINT, &value).map_err(|error| SlotError::Value {
+        kind: keys::KIND_CHECKPOINT,
+        id: 0,
+        error,
+    })
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "for map_err")]
+pub(super) fn sled_error(error: StateError) -> SlotError {
+    SlotError::Sled(error.to_string())
 }

@@ -21,8 +21,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::database::Database;
-use super::db::io_error;
-use super::read::read_header;
+use super::db::{io_error, read_header};
 use super::slot::Slot;
 use super::{SlotError, StateError};
 use crate::group::GroupName;

@@ -1,11 +1,11 @@
 //! Reads a slot's header, all its records, or a page of them.
 
-use ratequeue_codec::{self as codec, schema};
+use ratequeue_codec as codec;
 
-use super::db::guarded;
+use super::SlotError;
+use super::db::{guarded, read_header, sled_error};
 use super::slot::{Header, Record, RecordKey, RecordSink, Slot};
 use super::store::{StateStore, record_bytes};
-use super::{SlotError, StateError};
 use crate::caps;
 use crate::group::GroupName;
 use crate::keys;
@@ -137,23 +137,8 @@ impl StateStore {
     }
 }
 
-pub(super) fn read_header(tree: &sled::Tree) -> Result<Header, SlotError> {
-    let value = guarded(|| tree.get(keys::checkpoint_key())).map_err(sled_error)?;
-    let value = value.ok_or(SlotError::Empty)?;
-    codec::decode(schema::CHECKPOINT, &value).map_err(|error| SlotError::Value {
-        kind: keys::KIND_CHECKPOINT,
-        id: 0,
-        error,
-    })
-}
-
 fn parse(key: &[u8], value: &[u8]) -> Result<RecordKey, SlotError> {
     let (kind, id) = keys::parse_record_key(key).ok_or_else(|| SlotError::Key(key.to_vec()))?;
     codec::verify(value).map_err(|error| SlotError::Value { kind, id, error })?;
     Ok((kind, id))
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "for map_err")]
-fn sled_error(error: StateError) -> SlotError {
-    SlotError::Sled(error.to_string())
 }
