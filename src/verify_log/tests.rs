@@ -126,7 +126,7 @@ impl Group {
         self.index += 1;
         let events =
             vec![Event { resource: api(), standing: None, kind, lane: None, pattern: None }];
-        self.observe(Vec::new(), ratequeue_limiter::Applied { outcomes: Vec::new(), events });
+        self.observe(Vec::new(), ratequeue_limiter::Applied { events, ..Default::default() });
     }
 
     fn report(&self, limit: &str) -> Report {
