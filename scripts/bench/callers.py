@@ -204,7 +204,7 @@ def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Targ
     core = 100 * (last["cpu"] - first["cpu"]) / seconds
     name, failures = f"{waiters:,} waiters, {caller.name}", f"{last['degraded']}, {last['errors']}"
     yield Target(f"{name}: fallbacks, errors", "0, 0", failures, failures == "0, 0")
-    yield Target(f"{name}: quota used", ">= 95 %", f"{used:.0f} %", used >= 95)
+    yield Target(f"{name}: quota used", ">= 95 %", f"{used:.1f} %", used >= 95)
     start = f"after {first['cpu']:.1f} s of CPU to queue them in {fill_s:.0f} s"
     yield Target(f"{name}: share of a core", "< 20 %", f"{core:.0f} %, {start}", core < 20)
 

@@ -105,12 +105,14 @@ export class Acquisition {
       ...call,
       path: isPool ? "/v1/acquire" : call.path,
       headers: { "idempotency-key": this.key },
+      holdMs: 0,
       batch: { path: ACQUIRE_BATCH, fields: { resource: isPool ? undefined : this.name, key: this.key } },
     };
   }
 
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
-  async run(patienceMs: number, holdMsMax: number): Promise<Grant> {
+  async run(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+    let holdMsMax = HOLD_MS.max;
     const deadline = this.began + this.timeoutMs + GRACE_MS;
     // The first request is no long poll, so that the client learns the lease id at once.
     let holdMs = 0;
@@ -151,7 +153,9 @@ export class Acquisition {
           const leftMs = this.began + this.timeoutMs - now();
           await this.polls.park(waiter, retryAfterMs, leftMs > 0 ? leftMs : PARK_MS.min, this.signal);
         }
-        holdMs = waiter.hasSlot ? holdMsMax : 0;
+        // The polls of a large backlog notice a hung node, so its long polls need not be short.
+        const wantedMs = this.polls.isCrowded ? HOLD_MS.max : holdMsUsual;
+        holdMs = waiter.hasSlot ? Math.min(wantedMs, holdMsMax) : 0;
       }
     } finally {
       if (waiter) this.polls.leave(waiter);
@@ -186,7 +190,7 @@ export class Acquisition {
     const until = Math.max(deadline, started + LAST_POLL_MS);
     try {
       const options = { budgetMs, until, signal, onUncertain, onOverloaded };
-      const reply = await this.cluster.call({ ...this.#call, holdMs }, options);
+      const reply = await this.cluster.call(holdMs ? { ...this.#call, holdMs } : this.#call, options);
       this.#recordServed();
       return reply;
     } catch (error) {
@@ -284,8 +288,7 @@ export class Acquisition {
     const options = { detached: true };
     try {
       // Repeating the acquire with its key is the only way to find a lease whose id never arrived.
-      const id =
-        this.#leaseId ?? this.#read(await this.cluster.call({ ...this.#call, holdMs: 0 }, options)).id;
+      const id = this.#leaseId ?? this.#read(await this.cluster.call(this.#call, options)).id;
       await this.cluster.call(leaseCall(id, "release", { used: zero(this.load) }), options);
     } catch (error) {
       // There was nothing to release, or it expires.

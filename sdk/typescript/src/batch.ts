@@ -25,11 +25,12 @@ type Result = Reply | NoReply;
 interface Pending {
   call: Call;
   item: Record<string, unknown>;
+  bytes: number;
   timeoutMs: number;
   signal: Signal;
   resolve(result: Result | Promise<Result>): void;
   /** Set while the item's batch is in flight. */
-  sending?: Promise<unknown>;
+  sending: Promise<unknown> | undefined;
 }
 
 /** The requests that may share a batch. */
@@ -71,7 +72,9 @@ export class Batcher {
     const line = this.#lines.get(key) ?? new Line(key, url, batch.path);
     this.#lines.set(key, line);
     if (batch.group || line.singles >= IN_FLIGHT_MAX.singles || line.pending.size > 0) {
-      return this.#enqueue(line, { call, item: { ...batch.fields, ...call.body }, timeoutMs, signal });
+      batch.encoded ??= encode(Object.assign({}, batch.fields, call.body));
+      const { item, bytes } = batch.encoded;
+      return this.#enqueue(line, { call, item, bytes, timeoutMs, signal });
     }
     line.singles++;
     try {
@@ -86,7 +89,7 @@ export class Batcher {
     return this.#disabledUntil.size > 0 && now() < (this.#disabledUntil.get(url + path) ?? 0);
   }
 
-  #enqueue(line: Line, request: Omit<Pending, "resolve">): Promise<Result> {
+  #enqueue(line: Line, request: Omit<Pending, "resolve" | "sending">): Promise<Result> {
     if (!line.willFlush) {
       line.willFlush = true;
       setImmediate(() => {
@@ -95,10 +98,15 @@ export class Batcher {
       });
     }
     return new Promise((resolve, reject) => {
-      const { signal } = request;
+      const { call, item, bytes, timeoutMs, signal } = request;
       signal.throwIfAborted();
       const pending: Pending = {
-        ...request,
+        call,
+        item,
+        bytes,
+        timeoutMs,
+        signal,
+        sending: undefined,
         resolve: (result) => {
           unsubscribe();
           resolve(result);
@@ -106,7 +114,7 @@ export class Batcher {
       };
       const unsubscribe = onAbort(signal, () => {
         line.pending.delete(pending);
-        const { sending, item } = pending;
+        const { sending } = pending;
         if (sending && item.key) {
           this.#cancelled.set(item.key, sending);
           void sending.then(() => this.#cancelled.delete(item.key));
@@ -204,12 +212,17 @@ function hasStatus(item: unknown): item is { status: number } {
   return isObject(item) && typeof item.status === "number";
 }
 
+/** Returns an item with its size in a batch. */
+export function encode<T extends object>(item: T): { item: T; bytes: number } {
+  return { item, bytes: Buffer.byteLength(JSON.stringify(item)) + 1 };
+}
+
 /** Removes and returns the first entries whose items fit one batch. */
-export function takeChunk<T extends { item: object }>(entries: Set<T>): T[] {
+export function takeChunk<T extends { bytes: number }>(entries: Set<T>): T[] {
   const chunk: T[] = [];
   let bytes = 0;
   for (const entry of entries) {
-    bytes += Buffer.byteLength(JSON.stringify(entry.item)) + 1;
+    bytes += entry.bytes;
     if (chunk.length === BATCH_MAX.items || (chunk.length > 0 && bytes > BATCH_MAX.bytes)) break;
     chunk.push(entry);
     entries.delete(entry);

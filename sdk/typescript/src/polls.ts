@@ -17,6 +17,8 @@ import { LONG_POLLS_MAX } from "./transport.js";
 export const PARK_MS = { min: 250, max: 4000 };
 /** The interval grows by this much for each parked waiter, so that they send 2,500 polls per second. */
 const PARK_MS_PER_WAITER = 0.4;
+/** The number of waiters that make a large backlog. */
+const WAITERS_MANY = 1000;
 /** Parked waiters wake at multiples of this. */
 const GRID_MS = 100;
 /** A queue is stalled once this long has passed since it formed or a waiter left it. */
@@ -50,6 +52,10 @@ export class LongPolls {
 
   constructor(private readonly capacity = LONG_POLLS_MAX) {
     this.#free = capacity;
+  }
+
+  get isCrowded(): boolean {
+    return this.#waiters > WAITERS_MANY;
   }
 
   /** Adds a waiter without a slot. The caller must call `leave`. */

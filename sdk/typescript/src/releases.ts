@@ -5,7 +5,7 @@
  * Each Raft group has at most one batch in flight, and releases that arrive meanwhile form the next.
  */
 
-import { takeChunk } from "./batch.js";
+import { encode, takeChunk } from "./batch.js";
 import { type Cluster, leaseSubject, RELEASE_BATCH } from "./cluster.js";
 import { now } from "./time.js";
 import type { Load } from "./types.js";
@@ -24,6 +24,7 @@ interface Item {
 
 interface Pending {
   item: Item;
+  bytes: number;
   done: (released: boolean) => void;
 }
 
@@ -49,7 +50,9 @@ export class BackgroundReleases {
     const subject = leaseSubject(item.id);
     const running = this.#senders.get(subject);
     const sender = running ?? { queue: new Set(), sentAt: now() };
-    const released = new Promise<boolean>((done) => sender.queue.add({ item, done }));
+    const released = new Promise<boolean>((done) =>
+      sender.queue.add({ item, bytes: encode(item).bytes, done }),
+    );
     if (!running) {
       this.#senders.set(subject, sender);
       this.cluster.background(this.#drain(subject, sender));

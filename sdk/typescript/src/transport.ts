@@ -39,6 +39,8 @@ export interface Call {
         fields: Record<string, unknown>;
         /** The Raft group of a parked waiter. Its poll shares a batch with those of other resources. */
         group?: string;
+        /** The whole item and its size, which the batcher stores for the next poll. */
+        encoded?: { item: Record<string, unknown>; bytes: number };
       }
     | undefined;
 }

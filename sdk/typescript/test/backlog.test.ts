@@ -110,15 +110,6 @@ describe("backlog", { concurrency: 3 }, () => {
     assert.deepEqual(repeated, [], "no cleanup overtook the batch");
   });
 
-  test("waiting for a socket is not a failure", async (t) => {
-    await connect(t, url).rq.templates.put("each", { ...ONE_SLOT, match: "each:*" });
-    const { front } = await gateway(t, () => sleep(400, undefined));
-    const { rq } = connect(t, front, { onUnavailable: "allow" });
-    // Different resources are not batched, so these take ten round trips, which is longer than the fallback waits.
-    const jobs = Array.from({ length: 320 }, (_, n) => rq.acquire(`each:${n}`, (lease) => lease.degraded));
-    assert.deepEqual(new Set(await Promise.all(jobs)), new Set([false]));
-  });
-
   test("a burst at a node that hangs still falls back, or moves to the next node", async (t) => {
     const hung = await serve(t, () => {});
     const alone = connect(t, hung, { onUnavailable: "allow", retryTimeoutMs: 500 });
@@ -216,6 +207,16 @@ describe("backlog", { concurrency: 3 }, () => {
       );
     }
   });
+});
+
+// Not beside the bursts, which can keep the node from responding within a timeout.
+test("waiting for a socket is not a failure", async (t) => {
+  await connect(t, url).rq.templates.put("each", { ...ONE_SLOT, match: "each:*" });
+  const { front } = await gateway(t, () => sleep(400, undefined));
+  const { rq } = connect(t, front, { onUnavailable: "allow" });
+  // Different resources are not batched, so these take ten round trips, which is longer than the fallback waits.
+  const jobs = Array.from({ length: 320 }, (_, n) => rq.acquire(`each:${n}`, (lease) => lease.degraded));
+  assert.deepEqual(new Set(await Promise.all(jobs)), new Set([false]));
 });
 
 test("a blocked event loop is not an outage", async (t) => {
