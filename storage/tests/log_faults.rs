@@ -211,12 +211,12 @@ fn a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again() {
     let test = "a_checkpoint_that_cannot_be_synced_does_not_count_and_is_not_tried_again";
 
     let mut command = child(test, dir.path());
-    // One fsync at opening, one at the end of the checkpoint.
+    // One fsync at opening each slot's database, and one at the end of the checkpoint.
     checked(
         command
             .env("LD_PRELOAD", library)
-            .env("FAIL_FROM", "2")
-            .env("FAIL_TO", "2")
+            .env("FAIL_FROM", "3")
+            .env("FAIL_TO", "3")
             .output()
             .unwrap(),
     );

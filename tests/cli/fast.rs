@@ -41,7 +41,7 @@ async fn grants_are_set_by_flags_keys_and_files() {
 #[tokio::test]
 async fn acquire_tells_the_command_whether_its_grant_is_fast() {
     let node = Node::start().await;
-    node.client.create("committed", roomy()).await;
+    node.client.put("/v1/resources/committed", roomy()).await.is(201);
     node.client.create_fast("fast", roomy()).await;
     let url = node.url();
     let exported = async |name| {

@@ -10,7 +10,7 @@ use crate::harness::{Node, roomy};
 #[tokio::test]
 async fn the_client_builder_sends_its_settings_and_returns_the_whole_lease() {
     let node = Node::start().await;
-    node.client.create("r", roomy()).await;
+    node.client.put("/v1/resources/r", roomy()).await.is(201);
     let client = Client::new(&node.url(), None, Duration::from_secs(20)).unwrap();
     let request = client.request("r").load(3).lane("a").priority(2).metadata("job", "7").key("k");
     let request = request.ttl(Duration::from_secs(30)).wait(Duration::from_secs(1));

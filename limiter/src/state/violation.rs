@@ -13,7 +13,8 @@ impl InvariantViolation {
     #[track_caller]
     pub fn new(what: &'static str) -> Self {
         // This crate's unit tests check what a release build does.
-        debug_assert!(cfg!(test), "{what}");
+        #[cfg(not(test))]
+        debug_assert!(false, "{what}");
         Self(what)
     }
 }
