@@ -52,7 +52,8 @@ lint)
 test)
   require_binary
   build
-  node --test --test-reporter=dot --test-concurrency=2 --test-timeout=120000 build/test/*.test.js
+  # One file at a time: the backlog tests keep two cores busy, and the scenarios have short deadlines.
+  node --test --test-reporter=dot --test-concurrency=1 --test-timeout=120000 build/test/*.test.js
   ;;
 slow)
   require_binary
