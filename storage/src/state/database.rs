@@ -113,6 +113,11 @@ impl Database {
         Ok(current.generation)
     }
 
+    /// Fails if an fsync of this database has failed.
+    pub(super) fn check_synced(&self) -> Result<(), StateError> {
+        self.current.read().failed.clone().map_or(Ok(()), |failed| Err(StateError::Failed(failed)))
+    }
+
     /// Durably deletes the database. This needs no free space, and does not depend on sled.
     pub(super) fn remove(&self) -> Result<(), StateError> {
         let mut current = self.current.write();

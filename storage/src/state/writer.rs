@@ -53,6 +53,8 @@ impl SlotWriter {
         base: Base,
     ) -> Result<Self, StateError> {
         let (inner, name) = (Arc::clone(&store.inner), keys::tree_name(&id.0, id.1));
+        // After a failed fsync, another slot may be the last intact one, on the same failing disk.
+        inner.databases.all().iter().try_for_each(|database| database.check_synced())?;
         if !inner.writing.lock().insert(id.clone()) {
             return Err(StateError::Busy(name));
         }
