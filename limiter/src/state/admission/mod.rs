@@ -1,6 +1,6 @@
 //! Admission: whether a request is granted now, and which waiter goes next.
 //!
-//! Every acquire, whether plain, pooled, queued or fast, passes the same three steps:
+//! Every acquire, whether plain, pooled or queued, passes the same three steps:
 //!
 //! 1. [`terms`] adapts it to one resource. A load of `{input: 800}` becomes `{input_tokens: 800}` if
 //!    that is what the limits count, and the TTL and the wait are capped.
