@@ -7,7 +7,7 @@ import { LeaseLost, messageOf, RateQueueError, Unavailable } from "./errors.js";
 import type { BackgroundReleases } from "./releases.js";
 import { NOT_ENABLED } from "./replies.js";
 import type { Report, Reports } from "./reports.js";
-import { after, Cancellation, now, onAbort, type Signal } from "./time.js";
+import { after, Cancellation, now, type Signal } from "./time.js";
 import type { Load } from "./types.js";
 import { isObject } from "./validate.js";
 
@@ -23,8 +23,7 @@ let exitHookInstalled = false;
 
 /** It has no reference to the public `Lease`, so that a dropped `Lease` can be garbage collected. */
 export class Holder {
-  readonly lost = new Cancellation();
-  #signal: AbortSignal | undefined;
+  readonly lost = new AbortController();
   validUntil: number;
   used: Load | undefined;
   /** Feedback fields that are sent with the release. */
@@ -59,19 +58,8 @@ export class Holder {
     return `lease ${this.grant.view.id} of ${this.grant.view.resource}`;
   }
 
-  /** The public form of `lost`. It is created on first use, because most work does not need it. */
-  get signal(): AbortSignal {
-    if (this.#signal) return this.#signal;
-    const controller = new AbortController();
-    const abort = () => controller.abort(this.lost.reason);
-    if (this.lost.aborted) abort();
-    else onAbort(this.lost, abort);
-    this.#signal = controller.signal;
-    return this.#signal;
-  }
-
   get #hasEnded(): boolean {
-    return this.releasing !== undefined || this.lost.aborted;
+    return this.releasing !== undefined || this.lost.signal.aborted;
   }
 
   /** Marks the lease as lost if its time is up. Timers run late while the event loop is blocked. */
@@ -86,7 +74,7 @@ export class Holder {
   check(): void {
     if (this.releasing) throw new LeaseLost(`The ${this.name} was released.`, { state: "released" });
     this.expireIfDue();
-    this.lost.throwIfAborted();
+    this.lost.signal.throwIfAborted();
   }
 
   extend(ttlMs?: number): Promise<void> {
@@ -159,7 +147,7 @@ export class Holder {
   }
 
   #lose(error: LeaseLost): void {
-    if (this.lost.aborted) return;
+    if (this.lost.signal.aborted) return;
     this.#stopTimers();
     this.#extension?.abort(error);
     this.cluster.warn(`lost the ${this.name}: ${error.message}`);
@@ -181,7 +169,7 @@ export class Holder {
   async dispose(): Promise<void> {
     const { id, fast } = this.grant.view;
     const isBatchable = fast === true && Object.keys(this.feedback).length === 0;
-    if (!isBatchable || this.releasing || this.lost.aborted || !this.releases.accepts(id)) {
+    if (!isBatchable || this.releasing || this.lost.signal.aborted || !this.releases.accepts(id)) {
       return this.release();
     }
     void this.#end(() => this.releases.add({ id, used: this.used }, () => this.#release(true)));
@@ -202,7 +190,7 @@ export class Holder {
   async #release(inBackground: boolean): Promise<void> {
     const budgetMs = Math.min(this.cluster.settings.patienceMs, Math.max(this.validUntil - now(), 0) + 1000);
     const failed = (error: unknown) => {
-      if (this.lost.aborted) return;
+      if (this.lost.signal.aborted) return;
       this.cluster.warn(`cannot release the ${this.name}, so it will expire: ${messageOf(error)}`);
     };
     try {

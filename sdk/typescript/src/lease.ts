@@ -26,6 +26,8 @@ export class Lease implements AsyncDisposable {
    * the resource. The end of its scope releases such a lease in the background.
    */
   readonly fast: boolean;
+  /** Aborts with `LeaseLost` when the lease is lost. A normal release does not abort it. */
+  readonly signal: AbortSignal;
   readonly #holder: Holder;
 
   /** @internal */
@@ -38,6 +40,7 @@ export class Lease implements AsyncDisposable {
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;
     this.fast = view.fast === true;
+    this.signal = holder.lost.signal;
     this.#holder = holder;
     dropped.register(this, holder, this);
   }
@@ -52,14 +55,9 @@ export class Lease implements AsyncDisposable {
     return this.#holder.grant.view.fencing_token ?? 0;
   }
 
-  /** Aborts with `LeaseLost` when the lease is lost. A normal release does not abort it. */
-  get signal(): AbortSignal {
-    return this.#holder.signal;
-  }
-
   /** The time for which the lease is valid without another extension. */
   get expiresInMs(): number {
-    return this.released || this.#holder.lost.aborted ? 0 : Math.max(0, this.#holder.validUntil - now());
+    return this.released || this.signal.aborted ? 0 : Math.max(0, this.#holder.validUntil - now());
   }
 
   get released(): boolean {
