@@ -40,7 +40,7 @@ impl<T: Send + 'static> Batcher<T> {
         }
     }
 
-    /// Submits each frame in a task of its own, which calls `on_decision` with each decision and
+    /// Submits each frame in a separate task, which calls `on_decision` with each decision and
     /// the time of its arrival. The tasks continue if the request is dropped, and then drop their
     /// results.
     pub fn submit<U: Send + 'static>(

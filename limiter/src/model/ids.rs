@@ -1,4 +1,4 @@
-//! The numbers that identify records within a group. Each kind has a type of its own, so that one
+//! The numbers that identify records within a group. Each kind has a separate type, so that one
 //! cannot be passed for another. They are stored as plain numbers.
 
 use std::fmt;

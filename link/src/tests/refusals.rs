@@ -70,7 +70,7 @@ async fn lower_incarnations_are_refused_and_closed() {
     let refusal = refusal(&two, |hello| hello.incarnation = 1).await;
     assert_eq!(refusal.code, RefusalCode::Incarnation);
     assert_eq!(refusal.reason, "incarnation 1 of node 1 was superseded by 2");
-    assert!(call(&one, Channel::Control, "x").await.is_ok(), "the newer one goes on");
+    assert!(call(&one, Channel::Control, "x").await.is_ok(), "the newer one continues");
 }
 
 #[tokio::test]

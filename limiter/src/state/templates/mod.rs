@@ -1,7 +1,7 @@
 //! Templates and their instances.
 //!
 //! A template is a resource with a reserved name, which grants nothing itself. The first acquire of
-//! `user:ann` creates an *instance* of the template that matches `user:*`, with counters of its own.
+//! `user:ann` creates an *instance* of the template that matches `user:*`, with separate counters.
 //!
 //! A change to a template is appended to a list of [`TemplateChange`]s and takes effect at once,
 //! although no instance is edited. An instance follows the changes that it has missed when it is next
