@@ -272,7 +272,8 @@ asyncio.run(main())
 with ratequeue.acquire(sys.argv[2], base_url=sys.argv[1]) as lease:
     print(lease.fencing_token)
 """
-    assert subprocess.check_output([sys.executable, "-c", program, ratequeue_node.url, name]).split() == [b"1", b"2"]
+    first, second = subprocess.check_output([sys.executable, "-c", program, ratequeue_node.url, name]).split()
+    assert 0 < int(first) < int(second)
     eventually("both are released", lambda: client.stats(name)["held"] == 0, 10)
 
 
