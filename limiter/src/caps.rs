@@ -71,6 +71,12 @@ pub const DUE_WORK_PER_ENTRY_MAX: usize = 1_000;
 /// Maximum delay of a tick that no waiter depends on. An entry for every expiry would cost as much
 /// as the acquires did.
 pub const TICK_PATIENCE_US: u64 = 20_000;
+/// The longest gap between entries while a lease, a pause or the usage of a short window runs out.
+pub const CLOCK_INTERVAL_US: u64 = 5_000_000;
+/// The same for a longer window or an idle instance, which can take weeks to run out.
+pub const CLOCK_INTERVAL_LONG_US: u64 = 60_000_000;
+/// The longest window that counts as short for these two, in milliseconds.
+pub const SHORT_WINDOW_MS_MAX: u64 = 60 * 60 * 1000;
 /// Maximum resources examined for waiters when scheduling a tick.
 pub const DUE_LOOKED_AT_MAX: usize = 8;
 /// Level 1: maximum other leases that one command grants or ends.

@@ -42,9 +42,6 @@ pub const FORWARD_COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 /// response is stuck behind an fsync.
 pub const HEARTBEAT_FSYNC_WAIT: Duration = Duration::from_millis(5);
 
-/// Longest gap between two entries while a lease, a pause or counted usage runs out. A restarted node
-/// resumes its clock from the last entry, so this bounds the idle time that a restart adds to them.
-pub const CLOCK_TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// Shortest time between two log messages about invariant violations in one group.
 pub const VIOLATION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -63,21 +63,24 @@ fn broken() -> (State, LeaseId) {
 }
 
 #[test]
-fn depends_on_time_until_the_usage_has_left_its_window() {
-    let mut state = State::at_level(LEVEL_MAX);
-    let (kind, window_ms) = (Some(Kind::Rate), Some(60_000));
-    apply(&mut state, 1, put(LimitDraft { kind, window_ms, quota: Some(1), ..Default::default() }))
-        .unwrap();
-    assert!(!state.depends_on_time());
-    let Ok(Reply::Acquired(held)) = apply(&mut state, 2, acquire("held")) else {
-        panic!("it is not held")
-    };
-    apply(&mut state, 3, Command::Release(Release::new(held.id, None))).unwrap();
+fn asks_for_the_time_until_the_usage_has_left_its_window() {
+    for (window_s, interval_us) in [(60, 5_000_000), (86_400, 60_000_000)] {
+        let mut state = State::at_level(LEVEL_MAX);
+        let (kind, window_ms) = (Some(Kind::Rate), Some(window_s * 1000));
+        let limit = LimitDraft { kind, window_ms, quota: Some(1), ..Default::default() };
+        apply(&mut state, 1, put(limit)).unwrap();
+        assert_eq!(state.clock_interval_us(), None);
+        let Ok(Reply::Acquired(held)) = apply(&mut state, 2, acquire("held")) else {
+            panic!("it is not held")
+        };
+        assert_eq!(state.clock_interval_us(), Some(5_000_000));
+        apply(&mut state, 3, Command::Release(Release::new(held.id, None))).unwrap();
 
-    for (second, depends) in [(60, true), (64, false)] {
-        apply(&mut state, second, Command::Tick).unwrap();
-        let loaded = State::from_records(state.to_records()).unwrap();
-        assert_eq!([state.depends_on_time(), loaded.depends_on_time()], [depends; 2]);
+        for (second, expected) in [(window_s, Some(interval_us)), (window_s * 16 / 15, None)] {
+            apply(&mut state, second, Command::Tick).unwrap();
+            let loaded = State::from_records(state.to_records()).unwrap();
+            assert_eq!([state.clock_interval_us(), loaded.clock_interval_us()], [expected; 2]);
+        }
     }
 }
 

@@ -26,14 +26,16 @@ impl State {
             .min()
     }
 
-    /// Returns true while a lease, a pause or counted usage runs out with time. The leader then
-    /// records the time in the log, because a restart resumes from the last entry. It may stay true
-    /// after such a resource is deleted. O(1).
+    /// The longest gap that the leader should leave between entries, in microseconds; `None` while
+    /// nothing runs out with time. A restart resumes from the last entry, and so adds that gap to
+    /// leases, pauses and windows. It may stay `Some` after such a resource is deleted. O(1).
     #[must_use]
-    pub fn depends_on_time(&self) -> bool {
-        self.leases_live() > 0
-            || self.now() < self.indexes.quiet_from
-            || self.indexes.idle.first().is_some()
+    pub fn clock_interval_us(&self) -> Option<u64> {
+        let (now, Quiet { short, long }) = (self.now(), self.indexes.quiet);
+        if self.leases_live() > 0 || now < short {
+            return Some(caps::CLOCK_INTERVAL_US);
+        }
+        (now < long || self.indexes.idle.first().is_some()).then_some(caps::CLOCK_INTERVAL_LONG_US)
     }
 
     fn next_block_timer(&self) -> Option<LogTime> {
@@ -96,7 +98,7 @@ impl State {
         }
 
         if resource.live.timers.is_empty() && resource.record.is_stale() {
-            self.indexes.quiet_from = self.indexes.quiet_from.max(quiet_from(resource));
+            self.indexes.quiet = self.indexes.quiet.including(resource);
         }
 
         let due = self.due_of(id, resource);
@@ -119,8 +121,8 @@ impl State {
         for id in self.records.resources.iter().map(|(id, _)| id).collect::<Vec<_>>() {
             self.reschedule(id);
         }
-        let quiet = self.records.resources.iter().map(|(_, resource)| quiet_from(resource));
-        self.indexes.quiet_from = quiet.max().unwrap_or_default();
+        let resources = self.records.resources.iter().map(|(_, resource)| resource);
+        self.indexes.quiet = resources.fold(Quiet::default(), Quiet::including);
     }
 
     /// The time at which a resource next has timed work.
@@ -149,9 +151,24 @@ impl State {
     }
 }
 
-/// The time by which the usage and the pause of a resource have run out. Calendar periods end by the
-/// leader's wall clock, and do not count.
-fn quiet_from(resource: &Resource) -> LogTime {
-    let sliding = resource.limits().filter(|limit| limit.counter.period().is_none());
-    sliding.map(|limit| limit.empty_at()).chain(resource.resumes_at()).max().unwrap_or_default()
+/// The times by which the resources without leases have nothing left that runs out. Calendar periods
+/// end by the leader's wall clock, and do not count.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Quiet {
+    /// For pauses, and for the usage of windows up to [`caps::SHORT_WINDOW_MS_MAX`].
+    short: LogTime,
+    /// For the usage of longer windows.
+    long: LogTime,
+}
+
+impl Quiet {
+    fn including(mut self, resource: &Resource) -> Self {
+        self.short = self.short.max(resource.resumes_at().unwrap_or_default());
+        for limit in resource.limits().filter(|limit| limit.counter.period().is_none()) {
+            let is_long = limit.spec.rule.window_ms() > Some(caps::SHORT_WINDOW_MS_MAX);
+            let quiet = if is_long { &mut self.long } else { &mut self.short };
+            *quiet = limit.empty_at().max(*quiet);
+        }
+        self
+    }
 }

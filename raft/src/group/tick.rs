@@ -83,8 +83,8 @@ fn evict_at(replica: &Replica, room: DiskPressure) -> LogTime {
 /// disk is nearly full.
 fn clock_tick_at(replica: &Replica, room: DiskPressure) -> Option<LogTime> {
     replica.read(|state| {
-        let is_needed = state.depends_on_time() && room == DiskPressure::Enough;
-        is_needed.then(|| after(state.now(), caps::CLOCK_TICK_INTERVAL))
+        let interval_us = state.clock_interval_us().filter(|_| room == DiskPressure::Enough)?;
+        Some(state.now().after_us(interval_us))
     })
 }
 

@@ -17,6 +17,7 @@ use crate::model::name::{NamePattern, ResourceName};
 use crate::model::time::LogTime;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::resource::{Resource, ResourceRecord};
+use crate::state::schedule::Quiet;
 use crate::state::store::records::Records;
 use crate::state::violation::Inconsistent;
 
@@ -65,8 +66,7 @@ pub(crate) struct Indexes {
     pub block_timers: BTreeSet<(LogTime, BlockId)>,
     /// The permits of all blocks that are not leases yet.
     pub permits: u64,
-    /// A time by which the usage and the pauses of all resources without leases have run out.
-    pub quiet_from: LogTime,
+    pub quiet: Quiet,
 }
 
 /// The record that a request id refers to.
