@@ -5,6 +5,7 @@ use crate::model::ids::ResourceId;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::resource::Resource;
+use crate::state::store::indexes::Quiet;
 use crate::state::templates::eviction_time;
 
 impl State {
@@ -149,16 +150,6 @@ impl State {
         let times = [timer, lane, next_grant, resource.resumes_at()];
         times.into_iter().flatten().min().filter(|at| at.0 < u64::MAX)
     }
-}
-
-/// The times by which the resources without leases have nothing left that runs out. Calendar periods
-/// end by the leader's wall clock, and do not count.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Quiet {
-    /// For pauses, and for the usage of windows up to [`caps::SHORT_WINDOW_MS_MAX`].
-    short: LogTime,
-    /// For the usage of longer windows.
-    long: LogTime,
 }
 
 impl Quiet {

@@ -17,7 +17,6 @@ use crate::model::name::{NamePattern, ResourceName};
 use crate::model::time::LogTime;
 use crate::state::lease::{LeaseRecord, LeaseStage};
 use crate::state::resource::{Resource, ResourceRecord};
-use crate::state::schedule::Quiet;
 use crate::state::store::records::Records;
 use crate::state::violation::Inconsistent;
 
@@ -67,6 +66,16 @@ pub(crate) struct Indexes {
     /// The permits of all blocks that are not leases yet.
     pub permits: u64,
     pub quiet: Quiet,
+}
+
+/// The times by which the resources without leases have nothing left that runs out. Calendar periods
+/// end by the leader's wall clock, and do not count.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Quiet {
+    /// For pauses, and for the usage of windows up to [`caps::SHORT_WINDOW_MS_MAX`].
+    pub short: LogTime,
+    /// For the usage of longer windows.
+    pub long: LogTime,
 }
 
 /// The record that a request id refers to.
