@@ -33,7 +33,7 @@ mod restored;
 mod space;
 mod state;
 
-pub use copy::DataCopy;
+pub use copy::{DataCopy, OnBadSector, is_bad_sector};
 pub use descriptors::is_out_of_descriptors;
 pub use file::{AtomicFile, write_atomic_with_mode};
 pub use group::{GroupName, InvalidGroupName};

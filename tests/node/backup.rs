@@ -202,6 +202,61 @@ async fn an_offline_backup_salvages_a_corrupt_log_and_leaves_it_unchanged() {
 }
 
 #[tokio::test]
+async fn an_offline_backup_continues_after_an_unreadable_sector() {
+    let mut node = Node::start().await;
+    node.client.create("r", concurrency(100)).await;
+    let (backup, shim) = (node.tree().path().join("backup"), node.tree().path().join("shim.so"));
+    let mut leases = Vec::new();
+    for job in 0..60 {
+        let metadata = json!({"job": format!("job-{job}-{}", "x".repeat(200))});
+        leases
+            .push(node.client.granted("r", json!({"ttl_ms": 600_000, "metadata": metadata})).await);
+        if job == 50 {
+            assert_exit(&back_up(&node, text(&backup)).await, 0, "");
+        }
+    }
+    node.kill().await;
+
+    // The checkpoint covers the bad sector, and the last leases are only in the log after it.
+    let mut files = fs::read_dir(node.data().join("log/local/wal")).unwrap();
+    let with_offset = |file: std::io::Result<fs::DirEntry>| {
+        let path = file.unwrap().path();
+        let at = fs::read(&path).unwrap().windows(7).position(|found| found == b"job-25-")?;
+        Some((path, (at / 512 * 512).to_string()))
+    };
+    let (file, offset) = files.find_map(with_offset).unwrap();
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/bad_sector.c");
+    let mut cc = std::process::Command::new("cc");
+    assert!(cc.args(["-shared", "-fPIC", "-o", text(&shim), source]).status().unwrap().success());
+
+    let env = [("LD_PRELOAD", text(&shim)), ("BAD_FILE", text(&file)), ("BAD_OFFSET", &offset)];
+    let args = ["backup", "--data", text(node.data()), "--to", text(&backup), "--allow-partial"];
+    let strict = run(&args[..5], &env).await;
+    assert_exit(&strict, 1, &format!("{}: Input/output error", text(&file)));
+    assert_exit(&strict, 1, "add --allow-partial");
+    assert_exit(&run(&args, &env).await, 0, &format!("{}: 4096 bytes are unreadable", text(&file)));
+
+    let start = Start::dev();
+    let args = ["restore", "--from", text(&backup), "--data", text(&start.data)];
+    assert_exit(&run(&args, &[]).await, 0, "");
+    assert_eq!(start.run().await.client.leases("r", "held").await.len(), leases.len());
+}
+
+#[tokio::test]
+async fn leftovers_of_a_process_with_the_same_id_do_not_block_an_offline_backup() {
+    let mut node = Node::start().await;
+    node.kill().await;
+    let script = r#"mkdir .ratequeue-copy-$$-0 && touch backup.$$.tmp && exec "$@""#;
+    let backup = ["backup", "--data", text(node.data()), "--to", "backup"];
+    let mut shell = tokio::process::Command::new("sh");
+    shell.args(["-c", script, "sh", env!("CARGO_BIN_EXE_ratequeue")]).args(backup);
+    assert_exit(&shell.current_dir(node.tree().path()).output().await.unwrap(), 0, "");
+
+    let names = fs::read_dir(node.tree().path()).unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(names.filter(|name| name.to_string_lossy().contains("ratequeue-copy")).count(), 1);
+}
+
+#[tokio::test]
 async fn an_offline_backup_rejects_directories_of_different_clusters() {
     let (mut one, mut two) = tokio::join!(Node::start(), Node::start());
     tokio::join!(one.kill(), two.kill());

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use ratequeue_raft::{GroupBackup, OpenError, Replay};
-use ratequeue_storage::{DataCopy, GroupName, LogId};
+use ratequeue_storage::{DataCopy, GroupName, LogId, OnBadSector, is_bad_sector};
 
 use super::destination::Destination;
 use super::omit_region;
@@ -20,13 +20,15 @@ use crate::cli::verify_log::{Stopped, of_data};
 use crate::config::GLOBAL;
 use crate::exit::{Exit, Failed};
 
+const SALVAGE_HINT: &str = ". To back up what is still readable, add --allow-partial";
+
 /// Backs up the groups in these data directories.
 pub fn back_up(
     directories: &[PathBuf],
     destination: Destination,
     allow_partial: bool,
 ) -> Result<Summary, Failed> {
-    let nodes = open_all(directories, &destination.temporary_dir())?;
+    let nodes = open_all(directories, &destination.temporary_dir(), allow_partial)?;
     let mut manifest = manifest_of(&nodes)?;
     let mut global = rebuild(&nodes, GLOBAL, allow_partial)?;
 
@@ -77,9 +79,9 @@ struct Source {
 }
 
 impl Source {
-    fn open(path: &Path, temporary_dir: &Path) -> Result<Self, Failed> {
+    fn open(path: &Path, temporary_dir: &Path, allow_partial: bool) -> Result<Self, Failed> {
         Stopped::check(path)?;
-        let copy = DataCopy::new(path, temporary_dir).map_err(|error| of_data(&error))?;
+        let copy = copy(path, temporary_dir, allow_partial)?;
         let stopped = Stopped::open(copy.path())
             .map_err(|Failed { exit, text }| Failed::new(exit, of_original(&text, &copy, path)))?;
         Ok(Self { path: path.to_owned(), stopped, copy })
@@ -97,16 +99,45 @@ impl Source {
     }
 }
 
+/// Copies a directory, and warns about the parts that the disk cannot read.
+fn copy(path: &Path, temporary_dir: &Path, allow_partial: bool) -> Result<DataCopy, Failed> {
+    let on_bad_sector = if allow_partial { OnBadSector::FillWithZeros } else { OnBadSector::Fail };
+    let copy = DataCopy::new(path, temporary_dir, on_bad_sector).map_err(|error| {
+        let mut failed = of_data(&error);
+        if let ratequeue_storage::OpenError::Io { path: file, source } = &error
+            && is_bad_sector(source)
+            && file.starts_with(path)
+            && !allow_partial
+        {
+            failed.text += SALVAGE_HINT;
+        }
+        failed
+    })?;
+    for (file, bytes) in copy.unreadable() {
+        let file = file.display();
+        warn(&format!("{file}: {bytes} bytes are unreadable (I/O error), and count as corrupt"));
+    }
+    Ok(copy)
+}
+
 /// Makes a message name the original directory instead of its copy.
 fn of_original(text: &str, copy: &DataCopy, original: &Path) -> String {
     text.replace(&copy.path().display().to_string(), &original.display().to_string())
 }
 
 /// Copies and opens each directory once.
-fn open_all(directories: &[PathBuf], temporary_dir: &Path) -> Result<Vec<Source>, Failed> {
+fn open_all(
+    directories: &[PathBuf],
+    temporary_dir: &Path,
+    allow_partial: bool,
+) -> Result<Vec<Source>, Failed> {
     let mut seen = BTreeSet::new();
     let is_new = |path: &&PathBuf| seen.insert(path.canonicalize().unwrap_or((*path).clone()));
-    directories.iter().filter(is_new).map(|path| Source::open(path, temporary_dir)).collect()
+    directories
+        .iter()
+        .filter(is_new)
+        .map(|path| Source::open(path, temporary_dir, allow_partial))
+        .collect()
 }
 
 /// Returns a manifest without groups, after checking that the nodes belong to one cluster.
@@ -155,7 +186,7 @@ fn rebuild(nodes: &[Source], group: &str, allow_partial: bool) -> Result<GroupBa
             format!("no directory has the data of group {group}: add --data for one of its nodes");
         let mut failed = errors.pop().unwrap_or_else(|| Failed::new(Exit::Failed, text));
         if failed.exit == Exit::Data && !allow_partial {
-            failed.text += ". To back up what is still readable, add --allow-partial";
+            failed.text += SALVAGE_HINT;
         }
         return Err(failed);
     };
