@@ -39,7 +39,16 @@ pub fn of_definition<'a>(
 
 /// Warns about each token bucket whose quota a patch has set without its explicit burst, which then
 /// is another share of the quota. `spec` is the result of the patch.
+///
+/// A definition does not record its preset. The warning is limited to resources with the provider
+/// settings that presets have, because any other burst was chosen by hand.
 pub fn unscaled_bursts(spec: &ResourceSpec, patch: &ResourcePatch) -> Vec<String> {
+    let may_be_preset = spec.feedback.adaptive
+        || spec.feedback.headroom_percent > 0
+        || spec.limits.values().any(|limit| limit.overdraft);
+    if !may_be_preset {
+        return Vec::new();
+    }
     let warnings = patch.limits.iter().filter_map(|(name, change)| {
         let change = change.as_ref()?;
         let Rule::TokenBucket { quota, burst: Some(burst), .. } = spec.limits.get(name)?.rule

@@ -165,8 +165,12 @@ async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
     let bucket = json!({
         "kind": "rate", "algorithm": "token_bucket", "quota": 90_000, "window_ms": 60_000, "burst": 3600,
     });
-    node.client.create("r", json!({"tpm": bucket})).await;
+    node.client.create("own", json!({"tpm": bucket})).await;
+    let own = node.client.patch("/v1/resources/own", json!({"limits": {"tpm": {"quota": 9000}}}));
+    assert_eq!(own.await.is(200).body["warnings"][0].as_str(), None);
 
+    let preset = json!({"limits": {"tpm": bucket}, "feedback": {"headroom_percent": 5}});
+    node.client.put("/v1/resources/r", preset).await.is(201);
     for (patch, has_warning) in [
         (json!({"quota": 9000}), true),
         (json!({"window_ms": 30_000}), false),
