@@ -1,5 +1,7 @@
 //! Decides when an operation that is retried forever deserves a warning.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use crate::caps;
@@ -34,12 +36,16 @@ impl FailureStreak {
     pub fn count(&self) -> u32 {
         self.count
     }
+
+    /// Returns the time since the first failure, or zero after a success.
+    #[must_use]
+    pub fn duration(&self, now: Instant) -> Duration {
+        self.times.map_or(Duration::ZERO, |(since, _)| now.duration_since(since))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -49,7 +55,9 @@ mod tests {
         let mut streak = FailureStreak::default();
         let warnings: Vec<_> = (0..130).filter_map(|second| streak.record(at(second))).collect();
         assert_eq!((warnings, streak.count()), (vec![5, 65, 125], 130));
+        assert_eq!(streak.duration(at(130)), Duration::from_secs(130));
         streak.reset();
+        assert_eq!(streak.duration(at(130)), Duration::ZERO);
         assert_eq!((streak.record(at(300)), streak.count()), (None, 1));
     }
 }

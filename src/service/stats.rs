@@ -182,7 +182,8 @@ fn cluster_sources(member: &Member) -> ClusterSources<'_> {
         RegionContact { name, is_reachable: contact.via.is_some(), round_trip: contact.round_trip }
     });
     let (groups, moved_aside) = (member.groups(), member.moved_aside);
-    ClusterSources { groups, regions: regions.collect(), moved_aside }
+    let settles_failing = member.holders.each_ref().map(|holders| holders.failing_for());
+    ClusterSources { groups, settles_failing, regions: regions.collect(), moved_aside }
 }
 
 /// Reads the first waiter of each named resource, locking the state once for each.

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, GLOBAL};
-use crate::harness::{concurrency, eventually};
+use crate::cluster::{Cluster, GLOBAL, stdout};
+use crate::harness::{concurrency, eventually, run};
 use crate::regions::{EU, US, near};
 use crate::turn::Turn;
 
@@ -112,4 +112,27 @@ async fn a_fast_global_resource_keeps_its_clients_in_their_region() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn doctor_warns_while_a_holder_cannot_settle() {
+    let _turn = Turn::shared();
+    let (mut cluster, _, holder) = fast_cluster().await;
+    let others: Vec<u64> = (1..=3).filter(|id| *id != holder).collect();
+    let url = cluster.node(holder).url();
+    let warns = async || {
+        let report = stdout(&run(&["doctor", "--url", &url], &[]).await);
+        report.contains(&format!("node {holder} has failed to settle fast grants"))
+    };
+
+    // Without a quorum the holder cannot even close its block.
+    cluster.at(holder).granted_fast("r", json!({})).await;
+    for id in &others {
+        cluster.node_mut(*id).kill().await;
+    }
+    eventually("doctor warns", || async { warns().await.then_some(()) }).await;
+    for id in &others {
+        cluster.node_mut(*id).start().await;
+    }
+    eventually("the warning ends", || async { (!warns().await).then_some(()) }).await;
 }

@@ -9,8 +9,8 @@ use ratequeue_raft::caps::COMMANDS_WAITING_MAX;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, done};
-use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually, until};
+use crate::cluster::{Cluster, REGION, done, stdout};
+use crate::harness::{Answer, Client, Start, Tree, concurrency, eventually, run, until};
 use crate::turn::Turn;
 
 /// While this file is in the tree, syncs wait.
@@ -111,4 +111,28 @@ async fn slow_follower_disks_delay_requests_without_losing_the_quorum() {
         }
     });
     tokio::join!(futures::future::join_all(acquires), futures::future::join_all(probes));
+}
+
+#[tokio::test]
+async fn doctor_warns_about_a_follower_that_acknowledges_nothing() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    cluster.node_mut(3).env = stallable(cluster.tree());
+    cluster.start().await;
+    cluster.init().await;
+    done(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
+    cluster.at(1).create("r", concurrency(10)).await;
+    cluster.agree(&[1, 2, 3]).await;
+    let doctor = async || stdout(&run(&["doctor", "--url", &cluster.node(1).url()], &[]).await);
+    assert!(!doctor().await.contains("replication"));
+
+    let stall = cluster.tree().file(STALLED, "");
+    cluster.at(1).granted("r", json!({})).await;
+    let report = doctor().await;
+    assert!(report.contains(&format!("replication   {REGION}: node 3 is behind")), "{report}");
+    assert!(!report.contains("node 2 is behind"), "{report}");
+
+    fs::remove_file(stall).unwrap();
+    cluster.agree(&[1, 2, 3]).await;
+    assert!(!doctor().await.contains("replication"));
 }

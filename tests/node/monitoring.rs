@@ -1,11 +1,12 @@
 //! Conditions that `doctor` and the metrics must not hide.
 
+use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
 use super::secrets::started;
-use crate::harness::{Client, Node, Start, Tree, run};
+use crate::harness::{Client, Node, Start, Tree, concurrency, run};
 
 const DAY_S: f64 = 86_400.0;
 
@@ -71,4 +72,34 @@ async fn doctor_lists_the_checks_that_its_key_does_not_allow() {
     let report = String::from_utf8_lossy(&output.stdout);
     let checks = "could not check links, versions, disks, open files, clocks, certificates";
     assert!(report.contains(checks) && report.contains("`read` scope"), "{report}");
+}
+
+#[tokio::test]
+async fn a_checkpoint_that_is_lost_at_startup_is_a_metric_and_a_warning() {
+    let mut node = Node::start().await;
+    let diagnose = async |node: &Node| {
+        let report = run(&["doctor", "--url", &node.url()], &[]).await.stdout;
+        let series = "ratequeue_checkpoint_read_errors_total{group=\"local\"}";
+        (sample(&node.client, series).await, String::from_utf8(report).unwrap())
+    };
+    // sled cannot open a database with a corrupt `conf`, and takes an empty `db` for a new one.
+    let rounds = [Some(("conf", "x".repeat(99))), None, None, Some(("db", String::new())), None];
+    for (round, corruption) in rounds.iter().enumerate() {
+        node.client.create(&format!("r{round}"), concurrency(1)).await;
+        if round > 0 {
+            // A backup writes a checkpoint, after which the log is purged.
+            let backup = run(&["backup", "--url", &node.url(), "--to", "-"], &[]).await;
+            assert!(backup.status.success());
+        }
+        node.stop().await;
+        if let Some((file, text)) = corruption {
+            fs::write(node.data().join("state/slots/local.0").join(file), text).unwrap();
+        }
+        node.start_again().await;
+
+        let (count, report) = diagnose(&node).await;
+        assert_eq!(count, f64::from(u8::from(corruption.is_some())), "round {round}");
+        let warning = "warning checkpoints   local: node 1 could not read 1 of its checkpoints";
+        assert_eq!(report.contains(warning), corruption.is_some(), "{report}");
+    }
 }

@@ -21,6 +21,8 @@ const OPENING_GROUPS: Duration = Duration::from_secs(20);
 const RESTORING_GROUPS: Duration = Duration::from_secs(600);
 /// Time allowed for creating the checkpoint that a copy is made from.
 const COPY_BEGINS_WITHIN: Duration = Duration::from_secs(300);
+/// Time allowed for rendering the metrics.
+const METRICS_BEGIN_WITHIN: Duration = Duration::from_secs(5);
 
 impl Client {
     /// Returns the cluster as one node sees it.
@@ -47,6 +49,15 @@ impl Client {
         let url = self.nodes.first(None);
         let path = format!("/v1/cluster/groups/{}/copy", path::segment(group));
         match timeout(COPY_BEGINS_WITHIN, self.stream(&url, &path, None)).await {
+            Ok(opened) => opened.map_err(|(_, error)| error),
+            Err(_elapsed) => Err(unavailable("request timed out", &url)),
+        }
+    }
+
+    /// Streams the metrics of one node, as Prometheus text.
+    pub async fn metrics(&self) -> Result<ByteStream, ClientError> {
+        let url = self.nodes.first(None);
+        match timeout(METRICS_BEGIN_WITHIN, self.stream(&url, "/metrics", None)).await {
             Ok(opened) => opened.map_err(|(_, error)| error),
             Err(_elapsed) => Err(unavailable("request timed out", &url)),
         }

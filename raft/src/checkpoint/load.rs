@@ -26,6 +26,8 @@ pub(crate) struct Missing {
     /// The last purged entry.
     pub purged: LogId,
     pub detail: String,
+    /// A table without usable slots.
+    pub slots: SlotTable,
 }
 
 /// The log is missing entries that a checkpoint includes.
@@ -71,7 +73,8 @@ pub(crate) fn load(
     candidates.sort_by_key(|(_, header)| std::cmp::Reverse(header.sequence));
     check_reach(&state, &candidates).map_err(|error| OpenError::of_damage(group, &error))?;
     let tried = candidates.len();
-    let mut slots = SlotTable::default();
+    let read_errors = count_lost(store, group, &state, &candidates);
+    let mut slots = SlotTable { read_errors, ..SlotTable::default() };
 
     for (nth, (slot, header)) in candidates.iter().enumerate() {
         match load_slot(store, group, *slot, &state) {
@@ -109,7 +112,7 @@ pub(crate) fn load(
              one",
             state.first_index()
         );
-        return Ok(Err(Missing { purged, detail }));
+        return Ok(Err(Missing { purged, detail, slots }));
     }
 
     if tried > 0 {
@@ -117,6 +120,22 @@ pub(crate) fn load(
     }
 
     finish(log, Machine::default(), slots, group).map(Ok)
+}
+
+/// Counts the checkpoints that have lost their header. `found` are the others, newest first.
+///
+/// A purged log proves that both slots were written, unless the state came from another node. That
+/// also counts a crash during a write, because sled treats some corruption as a torn write.
+fn count_lost(
+    store: &StateStore,
+    group: &GroupName,
+    log: &LogState,
+    found: &[(Slot, Header)],
+) -> u64 {
+    let had_both = log.purged.is_some() && found.first().is_none_or(|(_, newest)| !newest.received);
+    let headless =
+        Slot::ALL.into_iter().filter(|slot| found.iter().all(|(other, _)| other != slot));
+    headless.map(|slot| u64::from(had_both || store.is_corrupt(group, slot))).sum()
 }
 
 /// Checks that the log reaches every checkpoint made from it. Otherwise it has lost acknowledged

@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use crate::caps;
 use crate::checkpoint::load;
 use crate::checkpoint::slots::Slots;
-use crate::checkpoint::table::SlotTable;
 use crate::checkpoint::thread::Checkpointer;
 use crate::consensus::config::config;
 use crate::consensus::fetch::Sources;
@@ -71,8 +70,7 @@ async fn start(options: &GroupOptions, group: GroupName) -> Result<Start, OpenEr
             return Err(OpenError::Damaged { group: name.clone(), detail: missing.detail });
         }
         Err(missing) => {
-            let slots =
-                Slots::new(store, group.clone(), SlotTable::default(), level_max, replaceable);
+            let slots = Slots::new(store, group.clone(), missing.slots, level_max, replaceable);
             let transport = Arc::clone(&options.transport);
             let sources =
                 Sources { nodes: options.others.clone(), transport, purged: missing.purged };

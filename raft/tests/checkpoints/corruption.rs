@@ -122,6 +122,7 @@ async fn without_a_whole_slot_the_state_comes_from_another_node() {
     cluster.open(victim).await;
     cluster.digests_are_equal().await;
     assert_eq!(cluster.group(victim).status().term, term);
+    assert_eq!(cluster.group(victim).status().checkpoint_read_errors, 2);
 
     // Its log and its vote are those that it had: with it there is a majority.
     cluster.kill(other);

@@ -1,5 +1,6 @@
 //! `ratequeue doctor`: collects a report from every node, which `findings` evaluates.
 
+mod faults;
 mod findings;
 mod replication;
 #[cfg(test)]
@@ -35,10 +36,11 @@ impl Doctor {
     pub async fn run(self) -> Result<Exit, Failed> {
         let polled = self.target.nodes().await?.poll().await?;
         check_authenticated(&polled)?;
-        let stalled = replication::stalled(&polled).await;
+        let (stalled, faults) =
+            tokio::join!(replication::stalled(&polled), faults::faults(&polled));
         let probes = join_all(polled.into_iter().map(probe)).await;
         let mut found = findings(&probes);
-        found.extend(stalled);
+        found.extend(stalled.into_iter().chain(faults));
         if self.json {
             print(&json(&found));
         } else {

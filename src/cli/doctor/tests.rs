@@ -7,6 +7,7 @@ use ratequeue_api::cluster::{
 };
 use serde_json::json;
 
+use super::faults::fault;
 use super::findings::{DAY_MS, Finding, NoReport, NodeProbe, RENEW_MS, Verdict, findings};
 use crate::cli::cluster::PollError;
 
@@ -150,4 +151,15 @@ fn a_node_without_reports_counts_as_an_earlier_version_and_not_as_a_broken_link(
     });
     assert!(mixed.contains("1.0.0 on [1, 2], an earlier version on [3]"), "{mixed}");
     assert!(mixed.contains("certificates on nodes [3]") && !mixed.contains("BAD"), "{mixed}");
+}
+
+#[test]
+fn a_fault_is_reported_from_its_threshold() {
+    for (metric, healthy, faulty) in
+        [("checkpoint_read_errors_total", "0", "1"), ("fast_settle_failing_seconds", "4.9", "5")]
+    {
+        let of = |value| fault(2, &format!("ratequeue_{metric}{{group=\"eu\"}} {value}"));
+        assert_eq!(of(healthy), None);
+        assert!(of(faulty).unwrap().found.starts_with("eu: node 2 "), "{metric}");
+    }
 }

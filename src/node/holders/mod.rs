@@ -16,9 +16,9 @@ use ratequeue_limiter::caps::BLOCK_VALID_US;
 use ratequeue_limiter::{
     Acquire, FastRequest, Grants, Holder, HolderId, LeaseView, LogTime, Miss, ResourceName, State,
 };
-use ratequeue_raft::Group;
+use ratequeue_raft::{FailureStreak, Group};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::telemetry::fast::{FastCounter, FastCounters};
 
@@ -57,6 +57,8 @@ pub struct Holders {
     /// Signals that the holders have caught up with the replica.
     followed: Notify,
     is_closing: AtomicBool,
+    /// The reports that have failed since the last success.
+    failures: Mutex<FailureStreak>,
 }
 
 impl Holders {
@@ -69,7 +71,13 @@ impl Holders {
             requested: Notify::new(),
             followed: Notify::new(),
             is_closing: AtomicBool::new(false),
+            failures: Mutex::default(),
         }
+    }
+
+    /// Returns the time for which reports have been failing.
+    pub fn failing_for(&self) -> Duration {
+        self.failures.lock().duration(Instant::now())
     }
 
     /// Grants a permit of a resource whose grants are `grants` in `state`, the group's replica.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ratequeue_limiter::{Command, Report, SyncBlocks};
-use ratequeue_raft::{FailureStreak, SubmitError};
+use ratequeue_raft::SubmitError;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Holders, now_us};
@@ -18,24 +18,25 @@ const INTERVAL_MAX: Duration = Duration::from_millis(100);
 impl Holders {
     /// Sends one report at a time. Runs forever.
     pub async fn sync(&self) {
-        let mut failures = FailureStreak::default();
         for round in 0_usize.. {
             let (started, applied) = (Instant::now(), self.group.applied_index());
-            let report = self.report(round, failures.count());
+            let failures = self.failures.lock().count();
+            let report = self.report(round, failures);
             self.followed.notify_waiters();
             if report.items() == 0 {
-                failures.reset();
+                self.failures.lock().reset();
                 self.wait_for_news(applied).await;
             } else if let Err(error) = self.submit(report).await {
                 // The holders keep their permits until the replica shows them, so the next report
                 // repeats the start of this one.
-                if let Some(for_s) = failures.record(Instant::now()) {
+                let warning = self.failures.lock().record(Instant::now());
+                if let Some(for_s) = warning {
                     let group = self.group.name();
                     tracing::warn!(group, for_s, %error, "cannot settle fast grants");
                 }
                 sleep(INTERVAL_MAX).await;
             } else {
-                failures.reset();
+                self.failures.lock().reset();
             }
             if started.elapsed() < INTERVAL_MIN {
                 sleep_until(started + INTERVAL_MIN).await;

@@ -4,7 +4,7 @@ mod exposition;
 mod groups;
 mod process;
 mod resources;
-mod table;
+pub mod table;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +39,8 @@ pub struct Sources<'a> {
 #[derive(Debug)]
 pub struct ClusterSources<'a> {
     pub groups: [&'a Group; 2],
+    /// The time for which settles have been failing, in the order of `groups`.
+    pub settles_failing: [Duration; 2],
     pub regions: Vec<RegionContact>,
     /// The node quarantined unreadable checkpoints at startup.
     pub moved_aside: bool,
@@ -89,9 +91,10 @@ impl Sources<'_> {
         let Some(cluster) = &self.cluster else { return out };
         self.stats.take_fast(self.fast, cluster.groups);
         resources::expose(&mut out, self.stats, cluster.groups);
-        for group in cluster.groups {
+        for (group, failing) in cluster.groups.into_iter().zip(cluster.settles_failing) {
             let leader_changes = self.stats.leader_changes(group.name());
             groups::expose(&mut out, group, leader_changes, self.stats.uptime());
+            out.set(&table::SETTLES_FAILING, &[group.name()], failing.as_secs_f64());
         }
         groups::expose_regions(&mut out, &cluster.regions);
         out.count(&table::MOVED_ASIDE, &[], u64::from(cluster.moved_aside));

@@ -2,7 +2,7 @@
 
 /// A metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Metric {
+pub struct Metric {
     pub name: &'static str,
     pub kind: Kind,
     /// The base unit.
@@ -14,7 +14,7 @@ pub(super) struct Metric {
 
 /// The Prometheus metric type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     Counter,
     Gauge,
     Histogram,
@@ -24,7 +24,7 @@ pub(super) enum Kind {
 macro_rules! table {
     ($($id:ident: $kind:ident $name:literal, $unit:literal, [$($label:literal),*], $help:literal;)*) => {
         $(
-            pub(super) const $id: Metric = Metric {
+            pub const $id: Metric = Metric {
                 name: $name, kind: Kind::$kind, unit: $unit, labels: &[$($label),*], help: $help,
             };
         )*
@@ -102,6 +102,8 @@ table! {
         "Fast grants that a client presented before their holder had reported them.";
     DUPLICATE_KEYS: Counter "ratequeue_fast_duplicate_keys_total", "leases", ["resource"],
         "Fast grants whose idempotency key already had a lease.";
+    SETTLES_FAILING: Gauge "ratequeue_fast_settle_failing_seconds", "seconds", ["group"],
+        "Time for which this node has failed to settle its fast grants, or 0.";
 
     RESOURCES: Gauge "ratequeue_resources", "resources", ["group"],
         "Number of resources. Leader only.";
@@ -154,7 +156,7 @@ table! {
     CHECKPOINT_SIZE: Gauge "ratequeue_checkpoint_size_bytes", "bytes", ["group"],
         "Size of the records in the newest checkpoint.";
     CHECKPOINT_READ_ERRORS: Counter "ratequeue_checkpoint_read_errors_total", "checkpoints", ["group"],
-        "Checkpoints that failed a read. The node rewrites them; check its disk.";
+        "Checkpoints that failed a read or were missing at startup. The node rewrites them; check its disk.";
     DISK_FREE: Gauge "ratequeue_disk_free_bytes", "bytes", ["group"],
         "Free space on the file system of the log.";
     DISK_RESERVE: Gauge "ratequeue_disk_reserve_bytes", "bytes", ["group"],

@@ -28,6 +28,8 @@ pub(super) struct Database {
     pub(super) whole: Mutex<BTreeMap<String, u64>>,
     /// A write has failed, so sled must be reopened.
     pub(super) broken: AtomicBool,
+    /// The database was corrupt when the store was opened.
+    pub(super) was_corrupt: AtomicBool,
 }
 
 #[derive(Default)]
@@ -79,8 +81,8 @@ impl Current {
 
 impl Database {
     pub(super) fn new(dir: PathBuf, cache_bytes: u64) -> Self {
-        let (current, whole, broken) = Default::default();
-        Self { dir, cache_bytes, current, whole, broken }
+        let (current, whole, broken, was_corrupt) = Default::default();
+        Self { dir, cache_bytes, current, whole, broken, was_corrupt }
     }
 
     /// Opens the database if it exists. If it is corrupt, quarantines it in `data_dir` and returns
@@ -91,6 +93,7 @@ impl Database {
         }
         match self.prepare() {
             Err(error) if is_damage(&error) => {
+                self.was_corrupt.store(true, Ordering::SeqCst);
                 self.quarantine(data_dir, &error.to_string()).map(Some)
             }
             opened => opened.map(|_| None),

@@ -1,5 +1,7 @@
 //! Reads a slot's header, all its records, or a page of them.
 
+use std::sync::atomic::Ordering;
+
 use ratequeue_codec as codec;
 
 use super::SlotError;
@@ -21,6 +23,17 @@ impl StateStore {
                 None
             }
         })
+    }
+
+    /// Returns true if a slot has lost its header to corruption, and not to an interrupted write.
+    pub fn is_corrupt(&self, group: &GroupName, slot: Slot) -> bool {
+        match self.header(group, slot) {
+            Ok(_) => false,
+            Err(SlotError::Empty) => {
+                self.inner.databases.of(&(group.clone(), slot)).was_corrupt.load(Ordering::SeqCst)
+            }
+            Err(_) => true,
+        }
     }
 
     /// Returns a slot's header.

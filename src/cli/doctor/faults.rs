@@ -1,0 +1,59 @@
+//! Finds faults that a node keeps working around, and that only its metrics show.
+
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use futures::future::join_all;
+use futures::io::AsyncBufReadExt;
+use ratequeue_api::client::Client;
+use tokio::time::timeout;
+
+use super::findings::Finding;
+use crate::cli::cluster::NodeReport;
+use crate::telemetry::metrics::table::{CHECKPOINT_READ_ERRORS, SETTLES_FAILING};
+
+/// Settles fail for a shorter time during an election.
+const SETTLES_FAILING_S: f64 = 5.0;
+/// Time limit for reading a node's metrics.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns a warning for each fault of a running node.
+pub async fn faults(polled: &[NodeReport]) -> Vec<Finding> {
+    let running = polled.iter().filter(|report| report.view.is_ok());
+    let checks = running.map(async |NodeReport { node, client, .. }| {
+        let found = timeout(METRICS_TIMEOUT, scan(node.id, client)).await;
+        found.unwrap_or_else(|_| Err("its metrics timed out".to_owned())).unwrap_or_else(|why| {
+            let text =
+                format!("could not check checkpoints, fast grants on node {}: {why}", node.id);
+            let advice = "retry, with a key that has the `read` scope on all resources";
+            vec![Finding::warning("skipped", text, advice)]
+        })
+    });
+    join_all(checks).await.concat()
+}
+
+async fn scan(id: u64, client: &Client) -> Result<Vec<Finding>, String> {
+    let text = client.metrics().await.map_err(|error| error.to_string())?;
+    let lines = text.into_async_read().lines();
+    let found = lines.try_filter_map(async |line| Ok(fault(id, &line))).try_collect().await;
+    found.map_err(|error| error.to_string())
+}
+
+/// Returns the warning that one line of a node's metrics calls for.
+pub(super) fn fault(id: u64, line: &str) -> Option<Finding> {
+    let (metric, rest) = line.split_once("{group=\"")?;
+    let (group, value) = rest.split_once("\"} ")?;
+    let value: f64 = value.parse().ok()?;
+    if metric == CHECKPOINT_READ_ERRORS.name && value > 0.0 {
+        let text = format!("{group}: node {id} could not read {value} of its checkpoints");
+        let advice = "the node rewrites them; check its disk, unless it crashed during a \
+             checkpoint. A restart clears this warning";
+        Some(Finding::warning("checkpoints", text, advice))
+    } else if metric == SETTLES_FAILING.name && value >= SETTLES_FAILING_S {
+        let text = format!("{group}: node {id} has failed to settle fast grants for {value:.0} s");
+        let advice = "search its log for `cannot settle fast grants`, which has the cause";
+        Some(Finding::warning("fast grants", text, advice))
+    } else {
+        None
+    }
+}
