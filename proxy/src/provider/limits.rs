@@ -35,6 +35,8 @@ pub struct Limit {
     pub kind: String,
     pub cost: String,
     pub quota: u64,
+    pub true_up: String,
+    algorithm: String,
     burst: Option<u64>,
     overdraft: bool,
     window_ms: u64,
@@ -55,6 +57,11 @@ impl Limit {
         self.kind == "rate"
     }
 
+    /// Returns the burst of a token bucket.
+    pub fn bucket_burst(&self) -> Option<u64> {
+        self.burst.filter(|_| self.algorithm == "token_bucket" && self.window_ms > 0)
+    }
+
     /// Returns the window of a rate limit, or the nominal length of its calendar period.
     pub fn window_ms(&self) -> u64 {
         match self.period.as_str() {
@@ -68,7 +75,7 @@ impl Limit {
     }
 
     /// Returns the largest cost that the limit can ever grant.
-    pub(super) fn capacity(&self) -> u64 {
+    pub fn capacity(&self) -> u64 {
         let burst = self.burst.unwrap_or(self.quota);
         if self.overdraft { burst.max(self.quota) } else { burst }
     }
