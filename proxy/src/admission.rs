@@ -13,7 +13,7 @@ use crate::args::OnUnavailable;
 use crate::local::{Decision, Grant};
 use crate::provider::request::{Request, Tokens};
 use crate::rejection::Rejection;
-use crate::resources::Resource;
+use crate::resources::{Place, Resource};
 use crate::state::Proxy;
 
 /// Length of a long poll, and the further silence after which the cluster counts as unavailable.
@@ -31,13 +31,6 @@ pub enum Permit {
     Lease(Box<Held>),
     /// Granted by the fallback: by the local limiter, or without any limit.
     Degraded(Option<Grant>),
-}
-
-/// The part of the queue in which a request waits.
-#[derive(Debug)]
-pub struct Place {
-    pub priority: u8,
-    pub lane: Option<String>,
 }
 
 /// Admits a request with its estimate, which it also returns. An estimate that the resource can
@@ -111,7 +104,8 @@ async fn admit_load(
 fn mark_down(resource: &Resource, error: &Rejection) -> Instant {
     let now = Instant::now();
     if resource.down_until.lock().replace(now + DOWN).is_none_or(|until| until <= now) {
-        tracing::warn!(resource = resource.name, "using the fallback: {}", error.message);
+        let (resource, cause) = (&resource.name, &error.message);
+        tracing::warn!(resource, "the cluster is unavailable, using the fallback: {cause}");
     }
     now + DOWN
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::builder::PossibleValuesParser;
 use ratequeue_input::duration::{InvalidDuration, parse_ms};
 
+use crate::origin;
 use crate::provider::Provider;
 use crate::resources::{MODEL, is_valid_lane, is_valid_name};
 
@@ -25,6 +26,10 @@ pub struct Args {
     #[arg(long, value_name = "HOST:PORT", env = "RATEQUEUE_PROXY_LISTEN")]
     #[arg(default_value = "127.0.0.1:8787")]
     pub(crate) listen: String,
+    /// Origin whose web pages may send requests (repeatable), or `none`; any other page gets 403.
+    /// By default all may
+    #[arg(long, value_name = "ORIGIN", value_delimiter = ',', value_parser = origin::parse)]
+    pub(crate) allowed_origin: Vec<String>,
     /// Provider profile; by default it is detected from the URL and the SDK
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(Provider::names()))]
     pub(crate) provider: Option<String>,
@@ -35,6 +40,9 @@ pub struct Args {
     /// Lane of requests without a RateQueue-Lane header
     #[arg(long, value_name = "NAME", value_parser = lane)]
     pub(crate) lane: Option<String>,
+    /// Remove the RateQueue-Lane and RateQueue-Priority headers without obeying them
+    #[arg(long)]
+    pub(crate) ignore_headers: bool,
     /// Maximum time in the queue; the resource's own maximum also applies
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(crate) wait: Duration,
@@ -42,10 +50,11 @@ pub struct Args {
     /// the last known limits in this process
     #[arg(long, value_name = "CHOICE", default_value = "deny", value_parser = on_unavailable)]
     pub(crate) on_unavailable: OnUnavailable,
-    /// Largest request body; a larger one gets 413
+    /// Largest buffered request body; a larger prompt gets 413, and a larger upload is streamed
     #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = size)]
     pub(crate) max_body: u32,
-    /// Total size of all buffered request bodies; a request beyond it gets 503
+    /// Total size of all buffered request bodies; beyond it, the last request of the longest
+    /// backlog gets 503
     #[arg(long, value_name = "SIZE", default_value = "512MiB", value_parser = size)]
     pub(crate) max_buffered: u32,
     /// PEM file with the only certificate authorities to trust for the upstream

@@ -1,34 +1,32 @@
 //! One request: read its body, acquire a lease, and forward it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Either};
-use hyper::body::{Body, Incoming};
+use http_body_util::Either;
+use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use reqwest::Url;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
 
-use crate::admission::{Place, admit};
+use crate::admission::admit;
+use crate::body::{Received, Unread};
+use crate::buffer::Space;
 use crate::exchange::{Exchange, Relay};
 use crate::metrics::Counted;
+use crate::origin;
 use crate::provider::attempt::Attempt;
-use crate::provider::request::{self, Endpoint, decoded};
-use crate::provider::{Provider, header};
+use crate::provider::request::{self, Endpoint, decoded_path};
+use crate::provider::{Provider, bedrock, header};
 use crate::rejection::Rejection;
-use crate::resources::{MODEL, is_valid_lane, is_valid_name};
+use crate::resources::{MODEL, Place, is_valid_lane, is_valid_name};
 use crate::state::Proxy;
 
 /// Paths below this are served by the proxy itself.
 const OWN_PATHS: &str = "/_ratequeue/";
-/// Longest silence within a request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(60);
-/// A rejected body is discarded for this long, because many clients read only after writing.
-const DISCARD: Duration = Duration::from_secs(5);
+/// A compressed body is read up to this size, or to `--max-body` if that is more.
+const DECODED_BYTES_MAX: usize = 64 << 20;
 /// Larger bodies are parsed on a blocking thread, so that they delay no stream.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
@@ -40,12 +38,9 @@ pub async fn handle(
     if let Some(path) = head.uri.path().strip_prefix(OWN_PATHS) {
         return own_response(&proxy, path).map(Either::Left);
     }
+    let body = Unread::new(&head.headers, body);
     let url = proxy.upstream.url(&head.uri);
-    let provider = Provider::named(proxy.args.provider.as_deref().unwrap_or_else(|| {
-        let url = url.as_ref().unwrap_or(&proxy.upstream.base);
-        let user_agent = header(&head.headers, "user-agent");
-        Provider::detect(url.host_str().unwrap_or_default(), url.path(), user_agent)
-    }));
+    let provider = provider(&proxy, &head, url.as_ref().unwrap_or(&proxy.upstream.base));
 
     match async { forward(&proxy, provider, url?, head, body).await }.await {
         Ok(response) => response.map(Either::Right),
@@ -56,12 +51,24 @@ pub async fn handle(
     }
 }
 
+fn provider(proxy: &Proxy, head: &Parts, url: &Url) -> &'static Provider {
+    Provider::named(proxy.args.provider.as_deref().unwrap_or_else(|| {
+        let (path, user_agent) = (decoded_path(url), header(&head.headers, "user-agent"));
+        match Provider::detect(url.host_str().unwrap_or_default(), &path, user_agent) {
+            // Without `{model}`, the resource may be sized for Bedrock requests with a load of 1.
+            "http" if proxy.args.resource.contains(MODEL) && bedrock::model_in(&path).is_some() => {
+                "bedrock"
+            }
+            detected => detected,
+        }
+    }))
+}
+
 fn own_response(proxy: &Proxy, path: &str) -> Response<String> {
     let (status, text) = match path {
         "healthz" => (StatusCode::OK, "ok\n".to_owned()),
         "metrics" => {
-            let free = proxy.buffer.available_permits().try_into().unwrap_or(0_i64);
-            proxy.metrics.buffered_bytes.set(i64::from(proxy.args.max_buffered) - free);
+            proxy.metrics.buffered_bytes.set(proxy.buffer.used().try_into().unwrap_or(i64::MAX));
             (StatusCode::OK, proxy.metrics.render())
         }
         _ => (StatusCode::NOT_FOUND, "expected healthz or metrics\n".to_owned()),
@@ -76,35 +83,90 @@ async fn forward(
     proxy: &Arc<Proxy>,
     provider: &'static Provider,
     url: Url,
-    head: Parts,
-    body: Incoming,
+    mut head: Parts,
+    body: Unread,
 ) -> Result<Response<Relay>, Rejection> {
-    let (body, _buffered) = read_body(proxy, &head, body).await?;
-    let place = Place { priority: priority(proxy, &head)?, lane: lane(proxy, &head)? };
+    check_origin(proxy, &head)?;
     if header(&head.headers, "upgrade").eq_ignore_ascii_case("websocket") {
         return Err(Rejection::bad_request("WebSocket connections are not supported"));
     }
-    let request = inspect_body(proxy, provider, &head, &url, &body).await?;
+    if proxy.args.ignore_headers {
+        head.headers.remove("ratequeue-priority");
+        head.headers.remove("ratequeue-lane");
+    }
+    let place = Place { priority: priority(proxy, &head)?, lane: lane(proxy, &head)? };
+    let mut space = proxy.buffer.space();
+    let (body, request) = read(proxy, provider, &head, &url, body, &mut space).await?;
     let is_metered = request.endpoint != Endpoint::Unmetered;
 
     let mut exchange = Exchange::new(proxy);
-    if request.model.is_some() || !proxy.args.resource.contains(MODEL) {
-        let name = proxy.args.resource.replace(MODEL, request.model.as_deref().unwrap_or_default());
-        if !is_valid_name(&name) {
-            return Err(Rejection::bad_request("the model does not form a valid resource name"));
-        }
+    if let Some(name) = resource_name(proxy, &head, &request)? {
         let resource = proxy.resources.get(&name);
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
-        let admission = admit(proxy, &resource, &request, &place);
-        let (permit, load) =
-            proxy.stopping.run_until_cancelled(admission).await.ok_or_else(|| {
-                let status = StatusCode::SERVICE_UNAVAILABLE;
-                Rejection::new(status, "shutting-down", "the proxy is shutting down").retryable()
-            })??;
-        proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
-        exchange.admit(provider, resource, permit, Attempt::new(request, load));
+        let admission = space.wait(&resource, &place, admit(proxy, &resource, &request, &place));
+        match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
+            Ok((permit, load)) => {
+                proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
+                exchange.admit(provider, resource, permit, Attempt::new(request, load));
+            }
+            Err(rejection) if rejection.is_not_found() && has_optional_model(proxy, &request) => {
+                resource.warn_once("a request is not limited", &rejection);
+            }
+            Err(rejection) => return Err(rejection),
+        }
     }
-    exchange.run(proxy.upstream.send(head, url, body, is_metered)).await
+    space.keep()?;
+    exchange.run(proxy.upstream.send(head, url, body.into(), is_metered)).await
+}
+
+/// Rejects a request from a web page that is not allowed. Without the flag, it only warns.
+fn check_origin(proxy: &Proxy, head: &Parts) -> Result<(), Rejection> {
+    let allowed = &proxy.args.allowed_origin;
+    if origin::is_foreign(allowed, &head.headers) {
+        if !allowed.is_empty() {
+            let message = "the request comes from a web page that is not in --allowed-origin";
+            return Err(Rejection::new(StatusCode::FORBIDDEN, "forbidden-origin", message));
+        }
+        proxy
+            .warn_once("forwarding a request from a web page; restrict that with --allowed-origin");
+    }
+    Ok(())
+}
+
+fn shutting_down() -> Rejection {
+    let status = StatusCode::SERVICE_UNAVAILABLE;
+    Rejection::new(status, "shutting-down", "the proxy is shutting down").retryable()
+}
+
+/// Returns `None` for a request that is forwarded without a lease.
+fn resource_name(
+    proxy: &Proxy,
+    head: &Parts,
+    request: &request::Request,
+) -> Result<Option<String>, Rejection> {
+    let template = &proxy.args.resource;
+    if !template.contains(MODEL) {
+        return Ok(Some(template.clone()));
+    }
+    match request.model.as_ref().map(|model| template.replace(MODEL, model)) {
+        Some(name) if is_valid_name(&name) => return Ok(Some(name)),
+        Some(_) if !request.is_model_optional => {
+            return Err(Rejection::bad_request("the model does not form a valid resource name"));
+        }
+        // Two warnings, so that a file upload does not suppress the one for a prompt.
+        _ if request.endpoint.has_prompt() => {
+            proxy.warn_once("a prompt has no valid model, so it is not limited");
+        }
+        _ if head.method == Method::POST => {
+            proxy.warn_once("a POST has no valid model, so it is not limited");
+        }
+        _ => {}
+    }
+    Ok(None)
+}
+
+fn has_optional_model(proxy: &Proxy, request: &request::Request) -> bool {
+    request.is_model_optional && proxy.args.resource.contains(MODEL)
 }
 
 fn priority(proxy: &Proxy, head: &Parts) -> Result<u8, Rejection> {
@@ -126,77 +188,57 @@ fn lane(proxy: &Proxy, head: &Parts) -> Result<Option<String>, Rejection> {
     }
 }
 
-async fn inspect_body(
+/// Reads and inspects a body. One above `--max-body` is rejected if it is a prompt, or if it may be
+/// JSON with the model.
+async fn read(
     proxy: &Proxy,
     provider: &'static Provider,
     head: &Parts,
     url: &Url,
-    body: &Bytes,
-) -> Result<request::Request, Rejection> {
-    let (is_post, encoding) =
-        (head.method == Method::POST, header(&head.headers, "content-encoding"));
-    if !is_post || (encoding.is_empty() && body.len() <= INLINE_BYTES_MAX) {
-        return Ok(request::Request::inspect(provider, is_post, url, body));
-    }
-    let (url, encoding, body) = (url.clone(), encoding.to_owned(), body.clone());
-    let bytes_max = proxy.args.max_body as usize;
-    let turn = Arc::clone(&proxy.parsers).acquire_owned().await;
-    let inspection = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        request::Request::inspect(provider, true, &url, &decoded(&body, &encoding, bytes_max))
-    });
-    inspection.await.map_err(|_| {
-        Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "cannot parse the request")
-    })
-}
-
-/// Buffers a body. The permit accounts for its bytes in `--max-buffered`.
-async fn read_body(
-    proxy: &Proxy,
-    head: &Parts,
-    mut body: Incoming,
-) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Rejection> {
-    let result = buffer(proxy, &mut body).await;
-    // Reading would invite the body of a client that waits for `100 Continue`.
-    if result.is_err() && !head.headers.contains_key("expect") {
-        tokio::spawn(timeout(
-            DISCARD,
-            async move { while let Some(Ok(_)) = body.frame().await {} },
-        ));
-    }
-    result
-}
-
-async fn buffer(
-    proxy: &Proxy,
-    body: &mut Incoming,
-) -> Result<(Bytes, Option<OwnedSemaphorePermit>), Rejection> {
-    let (mut bytes, mut buffered) = (Vec::new(), None::<OwnedSemaphorePermit>);
-    let max = proxy.args.max_body;
+    body: Unread,
+    space: &mut Space<'_>,
+) -> Result<(Received, request::Request), Rejection> {
+    let (max, is_post) = (proxy.args.max_body as usize, head.method == Method::POST);
     let too_large = || {
         let message = format!("the request body exceeds the proxy's --max-body of {max} bytes");
         Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", message)
     };
-    if body.size_hint().lower() > max.into() {
+    let has_prompt = || Endpoint::of(provider, is_post, &decoded_path(url)).has_prompt();
+    if body.length().is_some_and(|length| length > max) && has_prompt() {
         return Err(too_large());
     }
-    while let Some(frame) = timeout(BODY_TIMEOUT, body.frame()).await.map_err(|_| {
-        Rejection::new(StatusCode::REQUEST_TIMEOUT, "body-timeout", "the request body stalled")
-    })? {
-        let frame = frame.map_err(|_| Rejection::bad_request("the request body is incomplete"))?;
-        let Ok(data) = frame.into_data() else { continue };
-        let fits = bytes.len() + data.len() <= max as usize;
-        let length = u32::try_from(data.len()).ok().filter(|_| fits).ok_or_else(too_large)?;
-        let permit = Arc::clone(&proxy.buffer).try_acquire_many_owned(length).map_err(|_| {
-            let message = "the buffered request bodies exceed the proxy's --max-buffered";
-            Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "buffer-full", message).retryable()
-        })?;
-        match &mut buffered {
-            Some(buffered) => buffered.merge(permit),
-            None => buffered = Some(permit),
-        }
-        bytes.extend_from_slice(&data);
+    let body = body.read(max, space).await?;
+    let request = inspect(proxy, provider, head, url, &body).await?;
+
+    let lacks_model = is_post && request.model.is_none() && proxy.args.resource.contains(MODEL);
+    let may_be_json = matches!(body.bytes.trim_ascii_start(), [] | [b'{', ..])
+        || head.headers.contains_key("content-encoding");
+    if body.is_partial() && (request.endpoint.has_prompt() || lacks_model && may_be_json) {
+        return Err(too_large());
     }
-    bytes.shrink_to_fit();
-    Ok((bytes.into(), buffered))
+    Ok((body, request))
+}
+
+async fn inspect(
+    proxy: &Proxy,
+    provider: &'static Provider,
+    head: &Parts,
+    url: &Url,
+    body: &Received,
+) -> Result<request::Request, Rejection> {
+    let (is_post, encoding) =
+        (head.method == Method::POST, header(&head.headers, "content-encoding"));
+    if !is_post || (encoding.is_empty() && body.bytes.len() <= INLINE_BYTES_MAX) {
+        return Ok(request::Request::inspect(provider, is_post, url, &body.bytes));
+    }
+    let (url, encoding, body) = (url.clone(), encoding.to_owned(), body.bytes.clone());
+    let bytes_max = DECODED_BYTES_MAX.max(proxy.args.max_body as usize);
+    let turn = Arc::clone(&proxy.parsers).acquire_owned().await;
+    let inspection = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        request::Request::inspect_encoded(provider, &url, &body, &encoding, bytes_max)
+    });
+    inspection.await.map_err(|_| {
+        Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "cannot parse the request")
+    })
 }

@@ -5,12 +5,17 @@
 //! ```text
 //!   args.rs       command-line flags
 //!   server.rs     connections and graceful shutdown
+//!   reads.rs      a bound on the read buffer of a connection
 //!   state.rs      state shared by all connections
 //!   handler.rs    one request: read the body, acquire, forward
+//!   origin.rs     requests from web pages
+//!   body.rs       buffering or streaming a request's body
+//!   buffer.rs     sharing the memory for bodies among the waiters
 //!   admission.rs  acquiring, and the fallback when the cluster is unavailable
 //!   local.rs      the in-process limiter of that fallback
 //!   resources.rs  cached state per resource
 //!   upstream.rs   the HTTP client, and which headers are forwarded
+//!   links.rs      the upstream's URLs in response headers
 //!   exchange.rs   the response body, feedback and the release
 //!   rejection.rs  the proxy's own errors
 //!   provider/     parsers for requests, responses and headers, without I/O
@@ -18,11 +23,16 @@
 
 mod admission;
 mod args;
+mod body;
+mod buffer;
 mod exchange;
 mod handler;
+mod links;
 mod local;
 mod metrics;
+mod origin;
 mod provider;
+mod reads;
 mod rejection;
 mod resources;
 mod server;

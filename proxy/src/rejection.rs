@@ -1,5 +1,7 @@
 //! The proxy's own errors, in the provider's format.
 
+use std::error::Error;
+
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use ratequeue_api::client::ClientError;
@@ -9,7 +11,8 @@ use crate::provider::Provider;
 
 const UNAVAILABLE: &str = "unavailable";
 
-#[derive(Debug)]
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{message}")]
 pub struct Rejection {
     pub status: StatusCode,
     pub code: &'static str,
@@ -43,6 +46,10 @@ impl Rejection {
 
     pub fn is_too_large(&self) -> bool {
         self.code == ErrorCode::LoadExceedsCapacity.as_str()
+    }
+
+    pub fn is_not_found(&self) -> bool {
+        self.code == ErrorCode::ResourceNotFound.as_str()
     }
 
     pub fn response(&self, provider: &Provider) -> Response<String> {
@@ -87,4 +94,9 @@ impl From<ClientError> for Rejection {
         let rejection = Self::new(status, code, format!("{resource}{}", problem.detail));
         Self { retry_after_ms: problem.retry_after_ms, ..rejection }
     }
+}
+
+/// Returns the first error of a type among an error and its sources.
+pub fn find_cause<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    std::iter::successors(Some(error), |&error| error.source()).find_map(|it| it.downcast_ref())
 }

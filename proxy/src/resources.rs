@@ -35,6 +35,13 @@ fn has_name_syntax(name: &str, length_max: usize) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._:@/+=~-[]".contains(&byte))
 }
 
+/// The part of a resource's queue in which a request waits.
+#[derive(Debug, Clone)]
+pub struct Place {
+    pub priority: u8,
+    pub lane: Option<String>,
+}
+
 #[derive(Debug, Default)]
 pub struct Resources(Mutex<HashMap<String, Arc<Resource>>>);
 

@@ -20,6 +20,8 @@ use tokio::time::{sleep, timeout};
 use crate::Error;
 use crate::args::{Args, OnUnavailable};
 use crate::handler::handle;
+use crate::reads::SmallReads;
+use crate::rejection::find_cause;
 use crate::resources::MODEL;
 use crate::state::Proxy;
 
@@ -27,6 +29,8 @@ const CONNECTIONS_MAX: u64 = 10_000;
 /// A request needs sockets to its client, to a node and to the upstream.
 const FILES_PER_CONNECTION: u64 = 3;
 const FILES_RESERVED: u64 = 32;
+/// macOS reports an unlimited hard limit, but may reject a soft limit above its `OPEN_MAX`.
+const FILES_MAX: u64 = if cfg!(target_os = "macos") { 10_240 } else { u64::MAX };
 const BACKLOG: u32 = 4_096;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// A client connection is closed after this long without a request head, or without accepting
@@ -113,7 +117,7 @@ fn announce(proxy: &Proxy, listener: &TcpListener) {
 fn connections_max() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let wanted = (CONNECTIONS_MAX * FILES_PER_CONNECTION + FILES_RESERVED)
-        .min(limit.maximum.unwrap_or(u64::MAX));
+        .min(limit.maximum.unwrap_or(FILES_MAX));
     let current = limit.current.unwrap_or(u64::MAX);
     let is_raised = current < wanted
         && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }).is_ok();
@@ -141,7 +145,7 @@ async fn accept(proxy: &Arc<Proxy>, listener: TcpListener, open: &mut JoinSet<()
     }
 }
 
-async fn serve(proxy: Arc<Proxy>, stream: TcpStream) {
+async fn serve(proxy: Arc<Proxy>, mut stream: TcpStream) {
     // These fail only if the client is gone, which the first read reports.
     let _ = stream.set_nodelay(true);
     let _ =
@@ -152,16 +156,28 @@ async fn serve(proxy: Arc<Proxy>, stream: TcpStream) {
     // Boxed, so that an open stream does not keep the memory of its handler.
     let service =
         service_fn(|request| handle(Arc::clone(&proxy), request).map(Ok::<_, Infallible>).boxed());
+    let (reader, writer) = stream.split();
     let mut connection = std::pin::pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(CLIENT_TIMEOUT)
             .max_buf_size(CONNECTION_BUFFER_BYTES)
-            .serve_connection(TokioIo::new(stream), service)
+            .serve_connection(TokioIo::new(tokio::io::join(SmallReads(reader), writer)), service)
     );
-    // An error is a client's disconnect, or an upstream failure that is passed on as one.
-    if proxy.stopping.run_until_cancelled(connection.as_mut()).await.is_none() {
-        connection.as_mut().graceful_shutdown();
-        let _ = connection.await;
+    let result = match proxy.stopping.run_until_cancelled(connection.as_mut()).await {
+        Some(result) => result,
+        None => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    // Any other error is a client's disconnect, or an upstream failure that is passed on as one.
+    if let Err(error) = result
+        && !error.is_user()
+        && find_cause::<io::Error>(&error).is_some_and(|it| it.kind() == io::ErrorKind::TimedOut)
+    {
+        proxy.warn_once(
+            "a response was not read for 120 s, so its connection was closed and its lease released",
+        );
     }
 }

@@ -11,7 +11,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::Error;
 use crate::args::{Args, OnUnavailable};
+use crate::buffer::Buffer;
 use crate::metrics::Metrics;
+use crate::origin;
 use crate::rejection::Rejection;
 use crate::resources::Resources;
 use crate::upstream::Upstream;
@@ -32,19 +34,23 @@ pub struct Proxy {
     pub upstream: Upstream,
     pub resources: Resources,
     pub metrics: Metrics,
-    /// One permit per byte of `--max-buffered`.
-    pub buffer: Arc<Semaphore>,
+    pub buffer: Buffer,
     pub parsers: Arc<Semaphore>,
     /// Releases that a shutdown waits for.
     pub tasks: TaskTracker,
     pub stopping: CancellationToken,
     last_logged: Mutex<Option<Instant>>,
+    warned: Mutex<Vec<&'static str>>,
 }
 
 impl Proxy {
     pub fn new(args: Args, client: Client) -> Result<Self, Error> {
         if args.max_body > args.max_buffered {
             return Err(Error::Usage("--max-body exceeds --max-buffered".to_owned()));
+        }
+        if args.allowed_origin.len() > 1 && args.allowed_origin.iter().any(|it| it == origin::NONE)
+        {
+            return Err(Error::Usage("--allowed-origin none excludes other origins".to_owned()));
         }
         let acquirer = match args.on_unavailable {
             OnUnavailable::Deny => Ok(client.clone()),
@@ -57,14 +63,24 @@ impl Proxy {
             upstream: Upstream::new(&args)?,
             resources: Resources::default(),
             metrics: Metrics::new().map_err(|error| Error::Start(error.to_string()))?,
-            buffer: Semaphore::new(args.max_buffered as usize).into(),
+            buffer: Buffer::new(args.max_buffered, args.max_body),
             parsers: Semaphore::new(PARSERS).into(),
             tasks: TaskTracker::new(),
             stopping: CancellationToken::new(),
             last_logged: Mutex::default(),
+            warned: Mutex::default(),
             args,
             client,
         })
+    }
+
+    /// Logs a warning once per process.
+    pub fn warn_once(&self, warning: &'static str) {
+        let mut warned = self.warned.lock();
+        if !warned.contains(&warning) {
+            warned.push(warning);
+            tracing::warn!(resource = self.args.resource, "{warning}");
+        }
     }
 
     /// Counts one of the proxy's own errors, and logs it unless the client is the cause.

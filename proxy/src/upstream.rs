@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
 use hyper::header::{ACCEPT_ENCODING, CONNECTION, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
@@ -12,9 +11,10 @@ use reqwest::{Body, Certificate, Url};
 
 use crate::Error;
 use crate::args::Args;
+use crate::links::Links;
 use crate::provider::attempt::End;
 use crate::provider::{header, is_supported_encoding};
-use crate::rejection::Rejection;
+use crate::rejection::{Rejection, find_cause};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Headers that describe one connection (RFC 9110, section 7.6.1).
@@ -100,9 +100,10 @@ impl Upstream {
         &self,
         Parts { method, mut headers, .. }: Parts,
         url: Url,
-        body: Bytes,
+        body: Body,
         is_metered: bool,
     ) -> Result<Response<Body>, SendError> {
+        let links = Links::new(&self.base, &headers);
         remove_hop_by_hop(&mut headers);
         for name in CONSUMED {
             headers.remove(name);
@@ -112,9 +113,13 @@ impl Upstream {
         }
         let mut request = reqwest::Request::new(method, url);
         *request.headers_mut() = headers;
-        *request.body_mut() = Some(body.into());
+        *request.body_mut() = Some(body);
 
         let response = self.http.execute(request).await.map_err(|error| {
+            // The client's upload has stalled or broken off.
+            if let Some(rejection) = find_cause::<Rejection>(&error) {
+                return SendError { rejection: rejection.clone(), end: End::Failed };
+            }
             let (status, code) = if error.is_timeout() {
                 (StatusCode::GATEWAY_TIMEOUT, "upstream-timeout")
             } else {
@@ -128,6 +133,7 @@ impl Upstream {
         })?;
         let mut response = Response::from(response);
         remove_hop_by_hop(response.headers_mut());
+        links.rewrite(response.headers_mut());
         // An HTTP/1.0 upstream must not end the client's keep-alive.
         *response.version_mut() = hyper::Version::HTTP_11;
         Ok(response)

@@ -26,3 +26,16 @@ async fn the_header_overrides_the_flag_and_each_lane_has_its_ceiling() {
         assert!(error.to_string().contains("RateQueue-Lane"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn ignore_headers_keeps_the_configured_lane_and_priority() {
+    let setup = Setup::start(&["--lane", "flag", "--priority", "7", "--ignore-headers"]).await;
+    let request = setup.proxy.chat().header("RateQueue-Lane", "other");
+    let response = send(request.header("RateQueue-Priority", "0"));
+    let (seen, peer) = setup.upstream.next().await;
+    assert!(!seen.contains("ratequeue"), "{seen}");
+    let lease = &setup.node.client.leases(RESOURCE, "held").await[0];
+    assert_eq!((&lease["lane"], &lease["priority"]), (&json!("flag"), &json!(7)));
+    peer.respond(200, "", USAGE).await;
+    assert_eq!(response.await.unwrap().status(), 200);
+}

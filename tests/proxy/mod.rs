@@ -1,10 +1,14 @@
 //! `ratequeue proxy` as a process, between a real node and a scripted upstream.
 
 mod adaptive;
+mod buffer;
 mod charges;
 mod feedback;
 mod forwarding;
 mod lanes;
 mod lifecycle;
+mod links;
+mod origins;
 mod setup;
 mod slow;
+mod uploads;

@@ -11,11 +11,11 @@ use serde_json::Value;
 use super::caps::Caps;
 use super::estimate::Estimates;
 use super::limits::{Definition, Limits};
-use super::meter::{Meter, Reading};
+use super::meter::{Framing, Meter, Reading};
 use super::quota::{self, Context, Quota};
 use super::request::{Endpoint, Request, Tokens};
 use super::usage::Usage;
-use super::{DATA, errors, header, time};
+use super::{DATA, bedrock, errors, header, time};
 
 /// The way in which an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,22 +112,29 @@ impl Attempt {
         }
 
         let content_type = header(headers, "content-type").to_ascii_lowercase();
-        let has_events = content_type.contains("text/event-stream");
+        let framing = Framing::of(&content_type);
+        let has_events = framing != Framing::Unknown;
         let has_usage = is_success
             && match request.endpoint {
                 Endpoint::Generate | Endpoint::Embed => true,
                 Endpoint::Other => has_events || content_type.contains("json"),
                 Endpoint::Unmetered => false,
             };
-        let (is_stream, encoding) = (has_usage && has_events, header(headers, "content-encoding"));
+        let encoding = header(headers, "content-encoding");
+        let meter = if has_usage {
+            Some(Meter::new(request, status, framing, encoding, bedrock::usage_in(headers)))
+        } else {
+            let for_error =
+                || Meter::new(request, status, Framing::Unknown, encoding, Usage::UNKNOWN);
+            (status >= 400).then(for_error)
+        };
         self.response = Some(Response {
             status,
             headers: headers.clone(),
             now_ms,
             quotas,
-            meter: (has_usage || status >= 400)
-                .then(|| Meter::new(request, status, is_stream, encoding)),
-            is_stream,
+            meter,
+            is_stream: has_usage && has_events,
             is_reported_early: false,
         });
     }

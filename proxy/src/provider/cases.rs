@@ -14,9 +14,10 @@ use serde_json::{Value, from_value, json};
 use super::Provider;
 use super::attempt::{Attempt, End, Feedback};
 use super::caps::Caps;
+use super::decode::decompress;
 use super::estimate::Estimates;
 use super::limits::Definition;
-use super::request::{Request, Tokens, decoded};
+use super::request::{Request, Tokens};
 use super::usage::Usage;
 
 static FILE: LazyLock<Value> = LazyLock::new(|| {
@@ -143,6 +144,7 @@ fn request_estimates_match_the_shared_cases() {
         let request = request(case, &body(case, "body"));
         let seen = json!([request.load(first_estimate(&request)), request.model]);
         assert_eq!(seen, json!([case["load"], case["model"]]), "{case}");
+        assert_eq!(request.is_model_optional, case["model_optional"] == true, "{case}");
     }
 }
 
@@ -268,10 +270,11 @@ fn a_form_or_a_compressed_request_has_a_model() {
     let typed = format!("{field}Content-Type: text/plain\r\n\r\nm\r\n--x--\r\n");
     let compressed = encode("gzip", br#"{"model":"m"}"#);
     let case = json!({"provider": "openai", "path": "/v1/audio/transcriptions"});
-    for body in [form.as_bytes(), typed.as_bytes(), &decoded(&compressed, "gzip", 100)] {
+    for body in [form.as_bytes(), typed.as_bytes(), &decompress(&compressed, "gzip", 100).unwrap()]
+    {
         assert_eq!(request(&case, body).model.as_deref(), Some("m"));
     }
-    assert_eq!(*decoded(&compressed, "gzip", 5), *compressed, "the output is bounded");
+    assert_eq!(decompress(&compressed, "gzip", 5), None, "the output is bounded");
 }
 
 #[test]

@@ -1,14 +1,43 @@
 //! Incremental decompression of a copy of a body.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 
 use brotli_decompressor::DecompressorWriter;
 use flate2::write::{MultiGzDecoder, ZlibDecoder};
+use ruzstd::decoding::StreamingDecoder;
 
 const BROTLI_BUFFER_BYTES: usize = 4_096;
 /// The first seven bits of large-window Brotli. It is not valid in HTTP, and decoding it can take
 /// 1 GiB.
 const BROTLI_LARGE_WINDOW: u8 = 0x11;
+/// The largest zstd window that HTTP allows (RFC 9659).
+const ZSTD_WINDOW_BYTES: usize = 8 << 20;
+
+/// Decompresses a whole body. Returns `None` if that fails or exceeds `bytes_max`.
+pub fn decompress(body: &[u8], encoding: &str, bytes_max: usize) -> Option<Vec<u8>> {
+    if encoding.eq_ignore_ascii_case("zstd") {
+        return decompress_zstd(body, bytes_max);
+    }
+    let mut decoder = Decoder::new(encoding, bytes_max, Vec::new());
+    if matches!(decoder.codec, Codec::Identity(_)) {
+        return None;
+    }
+    decoder.push(body);
+    (!decoder.failed()).then(|| std::mem::take(decoder.output()))
+}
+
+/// The library only pulls its input, so [`Decoder`] cannot use it for responses.
+fn decompress_zstd(mut frames: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+    let (mut output, window_max) = (Vec::new(), bytes_max.max(ZSTD_WINDOW_BYTES) as u64);
+    while !frames.is_empty() {
+        let frame = StreamingDecoder::new_with_max_window_size(&mut frames, window_max).ok()?;
+        frame
+            .take(bytes_max.checked_sub(output.len())? as u64 + 1)
+            .read_to_end(&mut output)
+            .ok()?;
+    }
+    (output.len() <= bytes_max).then_some(output)
+}
 
 /// Returns true for a `Content-Encoding` that [`Decoder`] reads.
 pub fn is_supported_encoding(encoding: &str) -> bool {
@@ -95,6 +124,15 @@ impl<W: Write> Write for Limited<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zstd_is_bounded_and_may_have_several_frames() {
+        let level = ruzstd::encoding::CompressionLevel::Fastest;
+        let frames = ruzstd::encoding::compress_to_vec(&[b'x'; 500][..], level).repeat(2);
+        assert_eq!(decompress(&frames, "zstd", 1_000), Some(vec![b'x'; 1_000]));
+        assert_eq!(decompress(&frames, "zstd", 999), None);
+        assert_eq!(decompress(&frames[..frames.len() - 1], "zstd", 1_000), None);
+    }
 
     #[test]
     fn rejects_large_window_brotli() {

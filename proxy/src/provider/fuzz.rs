@@ -9,9 +9,11 @@ use reqwest::Url;
 use serde_json::{from_value, json};
 
 use super::attempt::{Attempt, End};
+use super::bedrock::STREAM_TYPE;
+use super::decode::decompress;
 use super::estimate::Estimates;
 use super::limits::Definition;
-use super::request::{Request, decoded};
+use super::request::Request;
 use super::{Provider, header};
 
 const DECODED_BYTES_MAX: usize = 1 << 20;
@@ -34,13 +36,14 @@ pub fn fuzz(input: &[u8]) {
         ["provider", "host", "path", "detail", "content-encoding"]
             .map(|name| header(&headers, name).to_owned());
     let provider = if provider.is_empty() { Provider::detect(&host, &path, "") } else { &provider };
-    let plain = decoded(body, &encoding, DECODED_BYTES_MAX);
+    let plain = decompress(body, &encoding, DECODED_BYTES_MAX);
     let (resource, now) = (resource(), Instant::now());
 
     let inspect = |path: &str| {
         let mut url = Url::parse("http://127.0.0.1").ok()?;
         url.set_path(path);
-        let request = Request::inspect(Provider::named(provider), true, &url, &plain);
+        let body = plain.as_deref().unwrap_or(body);
+        let request = Request::inspect(Provider::named(provider), true, &url, body);
         let mut estimates = Estimates::default();
         let load = estimates.estimate(&request, &Definition::default(), now);
         estimates.note_rejection(&detail, load, now);
@@ -51,13 +54,13 @@ pub fn fuzz(input: &[u8]) {
     let with_prompt = requests.iter().find(|(request, _)| request.prompt.is_some());
     let Some((request, load)) = with_prompt.or(requests.first()) else { return };
     // Skips bodies that would only spend the fuzzer's time on decompression.
-    if !encoding.is_empty() && *plain == *body {
+    if !encoding.is_empty() && plain.is_none() {
         return;
     }
 
     let (json, stream) = ("application/json", "text/event-stream");
     for (status, content_type) in
-        [(200, json), (200, stream), (403, json), (429, json), (503, json)]
+        [(200, json), (200, stream), (200, STREAM_TYPE), (403, json), (429, json), (503, json)]
     {
         headers.insert("content-type", HeaderValue::from_static(content_type));
         let read = |chunk_bytes: usize| {

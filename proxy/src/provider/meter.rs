@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use serde_json::Value;
 
+use super::bedrock::{self, Frames};
 use super::decode::Decoder;
 use super::json::{Members, strings};
 use super::request::{Endpoint, Request};
@@ -45,12 +46,19 @@ impl Reading {
     }
 }
 
-/// Consumes a JSON body or a stream of server-sent events, in any supported encoding.
+/// Consumes a JSON body or a stream of events, in any supported encoding.
 pub struct Meter(Decoder<Parser>);
 
 impl Meter {
-    pub fn new(request: &Request, status: u16, is_stream: bool, encoding: &str) -> Self {
-        let format = request.provider.format().filter(|_| is_stream);
+    /// `usage` is the report in the response's headers.
+    pub fn new(
+        request: &Request,
+        status: u16,
+        framing: Framing,
+        encoding: &str,
+        usage: Usage,
+    ) -> Self {
+        let format = request.provider.format().filter(|_| framing != Framing::Unknown);
         let text_paths = format.map_or(&[][..], |format| &format.stream_text);
         let paths = [&DATA.usage.roots[..], &DATA.usage.input_only_roots, text_paths];
         let paths = paths.into_iter().flatten().map(String::as_str).chain(errors::paths());
@@ -58,11 +66,12 @@ impl Meter {
             generates: request.endpoint == Endpoint::Generate,
             counts_cached: request.provider.counts_cached,
             status,
-            framing: if is_stream { Framing::Lines } else { Framing::Unknown },
+            framing,
             text_paths,
             members: Members::new(paths, MEMBER_BYTES_MAX),
             line_start: Vec::new(),
-            reading: Reading::default(),
+            frames: Frames::default(),
+            reading: Reading { usage, ..Reading::default() },
         };
         Self(Decoder::new(encoding, DECODED_BYTES_MAX, parser))
     }
@@ -88,9 +97,11 @@ impl Meter {
 
 /// The way in which a body is divided into events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Framing {
+pub enum Framing {
     /// Server-sent events.
     Lines,
+    /// The binary stream of Bedrock.
+    Frames,
     /// JSON that has not begun.
     Unknown,
     Object,
@@ -98,6 +109,19 @@ enum Framing {
     Array,
     /// An array of objects, and the position inside one.
     Element,
+}
+
+impl Framing {
+    /// Returns the framing at the start of a body with a lowercase content type.
+    pub fn of(content_type: &str) -> Self {
+        if content_type.contains("text/event-stream") {
+            Self::Lines
+        } else if content_type.contains(bedrock::STREAM_TYPE) {
+            Self::Frames
+        } else {
+            Self::Unknown
+        }
+    }
 }
 
 struct Parser {
@@ -108,6 +132,7 @@ struct Parser {
     text_paths: &'static [String],
     members: Members,
     line_start: Vec<u8>,
+    frames: Frames,
     reading: Reading,
 }
 
@@ -115,7 +140,7 @@ impl Write for Parser {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            rest = self.consume(rest);
+            rest = self.consume(rest)?;
         }
         Ok(bytes.len())
     }
@@ -127,8 +152,15 @@ impl Write for Parser {
 
 impl Parser {
     /// Consumes bytes up to the next boundary of an event, and returns the rest.
-    fn consume<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
-        match self.framing {
+    fn consume<'a>(&mut self, mut bytes: &'a [u8]) -> io::Result<&'a [u8]> {
+        Ok(match self.framing {
+            Framing::Frames => {
+                if let Some(event) = self.frames.push(&mut bytes)? {
+                    self.members.push(&event);
+                    self.end_event();
+                }
+                bytes
+            }
             Framing::Lines => {
                 let mut parts = bytes.splitn(2, |byte| matches!(byte, b'\r' | b'\n'));
                 self.continue_line(parts.next().unwrap_or_default());
@@ -151,12 +183,12 @@ impl Parser {
                 &[]
             }
             Framing::Element => {
-                let Some(rest) = self.members.push(bytes) else { return &[] };
+                let Some(rest) = self.members.push(bytes) else { return Ok(&[]) };
                 self.end_event();
                 self.framing = Framing::Array;
                 rest
             }
-        }
+        })
     }
 
     fn continue_line(&mut self, part: &[u8]) {

@@ -9,10 +9,12 @@
 //!   meter.rs     the events of a response body
 //!   usage.rs     the token counts in an event
 //!   errors.rs    the outcome and the delay of an error
+//!   bedrock.rs   the paths and binary streams of Amazon Bedrock
 //!   quota.rs     rate-limit headers, and the limits that they apply to
 //! ```
 
 pub mod attempt;
+pub mod bedrock;
 mod caps;
 #[cfg(test)]
 mod cases;
@@ -54,6 +56,7 @@ struct Data {
     violations: quota::Violations,
     errors: errors::ErrorPaths,
     rejections: BTreeMap<String, Vec<errors::Rule>>,
+    bedrock: bedrock::Rules,
     providers: BTreeMap<String, Provider>,
 }
 
@@ -175,6 +178,11 @@ pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
 
 fn is_within(host: &str, domain: &str) -> bool {
     host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
+/// Returns the bytes that follow the first occurrence of a marker.
+fn after<'a>(bytes: &'a [u8], marker: &[u8]) -> Option<&'a [u8]> {
+    bytes.get(bytes.windows(marker.len()).position(|part| part == marker)? + marker.len()..)
 }
 
 fn tokens(bytes: u64) -> u64 {

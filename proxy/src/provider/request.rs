@@ -8,9 +8,9 @@ use reqwest::Url;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::decode::Decoder;
+use super::decode::decompress;
 use super::json::{COUNT_MAX, Members, counts, select, strings};
-use super::{DATA, Format, Provider, is_within, tokens};
+use super::{DATA, Format, Provider, after, bedrock, is_within, tokens};
 
 /// The way in which a provider charges the maximum output at one endpoint.
 #[derive(Debug, Deserialize)]
@@ -57,6 +57,22 @@ pub enum Endpoint {
     Unmetered,
 }
 
+impl Endpoint {
+    pub fn of(provider: &Provider, is_post: bool, path: &str) -> Self {
+        let is_in = |ends: &[String]| ends.iter().any(|end| path.ends_with(end.as_str()));
+        match provider.format().filter(|_| is_post) {
+            Some(format) if is_in(&format.generate) => Self::Generate,
+            Some(format) if is_in(&format.embed) => Self::Embed,
+            Some(_) if !is_in(&DATA.usage.not_after) => Self::Other,
+            Some(_) | None => Self::Unmetered,
+        }
+    }
+
+    pub fn has_prompt(self) -> bool {
+        matches!(self, Self::Generate | Self::Embed)
+    }
+}
+
 /// The properties of a prompt that its estimate depends on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Prompt {
@@ -73,6 +89,8 @@ pub struct Prompt {
 pub struct Request {
     pub provider: &'static Provider,
     pub model: Option<String>,
+    /// True if the request is sent without a lease when its model has no resource.
+    pub is_model_optional: bool,
     pub endpoint: Endpoint,
     /// Present for [`Endpoint::Generate`] and [`Endpoint::Embed`].
     pub(super) prompt: Option<Prompt>,
@@ -83,34 +101,44 @@ pub struct Request {
 
 impl Request {
     pub fn inspect(provider: &'static Provider, is_post: bool, url: &Url, body: &[u8]) -> Self {
-        let path = percent_decode_str(url.path()).decode_utf8_lossy();
-        let is_in = |ends: &[String]| ends.iter().any(|end| path.ends_with(end.as_str()));
-        let endpoint = match provider.format().filter(|_| is_post) {
-            Some(format) if is_in(&format.generate) => Endpoint::Generate,
-            Some(format) if is_in(&format.embed) => Endpoint::Embed,
-            Some(_) if !is_in(&DATA.usage.not_after) => Endpoint::Other,
-            Some(_) | None => Endpoint::Unmetered,
-        };
-        let has_prompt = matches!(endpoint, Endpoint::Generate | Endpoint::Embed);
-        let format = provider.format().filter(|_| has_prompt);
+        let path = decoded_path(url);
+        let endpoint = Endpoint::of(provider, is_post, &path);
+        let format = provider.format().filter(|_| endpoint.has_prompt());
         let json = is_post.then(|| parse(format, body)).flatten();
 
         let prompt = format.map(|format| match &json {
             Some(json) => measure(provider, format, json),
             None => Prompt { measured: tokens(body.len() as u64), ..Prompt::default() },
         });
-        let in_body =
-            || json.as_ref().map_or_else(|| form_model(body), |json| strings(json, "model").next());
-        let model = is_post.then(|| path_model(&path).or_else(in_body)).flatten();
+        let model = is_post.then(|| find_model(&path, json.as_ref(), body)).flatten();
         let host = url.host_str().unwrap_or_default();
         Self {
             provider,
-            model: model.filter(|model| !model.is_empty()).map(str::to_owned),
+            model: model.map(|(name, _)| name.to_owned()),
+            is_model_optional: model.is_some_and(|(_, is_optional)| is_optional),
             endpoint,
             prompt,
             reservation: provider.reserves.iter().find(|each| path.ends_with(&each.path)),
             is_identified: provider.identity.as_ref().is_none_or(|own| is_within(host, &own.host)),
         }
+    }
+
+    /// Inspects a POST with a `Content-Encoding`. The body is taken as it is if it cannot be
+    /// decompressed within `bytes_max`.
+    pub fn inspect_encoded(
+        provider: &'static Provider,
+        url: &Url,
+        body: &[u8],
+        encoding: &str,
+        bytes_max: usize,
+    ) -> Self {
+        let Some(plain) = decompress(body, encoding, bytes_max) else {
+            return Self::inspect(provider, true, url, body);
+        };
+        let mut request = Self::inspect(provider, true, url, &plain);
+        request.is_model_optional |= request.model.is_some()
+            && path_words(&decoded_path(url)).all(|(_, is_model)| !is_model);
+        request
     }
 
     /// Returns the load to acquire for an estimate.
@@ -126,14 +154,8 @@ impl Request {
     }
 }
 
-/// Returns the decompressed body, or the body itself if that fails or exceeds `bytes_max`.
-pub fn decoded<'a>(body: &'a [u8], encoding: &str, bytes_max: usize) -> Cow<'a, [u8]> {
-    if encoding.is_empty() {
-        return body.into();
-    }
-    let mut decoder = Decoder::new(encoding, bytes_max, Vec::new());
-    decoder.push(body);
-    if decoder.failed() { body.into() } else { std::mem::take(decoder.output()).into() }
+pub fn decoded_path(url: &Url) -> Cow<'_, str> {
+    percent_decode_str(url.path()).decode_utf8_lossy()
 }
 
 /// Parses the members of a body that matter, if it is a JSON object.
@@ -215,21 +237,42 @@ impl Size {
     }
 }
 
-fn path_model(path: &str) -> Option<&str> {
+/// Returns the model of a POST, and true if it is optional.
+fn find_model<'a>(
+    path: &'a str,
+    json: Option<&'a Value>,
+    body: &'a [u8],
+) -> Option<(&'a str, bool)> {
+    if let Some((word, _)) = path_words(path).find(|(_, is_model)| *is_model) {
+        return Some((word, false));
+    }
+    match json.and_then(|json| strings(json, "model").find(|model| !model.is_empty())) {
+        Some(model) => Some((model, path_words(path).next().is_some())),
+        None => Some((form_model(body).or_else(|| bedrock::model_in(path))?, true)),
+    }
+}
+
+/// Returns the words of a path where a model may stand, each with false if it names an endpoint.
+fn path_words(path: &str) -> impl Iterator<Item = (&str, bool)> {
     let rules = &DATA.estimate;
-    rules.model_after.iter().find_map(|marker| {
+    rules.model_after.iter().filter_map(|marker| {
         let word = path.split_once(marker.as_str())?.1.split(['/', ':']).next()?;
         let is_endpoint = marker == "/models/" && rules.not_models.iter().any(|each| each == word);
-        (!word.is_empty() && !is_endpoint).then_some(word)
+        (!word.is_empty()).then_some((word, !is_endpoint))
     })
 }
 
 /// Finds the `model` field of a multipart form, as in an audio transcription.
 fn form_model(body: &[u8]) -> Option<&str> {
-    fn after<'a>(bytes: &'a [u8], marker: &[u8]) -> Option<&'a [u8]> {
-        bytes.get(bytes.windows(marker.len()).position(|part| part == marker)? + marker.len()..)
-    }
-    let part = after(body.strip_prefix(b"--")?, b"form-data; name=\"model\"")?;
-    let value = after(part, b"\r\n\r\n")?.split(|byte| *byte == b'\r').next()?;
-    str::from_utf8(value).ok()
+    let mut rest = body.strip_prefix(b"--")?;
+    let headers = loop {
+        rest = after(rest, b"form-data;")?;
+        let names: [&[u8]; 2] = [b"name=\"model\"\r", b"name=model\r"];
+        if names.iter().any(|name| rest.trim_ascii_start().starts_with(name)) {
+            break rest;
+        }
+    };
+    let value = after(headers, b"\r\n\r\n")?;
+    let value = value.get(..value.iter().position(|byte| *byte == b'\r')?)?;
+    str::from_utf8(value).ok().filter(|model| !model.is_empty())
 }

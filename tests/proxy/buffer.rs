@@ -1,0 +1,101 @@
+//! Sharing `--max-buffered` among the requests that wait.
+
+use reqwest::{RequestBuilder, Response};
+use serde_json::json;
+use tokio::task::JoinHandle;
+
+use super::setup::{Setup, USAGE, rejected, send};
+use crate::harness::concurrency;
+
+const BODY_BYTES: usize = 10_000;
+/// Space for three bodies.
+const FLAGS: [&str; 4] = ["--max-body", "20000", "--max-buffered", "30000"];
+
+fn request(setup: &Setup, model: &str, priority: u8, lane: &str) -> RequestBuilder {
+    let body = format!("{:BODY_BYTES$}", json!({"model": model}).to_string());
+    let request = setup.proxy.chat().header("RateQueue-Priority", priority.to_string());
+    request.header("RateQueue-Lane", lane).body(body)
+}
+
+/// Fills the buffer with waiters of priority 5 in the lane `a`, and returns them in order.
+async fn fill(setup: &Setup) -> Vec<JoinHandle<Response>> {
+    let mut backlog = Vec::new();
+    for depth in 1..=3 {
+        backlog.push(send(request(setup, "m", 5, "a")));
+        setup.stats_at("/queue_depth", depth).await;
+    }
+    setup.proxy.has_metric("buffered_bytes 30000").await;
+    backlog
+}
+
+async fn assert_displaced(waiter: JoinHandle<Response>) {
+    let response = waiter.await.unwrap();
+    assert_eq!(response.headers()["ratequeue-error"], "buffer-full");
+    assert_eq!(response.headers()["x-should-retry"], "true");
+}
+
+#[tokio::test]
+async fn a_backlog_yields_its_last_waiter_to_another_resource_or_a_request_without_a_lease() {
+    let setup = Setup::start(&FLAGS).await;
+    setup.node.client.create("llm%2Fidle", concurrency(1)).await;
+    let _holder = setup.stream("").await;
+    for model in ["idle", ""] {
+        let mut backlog = fill(&setup).await;
+        let response = send(request(&setup, model, 9, "a"));
+        let (_, peer) = setup.upstream.next().await;
+        assert_displaced(backlog.pop().unwrap()).await;
+        setup.stats_at("/queue_depth", 2).await;
+        setup.proxy.has_metric("buffered_bytes 30000").await;
+        peer.respond(200, "", USAGE).await;
+        assert_eq!(response.await.unwrap().status(), 200);
+
+        backlog.iter().for_each(JoinHandle::abort);
+        setup.stats_at("/queue_depth", 0).await;
+        setup.proxy.has_metric("buffered_bytes 0").await;
+    }
+}
+
+#[tokio::test]
+async fn a_backlog_yields_to_other_lanes_and_earlier_priorities_but_not_to_itself() {
+    let setup = Setup::start(&FLAGS).await;
+    let holder = setup.stream("").await;
+    let mut backlog = fill(&setup).await;
+    for (priority, lane) in [(5, "a"), (6, "b")] {
+        rejected(request(&setup, "m", priority, lane), 503, "buffer-full", true).await;
+    }
+    assert!(!backlog.iter().any(JoinHandle::is_finished));
+
+    let other_lane = send(request(&setup, "m", 5, "b"));
+    assert_displaced(backlog.pop().unwrap()).await;
+    let urgent = send(request(&setup, "m", 0, "a"));
+    assert_displaced(backlog.pop().unwrap()).await;
+
+    drop(holder);
+    for _ in 0..3 {
+        setup.upstream.next().await.1.respond(200, "", USAGE).await;
+    }
+    for response in [urgent, other_lane, backlog.pop().unwrap()] {
+        assert_eq!(response.await.unwrap().status(), 200);
+    }
+    setup.proxy.has_metric("buffered_bytes 0").await;
+}
+
+#[tokio::test]
+async fn a_chunked_body_that_outgrows_the_free_space_displaces_a_waiter() {
+    let setup = Setup::start(&["--max-body", "20000", "--max-buffered", "30100"]).await;
+    setup.node.client.create("llm%2Fidle", concurrency(1)).await;
+    let _holder = setup.stream("").await;
+    let mut backlog = fill(&setup).await;
+
+    let head = "POST /v1/completions HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n";
+    let mut client = setup.proxy.raw(head).await;
+    client.chunk(r#"{"model":"idle"}"#).await;
+    setup.proxy.has_metric("buffered_bytes 30016").await;
+    client.chunk(&" ".repeat(984)).await;
+    client.chunk("").await;
+    let (_, peer) = setup.upstream.next().await;
+    assert_displaced(backlog.pop().unwrap()).await;
+    setup.proxy.has_metric("buffered_bytes 21000").await;
+    peer.respond(200, "", USAGE).await;
+    assert!(client.read().await.starts_with("HTTP/1.1 200"));
+}

@@ -1,0 +1,52 @@
+//! Requests from web pages.
+
+use reqwest::RequestBuilder;
+
+use super::setup::{Setup, USAGE, rejected, send};
+
+const FOREIGN: [(&str, &str); 5] = [
+    ("origin", "http://page.example"),
+    ("origin", "https://app.example:8443"),
+    ("origin", "null"),
+    ("origin", "none"),
+    ("sec-fetch-site", "cross-site"),
+];
+
+async fn assert_forwarded(setup: &Setup, request: RequestBuilder) {
+    let response = send(request);
+    setup.upstream.next().await.1.respond(200, "", USAGE).await;
+    assert_eq!(response.await.unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn only_the_allowed_origins_use_the_quota() {
+    let listed = ["--allowed-origin=https://App.example:443/", "--allowed-origin=app://notes"];
+    for (flags, allowed) in [
+        (&["--allowed-origin=none"][..], &[][..]),
+        (&listed, &["https://app.example", "app://notes"]),
+    ] {
+        let setup = Setup::start(flags).await;
+        for (name, value) in FOREIGN {
+            rejected(setup.proxy.chat().header(name, value), 403, "forbidden-origin", false).await;
+        }
+        assert_eq!(setup.tokens_used().await, 0);
+
+        assert_forwarded(&setup, setup.proxy.chat()).await;
+        for origin in allowed {
+            let request = setup.proxy.chat().header("sec-fetch-site", "cross-site");
+            assert_forwarded(&setup, request.header("origin", *origin)).await;
+        }
+        assert!(!setup.proxy.log().contains("WARN"), "{}", setup.proxy.log());
+    }
+}
+
+#[tokio::test]
+async fn without_the_flag_a_page_is_served_with_one_warning() {
+    let setup = Setup::start(&[]).await;
+    assert_forwarded(&setup, setup.proxy.chat()).await;
+    assert!(!setup.proxy.log().contains("--allowed-origin"));
+    for (name, value) in FOREIGN {
+        assert_forwarded(&setup, setup.proxy.chat().header(name, value)).await;
+    }
+    assert_eq!(setup.proxy.log().matches("--allowed-origin").count(), 1);
+}
