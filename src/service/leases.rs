@@ -17,6 +17,7 @@ use super::disconnect::DisconnectGuard;
 use super::error::ServiceError;
 use super::fast::Permit;
 use super::router::{Attempt, RequestKind, Router, decided};
+use super::unnamed::UnnamedDimensions;
 use super::wait::LongPoll;
 use super::{RequestContext, Routed, Service, warnings};
 use crate::auth::{Caller, Denied};
@@ -201,7 +202,7 @@ impl Service {
                 }
             };
             let (reply, warnings, index) =
-                update(submission, release.lease, release.used.as_ref()).await?;
+                update(submission, release.lease, release.used.as_ref(), &self.unnamed).await?;
             let Reply::Released(value) = reply else {
                 return Err(ServiceError::unexpected_reply());
             };
@@ -227,7 +228,7 @@ impl Service {
             authorize(group, extend.lease, &context.caller, Action::Resources).await?;
             let submission = Submission::new(group, Command::Extend(extend.clone()));
             let (reply, warnings, index) =
-                update(submission, extend.lease, extend.used.as_ref()).await?;
+                update(submission, extend.lease, extend.used.as_ref(), &self.unnamed).await?;
             let Reply::Extended(value) = reply else {
                 return Err(ServiceError::unexpected_reply());
             };
@@ -272,13 +273,16 @@ async fn update(
     submission: Submission,
     lease: LeaseId,
     used: Option<&Load>,
+    unnamed: &UnnamedDimensions,
 ) -> Result<(Reply, Vec<String>, Option<u64>), ServiceError> {
     let group = submission.group.clone();
     let (decision, is_stripped) = submission.decide().await;
     let (reply, index) = decided(decision?)?;
 
     let uncounted = used.filter(|used| matches!(used, Load::Map(_))).and_then(|used| {
-        group.read(|state| warnings::uncounted(state, &state.lease_request(lease)?.1, "used", used))
+        let resource = group.read(|state| state.resource(&state.lease_request(lease)?.1))?;
+        unnamed.record_usage(&resource, used);
+        warnings::uncounted(&resource, "used", used)
     });
     let stripped = is_stripped.then(|| warnings::FEEDBACK_IGNORED.to_owned());
     Ok((reply, uncounted.into_iter().chain(stripped).collect(), index))

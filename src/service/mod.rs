@@ -22,6 +22,7 @@ mod revocation;
 mod router;
 mod stats;
 mod templates;
+mod unnamed;
 mod wait;
 pub mod warnings;
 
@@ -53,6 +54,7 @@ use relay::RelayReply;
 pub struct Service {
     node: Arc<Node>,
     watched_keys: Arc<revocation::WatchedKeys>,
+    unnamed: Arc<unnamed::UnnamedDimensions>,
 }
 
 /// A result from a group of this node.
@@ -110,7 +112,7 @@ impl fmt::Debug for RequestContext {
 
 impl Service {
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node, watched_keys: Arc::default() }
+        Self { node, watched_keys: Arc::default(), unnamed: Arc::default() }
     }
 
     pub fn node_id(&self) -> NodeId {

@@ -1,22 +1,15 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
-use ratequeue_limiter::{
-    Cost, Load, Patch, ResourceName, ResourcePatch, ResourceSpec, Rule, State, caps,
-};
+use ratequeue_limiter::{Cost, Load, Patch, ResourcePatch, ResourceSpec, ResourceView, Rule, caps};
 
 /// The warning for a release or extend whose newer fields were dropped.
 pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
     level 4, which is enabled once every node has been upgraded.";
 
 /// Warns about a map in `field` that no limit counts, because one typo would disable a limit.
-pub fn uncounted(
-    state: &State,
-    resource: &ResourceName,
-    field: &str,
-    load: &Load,
-) -> Option<String> {
+pub fn uncounted(view: &ResourceView, field: &str, load: &Load) -> Option<String> {
     let Load::Map(map) = load else { return None };
-    let spec = state.resource(resource)?.spec;
+    let (resource, spec) = (&view.name, &view.spec);
     spec.ignores(load).then(|| {
         let given: Vec<_> = map.keys().map(|name| name.as_str()).collect();
         let known: Vec<_> = spec.dimensions().into_iter().map(|name| name.as_str()).collect();
@@ -34,7 +27,7 @@ pub fn of_definition<'a>(
     spec: &ResourceSpec,
     without_cost: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
-    [missing_cost(spec, without_cost), open_reserves(spec)].concat()
+    [missing_cost(spec, without_cost), misleading_costs(spec), open_reserves(spec)].concat()
 }
 
 /// Warns about each token bucket whose quota a patch has set without its explicit burst, which then
@@ -62,6 +55,26 @@ pub fn unscaled_bursts(spec: &ResourceSpec, patch: &ResourcePatch) -> Vec<String
                  \"burst\" too, or put the preset again if the limit comes from one."
             )
         })
+    });
+    warnings.collect()
+}
+
+/// Warns about each limit whose `cost` reads like a unit, but is only the name of a dimension.
+fn misleading_costs(spec: &ResourceSpec) -> Vec<String> {
+    let warnings = spec.limits.iter().filter_map(|(name, limit)| {
+        let Cost::Dimension(dimension) = &limit.cost else { return None };
+        let advice = match dimension.as_str() {
+            "request" | "requests" | "req" | "reqs" | "call" | "calls" | "count" | "acquires" => {
+                "To count requests, set \"cost\": \"one\"."
+            }
+            "token" | "tokens" | "total" | "total_tokens" => {
+                "To count the whole load, set \"cost\": \"load\"."
+            }
+            _ => return None,
+        };
+        Some(format!(
+            "Limit \"{name}\" counts only loads that have a dimension named \"{dimension}\". {advice}"
+        ))
     });
     warnings.collect()
 }

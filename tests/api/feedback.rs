@@ -160,6 +160,54 @@ async fn a_request_limit_without_a_cost_gets_a_warning() {
 }
 
 #[tokio::test]
+async fn a_cost_that_reads_like_a_unit_gets_a_warning() {
+    let node = NodeInside::start().await;
+    for (cost, advice) in [
+        ("requests", Some(r#""cost": "one""#)),
+        ("tokens", Some(r#""cost": "load""#)),
+        ("images", None),
+        ("one", None),
+    ] {
+        let limit = json!({"kind": "rate", "quota": 5, "window_ms": 60_000, "cost": cost});
+        let created = node.client.create(cost, json!({"a": limit})).await;
+        let warning = created.body["warnings"][0].as_str();
+        assert_eq!(warning.is_some(), advice.is_some(), "{cost}");
+        assert!(warning.unwrap_or_default().contains(advice.unwrap_or_default()), "{warning:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_limit_whose_dimension_no_load_names_gets_a_warning() {
+    let limit = |cost| json!({"kind": "rate", "quota": 999, "window_ms": 60_000, "cost": cost});
+    let limits = json!({
+        "tpm": limit("load"), "itpm": limit("input_tokens"), "otpm": limit("output"),
+        "ppm": limit("pages"), "ppd": limit("pages"),
+    });
+    let node = node_with(limits).await;
+    let grant = async |load: Value| node.client.granted("r", json!({"load": load})).await.body;
+
+    let id = grant(json!({"input": 1})).await["id"].take();
+    let release = release_path(id.as_str().unwrap());
+    node.client.post(&release, json!({"used": {"output": 1}})).await.is(200);
+    for _ in 0..8 {
+        for load in [json!({"input": 1}), json!({})] {
+            assert_eq!(grant(load).await["warnings"], Value::Null);
+        }
+    }
+    let warnings = grant(json!({"input": 1})).await["warnings"].take();
+    let warnings = warnings.as_array().unwrap();
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    for (warning, limit) in warnings.iter().zip(["\"ppd\"", "\"ppm\""]) {
+        let warning = warning.as_str().unwrap();
+        assert!(warning.contains(limit) && warning.contains("\"pages\""), "{warning}");
+    }
+
+    for load in [json!({"pages": 0}), json!({"input": 1})] {
+        assert_eq!(grant(load).await["warnings"], Value::Null);
+    }
+}
+
+#[tokio::test]
 async fn a_patch_that_sets_a_quota_without_its_burst_gets_a_warning() {
     let node = NodeInside::start().await;
     let bucket = json!({

@@ -87,15 +87,21 @@ impl Service {
         let PendingLease { guard, view: lease, .. } = value;
         let (resource, load) = (&lease.resource, &item.acquire.load);
 
-        let with_limits = item.with_limits && matches!(lease.phase, Phase::Held(_));
+        let is_held = matches!(lease.phase, Phase::Held(_));
+        // Only a map can cause a warning.
+        let (with_limits, is_map) = (item.with_limits && is_held, matches!(load, Load::Map(_)));
         let read = |state: &State, now| {
             let usage = with_limits.then(|| state.usage(resource, now)).flatten();
-            let warning = warnings::uncounted(state, resource, "load", load);
-            (usage.map(|usage| usage.limits), warning.into_iter().collect())
+            (usage.map(|usage| usage.limits), is_map.then(|| state.resource(resource)).flatten())
         };
-        // Both come from one lock of the state, and only a map can cause a warning.
-        let is_read = with_limits || matches!(load, Load::Map(_));
-        let (limits, warnings) = if is_read { group.read_now(read) } else { (None, Vec::new()) };
+        let (limits, view) =
+            if with_limits || is_map { group.read_now(read) } else { (None, None) };
+        let warnings = view.map(|view| match warnings::uncounted(&view, "load", load) {
+            Some(warning) => vec![warning],
+            None if is_held => self.unnamed.record_load(&view, load),
+            None => Vec::new(),
+        });
+        let warnings = warnings.unwrap_or_default();
         match self.finish(guard, &item.context.caller, Ok(Acquired { lease, limits, warnings })) {
             Ok(value) => Ok(Routed::Local(Decided { value, group, index, contact: None })),
             Err(error) => Err(error.by(&group)),
