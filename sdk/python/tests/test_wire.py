@@ -4,6 +4,8 @@ import base64
 import hashlib
 import json
 import logging
+import re
+import tempfile
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -18,6 +20,7 @@ from waiting import eventually
 import ratequeue
 from ratequeue._core import log
 from ratequeue._wrap import idle
+from ratequeue.testing import Process
 
 SUITE = json.loads((Path(__file__).parents[2] / "conformance" / "wire.json").read_text(encoding="utf-8"))
 ERRORS = {
@@ -26,6 +29,9 @@ ERRORS = {
     "not-found": ratequeue.NotFound,
     "failed": (httpx.TransportError, httpx2.TransportError, requests.RequestException),
 }
+PROXY_ERRORS = {429: "blocked", 500: "not-found", 502: "failed", 503: "unavailable"}
+PROXY_IDLE_MAX = 120
+"""Seconds after which the proxy closes a connection whose client reads nothing."""
 
 
 def content(case):
@@ -41,20 +47,20 @@ def wrapped(http, case, node_url, resource):
         yield ratequeue.wrap(http, resource, client=client, provider=case.get("provider"), timeout=0), client
 
 
+def send_httpx(http, case, base_url, abandoned):
+    body = iter([content(case)]) if case.get("streamed") else content(case)
+    request = http.build_request(case["method"], base_url + case["path"], headers=case["headers"], content=body)
+    response = http.send(request, stream=True, follow_redirects=True)
+    abandoned.callback(response.close)
+    {"all": response.read, "close": response.close, "abandon": lambda: None}[case.get("read", "all")]()
+    return response
+
+
 @contextmanager
 def with_httpx(case, node_url, resource, upstream):
     """An integration yields a function that sends the case's request, and one that prepares it for an outage."""
     with wrapped(httpx.Client(), case, node_url, resource) as (http, client), http, ExitStack() as abandoned:
-
-        def send():
-            body = iter([content(case)]) if case.get("streamed") else content(case)
-            request = http.build_request(case["method"], upstream + case["path"], headers=case["headers"], content=body)
-            response = http.send(request, stream=True, follow_redirects=True)
-            abandoned.callback(response.close)
-            {"all": response.read, "close": response.close, "abandon": lambda: None}[case.get("read", "all")]()
-            return response.status_code
-
-        yield send, client.resources.get
+        yield lambda: send_httpx(http, case, upstream, abandoned).status_code, client.resources.get
 
 
 @contextmanager
@@ -104,10 +110,44 @@ def with_asyncio(case, node_url, resource, upstream):
             loop.call(close)
 
 
+@contextmanager
+def with_proxy(case, node_url, resource, upstream):
+    outage = case.get("outage", "deny")
+    flags = {
+        "url": node_url,
+        "listen": "127.0.0.1:0",
+        "upstream": upstream,
+        # The proxy reads the limits of a fixed resource at start-up, which prepares it for an outage.
+        "resource": resource.format(model="m") if "outage" in case else resource,
+        "provider": case.get("provider"),
+        "wait": "0s",
+        "on-unavailable": outage if isinstance(outage, str) else f"local={outage}",
+    }
+    with ExitStack() as stack:
+        output = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "output"
+        proxy = Process(["proxy", *(f"--{name}={value}" for name, value in flags.items() if value)], output)
+        stack.callback(proxy.kill)
+        eventually("the proxy listens", lambda: " and forwards to " in proxy.said())
+        url = re.findall(r"listens on (\S+)", proxy.said())[0]
+        http = stack.enter_context(httpx.Client(timeout=60, trust_env=False))
+
+        def send():
+            response = send_httpx(http, case, url, stack)
+            return PROXY_ERRORS[response.status_code] if "ratequeue-error" in response.headers else response.status_code
+
+        yield send, lambda name: None
+        proxy.stop()
+        for line in proxy.said().splitlines():
+            # The proxy logs "request failed" where a package raises an error.
+            if "WARN" in line and "request failed" not in line:
+                log.log.warning("%s", line)
+
+
 INTEGRATIONS = {
     "httpx": (with_httpx, ["blocking"]),
     "requests": (with_requests, ["requests", "blocking"]),
     "asyncio": (with_asyncio, []),
+    "proxy": (with_proxy, []),
 }
 """Each integration, with the keys of ``differs`` that apply to it."""
 
@@ -122,8 +162,16 @@ def result_of(send):
         raise
 
 
-@pytest.mark.parametrize("case", SUITE["cases"], ids=lambda case: case["name"])
-@pytest.mark.parametrize(("integration", "traits"), INTEGRATIONS.values(), ids=INTEGRATIONS)
+def parameters():
+    for name, (integration, traits) in INTEGRATIONS.items():
+        for case in SUITE["cases"]:
+            # The timeouts of the proxy cannot be shortened.
+            is_slow = name == "proxy" and ("outage" in case or case.get("read") == "abandon")
+            marks = [pytest.mark.slow] * is_slow
+            yield pytest.param(integration, traits, case, id=f"{name}-{case['name']}", marks=marks)
+
+
+@pytest.mark.parametrize(("integration", "traits", "case"), list(parameters()))
 def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
     case = {**SUITE["defaults"], **case}
     expect = next((case["differs"][each] for each in traits if each in case.get("differs", {})), case)["expect"]
@@ -143,7 +191,8 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
             node.kill()
         assert [result_of(send) for _ in range(case.get("times", 1))] == expect["results"]
         if "charged" in expect:
-            eventually("the leases are released", lambda: s.stats()["held"] == 0)
+            seconds = 10 + (PROXY_IDLE_MAX * 1.5 if integration is with_proxy and "read" in case else 0)
+            eventually("the leases are released", lambda: s.stats()["held"] == 0, seconds)
             assert s.charged() == expect["charged"]
 
     counts = s.account.counts()
