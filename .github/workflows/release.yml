@@ -20,6 +20,11 @@ jobs:
   nightly:
     uses: ./.github/workflows/nightly.yml
 
+  macos:
+    uses: ./.github/workflows/macos.yml
+    with:
+      profile: release
+
   build:
     strategy:
       matrix:
@@ -52,7 +57,7 @@ jobs:
           path: target/dist/out
 
   publish:
-    needs: [ci, nightly, build]
+    needs: [ci, nightly, macos, build]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -67,6 +72,7 @@ jobs:
           mkdir files wheels
           cp artifacts/arm64/* files/
           cp artifacts/amd64/* files/
+          cp artifacts/*-apple-darwin/* files/
           mv files/image-*.tar .
           cp files/*.whl wheels/
           cd files && rm SHA256SUMS && sha256sum -- * > ../sums && mv ../sums SHA256SUMS

@@ -25,8 +25,7 @@ HEAD = """\
 The program `ratequeue` is under the Apache License 2.0, whose text is in LICENSE. It also has in it what is listed here, under
 the licences that follow. "Apache-2.0" alone, or as one of several to choose from, means the text in LICENSE.
 """
-LIBRARIES = """\
-Rust standard library (MIT OR Apache-2.0)
+GLIBC_NOTICE = """\
 GNU C Library (LGPL-2.1-or-later), linked statically. Its sources are at https://www.gnu.org/software/libc/. To link the program
     with another version of it, run scripts/dist/build.sh in the sources of RateQueue, on a machine that has that version.
 """
@@ -86,14 +85,16 @@ def main() -> None:
     # By their words, so that a text is printed once however its lines are broken.
     users, printed = defaultdict(list), {}
     told = [(f"{crate['name']} {crate['version']}", text) for crate in crates for text in texts(crate)]
-    for user, text in [*told, *page.items(), ("GNU C Library", GLIBC.read_text())]:
+    glibc = [("GNU C Library", GLIBC.read_text())] if sys.argv[1].endswith("-gnu") else []
+    for user, text in [*told, *page.items(), *glibc]:
         words = " ".join(text.split())
         printed.setdefault(words, text)
         if user not in users[words]:
             users[words].append(user)
 
     print(HEAD)
-    print(LIBRARIES, end="")
+    print("Rust standard library (MIT OR Apache-2.0)")
+    print(GLIBC_NOTICE if glibc else "", end="")
     for crate in crates:
         print(f"{crate['name']} {crate['version']} ({crate['license']})")
     for name in page:

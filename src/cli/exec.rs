@@ -3,7 +3,7 @@
 //! If `acquire` is killed, nothing renews the lease, and the kernel must kill the command too. Only
 //! the child can request that parent-death signal, and doing so between fork and exec needs unsafe
 //! code. So `acquire` starts this binary as a helper, which requests the signal and then replaces
-//! itself with the command.
+//! itself with the command. Only Linux has that signal.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read};
@@ -11,7 +11,6 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::{CommandExt, parent_id};
 use std::path::Path;
 
-use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::process::Command;
 
 use crate::exit::{self, Exit, Failed};
@@ -54,8 +53,8 @@ pub fn run_if_helper() -> Result<(), Failed> {
         return Ok(());
     }
 
-    let error = match set_parent_process_death_signal(Some(Signal::KILL)) {
-        Err(error) => error.into(),
+    let error = match die_with_parent() {
+        Err(error) => error,
         // The parent may have died before the signal was requested.
         Ok(()) if *parent != *parent_id().to_string() => {
             return Err(Failed::new(Exit::LeaseLost, "`ratequeue acquire` has exited"));
@@ -66,6 +65,17 @@ pub fn run_if_helper() -> Result<(), Failed> {
     let pipe = std::fs::OpenOptions::new().append(true).open(pipe);
     let _ = pipe.and_then(|mut pipe| io::Write::write_all(&mut pipe, b"!"));
     Err(cannot_run(&program.to_string_lossy(), &error))
+}
+
+#[cfg(target_os = "linux")]
+fn die_with_parent() -> io::Result<()> {
+    use rustix::process::{Signal, set_parent_process_death_signal};
+    Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn die_with_parent() -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
 }
 
 /// Returns the error for a command that could not be started, with a shell's exit code.

@@ -18,6 +18,8 @@ const FILES: u64 = 80;
 const LINKS_PER_NODE: u64 = 10;
 /// Incoming peer connections that have not identified themselves yet.
 const LINKS_UNKNOWN: u64 = 64;
+/// macOS reports an unlimited hard limit, but may reject a soft limit above its `OPEN_MAX`.
+const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// The open file limit is too low for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -72,9 +74,12 @@ impl Descriptors {
 /// Raises the soft limit to the hard limit and returns the limit in effect.
 fn raise() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    let mut raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    if cfg!(target_os = "macos") && limit.maximum.is_none() {
+        raised.current = limit.current.map(|current| current.max(MACOS_OPEN_MAX));
+    }
     match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
+        Ok(()) => raised.current,
         Err(error) => {
             tracing::warn!(%error, limit = limit.current, "cannot raise the open file limit");
             limit.current
