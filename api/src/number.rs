@@ -9,7 +9,7 @@ use serde::de::{Deserializer, Error, Visitor};
 pub(crate) fn bounded<'de, D: Deserializer<'de>, const MIN: u64, const MAX: u64>(
     d: D,
 ) -> Result<u64, D::Error> {
-    d.deserialize_any(Bounded::<MIN, MAX>)
+    d.deserialize_u64(Bounded::<MIN, MAX>)
 }
 
 /// Reads an integer from `MIN` to `MAX` into a field that may be absent but not `null`.

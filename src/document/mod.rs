@@ -6,7 +6,9 @@
 
 mod format;
 mod locate;
+mod memory;
 pub mod relaxed;
+mod thousands;
 mod tree;
 
 use std::fmt;
@@ -16,6 +18,7 @@ use serde_json::Value;
 
 pub use self::format::Format;
 use self::relaxed::{Mismatch, Rules};
+pub use self::thousands::dotted_thousands;
 pub use self::tree::from_json;
 
 /// Maximum length of a message in characters. Messages quote keys and values of any length.
@@ -88,15 +91,23 @@ pub struct Document<'a> {
 }
 
 impl<'a> Document<'a> {
-    /// Parses a text. Only YAML can hold several documents, or none.
+    /// Parses a text. Only YAML can hold several documents, or none. Top-level keys that start with
+    /// `x-` are dropped, which gives YAML anchors a place.
     pub fn parse_all(text: &'a str, format: Format) -> Result<Vec<Self>, InvalidDocument> {
-        let roots = match format {
+        if format == Format::Toml {
+            tree::check_first_toml_line(text)?;
+        }
+        memory::check(text, format)?;
+        let mut roots = match format {
             Format::Toml => vec![tree::from_toml(text)?],
             Format::Json => vec![from_json(text)?],
             Format::Yaml => tree::from_yaml(text)?,
         };
         if roots.iter().any(|root| !root.is_object() && !root.is_array()) {
             return Err(InvalidDocument::new(None, "expected keys with values, but found none"));
+        }
+        for root in roots.iter_mut().filter_map(Value::as_object_mut) {
+            root.retain(|key, _| !key.starts_with("x-"));
         }
         let documents = roots.into_iter().enumerate();
         Ok(documents.map(|(index, root)| Self { root, format, text, index }).collect())
@@ -119,11 +130,14 @@ impl<'a> Document<'a> {
         value: &Value,
         path: &[&str],
     ) -> Result<T, InvalidDocument> {
-        relaxed::convert(value, Rules::FILE).map_err(|mismatch: Mismatch| {
-            let inner = mismatch.path.iter().map(String::as_str);
-            let path: Vec<&str> = path.iter().copied().chain(inner).collect();
-            self.error_at(&path, mismatch.message)
-        })
+        relaxed::convert(value, Rules::FILE).map_err(|mismatch| self.locate(path, mismatch))
+    }
+
+    /// Builds the error for a mismatch within the value at `path`.
+    pub fn locate(&self, path: &[&str], mismatch: Mismatch) -> InvalidDocument {
+        let inner = mismatch.path.iter().map(String::as_str);
+        let path: Vec<&str> = path.iter().copied().chain(inner).collect();
+        self.error_at(&path, mismatch.message)
     }
 
     /// Builds an error about the value at `path`, which consists of keys and list indexes.

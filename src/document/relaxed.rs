@@ -3,12 +3,12 @@
 //! - A number with an integer value, such as `2000.0`, is an integer.
 //! - `null` in a field of a struct means the default. In a map it remains an error.
 //! - In a file, a field that ends in `_ms` takes a duration such as `"1m"`, and may then omit the
-//!   suffix.
+//!   suffix. Any other integer takes an amount such as `"90k"`.
 
 use std::borrow::Cow;
 use std::fmt;
 
-use ratequeue_input::duration;
+use ratequeue_input::{duration, number};
 use ratequeue_limiter::caps::DURATION_MS_MAX;
 use serde::de::value::StrDeserializer;
 use serde::de::{
@@ -24,16 +24,17 @@ const EXACT_FLOAT_MAX: f64 = 1e15;
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
     null_is_default: bool,
-    durations: bool,
+    /// Durations and amounts may be text.
+    text: bool,
 }
 
 impl Rules {
-    pub const FILE: Self = Self { null_is_default: true, durations: true };
-    pub const BODY: Self = Self { null_is_default: true, durations: false };
+    pub const FILE: Self = Self { null_is_default: true, text: true };
+    pub const BODY: Self = Self { null_is_default: true, text: false };
     /// In a merge patch, `null` differs from an absent field.
-    pub const PATCH: Self = Self { null_is_default: false, durations: false };
+    pub const PATCH: Self = Self { null_is_default: false, text: false };
     /// A merge patch on the command line.
-    pub const SETTINGS: Self = Self { null_is_default: false, durations: true };
+    pub const SETTINGS: Self = Self { null_is_default: false, text: true };
 }
 
 /// A value that does not fit its type.
@@ -71,15 +72,24 @@ impl Error for Mismatch {
 
 /// Converts a tree.
 pub fn convert<T: DeserializeOwned>(value: &Value, rules: Rules) -> Result<T, Mismatch> {
-    T::deserialize(Relaxed { value, rules, is_duration: false })
+    T::deserialize(Relaxed { value, rules, unit: Unit::Count })
 }
 
 #[derive(Clone, Copy)]
 struct Relaxed<'de> {
     value: &'de Value,
     rules: Rules,
-    /// A string is parsed as a duration.
-    is_duration: bool,
+    unit: Unit,
+}
+
+/// The meaning of text in place of an integer, which depends on its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unit {
+    Count,
+    /// A key such as `window`.
+    Duration,
+    /// A key such as `window_ms`, which also takes a number without a unit.
+    Milliseconds,
 }
 
 impl<'de> Relaxed<'de> {
@@ -104,13 +114,22 @@ impl<'de> Deserializer<'de> for Relaxed<'de> {
                 (None, Some(n)) => visitor.visit_i64(n),
                 (None, None) => visitor.visit_f64(number.as_f64().unwrap_or(f64::NAN)),
             },
-            Value::String(text) if self.is_duration => {
-                let ms = duration::parse_ms(text, DURATION_MS_MAX);
+            Value::String(text) if self.unit != Unit::Count => {
+                let plain = number::parse(text).ok().filter(|_| self.unit == Unit::Milliseconds);
+                let ms = plain.map_or_else(|| duration::parse_ms(text, DURATION_MS_MAX), Ok);
                 visitor.visit_u64(ms.map_err(|why| Mismatch::custom(format!("{text:?}: {why}")))?)
             }
             Value::String(text) => visitor.visit_borrowed_str(text),
             Value::Array(items) => visitor.visit_seq(Items(items.iter().enumerate(), self.rules)),
             Value::Object(map) => visitor.visit_map(self.entries(map, &[])),
+        }
+    }
+
+    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mismatch> {
+        let text = self.value.as_str().filter(|_| self.rules.text && self.unit == Unit::Count);
+        match text.map(number::amount) {
+            Some(Ok(amount)) => visitor.visit_u64(amount),
+            Some(Err(_)) | None => self.deserialize_any(visitor),
         }
     }
 
@@ -155,7 +174,7 @@ impl<'de> Deserializer<'de> for Relaxed<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct
+        bool i8 i16 i32 i64 u8 u16 u32 f32 f64 char str string bytes byte_buf unit unit_struct
         seq tuple tuple_struct map identifier ignored_any
     }
 }
@@ -176,7 +195,7 @@ impl<'de> SeqAccess<'de> for Items<'de> {
         seed: S,
     ) -> Result<Option<S::Value>, Mismatch> {
         let Some((index, value)) = self.0.next() else { return Ok(None) };
-        let item = Relaxed { value, rules: self.1, is_duration: false };
+        let item = Relaxed { value, rules: self.1, unit: Unit::Count };
         seed.deserialize(item).map(Some).map_err(|error| error.under(index))
     }
 }
@@ -192,7 +211,7 @@ struct Entries<'de> {
 impl<'de> Entries<'de> {
     /// Returns the field that a key sets: `window = "1m"` sets `window_ms`.
     fn field(&self, key: &'de str, value: &Value) -> Result<Cow<'de, str>, Mismatch> {
-        if !self.rules.durations || self.fields.contains(&key) {
+        if !self.rules.text || self.fields.contains(&key) {
             return Ok(key.into());
         }
         let field = format!("{key}_ms");
@@ -221,8 +240,13 @@ impl<'de> MapAccess<'de> for Entries<'de> {
             return Ok(None);
         };
         let field = self.field(key, value).map_err(|error| error.under(key))?;
-        let is_duration = rules.durations && field.ends_with("_ms") && fields.contains(&&*field);
-        self.current = Some((key, Relaxed { value, rules, is_duration }));
+        let is_duration = rules.text && field.ends_with("_ms") && fields.contains(&&*field);
+        let unit = match (is_duration, field == key.as_str()) {
+            (false, _) => Unit::Count,
+            (true, false) => Unit::Duration,
+            (true, true) => Unit::Milliseconds,
+        };
+        self.current = Some((key, Relaxed { value, rules, unit }));
         let read = seed.deserialize(StrDeserializer::<Mismatch>::new(&field));
         read.map(Some).map_err(|error| error.under(key))
     }

@@ -39,6 +39,8 @@ fn all_formats_accept_the_same_notations() {
     for (format, text) in [
         (Toml, "[limits.no]\r\nkind = 'rate'\r\nquota = 2000.0\r\nwindow_ms = '1m30s'"),
         (Yaml, "queue:\nlimits:\n  no:\n    <<: {kind: rate}\n    quota: 2_000\n    window: 1.5m"),
+        (Yaml, "x-a: &a rate\nlimits:\n  no:\n    kind: *a\n    quota: 2k\n    window_ms: 90,000"),
+        (Toml, "x-note = 1\n[limits.no]\nkind = 'rate'\nquota = '2,000'\nwindow_ms = '90000'"),
         (Json, r#"{"limits":{"no":{"kind":"rate","quota":2e3,"window":"90 s"}},"lease":null}"#),
     ] {
         let config: ResourceConfig = Document::parse(text, format).unwrap();
@@ -53,6 +55,9 @@ fn an_error_names_its_line_and_cause() {
         (Toml, "\n[limits.a]\nkind = 'rate'", ["line 2", "limits.a", "missing field `quota`"]),
         (Toml, "[limits.a]\nquota = 1\nquota = 2", ["line 3", "TOML", "quota is given twice"]),
         (Toml, "[limits.a]\nwindow = 60", ["line 2", "with a unit", "window_ms"]),
+        (Toml, "[limits.a]\nwindow = '60'", ["line 2", "window", "\"60\""]),
+        (Toml, "[limits.a]\nwindow_ms = '1M'", ["line 2", "window_ms", "\"1M\""]),
+        (Toml, "[limits.a]\nx-note = 1", ["line 2", "x-note", "unknown field"]),
         (Toml, "[limits.a]\nwindow_ms = '1y'", ["line 2", "window_ms", "at most 31d"]),
         (Toml, "[limits.a]\nwindow = '1s'\nwindow_ms = 5", ["line 1", "duplicate", "window_ms"]),
         (Toml, "[limits.a]\nburst = nan", ["line 2", "NaN", "finite"]),
@@ -64,7 +69,7 @@ fn an_error_names_its_line_and_cause() {
         (Toml, "[limits.a]\nquota\u{a0}= 1", ["line 2", "TOML", "no-break"]),
         (Json, "{\n// note\n}", ["line 2", "JSON", "Comments"]),
         (Json, "{\"limits\":\n{\"a\":null}}", ["line 2", "limits.a", "null"]),
-        (Yaml, "limits:\n  a:\n    quota: 90,000\n", ["line 3", "a.quota", "whole number"]),
+        (Yaml, "limits:\n  a:\n    quota: 90,00\n", ["line 3", "a.quota", "whole number"]),
         (Yaml, "limits:\n  a: {}\n  a: {}\n", ["line 3", "duplicate", "`a`"]),
         (Yaml, "lanes:\n  *: {weight: 2}\n", ["line 2", "alias", "Quote"]),
         (Yaml, "\nlimits: !include a.yaml\n", ["line 2", "YAML", "tag"]),

@@ -18,6 +18,8 @@ const VALUES_MAX: usize = 4_000_000;
 const ALIAS_EVENTS_MAX: usize = 1_000_000;
 /// Maximum number of anchors, aliases, merge keys and documents in a YAML file, each.
 const YAML_ITEMS_MAX: usize = 200_000;
+/// Maximum size of the start of a TOML file that is checked on its own.
+const FIRST_LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// Parses JSON.
 pub fn from_json(text: &str) -> Result<Value, InvalidDocument> {
@@ -30,6 +32,22 @@ pub fn from_json(text: &str) -> Result<Value, InvalidDocument> {
             format!("invalid JSON at column {column}: {cause}"),
         )
     })
+}
+
+/// Rejects a file of another kind, such as CSV, before the parser spends memory on all of it. A
+/// first line without a value cannot continue on the next, so it must be valid on its own.
+pub(super) fn check_first_toml_line(text: &str) -> Result<(), InvalidDocument> {
+    let mut end = 0;
+    let first = text.split_inclusive('\n').find(|line| {
+        end += line.len();
+        !line.trim().is_empty() && !line.trim_start().starts_with('#')
+    });
+    match (first, text.get(..end)) {
+        (Some(line), Some(start)) if !line.contains('=') && end <= FIRST_LINE_BYTES_MAX => {
+            from_toml(start).map(drop)
+        }
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn from_toml(text: &str) -> Result<Value, InvalidDocument> {

@@ -6,6 +6,7 @@ use std::process::Output;
 
 use serde_json::{Value, json};
 
+use super::sharing::cli;
 use super::{against, ended, fed, node, said, text};
 use crate::harness::{Client, Node, Start, Tree, concurrency, run};
 
@@ -298,5 +299,95 @@ async fn control_and_bidirectional_characters_are_escaped() {
         let printed = text(&output.stdout) + &text(&output.stderr);
         assert!(printed.contains("202e") && printed.contains("\\nb: unchanged"), "{printed}");
         assert!(!printed.contains(['\x1b', '\u{202e}']), "{printed:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_file_takes_the_flags_of_create_as_keys() {
+    let node = Node::start().await;
+    for (name, flags, keys) in [
+        ("a", "--preset openai --rpm 500 --tpm 90k", "preset: openai, rpm: 500, tpm: 90000"),
+        ("b", "--preset anthropic --max-wait 5s", "preset: anthropic, queue: {max_wait: 5s}"),
+        ("c", "--rate 5/s --load-rate 1.5M/1m", "rate: 5/s, load_rate: 1500k/1m"),
+        (
+            "d",
+            "--calendar 9/day --calendar 2k/month --time-zone Asia/Tokyo --adaptive",
+            "calendar: [9/day, 2000/month], time_zone: Asia/Tokyo, adaptive: true",
+        ),
+        (
+            "e",
+            "--preset groq --tpm 2M --concurrency 8 --lane x,max.tpm=45k",
+            "preset: groq, tpm: 2M, lanes: {x: {max: {tpm: '45,000'}}},
+              limits: {concurrency: {kind: concurrency, quota: 8}}",
+        ),
+    ] {
+        cli(&node.client, &format!("resource create {name} {flags}")).await;
+        let file = format!("x-base: &base {{{keys}}}\nresources: {{{name}: *base}}");
+        let applied = fed(&node.client, &["resource", "apply", "-"], &file).await;
+        assert_eq!(ended(&applied, 0), format!("{name}: unchanged\n"));
+    }
+    let lease = node.client.granted("c", json!({"load": 7})).await;
+    assert_eq!(lease.body["charged"], json!({"rate": 1, "load_rate": 7}));
+    assert!(cli(&node.client, "resource set c rate.quota=9k").await.contains("5 -> 9000"));
+
+    cli(&node.client, "resource set a feedback.adaptive=false").await;
+    for off in ["adaptive: false", "feedback: {adaptive: false}"] {
+        let file = format!("resources: {{a: {{preset: openai, rpm: 500, tpm: 90k, {off}}}}}");
+        let applied = fed(&node.client, &["resource", "apply", "-"], &file).await;
+        assert_eq!(ended(&applied, 0), "a: unchanged\n");
+    }
+
+    let template = "templates: {t: {match: 'o/*', preset: openai}}";
+    ended(&fed(&node.client, &["resource", "apply", "-"], template).await, 0);
+    assert_eq!(node.client.get("/v1/templates/t").await.body["feedback"]["adaptive"], true);
+
+    for (keys, words) in [
+        ("preset: opnai", &["line 2", "unknown preset", "openai"][..]),
+        ("tpm: 90k", &["tpm needs a preset"]),
+        ("preset: openai, itpm: 5", &["does not take", "itpm"]),
+        ("preset: openai, tpm: 2m", &["resources.z.tpm", "90k"]),
+        ("preset: openai, tpm: 90,000", &["unknown field `000`"]),
+        ("preset: openai, adaptive: false", &["must be adaptive"]),
+        ("preset: openai, tmp: 5", &["unknown field `tmp`"]),
+        ("preset: openai, limits: {tpm: {quota: 5}}", &["missing field `kind`"]),
+    ] {
+        let file = format!("resources:\n  z: {{{keys}}}");
+        said(&fed(&node.client, &["resource", "apply", "-"], &file).await, 2, words);
+    }
+}
+
+#[tokio::test]
+async fn a_dot_between_thousands_keeps_its_value_and_gets_a_warning() {
+    let (node, tree) = (Node::start().await, Tree::new());
+    let warning = "resources.a.limits.tpm.quota: 900.000 means 900. Write 900 or 900000";
+    ended(&apply(&node.client, &tree.file("a.toml", TOML), &[]).await, 0);
+    for (name, file) in [("a.toml", TOML), ("a.yaml", YAML), ("a.json", JSON)] {
+        for (quota, flags) in [("900.000", &[][..]), ("900.000", &["--dry-run"]), ("900.0", &[])] {
+            let path = tree.file(name, &file.replace("900", quota));
+            let output = apply(&node.client, &path, flags).await;
+            assert_eq!(ended(&output, 0), "a: unchanged\n");
+            assert_eq!(text(&output.stderr).contains(warning), quota == "900.000", "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_needs_too_much_memory_is_an_error_and_not_an_abort() {
+    let (node, tree) = (Node::start().await, Tree::new());
+    let numbered = |n, line: fn(usize) -> String| (0..n).map(line).collect::<String>();
+    let resources =
+        |n| numbered(n, |n| format!("[resources.r{n}.limits.s]\nkind='concurrency'\nquota=1\n"));
+    for (name, content, code, words) in [
+        ("export.txt", "1,2,3,4,5,6,7,8\n".repeat(1_048_000), 2, "line 1: invalid TOML"),
+        ("many.toml", resources(250_000), 2, "MiB of memory"),
+        ("dots.toml", numbered(200_000, |n| format!("a{n}.b.c.d.e.f.g.h=1\n")), 2, "MiB of memory"),
+        ("maps.yaml", "- a: 1\n".repeat(2_000_000), 2, "MiB of memory"),
+        ("maps.json", format!("[{}1]", r#"{"a":1},"#.repeat(1_900_000)), 2, "MiB of memory"),
+        ("few.toml", resources(100), 0, ""),
+    ] {
+        let mut shell = tokio::process::Command::new("sh");
+        shell.args(["-c", r#"ulimit -c 0 && ulimit -v 1000000 && exec "$@""#, "sh"]);
+        shell.args([env!("CARGO_BIN_EXE_ratequeue"), "resource", "apply", "--url", &node.url()]);
+        said(&shell.arg(tree.file(name, &content)).output().await.unwrap(), code, &[words]);
     }
 }

@@ -29,8 +29,8 @@ const LOOKUPS_PER_PAGE: usize = 200;
 ///
 /// Files are TOML, JSON or YAML, with a `[resources.NAME.limits.LIMIT]` table for each limit.
 /// A `[templates.NAME]` table has the same fields and `match`. Durations may have a unit, as in
-/// `window = "1m"`. The `--json` output of `get` and `list` is accepted too. If one definition
-/// fails, the others are still applied.
+/// `window = "1m"`. The flags of `create` work as keys, as in `preset = "openai"`. The `--json`
+/// output of `get` and `list` is accepted too. If one definition fails, the others are still applied.
 #[derive(Debug, Args)]
 pub struct Apply {
     /// Files, directories of .toml, .json and .yaml files, or - for standard input

@@ -16,6 +16,7 @@ Examples:
   ratequeue resource create openai/o3 --preset openai
   ratequeue resource create claude --preset anthropic --rpm 500 --itpm 60000 --otpm 30000
   ratequeue resource create partner-api --rate 100/1m --concurrency 8
+  ratequeue resource create embeddings --load-rate 2M/1m
   ratequeue resource create search --calendar 1000/day --time-zone Europe/Berlin
   ratequeue resource create shared --rate 100/1m --lane interactive,weight=4,reserve.rate=20";
 

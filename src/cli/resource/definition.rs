@@ -1,6 +1,7 @@
-//! The flags that define a resource or a template in `create`.
+//! The flags that define a resource or a template in `create`, and their equivalents in a file.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
@@ -20,7 +21,7 @@ use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
 
 /// Limits and settings.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(group(ArgGroup::new("limits").required(true).multiple(true)))]
 pub struct Definition {
     /// Provider preset; without a quota such as --rpm, it learns them from the provider
@@ -44,9 +45,13 @@ pub struct Definition {
     /// Tokens per day
     #[arg(long, requires = "preset", value_parser = quota, value_name = "N")]
     tpd: Option<u64>,
-    /// Maximum requests in any window, such as 100/1m; adds a limit named `rate`
+    /// Maximum requests in any window, such as 100/1m, whatever their load; adds a limit named
+    /// `rate`
     #[arg(long, group = "limits", value_parser = parse_rate, value_name = "N/TIME")]
     rate: Option<LimitConfig>,
+    /// Maximum total load in any window, such as 90k/1m; adds a limit named `load_rate`
+    #[arg(long, group = "limits", value_parser = parse_load_rate, value_name = "N/TIME")]
+    load_rate: Option<LimitConfig>,
     /// Maximum requests per calendar period, such as 1000/day; adds a limit named `per_day`
     /// (repeatable)
     #[arg(long, group = "limits", value_parser = parse_calendar, value_name = "N/PERIOD")]
@@ -104,11 +109,11 @@ fn preset_names() -> PossibleValuesParser {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("expected an integer in 1..={LOAD_MAX}, such as 90000 or 90,000")]
+#[error("expected an integer in 1..={LOAD_MAX}, such as 90000, 90,000 or 90k")]
 struct InvalidQuota;
 
 fn quota(text: &str) -> Result<u64, InvalidQuota> {
-    number::parse(text).ok().filter(|quota| (1..=LOAD_MAX).contains(quota)).ok_or(InvalidQuota)
+    number::amount(text).ok().filter(|quota| (1..=LOAD_MAX).contains(quota)).ok_or(InvalidQuota)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -124,6 +129,13 @@ fn parse_rate(text: &str) -> Result<LimitConfig, InvalidRate> {
     let mut limit = LimitConfig::new(Kind::Rate, quota.ok_or(InvalidRate)?);
     limit.window_ms = Some(duration::ms(window.ok_or(InvalidRate)?));
     limit.cost = Some("one".to_owned());
+    Ok(limit)
+}
+
+fn parse_load_rate(text: &str) -> Result<LimitConfig, &'static str> {
+    let mut limit = parse_rate(text)
+        .map_err(|_| "expected a load and a window of 1ms to 31d, such as 90k/1m or 500/s")?;
+    limit.cost = Some("load".to_owned());
     Ok(limit)
 }
 
@@ -160,7 +172,7 @@ fn parse_lane(text: &str) -> Result<(String, LaneConfig), InvalidLane> {
     let mut fields = Map::new();
     for setting in settings.split(',') {
         let (key, value) = setting.split_once('=').ok_or(InvalidLane::Syntax)?;
-        let value = number::parse(value).map_err(|_| InvalidLane::Syntax)?;
+        let value = number::amount(value).map_err(|_| InvalidLane::Syntax)?;
         let path: Vec<String> = key.trim().splitn(2, '.').map(str::to_owned).collect();
         insert(&mut fields, &path, &value.into())
             .ok_or_else(|| InvalidLane::Twice(key.to_owned()))?;
@@ -182,6 +194,29 @@ fn add_all<T: Clone>(
 }
 
 impl Definition {
+    /// Sets the flag that a key of a file stands for. Returns false if there is none, as for the
+    /// flags that are fields of a definition anyway.
+    pub(super) fn set(&mut self, key: &str, text: &str) -> Result<bool, Box<dyn Error>> {
+        match key {
+            "preset" => self.preset = Some(text.to_owned()),
+            "rpm" => self.rpm = Some(quota(text)?),
+            "tpm" => self.tpm = Some(quota(text)?),
+            "itpm" => self.itpm = Some(quota(text)?),
+            "otpm" => self.otpm = Some(quota(text)?),
+            "rpd" => self.rpd = Some(quota(text)?),
+            "tpd" => self.tpd = Some(quota(text)?),
+            "rate" => self.rate = Some(parse_rate(text)?),
+            "load_rate" => self.load_rate = Some(parse_load_rate(text)?),
+            "calendar" => self.calendar.push(parse_calendar(text)?),
+            "time_zone" => self.time_zone = Some(text.to_owned()),
+            "concurrency" => self.concurrency = Some(quota(text)?),
+            "adaptive" => self.adaptive = text.parse()?,
+            "max_wait" => self.max_wait = Some(duration::parse(text)?),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
     pub fn config(&self) -> Result<ResourceConfig, Failed> {
         let Self { rpm, tpm, itpm, otpm, rpd, tpd, .. } = *self;
         let quotas = [
@@ -194,12 +229,18 @@ impl Definition {
         ];
         let quotas: BTreeMap<_, _> =
             quotas.into_iter().filter_map(|(name, n)| Some((name, n?))).collect();
+        if let (None, Some(quota)) = (&self.preset, quotas.keys().next()) {
+            return Err(Failed::new(Exit::Usage, format!("{quota} needs a preset")));
+        }
         let preset = self.preset.as_ref().map(|preset| presets::build(preset, &quotas));
         let preset = preset.transpose().map_err(|why| Failed::new(Exit::Usage, why.to_string()))?;
 
         let mut config = preset.unwrap_or_default();
         let concurrency = self.concurrency.map(|n| LimitConfig::new(Kind::Concurrency, n));
-        for (name, limit) in [("rate", self.rate.clone()), ("concurrency", concurrency)] {
+        let (rate, load_rate) = (self.rate.clone(), self.load_rate.clone());
+        for (name, limit) in
+            [("rate", rate), ("load_rate", load_rate), ("concurrency", concurrency)]
+        {
             config.limits.extend(limit.map(|limit| (name.to_owned(), limit)));
         }
         add_all(&mut config.limits, &self.calendar, "limit")?;

@@ -12,8 +12,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
+use super::shorthand;
 use crate::cli::output::{printable, warn};
-use crate::document::{Document, Format, InvalidDocument};
+use crate::document::{Document, Format, InvalidDocument, dotted_thousands};
 use crate::exit::{Exit, Failed};
 use crate::http::validate::READ_ONLY;
 
@@ -27,6 +28,7 @@ pub struct Definitions {
     pub templates: BTreeMap<String, TemplateConfig>,
     /// Number of listed instances of templates, which are not applied.
     instances: usize,
+    warnings: Vec<InvalidDocument>,
 }
 
 /// The top level of a file. Its values are converted one by one.
@@ -47,6 +49,7 @@ pub fn read(paths: &[PathBuf]) -> Result<Definitions, Failed> {
             if found.resources.is_empty() && found.templates.is_empty() && found.instances == 0 {
                 warn(&cannot(&file, "defines no resources").text);
             }
+            found.warnings.iter().for_each(|warning| warn(&cannot(&file, warning).text));
             merge(&mut all.resources, found.resources, &file)?;
             merge(&mut all.templates, found.templates, &file)?;
             all.instances += found.instances;
@@ -189,8 +192,8 @@ fn load(path: &Path) -> Result<(String, Format), ReadError> {
 }
 
 fn parse(text: &str, format: Format) -> Result<Definitions, InvalidDocument> {
-    let mut found = Definitions::default();
     let documents = Document::parse_all(text, format)?;
+    let mut found = Definitions { warnings: dotted_thousands(&documents), ..Default::default() };
     if documents.is_empty() {
         return Err(InvalidDocument::new(None, "the file has no resources"));
     }
@@ -253,7 +256,8 @@ fn add<T: serde::de::DeserializeOwned>(
     value: &Value,
     path: &[&str],
 ) -> Result<(), InvalidDocument> {
-    let Object(definition) = document.convert(value, path).map_err(|error| {
+    let expanded = shorthand::expand(value).map_err(|error| document.locate(path, error))?;
+    let Object(definition) = document.convert(&expanded, path).map_err(|error| {
         let rest = rest_of_name(value).filter(|_| document.format == Format::Toml);
         rest.map_or(error, |rest| {
             let section = path.first().copied().unwrap_or("resources");
@@ -271,7 +275,7 @@ fn add<T: serde::de::DeserializeOwned>(
 /// `[resources.gpt-4.1.limits.tpm]` as a table `1` in the resource `gpt-4`.
 fn rest_of_name(table: &Value) -> Option<String> {
     let mut entries = table.as_object()?.iter().filter(|(key, _)| *key != "limits");
-    entries.find_map(|(key, inner)| match inner.get("limits") {
+    entries.find_map(|(key, inner)| match inner.get("limits").or(inner.get("preset")) {
         Some(_) => Some(key.clone()),
         None => rest_of_name(inner).map(|rest| format!("{key}.{rest}")),
     })

@@ -15,6 +15,7 @@ mod pause;
 mod presets;
 mod set;
 pub mod settings;
+mod shorthand;
 pub mod view;
 
 use clap::Subcommand;

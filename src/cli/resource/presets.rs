@@ -57,12 +57,16 @@ pub static PRESETS: LazyLock<BTreeMap<String, Preset>> =
 
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidPreset {
-    #[error("unknown preset {0:?}")]
+    #[error("unknown preset {0:?}: expected one of {names}", names = names())]
     Unknown(String),
     #[error("the {preset} preset does not take --{limit}: it takes {flags}")]
     Limit { preset: String, limit: String, flags: String },
     #[error(transparent)]
     Quota(#[from] serde_json::Error),
+}
+
+fn names() -> String {
+    PRESETS.keys().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// Builds a resource from a preset and quotas by limit name. Without any, every limit is open.

@@ -1,0 +1,73 @@
+//! Expands the keys of a resource file that stand for flags of `create`.
+//!
+//! `{preset: openai, tpm: 90k, queue: {max_waiting: 10}}` is the definition that `--preset openai
+//! --tpm 90k` builds, with the remaining fields laid over it. Each of those replaces one limit or one
+//! setting as a whole, so a preset's burst never outlives its quota.
+
+use std::borrow::Cow;
+
+use ratequeue_api::ResourceConfig;
+use serde::de::Error;
+use serde_json::{Map, Value, json};
+
+use super::definition::Definition;
+use super::presets::{self, Older};
+use crate::document::relaxed::Mismatch;
+
+/// Returns a definition that has only the fields of the API.
+pub fn expand(value: &Value) -> Result<Cow<'_, Value>, Mismatch> {
+    let (mut flags, mut fields) = (Definition::default(), Vec::new());
+    let entries = value.as_object().into_iter().flatten();
+    for (key, value) in entries.clone() {
+        let mismatch = |message| Mismatch { path: vec![key.clone()], message };
+        if !set(&mut flags, key, value).map_err(mismatch)? {
+            fields.push((key, value));
+        }
+    }
+    if fields.len() == entries.count() {
+        return Ok(Cow::Borrowed(value));
+    }
+
+    let config = build(&flags, value).map_err(Mismatch::custom)?;
+    let mut expanded: Map<String, Value> =
+        serde_json::from_value(json!(config)).map_err(Mismatch::custom)?;
+    for (key, value) in fields {
+        match (expanded.entry(key).or_insert(Value::Null), value) {
+            (Value::Object(section), Value::Object(own)) => overlay(section, own),
+            // An unknown key stays, so that the `000` of `{tpm: 90,000}` in YAML is rejected.
+            (_, Value::Null) => {}
+            (place, _) => place.clone_from(value),
+        }
+    }
+    Ok(Cow::Owned(expanded.into()))
+}
+
+/// Builds the definition of the flags. A preset's large bursts are safe only under a pace, so it
+/// gets its small ones if the file turns the pace off.
+fn build(flags: &Definition, value: &Value) -> Result<ResourceConfig, String> {
+    let config = flags.config().map_err(|why| why.text)?;
+    let is_off = |pointer| value.pointer(pointer) == Some(&Value::Bool(false));
+    match presets::older(&config).filter(|_| is_off("/adaptive") || is_off("/feedback/adaptive")) {
+        None => Ok(config),
+        Some(Older::Definition(plain)) => Ok(*plain),
+        Some(Older::NeedsUpgrade) => Err("a preset without quotas must be adaptive".to_owned()),
+    }
+}
+
+/// Returns true if the key stands for a flag. Only `calendar` may have a list of values.
+fn set(flags: &mut Definition, key: &str, value: &Value) -> Result<bool, String> {
+    match value {
+        Value::String(text) => flags.set(key, text).map_err(|why| why.to_string()),
+        Value::Number(_) | Value::Bool(_) => set(flags, key, &value.to_string().into()),
+        Value::Array(items) if key == "calendar" => {
+            items.iter().try_fold(true, |all, item| Ok(all && set(flags, key, item)?))
+        }
+        Value::Null | Value::Array(_) | Value::Object(_) => Ok(false),
+    }
+}
+
+fn overlay(section: &mut Map<String, Value>, own: &Map<String, Value>) {
+    // `max_wait` sets `max_wait_ms`.
+    section.retain(|field, _| !field.strip_suffix("_ms").is_some_and(|key| own.contains_key(key)));
+    section.extend(own.clone());
+}
