@@ -29,6 +29,7 @@ pub mod key;
 pub mod lane;
 pub mod lease;
 mod lenient;
+pub mod name;
 mod number;
 pub mod object;
 pub mod path;

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
+use ratequeue_api::name;
 use ratequeue_input::duration::{InvalidDuration, parse_ms};
 
 use crate::origin;
 use crate::provider::Provider;
-use crate::resources::{MODEL, is_valid_lane, is_valid_name};
+use crate::resources::MODEL;
 
 const DURATION_MS_MAX: u64 = 31 * 24 * 3_600_000;
 
@@ -77,15 +78,15 @@ pub(crate) enum OnUnavailable {
 }
 
 fn template(text: &str) -> Result<String, &'static str> {
-    is_valid_name(&text.replace(MODEL, "model"))
+    name::is_resource(&text.replace(MODEL, "model"))
         .then(|| text.to_owned())
         .ok_or("expected 1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], and optionally {model}")
 }
 
 fn lane(text: &str) -> Result<String, &'static str> {
-    is_valid_lane(text)
-        .then(|| text.to_owned())
-        .ok_or("expected 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]")
+    Some(name::part(text))
+        .filter(|lane| name::is_lane(lane))
+        .ok_or("expected text of 1 to 128 characters when percent-encoded")
 }
 
 fn on_unavailable(text: &str) -> Result<OnUnavailable, &'static str> {

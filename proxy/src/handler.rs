@@ -8,6 +8,7 @@ use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
+use ratequeue_api::name;
 use reqwest::Url;
 
 use crate::admission::admit;
@@ -20,7 +21,7 @@ use crate::provider::attempt::Attempt;
 use crate::provider::request::{self, Endpoint, decoded_path};
 use crate::provider::{Provider, bedrock, header};
 use crate::rejection::Rejection;
-use crate::resources::{MODEL, Place, is_valid_lane, is_valid_name};
+use crate::resources::{MODEL, Place};
 use crate::state::Proxy;
 
 /// Paths below this are served by the proxy itself.
@@ -149,7 +150,7 @@ fn resource_name(
         return Ok(Some(template.clone()));
     }
     match request.model.as_ref().map(|model| template.replace(MODEL, model)) {
-        Some(name) if is_valid_name(&name) => return Ok(Some(name)),
+        Some(name) if name::is_resource(&name) => return Ok(Some(name)),
         Some(_) if !request.is_model_optional => {
             return Err(Rejection::bad_request("the model does not form a valid resource name"));
         }
@@ -181,9 +182,10 @@ fn lane(proxy: &Proxy, head: &Parts) -> Result<Option<String>, Rejection> {
     let mut values = head.headers.get_all("ratequeue-lane").iter().filter(|v| !v.is_empty());
     match (values.next().map(HeaderValue::to_str), values.next()) {
         (None, _) => Ok(proxy.args.lane.clone()),
-        (Some(Ok(lane)), None) if is_valid_lane(lane) => Ok(Some(lane.to_owned())),
+        (Some(Ok(lane)), None) if name::is_lane(lane) => Ok(Some(lane.to_owned())),
         (Some(_), _) => Err(Rejection::bad_request(
-            "RateQueue-Lane must be one name of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]",
+            "RateQueue-Lane must be one name of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], \
+             with other characters percent-encoded",
         )),
     }
 }

@@ -22,19 +22,6 @@ const FRESH: Duration = Duration::from_secs(60);
 /// Time for one read of the limits, and until a failed read is repeated.
 const READ: Duration = Duration::from_secs(1);
 
-pub fn is_valid_name(name: &str) -> bool {
-    has_name_syntax(name, 256) && !matches!(name, "." | "..")
-}
-
-pub fn is_valid_lane(lane: &str) -> bool {
-    has_name_syntax(lane, 128)
-}
-
-fn has_name_syntax(name: &str, length_max: usize) -> bool {
-    (1..=length_max).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._:@/+=~-[]".contains(&byte))
-}
-
 /// The part of a resource's queue in which a request waits.
 #[derive(Debug, Clone)]
 pub struct Place {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use ratequeue_api::client::{Acquisition, Client, ClientError, Held, Report};
-use ratequeue_api::{AcquireOptions, Lease, Load, Released};
+use ratequeue_api::{AcquireOptions, Lease, Load, Released, name};
 use ratequeue_input::number;
 use tokio::process::{Child, Command};
 
@@ -40,8 +40,9 @@ pub struct Acquire {
     /// Resource name, or up to 16 with the same placement, in order of preference
     #[arg(required = true, value_delimiter = ',', value_parser = resource_name, add = resource_names(), value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// Lane to queue in, such as a tenant or a kind of traffic [default: default]
-    #[arg(long, value_parser = lane_name, value_name = "NAME")]
+    /// Lane to queue in, such as a tenant or a kind of traffic; any text, which is percent-encoded
+    /// where necessary [default: default]
+    #[arg(long, value_parser = |id: &str| lane_name(&name::part(id)), value_name = "NAME")]
     lane: Option<String>,
     /// Load to acquire: a number, or dimensions such as input=1200,output=800
     #[arg(long, default_value = "1", value_parser = parse_load, value_name = "N")]
@@ -88,13 +89,13 @@ pub enum InvalidLoad {
 }
 
 pub fn parse_load(text: &str) -> Result<Load, InvalidLoad> {
-    if let Ok(n) = number::parse(text) {
+    if let Ok(n) = number::amount(text) {
         return Ok(Load::One(n));
     }
     let mut dimensions = BTreeMap::new();
     for part in text.split(',') {
         let (name, n) = part.split_once('=').ok_or(InvalidLoad::Syntax)?;
-        let (name, n) = (name.trim(), number::parse(n).map_err(|_| InvalidLoad::Syntax)?);
+        let (name, n) = (name.trim(), number::amount(n).map_err(|_| InvalidLoad::Syntax)?);
         if dimensions.insert(name.to_owned(), n).is_some() {
             return Err(InvalidLoad::Twice(name.to_owned()));
         }

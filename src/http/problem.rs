@@ -365,6 +365,10 @@ fn caused(cause: Cause, resource: Option<&ResourceName>) -> Failure {
         ),
         Cause::NoRegion(none) => Failure::bad_request(format!("{none}.")),
         Cause::BadPlacement(bad) => Failure::bad_request(format!("{bad}.")),
+        Cause::EncodedName => Failure::bad_request(
+            "A resource name or lane with a percent-encoded character needs feature level 5, which \
+    is enabled once every node runs version 0.3.0.",
+        ),
         Cause::UnexpectedReply => Failure::new(
             ErrorCode::UnknownOutcome,
             "Internal error: unexpected reply. Please report this bug.",

@@ -60,6 +60,8 @@ pub enum Cause {
     NoRegion(NoRegion),
     #[error("{0}")]
     BadPlacement(BadName),
+    #[error("a percent-encoded name or lane needs feature level 5")]
+    EncodedName,
     /// A slow read was rejected or failed.
     #[error("{0}")]
     NotRead(NotRead),
@@ -168,6 +170,7 @@ impl ServiceError {
             | Cause::LeaseBeforeRestore
             | Cause::NoRegion(_)
             | Cause::BadPlacement(_)
+            | Cause::EncodedName
             | Cause::Change(_)
             | Cause::InvalidNode { .. }
             | Cause::Denied(

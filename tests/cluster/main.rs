@@ -26,6 +26,7 @@ mod bootstrap_auto;
 mod bootstrap_failures;
 mod cluster;
 mod disconnect;
+mod encoded_names;
 mod failover;
 mod fast;
 mod forward;

@@ -39,3 +39,20 @@ async fn ignore_headers_keeps_the_configured_lane_and_priority() {
     peer.respond(200, "", USAGE).await;
     assert_eq!(response.await.unwrap().status(), 200);
 }
+
+#[tokio::test]
+async fn the_flag_takes_an_id_and_the_header_its_name() {
+    let setup = Setup::start(&["--lane", "auth0|1", "--wait", "0"]).await;
+    let rpm = json!({"kind": "rate", "quota": 100, "window_ms": 3_600_000, "cost": "one"});
+    let resource = json!({"limits": {"rpm": rpm}, "lanes": {"*": {"max": {"rpm": 1}}}});
+    setup.node.client.put(&format!("/v1/resources/{RESOURCE}"), resource).await.is(200);
+    let in_lane = |lane: &str| setup.proxy.chat().header("RateQueue-Lane", lane);
+
+    for request in [setup.proxy.chat(), in_lane("auth0%257C1")] {
+        let response = send(request);
+        setup.upstream.next().await.1.respond(200, "", USAGE).await;
+        assert_eq!(response.await.unwrap().status(), 200);
+    }
+    rejected(in_lane("auth0%7C1"), 429, "limit-exceeded", false).await;
+    rejected(in_lane("auth0%7c1"), 400, "bad-request", false).await;
+}

@@ -58,9 +58,9 @@ impl LeaseRequest<'_> {
         self
     }
 
-    /// Sets the lane.
+    /// Sets the lane to any text, which is [encoded](crate::name::part) as its name.
     pub fn lane(mut self, lane: impl Into<String>) -> Self {
-        self.options.lane = Some(lane.into());
+        self.options.lane = Some(crate::name::part(&lane.into()));
         self
     }
 

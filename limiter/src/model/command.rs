@@ -15,9 +15,11 @@ use crate::model::level::{
     LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING,
 };
 use crate::model::load::Load;
-use crate::model::name::{LaneName, NamePattern, Placement, RequestId, ResourceName};
+use crate::model::name::{
+    LaneKey, LaneName, NamePattern, Placement, RequestId, ResourceName, level_of_escapes,
+};
 use crate::model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
-use crate::model::patch::ResourcePatch;
+use crate::model::patch::{Patch, ResourcePatch};
 use crate::model::spec::ResourceSpec;
 use crate::model::stored::{Anchor, Extensible, next, stored};
 
@@ -78,7 +80,8 @@ impl Command {
     /// The lowest feature level at which every member can decode the command.
     #[must_use]
     pub fn level(&self) -> u32 {
-        self.level_of_form().max(self.resource().map_or(LEVEL_FIRST, ResourceName::level))
+        let resource = self.resource().map_or(LEVEL_FIRST, ResourceName::level);
+        self.level_of_form().max(resource).max(self.level_of_other_names())
     }
 
     /// Checks the bounds of the command's numbers. The log of an old release may violate even those
@@ -152,6 +155,48 @@ impl Command {
         }
     }
 
+    /// The level that the escapes in lanes, patterns and further resources need.
+    fn level_of_other_names(&self) -> u32 {
+        match self {
+            Self::PutResource(put) | Self::PutClaimed(PutClaimed { put, .. }) => {
+                let pattern = put.pattern.iter().map(NamePattern::as_str);
+                level_of_names(pattern.chain(put.spec.lanes.keys().map(LaneKey::as_str)))
+            }
+            Self::PatchResource(patch) => match &patch.patch.lanes {
+                Patch::Set(lanes) => level_of_names(lanes.keys().map(LaneKey::as_str)),
+                Patch::Keep | Patch::Reset => LEVEL_FIRST,
+            },
+            Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.level_of_names(),
+            Self::Claim(claim) => level_of_names(claim.pattern.iter().map(NamePattern::as_str)),
+            Self::SyncBlocks(sync) => {
+                let opens = level_of_names(sync.opens.iter().map(|open| open.resource.as_str()));
+                let settles = sync.settles.iter().map(|settle| settle.acquire.level_of_names());
+                settles.fold(opens, u32::max)
+            }
+            Self::ChangeKey(ChangeKey { change: KeyChange::Create { key, .. }, .. }) => {
+                let patterns = key.scopes.iter().flat_map(|scope| &scope.resources);
+                level_of_names(patterns.map(NamePattern::as_str))
+            }
+            Self::ChangeKey(_)
+            | Self::DeleteResource(_)
+            | Self::Unclaim(_)
+            | Self::Fence(_)
+            | Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Release(_)
+            | Self::Adopt(_)
+            | Self::BeginPeriod(_)
+            | Self::Cancel(_)
+            | Self::Recharge(_)
+            | Self::Extend(_)
+            | Self::Keepalive(_)
+            | Self::Tick
+            | Self::RaiseLevel(_)
+            | Self::Reattach(_)
+            | Self::Detach(_) => LEVEL_FIRST,
+        }
+    }
+
     /// The resource that the command names, if any.
     fn resource(&self) -> Option<&ResourceName> {
         match self {
@@ -181,6 +226,10 @@ impl Command {
             | Self::ChangeKey(_) => None,
         }
     }
+}
+
+fn level_of_names<'a>(names: impl Iterator<Item = &'a str>) -> u32 {
+    names.map(level_of_escapes).fold(LEVEL_FIRST, u32::max)
 }
 
 fn validate_report(used: Option<&Load>, feedback: &Feedback) -> Result<(), OutOfBounds> {
@@ -293,6 +342,13 @@ impl Acquire {
     /// The resource and its alternatives.
     pub fn members(&self) -> impl Iterator<Item = &ResourceName> {
         std::iter::once(&self.resource).chain(&self.alternatives)
+    }
+
+    /// The lowest feature level at which every member accepts the escapes in the request's names.
+    #[must_use]
+    pub fn level_of_names(&self) -> u32 {
+        let lane = self.lane.iter().map(LaneName::as_str);
+        level_of_names(self.members().map(ResourceName::as_str).chain(lane))
     }
 
     pub(crate) fn validate(&self) -> Result<(), OutOfBounds> {
@@ -531,4 +587,49 @@ pub enum KeyChange {
         /// The time of the request, in Unix milliseconds.
         now_ms: u64,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::block::{HolderId, OpenBlock, Settle};
+    use crate::model::level::LEVEL_ESCAPES;
+
+    /// The API tests cover the commands that a request can cause below the level.
+    #[test]
+    fn reservations_and_reports_need_the_level_of_their_names() {
+        let resource = |name| ResourceName::new(name).unwrap();
+        let acquire = |lane| Acquire {
+            request: RequestId::new("k").unwrap(),
+            resource: resource("r"),
+            load: Load::Scalar(1),
+            priority: Priority::DEFAULT,
+            wait_ms: WaitMs::new(0).unwrap(),
+            ttl_ms: None,
+            metadata: Metadata::default(),
+            lane: Some(LaneName::new(lane).unwrap()),
+            alternatives: Vec::new(),
+        };
+        let report = || SyncBlocks::new(HolderId { node: 1, process: 1 });
+
+        for (name, level) in [("a", LEVEL_FAST), ("a%7C", LEVEL_ESCAPES)] {
+            let lease = LeaseId { seq: 1, tag: 1 };
+            let settle = Settle { lease, acquire: acquire(name), ttl_ms: 1, call: 1 };
+            let units = Vec::new();
+            let open =
+                OpenBlock { resource: resource(name), sent_us: 0, salt: 0, units, ttl_ms: 1 };
+            for command in [
+                Command::SyncBlocks(SyncBlocks { settles: vec![settle], ..report() }),
+                Command::SyncBlocks(SyncBlocks { opens: vec![open], ..report() }),
+                Command::Claim(ClaimName {
+                    resource: resource("t").of_template(),
+                    placement: Placement::new("eu").unwrap(),
+                    after: 0,
+                    pattern: Some(NamePattern::new(&format!("{name}*")).unwrap()),
+                }),
+            ] {
+                assert_eq!(command.level(), level, "{command:?}");
+            }
+        }
+    }
 }

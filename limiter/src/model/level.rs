@@ -10,7 +10,7 @@
 //! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work budget per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
-//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses |
+//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names |
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,8 @@ pub const LEVEL_SHARING: u32 = 4;
 pub const LEVEL_FAST: u32 = 4;
 /// Adds the adaptive pace, and `limit` and `reset_ms` in observations.
 pub const LEVEL_PACE: u32 = 5;
+/// Adds percent-encoded characters in names, lanes and patterns.
+pub const LEVEL_ESCAPES: u32 = 5;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_PACE;
 

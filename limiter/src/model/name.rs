@@ -1,4 +1,8 @@
 //! Names supplied by clients. Their constructors validate them once.
+//!
+//! Resource names, lanes and patterns hold other text in percent-encoded form: the id `auth0|123` is
+//! the name `auth0%7C123`. Each text has exactly one encoding and no other is valid, so comparing
+//! names compares texts, and nothing needs to decode them.
 
 use std::borrow::{Borrow, Cow};
 use std::fmt;
@@ -8,7 +12,7 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::caps;
-use crate::model::level::{LEVEL_FIRST, LEVEL_NAMES, LEVEL_SHARING};
+use crate::model::level::{LEVEL_ESCAPES, LEVEL_FIRST, LEVEL_NAMES, LEVEL_SHARING};
 
 const LIMIT_NAME: &str = "a limit or dimension name";
 const WHY_LIMIT_NAME: &str = "must be 1 to 32 characters of a-z 0-9 _, start with a letter, and not be one, load, line or queue";
@@ -94,7 +98,7 @@ impl Visitor<'_> for Read {
 }
 
 name! {
-    /// The name of a resource: 1 to 256 characters of `A-Z a-z 0-9 . _ : @ / + = ~ - [ ]`, and neither `.` nor `..`.
+    /// The name of a resource: 1 to 256 characters of `A-Z a-z 0-9 . _ : @ / + = ~ - [ ]`, and neither `.` nor `..`. Other characters are percent-encoded.
     ResourceName, check_resource_name, read: check_read_resource_name
 }
 name! {
@@ -199,17 +203,40 @@ fn is_resource_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "._:@/+=~-[]".contains(c)
 }
 
+/// Returns true if `name` is what [`ResourceName::encode`] makes of some text.
+fn is_encoded(name: &str) -> bool {
+    name.chars().all(is_resource_name_char)
+        || decode(name).is_some_and(|text| ResourceName::encode(&text) == name)
+}
+
+fn decode(name: &str) -> Option<String> {
+    let mut parts = name.split('%');
+    let mut bytes = Vec::from(parts.next()?);
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+/// Returns the lowest feature level at which every member accepts the escapes in a name.
+pub(crate) fn level_of_escapes(name: &str) -> u32 {
+    if name.contains('%') { LEVEL_ESCAPES } else { LEVEL_FIRST }
+}
+
 fn check_name_pattern(text: &str) -> Result<(), BadName> {
     const WHY: &str = "must be 1 to 256 characters of a resource name, with * as a wildcard";
-    let allowed = text.chars().all(|c| c == '*' || is_resource_name_char(c));
+    let allowed = text.split('*').all(is_encoded);
     let len = 1..=caps::RESOURCE_NAME_LEN_MAX;
     check("a name pattern", WHY, allowed && len.contains(&text.len()))
 }
 
 fn check_lane_name(text: &str) -> Result<(), BadName> {
-    const WHY: &str = "must be 1 to 128 characters of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]";
+    const WHY: &str = "must be 1 to 128 characters of A-Z a-z 0-9 . _ : @ / + = ~ - [ ], \
+        with exactly the other characters percent-encoded, as in auth0%7C123";
     let len = 1..=caps::LANE_NAME_LEN_MAX;
-    check("a lane name", WHY, text.chars().all(is_resource_name_char) && len.contains(&text.len()))
+    check("a lane name", WHY, is_encoded(text) && len.contains(&text.len()))
 }
 
 fn check_lane_key(text: &str) -> Result<(), BadName> {
@@ -236,11 +263,16 @@ fn check_key_name(text: &str) -> Result<(), BadName> {
 
 fn check_resource_name(text: &str) -> Result<(), BadName> {
     const WHY: &str = "must be 1 to 256 characters of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]";
-    let why = match text.chars().find(|c| !is_resource_name_char(*c)) {
-        Some('%') => {
-            format!("{WHY}: it has a '%', so it may be encoded twice (in a path, write / as %2F)")
+    let why = match text.chars().find(|c| *c != '%' && !is_resource_name_char(*c)) {
+        Some(c) => {
+            let escape = ResourceName::encode(c.encode_utf8(&mut [0; 4]));
+            let in_path = ResourceName::encode(&escape);
+            format!("{WHY}: it has {c:?}, which a name has as {escape} (in a path, {in_path})")
         }
-        Some(c) => format!("{WHY}: it has {c:?}, which is not allowed even when percent-encoded"),
+        None if text.contains('%') && !is_encoded(text) => format!(
+            "{WHY}: it has a '%' that is not the uppercase escape of another character, so it may \
+             be encoded twice (in a path, write / as %2F)"
+        ),
         None if text == "." || text == ".." => {
             format!("{WHY}, and not be . or .., which are special in URL paths")
         }
@@ -262,11 +294,27 @@ fn is_level_1_name(name: &str) -> bool {
 }
 
 impl ResourceName {
+    /// Encodes any text as a lane name or as part of a resource name. Each UTF-8 byte of a character
+    /// that names lack, including `%`, becomes `%` and two uppercase hexadecimal digits.
+    #[must_use]
+    pub fn encode(text: &str) -> String {
+        let mut name = String::with_capacity(text.len());
+        for byte in text.bytes() {
+            match char::from(byte) {
+                c if is_resource_name_char(c) => name.push(c),
+                _ => name.push_str(&format!("%{byte:02X}")),
+            }
+        }
+        name
+    }
+
     /// The lowest feature level at which every member can decode the name.
     #[must_use]
     pub fn level(&self) -> u32 {
         if is_level_1_name(self.as_str()) {
             LEVEL_FIRST
+        } else if self.as_str().contains('%') {
+            LEVEL_ESCAPES
         } else if self.is_template() {
             LEVEL_SHARING
         } else {
@@ -372,6 +420,29 @@ mod tests {
         }
         assert!(KeyName::new("café, 2nd floor").is_ok());
         assert!(KeyName::new("").is_err() && KeyName::new("a\nb").is_err());
+    }
+
+    #[test]
+    fn each_text_has_one_valid_encoding() {
+        let is_valid = |name: &str| {
+            let valid = ResourceName::new(name).is_ok();
+            assert_eq!(LaneName::new(name).is_ok(), valid, "{name}");
+            assert_eq!(NamePattern::new(&format!("*{name}*")).is_ok(), valid, "{name}");
+            valid
+        };
+        for c in ('\0'..='\u{900}').chain(['\u{1F680}', char::MAX]) {
+            let text = format!("a{c}41");
+            let name = ResourceName::encode(&text);
+            assert!(is_valid(&name), "{name}");
+            assert_eq!(name == text, is_resource_name_char(c), "{name}");
+            assert_eq!(decode(&name), Some(text));
+        }
+        for bad in ["%41", "%2F", "%7c", "%", "%7", "%+7", "%C3", "%C0%80", "%ED%A0%80", "%é"] {
+            assert!(!is_valid(bad), "{bad}");
+        }
+        assert!(NamePattern::new("a%C3*").is_err() && NamePattern::new("a%*7C").is_err());
+        assert!(LaneName::new(&format!("{}%7C", "x".repeat(125))).is_ok());
+        assert!(LaneName::new(&format!("{}%7C", "x".repeat(126))).is_err());
     }
 
     #[test]

@@ -95,7 +95,7 @@ def test_every_integration_uses_its_lane(client, make, mock):
             assert (lease is None) == (lane != "unused"), lane
 
 
-@pytest.mark.parametrize("lane", ["", "*", "a b", "x" * 129, 7])
+@pytest.mark.parametrize("lane", ["", "\ud800", "x" * 129, 7.5])
 def test_an_invalid_lane_is_rejected_before_it_is_sent(lane):
     with ratequeue.Client(nowhere(0)) as client:
         for use in (client.acquire("r", lane=lane).open, lambda: client.limited("r", lane=lane)):

@@ -13,6 +13,7 @@ import {
 } from "./errors.js";
 import { type Context, type Route, run } from "./job.js";
 import { marksOf, sendMarked } from "./marks.js";
+import { decodeName } from "./names.js";
 import { Choice, runPool } from "./pool.js";
 import { modelIn } from "./providers/bedrock.js";
 import { NO_BODY, readBody, readForm } from "./providers/body.js";
@@ -158,7 +159,9 @@ export function limitedFetch(
     try {
       if (priority != null && !/^\d$/.test(priority)) throw invalid("RateQueue-Priority", priority, "0 to 9");
       if (priority) options.priority = Number(priority);
-      if (lane) options.lane = lane;
+      // A header cannot carry all text, so it has the lane's name.
+      if (lane) options.lane = decodeName(lane);
+      if (lane && !options.lane) throw invalid("RateQueue-Lane", lane, "a name, or the result of namePart");
       const source = members.length > 0 ? addressed(members, url) : undefined;
       if (source) init.headers = source.adopt(source, url, headers).headers;
       if (!source || !endpoint.kind) {

@@ -23,3 +23,4 @@ export { presets } from "./presets.js";
 export type { Resources } from "./resources.js";
 export type { Templates } from "./templates.js";
 export type * from "./types.js";
+export { namePart } from "./validate.js";

@@ -1,4 +1,5 @@
 import type { Holder } from "./holder.js";
+import { decodeName } from "./names.js";
 import { now } from "./time.js";
 import type { Duration, Feedback, Load } from "./types.js";
 import { checkDuration, checkLoad } from "./validate.js";
@@ -14,6 +15,7 @@ export class Lease implements AsyncDisposable {
   readonly id: string;
   /** For a pool, the member that granted the lease. */
   readonly resource: string;
+  /** The lane as text, without percent-encoding. */
   readonly lane: string;
   /** The units charged, by limit. */
   readonly charged: Readonly<Record<string, number>>;
@@ -35,7 +37,7 @@ export class Lease implements AsyncDisposable {
     const { view, releaseLocal } = holder.grant;
     this.id = view.id;
     this.resource = view.resource;
-    this.lane = view.lane ?? "default";
+    this.lane = decodeName(view.lane ?? "") ?? "default";
     this.charged = view.charged ?? {};
     this.waitedMs = view.waited_ms ?? 0;
     this.degraded = releaseLocal !== undefined;

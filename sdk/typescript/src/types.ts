@@ -1,5 +1,8 @@
 /** Public option and response types. Response types use the field names of the HTTP API. */
 
+/** A tenant or a user: any text, or an integer. `42` and `"42"` are the same. */
+export type Id = string | number | bigint;
+
 /** The weight of an acquire: an integer, or one integer per dimension. */
 export type Load = number | Readonly<Record<string, number>>;
 
@@ -43,7 +46,7 @@ export interface TryAcquireOptions {
   /** 0 (first) to 9 (last). Default: 5. */
   priority?: number | undefined;
   /** The tenant or kind of traffic. Lanes of the same priority share the resource fairly. */
-  lane?: string | undefined;
+  lane?: Id | undefined;
   /** Time to live, renewed by heartbeats. Default: the resource's `lease.default_ttl_ms`. */
   ttlMs?: Duration | undefined;
   /** Identifies this one acquire. Default: a random key. */

@@ -3,14 +3,16 @@
 import { inspect } from "node:util";
 import { parseDuration, windowOf } from "./durations.js";
 import { ConfigurationError } from "./errors.js";
-import type { Duration, Load, OnUnavailable, Target } from "./types.js";
+import { decodeName, encodeId } from "./names.js";
+import type { Duration, Id, Load, OnUnavailable, Target } from "./types.js";
 
 export const DURATION_MS_MAX = 31 * 24 * 3600 * 1000;
 export const LOAD_MAX = 2 ** 53;
 const PAIRS_MAX = 16;
 const POOL_MAX = 16;
-const LANE = /^[A-Za-z0-9._:@/+=~[\]-]{1,128}$/;
-const RESOURCE = /^(?!\.\.?$)[A-Za-z0-9._:@/+=~[\]-]{1,256}$/;
+const LANE_MAX = 128;
+const RESOURCE = /^(?!\.\.?$).{1,256}$/;
+const ID = "well-formed text that is not empty, a safe integer or a bigint";
 const DIMENSION = /^(?!(one|load|line|queue)$)[a-z][a-z0-9_]{0,31}$/;
 
 export function invalid(name: string, value: unknown, expected: string): ConfigurationError {
@@ -30,12 +32,16 @@ export function checkOptions(options: unknown, known: readonly string[]): void {
 }
 
 export function isResourceName(name: unknown): boolean {
-  return typeof name === "string" && RESOURCE.test(name);
+  return typeof name === "string" && RESOURCE.test(name) && decodeName(name) !== undefined;
 }
 
 export function checkResource(name: string, kind = "resource"): string {
   if (isResourceName(name)) return name;
-  throw invalid(`${kind} name`, name, "1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]");
+  throw invalid(
+    `${kind} name`,
+    name,
+    "1 to 256 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]. Encode an id with namePart",
+  );
 }
 
 /** Returns the names of a resource or a pool. */
@@ -48,9 +54,28 @@ export function checkTarget(target: Target): [string, ...string[]] {
   throw invalid("pool", target, `1 to ${POOL_MAX} different resource names`);
 }
 
-export function checkLane(lane: string): string {
-  if (typeof lane === "string" && LANE.test(lane)) return lane;
-  throw invalid("lane", lane, "a string of 1 to 128 of A-Z a-z 0-9 . _ : @ / + = ~ - [ ]");
+/**
+ * Returns an id in the form in which it can be part of a resource name, as in `user:${namePart(id)}`.
+ * It is also the server's name of that lane; the option `lane` takes the id itself.
+ *
+ * Characters other than `A-Z a-z 0-9 . _ : @ / + = ~ - [ ]`, including `%`, are percent-encoded as
+ * UTF-8, so different texts stay different. A name with `%` needs feature level 5.
+ */
+export function namePart(id: Id): string {
+  const name = encodeId(id);
+  if (name === undefined) throw invalid("id", id, ID);
+  return name;
+}
+
+/** Returns the server's name of a lane. */
+export function checkLane(lane: Id): string {
+  const name = encodeId(lane);
+  if (name !== undefined && name.length <= LANE_MAX) return name;
+  throw invalid(
+    "lane",
+    lane,
+    name === undefined ? ID : `at most ${LANE_MAX} characters when percent-encoded`,
+  );
 }
 
 export function checkInteger(name: string, value: unknown, min = 0, max = LOAD_MAX): number {

@@ -162,7 +162,7 @@ fn add_bounds(path: &str, parameter: &mut Value) {
         "name" => {
             let noun = if path.starts_with("/v1/templates") { "template" } else { "resource" };
             parameter["description"] = format!("The {noun} name, percent-encoded").into();
-            text(r"^[A-Za-z0-9._:@/+=~\[\]-]+$", RESOURCE_NAME_LEN_MAX)
+            text(r"^[A-Za-z0-9._:@/+=~%\[\]-]+$", RESOURCE_NAME_LEN_MAX)
         }
         "Idempotency-Key" => {
             parameter["description"] = "A unique key that makes the request safe to retry".into();

@@ -95,6 +95,10 @@ impl Holders {
             let is_retry = request.is_keyed && self.is_unsettled(request.acquire);
             return Err(if is_retry { Miss::Unsettled } else { Miss::Ineligible });
         }
+        // The log would reject every report with this grant.
+        if request.acquire.level_of_names() > state.feature_level() {
+            return Err(Miss::Ineligible);
+        }
         let slot = self.slot(&request.acquire.resource).ok_or(Miss::NoBlock)?;
         let granted = {
             let mut holder = slot.holder.lock();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use ratequeue_limiter::{Acquire, LeaseState, LeaseView, Phase, Refusal, Reply};
+use ratequeue_limiter::{Acquire, LEVEL_FIRST, LeaseState, LeaseView, Phase, Refusal, Reply};
 use ratequeue_raft::{Group, SubmitError};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -80,7 +80,15 @@ impl Service {
         item: &AcquireItem,
         guard: &mut DisconnectGuard,
     ) -> Result<(LeaseView, u64), ServiceError> {
-        let applied = guard.decision().await?;
+        let applied = match guard.decision().await {
+            // Clients treat a 503 as an outage, which could switch the limit off for this tenant.
+            Err(SubmitError::FeatureNotEnabled { .. })
+                if item.acquire.level_of_names() > LEVEL_FIRST =>
+            {
+                return Err(Cause::EncodedName.into());
+            }
+            decision => decision?,
+        };
         let index = applied.index;
         let (Reply::Acquired(view), _) = decided(applied)? else {
             return Err(ServiceError::unexpected_reply());

@@ -18,6 +18,7 @@ from . import presets
 from ._core.durations import Duration
 from ._core.feedback import Observation
 from ._core.local import Local, local
+from ._core.names import name_part
 from ._core.resource import (
     FeedbackSettings,
     LaneChanges,
@@ -94,6 +95,7 @@ __all__ = [
     "install",
     "limited",
     "local",
+    "name_part",
     "options",
     "presets",
     "try_acquire",

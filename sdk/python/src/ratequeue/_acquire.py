@@ -12,6 +12,7 @@ from ._core import wire
 from ._core.durations import Duration
 from ._core.effects import MakeFlow
 from ._core.flows import Attempt
+from ._core.names import Id
 from ._core.settings import OnUnavailable, OnWait, check_on_unavailable
 from ._core.wire import AcquireRequest, Load, Target
 from ._lease import BaseLease
@@ -40,7 +41,7 @@ class BaseAcquire(Generic[R, L]):
         metadata: Optional[Mapping[str, str]],
         on_wait: Optional[OnWait],
         retry_timeout: Optional[Duration],
-        lane: Optional[str] = None,
+        lane: Optional[Id] = None,
     ) -> None:
         self._find_runners = runners
         self._on_rejected = on_rejected

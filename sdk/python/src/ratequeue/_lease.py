@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Generic, Optional, Protocol, TypeVar
+from urllib.parse import unquote
 
 from . import _usage
 from ._core import wire
@@ -200,8 +201,8 @@ class BaseLease(Generic[E]):
 
     @property
     def lane(self) -> str:
-        """The name of the lane."""
-        return str(self._state.request.fields.get("lane", wire.DEFAULT_LANE))
+        """The lane as text, without percent-encoding."""
+        return unquote(self._state.request.fields.get("lane", wire.DEFAULT_LANE))
 
     @property
     def lost(self) -> E:

@@ -11,6 +11,7 @@ from typing import Any, Callable, Optional, TypedDict, Union
 
 from ._core import wire
 from ._core.durations import Duration
+from ._core.names import Id
 from ._core.settings import OnUnavailable, OnWait, Urls, check_on_unavailable
 from ._core.wire import Load
 from ._lease import BaseLease
@@ -21,7 +22,7 @@ AsyncFunction = Callable[..., Coroutine[Any, Any, Any]]
 
 LoadOf = Union[Load, Callable[..., Load]]
 """A load, or a function of the decorated function's arguments that returns one."""
-LaneOf = Union[str, Callable[..., Optional[str]], None]
+LaneOf = Union[Id, Callable[..., Optional[Id]], None]
 """A lane, or a function that returns one. It receives the same arguments as a function for the load."""
 
 

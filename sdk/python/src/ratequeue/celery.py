@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, Callable, NoReturn, Optional, Union
+from uuid import UUID
 
 from celery.exceptions import Reject, Retry
 
@@ -61,7 +62,7 @@ class RateQueueTask:
 
         # Read from the class, so that a plain function is not bound as a method.
         load: _limited.LoadOf = type(self).ratequeue_load
-        lane = self.ratequeue_lane if isinstance(self.ratequeue_lane, str) else type(self).ratequeue_lane
+        lane = self.ratequeue_lane if isinstance(self.ratequeue_lane, (str, int, UUID)) else type(self).ratequeue_lane
         options = {"lane": lane, "timeout": self.ratequeue_timeout, **options}
         ran: list[bool] = []
 

@@ -13,6 +13,7 @@ from .._core import admin, responses
 from .._core.admin import Resource
 from .._core.durations import Duration
 from .._core.flows import Core
+from .._core.names import Id
 from .._core.resource import ResourceChanges, ResourceSettings
 from .._core.settings import RETRY_TIMEOUT, TRY_RETRY_TIMEOUT, CaFile, OnUnavailable, OnWait, Settings, Urls, settings
 from .._core.wire import Load, Request, Response, Target, check_name
@@ -180,7 +181,7 @@ class AsyncClient:
         *,
         timeout: Optional[Duration] = None,
         priority: int = 5,
-        lane: Optional[str] = None,
+        lane: Optional[Id] = None,
         ttl: Optional[Duration] = None,
         idempotency_key: Optional[str] = None,
         on_unavailable: Optional[OnUnavailable] = None,
@@ -212,7 +213,7 @@ class AsyncClient:
         load: Load = 1,
         *,
         priority: int = 5,
-        lane: Optional[str] = None,
+        lane: Optional[Id] = None,
         ttl: Optional[Duration] = None,
         idempotency_key: Optional[str] = None,
         on_unavailable: Optional[OnUnavailable] = None,

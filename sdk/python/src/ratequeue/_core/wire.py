@@ -16,6 +16,7 @@ from urllib.parse import quote
 from ..errors import ConfigurationError, RateQueueError
 from . import durations
 from .durations import Duration
+from .names import Id, encode, is_encoded
 
 Load = Union[int, Mapping[str, int]]
 """The size of an acquire: an integer, or one integer per dimension."""
@@ -43,7 +44,7 @@ RELEASE_BATCH = "/v1/release:batch"
 BATCH_ITEMS_MAX = 256
 BATCH_BYTES_MAX = 60_000
 """Size of the items in a batch. The server accepts a body of 64 KiB."""
-_NAME = re.compile(r"[A-Za-z0-9._:@/+=~\[\]-]{1,256}\Z")
+_NAME = re.compile(r"[A-Za-z0-9._:@/+=~%\[\]-]{1,256}\Z")
 _DIMENSION = re.compile(r"[a-z][a-z0-9_]{0,31}\Z")
 _RESERVED = ("one", "load", "line")
 _KEY = re.compile(r"[!-~]{1,128}\Z")
@@ -181,7 +182,7 @@ def acquire_request(
     key: Optional[str],
     metadata: Optional[Mapping[str, str]],
     retry_timeout: Optional[Duration] = None,
-    lane: Optional[str] = None,
+    lane: Optional[Id] = None,
 ) -> AcquireRequest:
     """Validates the arguments of an acquire. Raises :class:`ConfigurationError` that names the invalid one."""
     resources = check_target(resource)
@@ -190,8 +191,8 @@ def acquire_request(
         raise ConfigurationError(f"priority is {priority!r}: expected an integer from 0 (first) to 9 (last)")
     fields: dict[str, Any] = {"load": check_load("load", load), "wait_ms": wait_ms, "priority": int(priority)}
     # Older servers reject the field, so the default is left out.
-    if lane is not None and check_lane(lane) != DEFAULT_LANE:
-        fields["lane"] = lane
+    if lane is not None and (lane_name := check_lane(lane)) != DEFAULT_LANE:
+        fields["lane"] = lane_name
     if ttl is not None:
         fields["ttl_ms"] = milliseconds("ttl", ttl, 1)
     if metadata:
@@ -223,12 +224,14 @@ def check_target(target: Target) -> tuple[str, ...]:
     return names
 
 
-def check_lane(lane: str) -> str:
-    if not isinstance(lane, str) or not _NAME.match(lane) or len(lane) > LANE_MAX:
+def check_lane(lane: Id) -> str:
+    """Returns the server's name of a lane."""
+    name = encode("lane", lane)
+    if len(name) > LANE_MAX:
         raise ConfigurationError(
-            f"invalid lane {lane!r}: expected a string of 1 to {LANE_MAX} characters from A-Z a-z 0-9 . _ : @ / + = ~ - [ ]"
+            f"invalid lane {lane!r}: it has {len(name)} characters when percent-encoded, and at most {LANE_MAX} are allowed"
         )
-    return lane
+    return name
 
 
 def _check_metadata(metadata: Mapping[str, str]) -> dict[str, str]:
@@ -245,10 +248,11 @@ def new_key() -> str:
 
 
 def check_name(resource: str, kind: str = "resource") -> str:
-    if not isinstance(resource, str) or not _NAME.match(resource) or resource in (".", ".."):
+    is_valid = isinstance(resource, str) and _NAME.match(resource) and ("%" not in resource or is_encoded(resource))
+    if not is_valid or resource in (".", ".."):
         raise ConfigurationError(
             f"invalid {kind} name {resource!r}: expected 1 to 256 characters from A-Z a-z 0-9 . _ : @ / + = ~ - [ ], "
-            "not percent-encoded, and neither '.' nor '..'"
+            "not percent-encoded, and neither '.' nor '..'. For an id with other characters, use ratequeue.name_part"
         )
     return resource
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Callable, Optional
 from .. import _limited
 from .._acquire import reraise, return_none
 from .._core.durations import Duration
+from .._core.names import Id
 from .._core.settings import TRY_RETRY_TIMEOUT, OnUnavailable, OnWait, Urls
 from .._core.wire import Load, Target
 from .._limited import LoadOf
@@ -29,7 +30,7 @@ def acquire(
     *,
     timeout: Optional[Duration] = None,
     priority: int = 5,
-    lane: Optional[str] = None,
+    lane: Optional[Id] = None,
     ttl: Optional[Duration] = None,
     api_key: Optional[str] = None,
     base_url: Urls = None,
@@ -48,7 +49,8 @@ def acquire(
     ``timeout``: seconds to wait in the queue. 0 does not wait, and None waits for the resource's ``queue.max_wait_ms`` (one
     minute by default). Unreachable nodes can add up to 5 s.
     ``priority``: 0 (first) to 9 (last).
-    ``lane``: the tenant or kind of traffic. Lanes of the same priority share the resource fairly.
+    ``lane``: the tenant or kind of traffic, as any text, an integer or a UUID. Lanes of the same priority share the
+    resource fairly.
     ``ttl``: seconds after which the lease expires if this process dies. The resource sets the default and the maximum. The
     lease is renewed in the background.
     ``api_key``, ``base_url``: as for :class:`Client`.
@@ -95,7 +97,7 @@ def try_acquire(
     load: Load = 1,
     *,
     priority: int = 5,
-    lane: Optional[str] = None,
+    lane: Optional[Id] = None,
     ttl: Optional[Duration] = None,
     api_key: Optional[str] = None,
     base_url: Urls = None,

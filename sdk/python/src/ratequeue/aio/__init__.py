@@ -20,6 +20,7 @@ from .._async.functions import acquire, limited, try_acquire
 from .._async.lease import Acquire, Lease
 from .._core.feedback import Observation
 from .._core.local import Local, local
+from .._core.names import name_part
 from .._core.wire import Load
 from .._limited import current_lease
 from .._wrap.clients import wrap, wrap_pool
@@ -67,6 +68,7 @@ __all__ = [
     "install",
     "limited",
     "local",
+    "name_part",
     "options",
     "presets",
     "try_acquire",

@@ -1,0 +1,99 @@
+//! Percent-encoded ids in names, which enter the log only from feature level 5.
+
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, done};
+use crate::harness::{concurrency, eventually, run};
+use crate::turn::Turn;
+
+/// The id `a|b` as a name, and that name in a path.
+const NAME: &str = "a%7Cb";
+const IN_PATH: &str = "a%257Cb";
+
+fn with(field: &str, value: Value) -> Value {
+    json!({"limits": concurrency(100), field: value})
+}
+
+#[tokio::test]
+async fn encoded_names_need_level_5_wherever_they_appear() {
+    let _turn = Turn::shared();
+    let mut cluster = Cluster::described(3);
+    cluster.node_mut(3).level_max = Some(4);
+    cluster.start().await;
+    cluster.init().await;
+    done(&cluster.cli(&["transfer-leader", "--to", "1"]).await);
+    cluster.at(1).create("r", concurrency(100)).await;
+    cluster.at(1).create_fast("fast", json!({"limits": concurrency(1_000)})).await;
+    cluster.at(1).put("/v1/templates/users", with("match", json!("user:*"))).await.is(201);
+
+    let puts = [
+        (format!("/v1/resources/{IN_PATH}"), with("lanes", json!({}))),
+        ("/v1/resources/lanes".to_owned(), with("lanes", json!({NAME: {"weight": 2}}))),
+        (format!("/v1/templates/t{IN_PATH}"), with("match", json!("t:*"))),
+        ("/v1/templates/pattern".to_owned(), with("match", json!(format!("{NAME}:*")))),
+    ];
+    let patch = json!({"lanes": {NAME: {"weight": 2}}});
+    let scopes = json!([{"action": "cluster"}, {"action": "read", "resources": [NAME]}]);
+    let key = json!({"name": "k", "scopes": scopes});
+    let acquires = [
+        ("/v1/resources/r/acquire".to_owned(), json!({"lane": NAME})),
+        ("/v1/resources/fast/acquire".to_owned(), json!({"lane": NAME})),
+        (format!("/v1/resources/user:{IN_PATH}/acquire"), json!({})),
+        ("/v1/acquire".to_owned(), json!({"any_of": ["r", format!("user:{NAME}")]})),
+    ];
+
+    for node in [cluster.at(1), cluster.at(2)] {
+        for (path, body) in &puts {
+            node.put(path, body.clone()).await.problem(503, "feature-not-enabled");
+        }
+        node.patch("/v1/resources/r", patch.clone()).await.problem(503, "feature-not-enabled");
+        node.post("/v1/keys", key.clone()).await.problem(503, "feature-not-enabled");
+        for (path, body) in &acquires {
+            // The node has a block, from which it must not grant what it could never settle.
+            node.granted_fast("fast", json!({})).await;
+            node.post(path, body.clone()).await.problem(400, "bad-request").says(&["level 5"]);
+        }
+        let batch = json!({"items": [{"resource": "r", "lane": NAME}, {"resource": "r"}]});
+        let items = &node.post("/v1/acquire:batch", batch).await.body["items"];
+        assert_eq!([&items[0]["status"], &items[1]["status"]], [400, 200], "{items}");
+    }
+
+    cluster.node_mut(3).stop().await;
+    cluster.node_mut(3).level_max = None;
+    cluster.node_mut(3).start().await;
+    for id in [1, 2] {
+        let is_raised = || async { cluster.at(id).is_at_the_level().await.then_some(()) };
+        eventually("the level rises", is_raised).await;
+    }
+
+    let node = cluster.at(2);
+    for (path, body) in puts {
+        node.put(&path, body).await.is(201);
+    }
+    node.patch("/v1/resources/r", patch).await.is(200);
+    for (path, body) in acquires {
+        node.post(&path, body).await.is(200);
+    }
+    let fast = node.granted_fast("fast", json!({"lane": NAME})).await;
+    assert_eq!(cluster.at(1).lease(&fast.id()).await.is(200).str("lane"), NAME);
+    node.post("/v1/keys", key).await.is(201);
+    cluster.agree(&[1, 2, 3]).await;
+}
+
+#[tokio::test]
+async fn the_command_line_and_the_rust_client_encode_a_lane_once() {
+    let _turn = Turn::shared();
+    let cluster = Cluster::formed(1).await;
+    let once = json!({"kind": "rate", "quota": 10, "window_ms": 3_600_000, "cost": "one"});
+    let body = json!({"limits": {"n": once}, "lanes": {"*": {"max": {"n": 1}}}});
+    cluster.at(1).put("/v1/resources/r", body).await.is(201);
+
+    let url = cluster.node(1).url();
+    done(&run(&["acquire", "r", "--url", &url, "--lane", "a|b", "--", "true"], &[]).await);
+    let client = cluster.client();
+    assert!(client.request("r").lane("a|b").acquire().await.is_err());
+    client.request("r").lane(NAME).acquire().await.unwrap();
+    for lane in [NAME, IN_PATH] {
+        cluster.at(1).acquire("r", json!({"lane": lane})).await.is(429);
+    }
+}
