@@ -33,7 +33,7 @@ user+=("OPENAI_BASE_URL=$url/readme/v1" OPENAI_API_KEY=test)
 start node.log ratequeue dev --http 127.0.0.1:0
 user+=("RATEQUEUE_URL=$url")
 
-"${user[@]}" /bin/sh -ec "$(grep '^ratequeue resource create' "$root/README.md")"
+"${user[@]}" /bin/sh -ec "$(grep '^ratequeue template create' "$root/README.md")"
 sed -n '/^```python$/,/^```$/{/^```/!p}' "$root/README.md" >readme.py
 grep -q ratequeue.wrap readme.py
 "${user[@]}" python readme.py

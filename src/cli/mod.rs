@@ -7,6 +7,7 @@ mod cert;
 mod cluster;
 mod completions;
 mod connection;
+mod demo;
 mod doctor;
 mod duration;
 mod exec;

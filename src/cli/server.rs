@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::BoolishValueParser;
+use futures::future::OptionFuture;
 use ipnet::IpNet;
 use ratequeue_limiter::{LEVEL_MAX, ResourceName};
 use ratequeue_link::{HostPort, ListenAddress};
@@ -14,6 +15,7 @@ use ratequeue_tls::Subject;
 use tokio::runtime::Handle;
 
 use super::cluster::bootstrap::Forming;
+use super::demo::{self, TemporaryData};
 use super::duration::{self, InvalidDuration};
 use super::output::print;
 use super::settings::trimmed;
@@ -42,6 +44,9 @@ pub struct Dev {
     /// Data directory, created if missing
     #[arg(long, env = "RATEQUEUE_DATA", default_value = "ratequeue-data", value_name = "DIR")]
     data: PathBuf,
+    /// Run simulated tenants to watch in the dashboard, with temporary data in place of --data
+    #[arg(long)]
+    demo: bool,
     #[command(flatten)]
     common: CommonArgs,
     #[command(flatten)]
@@ -133,20 +138,25 @@ impl Dev {
         // Before the certificates are loaded, which may log a warning.
         logging::install()?;
         let security = self.tls.load(&Subject::node("dev", 1), 1, &self.http, None)?;
-        let (ca, data) = (security.ca.clone(), self.data.clone());
+        let temporary = self.demo.then(TemporaryData::create).transpose()?;
+        let data = temporary.as_ref().map_or(self.data, |data| data.path().to_owned());
+        let ca = security.ca.clone();
         let scheme = security.scheme();
         let start = Start {
             http: self.http,
-            data: self.data,
+            data: data.clone(),
             peers: 0,
             drain: Duration::ZERO,
             has_parent: false,
             security,
             common: self.common,
             forming: None,
+            is_demo: self.demo,
         };
         serve(start, |local, consensus| {
-            let text = welcome(&scheme.url(&local), &data, ca.as_deref());
+            let url = scheme.url(&local);
+            let text =
+                if self.demo { demo::welcome(&url) } else { welcome(&url, &data, ca.as_deref()) };
             let advertised =
                 self.advertise.map_or_else(|| local.clone(), |to| to.or(local.clone()));
             (NodeOptions::alone(&advertised, scheme, consensus), text)
@@ -199,6 +209,7 @@ impl NodeArgs {
             has_parent: self.parent.is_some(),
             security,
             common: self.common,
+            is_demo: false,
         };
         serve(start, |local, consensus| {
             let options = NodeOptions {
@@ -227,6 +238,8 @@ struct Start {
     common: CommonArgs,
     /// The means to bootstrap the cluster, and whether to do so without being asked.
     forming: Option<(Forming, bool)>,
+    /// Simulated tenants use the node.
+    is_demo: bool,
 }
 
 /// Runs a node until it stops. `describe` returns the node's options and start-up text for its
@@ -235,12 +248,12 @@ fn serve(
     start: Start,
     describe: impl FnOnce(HostPort, Handle) -> (NodeOptions, String),
 ) -> Result<Exit, Failed> {
-    let Start { http, data, peers, drain, has_parent, security, common, forming } = start;
+    let Start { http, data, peers, drain, has_parent, security, common, forming, is_demo } = start;
     let CommonArgs { checkpoint_interval: interval, pinned, auth, web } = common;
     let pinned = Pinned::new(pinned);
     let pinned =
         pinned.map_err(|error| Failed::new(Exit::Usage, format!("--metrics-pin: {error}")))?;
-    let admin_key = auth.admin_key()?;
+    let (admin_key, scheme) = (auth.admin_key()?, security.scheme());
     let descriptors = prepare_process(peers)?;
     let cannot_start = |error| Failed::new(Exit::Failed, format!("cannot start threads: {error}"));
     let consensus = consensus_runtime().map_err(cannot_start)?;
@@ -263,7 +276,7 @@ fn serve(
             is_exposed: !http.is_loopback(),
             requires_keys: auth.requires_keys(&http),
             opens_metrics: auth.open_metrics,
-            admin_key,
+            admin_key: admin_key.clone(),
             web: WebOptions {
                 public_origins: web.public_origin,
                 cors_origins: web.cors_origin,
@@ -285,8 +298,10 @@ fn serve(
         // Printed only now, because scripts send requests as soon as they read it.
         print(&text);
         bootstrap(forming, &mut node);
+        let (url, key) = (scheme.url(&local), node.first_key.clone().or(admin_key));
         auth.print_keys(&mut node);
-        run(node, signals, drain).await
+        let demo = is_demo.then(|| demo::run(&url, key, security.ca.as_deref()));
+        run(node, signals, drain, demo).await
     });
     // Unfinished work, such as opening the data directory, ends with the process.
     runtime.shutdown_background();
@@ -328,10 +343,19 @@ fn cannot_open(error: &OpenError) -> Failed {
     Failed::new(if is_about_data { Exit::Data } else { Exit::Failed }, error.to_string())
 }
 
-/// Waits for a signal or a fatal error, then stops the node.
-async fn run(node: Running, mut signals: ServerSignals, drain: Duration) -> Result<Exit, Failed> {
+/// Runs the demo, if any, until a signal or a fatal error. Then stops the node.
+async fn run(
+    node: Running,
+    mut signals: ServerSignals,
+    drain: Duration,
+    demo: Option<impl Future<Output = Result<(), Failed>>>,
+) -> Result<Exit, Failed> {
     tokio::select! {
         _ = signals.next() => {}
+        Some(Err(error)) = OptionFuture::from(demo) => {
+            node.abort();
+            return Err(error);
+        }
         ended = node.failed() => {
             node.abort();
             let exit = if ended.is_outdated { Exit::Data } else { Exit::Failed };

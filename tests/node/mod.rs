@@ -3,6 +3,7 @@
 mod backup;
 mod bounds;
 mod configs;
+mod demo;
 mod floods;
 mod monitoring;
 mod names;

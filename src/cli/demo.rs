@@ -1,0 +1,111 @@
+//! `ratequeue dev --demo`: simulated tenants that share one token limit, through the ordinary client.
+
+use std::convert::Infallible;
+use std::fs::{self, DirBuilder};
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::future::join_all;
+use ratequeue_api::client::{Client, ClientError, Report};
+use ratequeue_api::{ResourceDetail, Secret};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{REQUEST_TIMEOUT, failed};
+use crate::exit::{Exit, Failed};
+
+const RESOURCE: &str = "demo/llm";
+const WAIT: Duration = Duration::from_secs(60);
+
+struct Tenant {
+    lane: &'static str,
+    workers: usize,
+    tokens: Range<u64>,
+    /// A worker's time between two requests.
+    idle_ms: Range<u64>,
+}
+
+/// Together they want more than the quota, so `batch` always has a backlog.
+static TENANTS: [Tenant; 3] = [
+    Tenant { lane: "chat", workers: 4, tokens: 200..900, idle_ms: 500..4_000 },
+    Tenant { lane: "search", workers: 2, tokens: 100..400, idle_ms: 200..2_000 },
+    Tenant { lane: "batch", workers: 6, tokens: 1_000..3_000, idle_ms: 10..100 },
+];
+
+/// A new data directory, which is deleted when this value is dropped.
+#[derive(Debug)]
+pub struct TemporaryData(PathBuf);
+
+impl TemporaryData {
+    pub fn create() -> Result<Self, Failed> {
+        let name = format!("ratequeue-demo-{:016x}", rand::random::<u64>());
+        let path = std::env::temp_dir().join(name);
+        DirBuilder::new().mode(0o700).create(&path).map_err(|error| {
+            Failed::new(Exit::Failed, format!("cannot create {}: {error}", path.display()))
+        })?;
+        Ok(Self(path))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for TemporaryData {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.0) {
+            tracing::warn!(path = %self.0.display(), %error, "the demo's data was not deleted");
+        }
+    }
+}
+
+/// The start-up text. Scripts read the URL between "listens on" and the comma.
+pub fn welcome(url: &str) -> String {
+    format!(
+        "RateQueue listens on {url}, with temporary data. Three simulated tenants share the resource \
+         {RESOURCE}.\n\nOpen that URL to watch them, or run `ratequeue top --url {url}`.\n\
+         Ctrl-C stops the node and deletes its data.\n"
+    )
+}
+
+/// Creates the resource, and runs the tenants until the future is dropped.
+pub async fn run(url: &str, key: Option<Secret>, ca: Option<&Path>) -> Result<(), Failed> {
+    let mut client = Client::new(url, key, REQUEST_TIMEOUT).map_err(failed)?;
+    if let Some(ca) = ca {
+        client = client.with_ca(ca).map_err(failed)?;
+    }
+    let definition = json!({
+        "limits": {
+            "tpm": {"kind": "rate", "algorithm": "token_bucket", "quota": 120_000, "window_ms": 60_000, "burst": 6_000},
+            "slots": {"kind": "concurrency", "quota": 8},
+        },
+        "lanes": {"chat": {"weight": 3}, "search": {"weight": 2}, "batch": {"weight": 1}},
+    });
+    client.put_resource_as::<ResourceDetail>(RESOURCE, &definition).await.map_err(failed)?;
+
+    let workers = TENANTS.iter().flat_map(|tenant| (0..tenant.workers).map(move |_| tenant));
+    join_all(workers.map(|tenant| work(&client, tenant))).await;
+    Ok(())
+}
+
+async fn work(client: &Client, tenant: &Tenant) -> Infallible {
+    loop {
+        // The user may have paused, changed or deleted the resource.
+        if let Err(error) = request(client, tenant).await {
+            tracing::debug!(lane = tenant.lane, %error, "a simulated request failed");
+            sleep(Duration::from_secs(1)).await;
+        }
+        sleep(Duration::from_millis(rand::random_range(tenant.idle_ms.clone()))).await;
+    }
+}
+
+/// Acquires an estimate, works for a millisecond for each token, and reports the usage.
+async fn request(client: &Client, tenant: &Tenant) -> Result<(), ClientError> {
+    let estimate = rand::random_range(tenant.tokens.clone());
+    let lease = client.request(RESOURCE).lane(tenant.lane).load(estimate).wait(WAIT).hold().await?;
+    let used = rand::random_range(estimate / 2..=estimate);
+    sleep(Duration::from_millis(used)).await;
+    lease.release_with(&Report::default().used(used.into())).await.map(drop)
+}

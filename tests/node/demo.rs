@@ -1,0 +1,35 @@
+//! `ratequeue dev --demo`.
+
+use std::fs;
+
+use crate::harness::{Node, Start, Tree, concurrency, eventually};
+
+#[tokio::test]
+async fn the_demo_runs_three_tenants_and_leaves_no_trace() {
+    let mut own = Node::start().await;
+    own.client.create("mine", concurrency(1)).await;
+    own.stop().await;
+    let contents = || {
+        let mut tar = std::process::Command::new("tar");
+        tar.args(["-cf", "-", "-C"]).arg(own.data()).arg(".").output().unwrap().stdout
+    };
+    let (before, temporary) = (contents(), Tree::new());
+    assert!(!before.is_empty());
+
+    let start = Start::with(&["dev", "--demo"]).data(own.data());
+    let mut demo = start.env("TMPDIR", temporary.path().to_str().unwrap()).run().await;
+    demo.client.get("/v1/resources/mine").await.is(404);
+    eventually("every tenant is served, and some wait", || async {
+        let stats = demo.client.get("/v1/resources/demo%2Fllm/stats").await.body;
+        let is_served = |lane: &str| stats["lanes"][lane]["granted"].as_u64() > Some(0);
+        let has_queue = stats["queue_depth"].as_u64() > Some(0);
+        (["chat", "search", "batch"].into_iter().all(is_served) && has_queue).then_some(())
+    })
+    .await;
+
+    let directories = || fs::read_dir(temporary.path()).unwrap().count();
+    assert_eq!(directories(), 1);
+    demo.stop().await;
+    assert_eq!(directories(), 0);
+    assert!(contents() == before, "the existing directory has changed");
+}
