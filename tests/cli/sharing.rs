@@ -234,7 +234,8 @@ async fn lanes_appear_in_leases_stats_and_events() {
     assert_eq!((listed.as_array().unwrap().len(), &listed[0]["lane"]), (1, &json!("batch")));
     has(&cli(client, "stats r").await, &["LANE WEIGHT HELD WAITING GRANTED", "r batch 1 1 0 "]);
     fails(client, "acquire r --lane batch -- true", 75, &["lane:concurrency"]).await;
-    fails(client, "acquire r --lane a,b -- true", 64, &["--lane"]).await;
+    // Encoded, these 43 characters are 129.
+    fails(client, &format!("acquire r --lane {} -- true", ",".repeat(43)), 64, &["--lane"]).await;
 
     let mut tail = program();
     tail.args(["tail", "r", "--lane", "chat", "--url", &node.url()]).stdout(Stdio::piped());
