@@ -110,7 +110,10 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 fn socket(domain: Domain) -> io::Result<Socket> {
-    Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))
+    // macOS cannot set this at creation.
+    let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
 }
 
 /// Replaces `TcpListener::bind`, whose backlog is only 128.
