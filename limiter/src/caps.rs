@@ -175,9 +175,19 @@ pub const BLOCKS_PER_HOLDER_MAX: usize = 2;
 pub const BLOCKS_MAX: usize = 100_000;
 /// The longest TTL of a permit, in milliseconds.
 pub const BLOCK_TTL_MS_MAX: u64 = 15 * 60 * 1000;
-/// A holder asks for no block of a resource that has a limit with less capacity.
-pub const BLOCK_CAPACITY_MIN: u64 = 32;
-/// A holder keeps a block for this long after the last request, in microseconds.
+/// The interval at which a block in its grace period is checked for requests that need its units.
+pub const BLOCK_CHECK_US: u64 = 1_000_000;
+/// One holder may reserve the quota of a rate limit divided by this,
+pub const BLOCK_QUOTA_DIVISOR: u64 = 100;
+/// or what the limit refills in this time, whichever is larger.
+pub const BLOCK_REFILL_MS: u64 = 10_000;
+/// A holder asks for no block of a resource that has a smaller concurrency limit.
+pub const BLOCK_SLOTS_MIN: u64 = 32;
+/// The time for which a resource opens no blocks after they have caused a rejection.
+pub const BLOCK_RECALL_US: u64 = 3_000_000;
+/// The longest retry delay that such a rejection suggests, in milliseconds.
+pub const BLOCK_RECALL_RETRY_MS: u64 = 1_000;
+/// A busy holder keeps a block for this long after the last request, in microseconds.
 pub const BLOCK_DEMAND_US: u64 = 30_000_000;
 /// The time for which a holder does not ask again after a refusal, in microseconds.
 pub const BLOCK_RETRY_US: u64 = 250_000;

@@ -272,7 +272,12 @@ fn describe_block(step: &BlockDecision) -> String {
         BlockDecision::BlockWrittenOff { block, units } => {
             format!("block {block} written off: {units:?}")
         }
-        BlockDecision::BlockEnded { block } => format!("block {block} ended"),
+        BlockDecision::BlockEnded { block, refunded } if refunded.is_empty() => {
+            format!("block {block} ended")
+        }
+        BlockDecision::BlockEnded { block, refunded } => {
+            format!("block {block} ended, refunded: {refunded:?}")
+        }
     }
 }
 

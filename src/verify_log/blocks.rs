@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ratequeue_limiter::{BlockView, Cost, LimitSpec, Load, Units};
+use ratequeue_limiter::{BlockView, Cost, LimitSpec, Load, LogTime, Units};
 
 use super::decision::cost_name;
 
@@ -19,6 +19,8 @@ struct Block {
     settled: u64,
     adopted: BTreeSet<u64>,
     is_written_off: bool,
+    /// The time and the amounts of its write-off, unless that came before the checkpoint.
+    write_off: Option<(LogTime, Units)>,
 }
 
 /// The amount of one cost; 0 if there is none.
@@ -42,7 +44,18 @@ impl Blocks {
         let block = |view: BlockView| {
             let BlockView { id, permits, first_token, units: left, settled, adopted, .. } = view;
             let (first_token, is_written_off) = (Some(first_token), left.is_empty());
-            (id, Block { permits, first_token, left, settled, adopted, is_written_off })
+            (
+                id,
+                Block {
+                    permits,
+                    first_token,
+                    left,
+                    settled,
+                    adopted,
+                    is_written_off,
+                    write_off: None,
+                },
+            )
         };
         Self(views.into_iter().map(block).collect())
     }
@@ -60,16 +73,24 @@ impl Blocks {
             settled: 0,
             adopted: BTreeSet::new(),
             is_written_off: false,
+            write_off: None,
         };
         self.0.insert(id, block);
     }
 
     /// Ends the rate reservations of a block, and returns them.
-    pub fn write_off(&mut self, id: u64) -> Units {
+    pub fn write_off(&mut self, id: u64, at: LogTime) -> Units {
         self.0.get_mut(&id).map_or_else(Units::new, |block| {
-            block.is_written_off = true;
+            (block.is_written_off, block.write_off) = (true, Some((at, block.left.clone())));
             block.left.clone()
         })
+    }
+
+    /// The time and the amounts of a block's write-off. Both are zero if it has had none, and the
+    /// result is `None` if they are unknown.
+    pub fn written_off(&self, id: u64) -> Option<(LogTime, Units)> {
+        let block = self.0.get(&id)?;
+        if block.is_written_off { block.write_off.clone() } else { Some(Default::default()) }
     }
 
     pub fn retain(&mut self, keep: impl Fn(u64) -> bool) {

@@ -187,6 +187,9 @@ pub enum BlockDecision {
         /// The load.
         #[serde(serialize_with = "load_as_in_api")]
         load: Load,
+        /// The units by limit that were not charged, because its release had debited them.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        credited: BTreeMap<String, u64>,
     },
     /// The block was not closed in time, so the rest of it was charged.
     BlockWrittenOff {
@@ -199,6 +202,9 @@ pub enum BlockDecision {
     BlockEnded {
         /// The block.
         block: u64,
+        /// The units of its write-off that a late close has refunded, by limit.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        refunded: BTreeMap<String, u64>,
     },
 }
 
@@ -318,15 +324,18 @@ impl BlockDecision {
                     ttl_ms: view.map(|view| view.ttl_ms),
                 }
             }
-            BlockEvent::SettledLate { lease, load } => Self::SettledLate {
+            BlockEvent::SettledLate { lease, load, credited } => Self::SettledLate {
                 id: *lease,
                 lease: format!("{group}.{lease}"),
                 load: load.clone(),
+                credited: amounts(credited),
             },
             BlockEvent::WrittenOff { block, debited } => {
                 Self::BlockWrittenOff { block: *block, units: amounts(debited) }
             }
-            BlockEvent::Ended { block } => Self::BlockEnded { block: *block },
+            BlockEvent::Ended { block, refunded } => {
+                Self::BlockEnded { block: *block, refunded: amounts(refunded) }
+            }
         }
     }
 }

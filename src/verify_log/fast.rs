@@ -1,6 +1,8 @@
 //! Verifies fast grants. Opening a block is checked against the bounds, like a committed grant. Its
 //! settles and its write-off are counted like debts, and are checked only against the block.
 
+use std::collections::BTreeMap;
+
 use ratequeue_limiter::{Cost, GrantPath, LeaseId, Load, LogTime, ResourceName, State, Units};
 
 use super::blocks::amount;
@@ -30,18 +32,22 @@ impl Verifier {
                 let broken = ledger.check_open(units, decision.index, at, is_checked);
                 self.record_breaches(decision, Some(broken));
             }
-            BlockDecision::SettledLate { id, load, .. } => {
+            BlockDecision::SettledLate { id, load, credited, .. } => {
                 let result = ledger.blocks.settle(id.seq, load, true);
-                ledger.debit_rates(|cost| load.cost(cost), at);
+                let credit = |name: &str| credited.get(name).copied().unwrap_or(0);
+                let units = |name: &str, cost: &Cost| load.cost(cost).saturating_sub(credit(name));
+                ledger.charge_rates(None, units, at);
                 self.record_permit(decision, result, is_checked);
             }
             BlockDecision::BlockWrittenOff { block, .. } => {
-                let left = ledger.blocks.write_off(*block);
-                ledger.debit_rates(|cost| amount(&left, cost), at);
+                let left = ledger.blocks.write_off(*block, at);
+                ledger.charge_rates(Some(write_off_id(*block)), |_, cost| amount(&left, cost), at);
             }
-            BlockDecision::BlockEnded { block } => {
+            BlockDecision::BlockEnded { block, refunded } => {
+                let broken = ledger.refund_write_off(*block, refunded, at);
                 ledger.blocks.retain(|id| id != *block);
                 ledger.recount_reserved();
+                self.record_breaches(decision, Some(broken));
             }
         }
     }
@@ -122,13 +128,48 @@ impl Ledger {
         self.recount_reserved();
     }
 
-    /// Charges every rate limit with units that a block no longer reserves.
-    fn debit_rates(&mut self, units: impl Fn(&Cost) -> u64, at: LogTime) {
+    /// Charges every rate limit with units that a block no longer reserves. With an `id`, they can
+    /// be refunded.
+    fn charge_rates(
+        &mut self,
+        id: Option<LeaseId>,
+        units: impl Fn(&str, &Cost) -> u64,
+        at: LogTime,
+    ) {
         for (name, limit) in self.spec.limits.iter().filter(|(_, limit)| limit.rule.is_rate()) {
             if let Some(count) = self.limits.get_mut(name.as_str()) {
-                count.debit(units(&limit.cost), at);
+                count.add(id, units(name.as_str(), &limit.cost), at);
             }
         }
         self.recount_reserved();
     }
+
+    /// Refunds the write-off of a block, and checks that it had charged that much.
+    fn refund_write_off(
+        &mut self,
+        block: u64,
+        refunded: &BTreeMap<String, u64>,
+        at: LogTime,
+    ) -> Vec<(String, String)> {
+        // The recount has no charge that came before its checkpoint.
+        let Some((charged_at, charged)) = self.blocks.written_off(block) else { return Vec::new() };
+        let mut broken = Vec::new();
+        for (name, limit) in &self.spec.limits {
+            let found = refunded.get(name.as_str()).zip(self.limits.get_mut(name.as_str()));
+            let Some((&units, count)) = found else { continue };
+            let check = match amount(&charged, &limit.cost) {
+                charge if units > charge => count.excess_refund(units, charge),
+                _ => count.refund(write_off_id(block), charged_at, units, at),
+            };
+            if let Check::Breach(detail) = check {
+                broken.push((name.to_string(), detail));
+            }
+        }
+        broken
+    }
+}
+
+/// An id for the charges of a write-off. No lease has so high a number.
+fn write_off_id(block: u64) -> LeaseId {
+    LeaseId { seq: !block, tag: 0 }
 }

@@ -145,7 +145,9 @@ impl Verifier {
         for decision in &decisions {
             if let DecisionKind::LimitsChanged { .. } = decision.kind {
                 *changes.entry(&decision.resource).or_default() += 1;
-            } else if let DecisionKind::Block(BlockDecision::BlockEnded { block }) = decision.kind {
+            } else if let DecisionKind::Block(BlockDecision::BlockEnded { block, .. }) =
+                decision.kind
+            {
                 self.ended_blocks.push(block);
             }
         }

@@ -1,4 +1,4 @@
-//! The commands and timers of blocks. `model/block.rs` introduces the terms.
+//! The commands of blocks. `model/block.rs` introduces the terms.
 
 use crate::caps;
 use crate::collections::hash::hash_of;
@@ -6,22 +6,21 @@ use crate::lease::access::Legacy;
 use crate::lease::transitions::GrantStamp;
 use crate::model::api_key::KeyId;
 use crate::model::block::{
-    Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, Units,
-    units_of,
+    Adopt, BlockEvent, CloseBlock, GrantPath, HolderId, OpenBlock, Settle, SyncBlocks, units_of,
 };
 use crate::model::command::NO_CALL;
 use crate::model::event::EventKind;
 use crate::model::ids::{BlockId, LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
-use crate::model::name::{LimitName, RequestId};
+use crate::model::name::RequestId;
 use crate::model::numbers::{Metadata, Priority};
 use crate::model::outcome::{Outcome, Refusal, Reply};
 use crate::model::spec::{Cost, Grants};
 use crate::model::time::LogTime;
 use crate::state::blocks::Block;
-use crate::state::lease::{Client, DEFAULT_LANE, LeaseRecord, LeaseStage};
-use crate::state::resource::Resource;
+use crate::state::blocks::size::trim;
+use crate::state::lease::{Client, DEFAULT_LANE, Ended, LeaseRecord, LeaseStage};
 use crate::state::store::records::RecordKey;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -43,7 +42,7 @@ impl State {
         for CloseBlock { block, granted } in sync.closes {
             let block = BlockId(block);
             if self.records.blocks.get(&block).is_some_and(|found| found.settled == granted) {
-                self.end_block(entry, block)?;
+                self.close_block(entry, block)?;
             }
         }
         for open in sync.opens {
@@ -60,7 +59,7 @@ impl State {
 
     /// Changes a block together with its resource, which may have been deleted. Nothing is granted
     /// until the reservations have been summed again.
-    fn with_block(
+    pub(super) fn with_block(
         &mut self,
         entry: &mut Entry,
         id: BlockId,
@@ -75,12 +74,12 @@ impl State {
         })
     }
 
-    fn block(&self, id: BlockId) -> Result<&Block, InvariantViolation> {
+    pub(super) fn block(&self, id: BlockId) -> Result<&Block, InvariantViolation> {
         let block = self.records.blocks.get(&id).map(|block| &**block);
         block.ok_or_else(|| InvariantViolation::new("a block is missing"))
     }
 
-    fn edit_block(&mut self, id: BlockId) -> Result<&mut Block, InvariantViolation> {
+    pub(super) fn edit_block(&mut self, id: BlockId) -> Result<&mut Block, InvariantViolation> {
         let block = self.records.blocks.get_mut(&id);
         let block = block.ok_or_else(|| InvariantViolation::new("a block is missing"))?;
         Ok(self.records.changes.edit(id.key(), block))
@@ -115,10 +114,7 @@ impl State {
             entry.emit(current, EventKind::UsageWarning);
         }
         if was_adopted {
-            self.charge_rates(entry.now, resource, |cost| load.cost(cost))?;
-            let event = EventKind::Block(BlockEvent::SettledLate { lease, load });
-            entry.emit(self.records.resource(resource)?, event);
-            return Ok(());
+            return self.settle_adopted(entry, resource, lease, load);
         }
 
         let (request, path) = if self.find_request(&acquire.request).is_none() {
@@ -175,20 +171,41 @@ impl State {
         Ok(())
     }
 
-    /// Charges every rate limit without a cap. Returns the nonzero units.
-    fn charge_rates(
+    /// Charges the rates of a permit that is a lease already, so that it costs the larger of its load
+    /// and its usage. Its deadline stays, because its client may have been told it.
+    fn settle_adopted(
         &mut self,
-        now: LogTime,
+        entry: &mut Entry,
         id: ResourceId,
-        units: impl Fn(&Cost) -> u64,
-    ) -> Result<Vec<(LimitName, u64)>, InvariantViolation> {
-        let mut charged = Vec::new();
-        let limits = self.records.edit_resource(id)?.limits_mut();
+        lease: LeaseId,
+        load: Load,
+    ) -> Result<(), InvariantViolation> {
+        let corrects = self.level().corrects_adoptions();
+        let record = self.records.leases.get_mut(lease.number()).filter(|_| corrects);
+        let mut record =
+            record.map(|record| self.records.changes.edit(lease.number().key(), record));
+        let debited = match record.as_deref().map(|record| &record.stage) {
+            Some(LeaseStage::Ended(Ended { corrections: Some(made), .. })) => made.debited.clone(),
+            Some(_) | None => Vec::new(),
+        };
+
+        let mut credited = Vec::new();
+        let resource = self.records.resources.get_mut(id);
+        let resource = resource.ok_or_else(|| InvariantViolation::new("a resource is missing"))?;
+        let limits = self.records.changes.edit(id.key(), &mut resource.record).limits_mut();
         for mut limit in limits.filter(|limit| limit.spec.rule.is_rate()) {
-            let amount = limit.charge(units(&limit.spec.cost), now).amount;
-            limit.list(amount, &mut charged);
+            let cost = limit.cost(&load);
+            let debit = debited.iter().find(|(name, _)| name == limit.name);
+            let credit = debit.map_or(0, |(_, units)| cost.min(*units));
+            limit.charge(cost - credit, entry.now);
+            limit.list(credit, &mut credited);
+            if let Some(progress) = record.as_mut().and_then(|record| record.progress.as_mut()) {
+                let counted = progress.usage.counted.entry(limit.counter.id).or_default();
+                *counted = counted.saturating_add(cost - credit);
+            }
         }
-        Ok(charged)
+        entry.emit(resource, EventKind::Block(BlockEvent::SettledLate { lease, load, credited }));
+        Ok(())
     }
 
     pub(crate) fn adopt(&mut self, entry: &mut Entry, Adopt { lease, owner }: Adopt) -> Outcome {
@@ -224,16 +241,15 @@ impl State {
                 && resource.spec.grants == Grants::Fast
                 && resource.pattern().is_none()
                 && !resource.has_waiting()
-                && resource.paused_until() <= entry.now
+                && resource.paused_until().max(resource.recalled_until()) <= entry.now
                 && own.len() < caps::BLOCKS_PER_HOLDER_MAX
                 && own.iter().all(|(_, block)| block.salt != open.salt)
                 && state.records.blocks.len() < caps::BLOCKS_MAX;
             let permits_max = caps::BLOCK_PERMITS_MAX.min(state.lease_space());
-            let Some(units) =
-                trim(resource, &open.units, permits_max, entry.now).filter(|_| may_open)
-            else {
-                return Ok(());
-            };
+            let own = own.into_iter().map(|(_, block)| block).filter(|block| block.resource == id);
+            let own: Option<Vec<_>> = state.level().caps_blocks().then(|| own.collect());
+            let units = trim(resource, (&open.units, permits_max), own.as_deref(), entry.now);
+            let Some(units) = units.filter(|_| may_open) else { return Ok(()) };
 
             let meta = &state.records.meta;
             let (first, permits) = (BlockId(meta.leases_made + 1), units_of(&units, &Cost::One));
@@ -254,6 +270,9 @@ impl State {
                 settled: 0,
                 adopted: [].into(),
                 is_written_off: false,
+                check_at: Some(entry.now.after_us(caps::BLOCK_VALID_US))
+                    .filter(|_| state.level().refunds_write_offs()),
+                write_off: None,
             };
             entry.emit(resource, EventKind::Block(opened));
             let meta = state.records.changes.edit(RecordKey::Meta, &mut state.records.meta);
@@ -265,72 +284,6 @@ impl State {
             Ok(())
         })
     }
-
-    /// Removes a block. The queue gets what it still reserved.
-    fn end_block(&mut self, entry: &mut Entry, id: BlockId) -> Result<(), Refusal> {
-        let resource = self.block(id)?.resource;
-        self.with_block(entry, id, |state, entry| {
-            let block = state.records.blocks.remove(&id);
-            block.map(|block| state.records.changes.remove(id.key(), block));
-            if state.is_alive(resource) {
-                let ended = EventKind::Block(BlockEvent::Ended { block: id.0 });
-                entry.emit(state.records.resource(resource)?, ended);
-            }
-            Ok(())
-        })
-    }
-
-    /// Charges what a silent holder may have granted. Its slots stay reserved for the block's TTL.
-    fn write_off(&mut self, entry: &mut Entry, id: BlockId) -> Result<(), Refusal> {
-        self.with_block(entry, id, |state, entry| {
-            let block = state.edit_block(id)?;
-            let (resource, units) = (block.resource, block.units.clone());
-            block.is_written_off = true;
-            block.units.iter_mut().for_each(|(_, left)| *left = 0);
-            if state.is_alive(resource) {
-                let debited =
-                    state.charge_rates(entry.now, resource, |cost| units_of(&units, cost))?;
-                let event = EventKind::Block(BlockEvent::WrittenOff { block: id.0, debited });
-                entry.emit(state.records.resource(resource)?, event);
-            }
-            Ok(())
-        })
-    }
-
-    /// Writes off and removes the blocks whose time has come. Returns the remaining budget.
-    pub(crate) fn run_block_timers(&mut self, entry: &mut Entry, budget: usize) -> usize {
-        // Advancing a resource draws on the entry's budget, which is this one meanwhile.
-        let kept = std::mem::replace(&mut entry.work_left, budget);
-        while let Some((at, id)) = self.indexes.block_timers.first().copied() {
-            if at > entry.now || entry.work_left == 0 {
-                break;
-            }
-            entry.work_left -= 1;
-            let is_written_off = self.block(id).is_ok_and(|block| block.is_written_off);
-            let result =
-                if is_written_off { self.end_block(entry, id) } else { self.write_off(entry, id) };
-            if let Err(refusal) = result {
-                entry.violations.push(format!("the timer of a block failed: {refusal:?}"));
-            }
-            entry.work_left = self.advance_touched(entry, entry.work_left);
-        }
-        std::mem::replace(&mut entry.work_left, kept)
-    }
-}
-
-/// Trims the amounts of a new block, so that all blocks together reserve at most half of what is
-/// free. Returns `None` if that leaves nothing of one.
-fn trim(resource: &Resource, wanted: &Units, permits_max: u64, now: LogTime) -> Option<Units> {
-    let mut units = vec![(Cost::One, units_of(wanted, &Cost::One).min(permits_max))];
-    for limit in resource.limits() {
-        let cost = &limit.spec.cost;
-        let most = (limit.available(now) / 2).saturating_sub(limit.reserved);
-        match units.iter_mut().find(|(other, _)| other == cost) {
-            Some((_, amount)) => *amount = most.min(*amount),
-            None => units.push((cost.clone(), units_of(wanted, cost).min(most))),
-        }
-    }
-    units.iter().all(|(_, amount)| *amount > 0).then_some(units)
 }
 
 /// The record of a permit whose request is unknown, before it is held.

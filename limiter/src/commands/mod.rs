@@ -7,6 +7,7 @@ pub(crate) mod calendar;
 pub(crate) mod change;
 pub(crate) mod names;
 pub(crate) mod raise;
+pub(crate) mod recall;
 pub(crate) mod release;
 pub(crate) mod resource;
 pub(crate) mod template;
@@ -14,6 +15,7 @@ pub(crate) mod template;
 mod tests;
 pub(crate) mod tick;
 pub(crate) mod waiter;
+pub(crate) mod write_off;
 
 use crate::caps;
 use crate::model::command::{Command, NO_CALL};
@@ -90,7 +92,7 @@ impl State {
             Command::PutResource(put) => self.put(entry, put),
             Command::PatchResource(patch) => self.patch(entry, patch),
             Command::DeleteResource(delete) => self.delete(entry, delete),
-            Command::Acquire(acquire) => self.acquire(entry, acquire, NO_CALL),
+            Command::Acquire(acquire) => self.acquire_or_recall(entry, acquire, NO_CALL),
             Command::Release(release) => self.release(entry, &release),
             Command::Extend(extend) => self.extend(entry, &extend),
             Command::Keepalive(keepalive) => self.keepalive(entry, &keepalive),
@@ -100,7 +102,7 @@ impl State {
             Command::Fence(fence) => self.fence_claims(&fence),
             Command::PutClaimed(put) => self.put_claimed(entry, put),
             Command::RaiseLevel(level) => Ok(self.raise_level(level)),
-            Command::Call(call) => self.acquire(entry, call.acquire, call.call),
+            Command::Call(call) => self.acquire_or_recall(entry, call.acquire, call.call),
             Command::Reattach(attend) => self.reattach(entry, attend),
             Command::Detach(detach) => self.detach(entry, &detach),
             Command::ChangeKey(change) => self.change_key(entry, change),

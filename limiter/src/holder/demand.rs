@@ -50,6 +50,8 @@ impl<const INTERVAL_US: u64> Recent<INTERVAL_US> {
 struct CostDemand {
     cost: Cost,
     asked: Recent<SECOND_US>,
+    /// The highest value of `asked`.
+    busiest: Recent<{ caps::BLOCK_DEMAND_US }>,
     largest: Recent<{ caps::BLOCK_DEMAND_US }>,
 }
 
@@ -58,23 +60,32 @@ struct CostDemand {
 pub(super) struct Demand {
     /// The time of the last request.
     last_us: Option<u64>,
+    /// The time of the first request after the last gap of [`caps::BLOCK_DEMAND_US`].
+    first_us: u64,
+    /// The requests since then.
+    requests: u64,
     costs: Vec<CostDemand>,
     longest_ttl_ms: Recent<{ caps::BLOCK_DEMAND_US }>,
 }
 
 impl Demand {
     pub fn record(&mut self, now_us: u64, spec: &ResourceSpec, load: &Load, ttl_ms: u64) {
+        if !self.is_recent(now_us) {
+            (self.first_us, self.requests) = (now_us, 0);
+        }
+        self.requests = self.requests.saturating_add(1);
         self.last_us = Some(now_us);
         self.longest_ttl_ms.raise(now_us, ttl_ms);
         for cost in costs_of(spec) {
             if self.costs.iter().all(|known| known.cost != *cost) {
                 self.costs.retain(|known| costs_of(spec).any(|cost| *cost == known.cost));
-                let (asked, largest) = Default::default();
-                self.costs.push(CostDemand { cost: cost.clone(), asked, largest });
+                let (asked, busiest, largest) = Default::default();
+                self.costs.push(CostDemand { cost: cost.clone(), asked, busiest, largest });
             }
         }
-        for CostDemand { cost, asked, largest } in &mut self.costs {
+        for CostDemand { cost, asked, busiest, largest } in &mut self.costs {
             asked.add(now_us, load.cost(cost));
+            busiest.raise(now_us, asked.sum(now_us));
             largest.raise(now_us, load.cost(cost));
         }
     }
@@ -83,11 +94,27 @@ impl Demand {
         self.last_us.is_some_and(|last_us| now_us < last_us.saturating_add(caps::BLOCK_DEMAND_US))
     }
 
-    /// The amounts and the TTL of the next block: a second's worth, and three of the largest cost.
+    /// The time until which blocks are worth renewing: 1 s after a first request, 4 s after a second,
+    /// 9 s after a third, or three times as long as the requests have lasted, up to 30 s.
+    pub fn lasts_until_us(&self) -> u64 {
+        let Some(last_us) = self.last_us else { return 0 };
+        let by_count_us = self.requests.saturating_pow(2).saturating_mul(SECOND_US);
+        let by_span_us = last_us.saturating_sub(self.first_us).saturating_mul(3);
+        last_us.saturating_add(by_count_us.max(by_span_us).min(caps::BLOCK_DEMAND_US))
+    }
+
+    /// Returns true if no request came in the last second, and few before that.
+    pub fn is_idle(&self, now_us: u64) -> bool {
+        self.last_us.is_none_or(|last_us| last_us.saturating_add(SECOND_US) <= now_us)
+            && self.lasts_until_us() < now_us.saturating_add(caps::BLOCK_DEMAND_US / 2)
+    }
+
+    /// The amounts and the TTL of the next block: the busiest second of at least the last 30, and
+    /// three of the largest cost.
     pub fn wanted(&mut self, now_us: u64) -> (Units, u64) {
         let amount = |demand: &mut CostDemand| {
             let spare = demand.largest.highest(now_us).max(1).saturating_mul(3);
-            (demand.cost.clone(), demand.asked.sum(now_us).saturating_add(spare))
+            (demand.cost.clone(), demand.busiest.highest(now_us).saturating_add(spare))
         };
         (self.costs.iter_mut().map(amount).collect(), self.longest_ttl_ms.highest(now_us).max(1))
     }

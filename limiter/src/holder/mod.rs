@@ -5,11 +5,13 @@
 //! randomness, and sends the commands.
 
 mod demand;
+mod renewal;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::caps;
 use crate::holder::demand::Demand;
+use crate::holder::renewal::Renewal;
 use crate::model::api_key::KeyId;
 use crate::model::block::{CloseBlock, HolderId, OpenBlock, Settle, SyncBlocks, Units, permit_id};
 use crate::model::command::Acquire;
@@ -17,7 +19,7 @@ use crate::model::ids::{BlockId, LeaseSeq};
 use crate::model::load::Load;
 use crate::model::name::{RequestId, ResourceName};
 use crate::model::outcome::{Grant, LeaseView, Phase};
-use crate::model::spec::{Grants, LimitSpec, ResourceSpec};
+use crate::model::spec::{Cost, Grants, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::estimate::delivery_margin_ms;
@@ -50,10 +52,10 @@ pub enum Miss {
     NoBlock,
     /// The resource has a queue, is paused, or has changed.
     Recalled,
-    /// A cost or the TTL exceeds what the block has left.
+    /// A cost or the TTL exceeds what the block has left, or what any block can have.
     TooLarge,
-    /// No block can serve such a request: a retry, a pool, a load that is invalid or has a 0, or a
-    /// resource that is not fast or has too little capacity.
+    /// No block can serve such a request: a retry, a pool, a load that is invalid or 0, or a
+    /// resource that is not fast or has a limit that is too small.
     Ineligible,
     /// The request repeats one whose permit is not settled. It must wait for that first.
     Unsettled,
@@ -166,28 +168,22 @@ impl Holder {
             && acquire.validate().is_ok()
             && resource.impossible(&load).is_none()
             && load.total() > 0
-            && load.dimensions().all(|(_, units)| units > 0)
             && ttl_ms <= caps::BLOCK_TTL_MS_MAX
             && !(is_keyed && state.find_request(&acquire.request).is_some());
         if !is_eligible {
             return Err(Miss::Ineligible);
         }
-        self.demand.record(now_us, spec, &load, ttl_ms);
 
-        let held = self.blocks.last_mut().filter(|held| !held.is_stopped);
-        let block = held.as_ref().and_then(|held| state.records.blocks.get(&held.id));
-        let (Some(held), Some(block)) = (held, block) else {
-            return Err(state.may_open(&self.resource).err().unwrap_or(Miss::NoBlock));
-        };
-        if !is_valid(block, now_us) || held.granted == block.permits {
-            return Err(Miss::NoBlock);
+        let usable = self.check_block(state, (&load, ttl_ms), now_us);
+        // A request that no block could hold is no reason to reserve one.
+        if usable.is_err()
+            && state.level().caps_blocks()
+            && resource.limits().any(|limit| limit.cost(&load) > limit.block_cap())
+        {
+            return Err(state.may_open(&self.resource).err().unwrap_or(Miss::TooLarge));
         }
-        if state.is_recalled(block) {
-            return Err(Miss::Recalled);
-        }
-        if ttl_ms > block.ttl_ms || held.left.iter().any(|(cost, left)| load.cost(cost) > *left) {
-            return Err(Miss::TooLarge);
-        }
+        self.demand.record(now_us, spec, &load, ttl_ms);
+        let (block, held) = (usable?, self.blocks.last_mut().ok_or(Miss::NoBlock)?);
 
         held.left.iter_mut().for_each(|(cost, left)| *left -= load.cost(cost));
         let (lease, token) = (
@@ -211,6 +207,36 @@ impl Holder {
         })
     }
 
+    /// The block that the holder grants from, with its record.
+    fn granting<'a>(&self, state: &'a State) -> Option<(&Held, &'a Block)> {
+        let held = self.blocks.last().filter(|held| !held.is_stopped)?;
+        Some((held, state.records.blocks.get(&held.id)?))
+    }
+
+    /// Returns the record of the last block if that can grant a request now.
+    fn check_block<'a>(
+        &self,
+        state: &'a State,
+        (load, ttl_ms): (&Load, u64),
+        now_us: u64,
+    ) -> Result<&'a Block, Miss> {
+        let Some((held, block)) = self.granting(state) else {
+            return Err(state.may_open(&self.resource).err().unwrap_or(Miss::NoBlock));
+        };
+        if !is_valid(block, now_us) || held.granted == block.permits {
+            return Err(Miss::NoBlock);
+        }
+        if state.is_recalled(block) {
+            return Err(Miss::Recalled);
+        }
+        // As on the committed path, an explicit 0 needs one free unit.
+        let needed = |cost: &Cost| load.cost(cost).max(load.mentions(cost).into());
+        if ttl_ms > block.ttl_ms || held.left.iter().any(|(cost, left)| needed(cost) > *left) {
+            return Err(Miss::TooLarge);
+        }
+        Ok(block)
+    }
+
     /// Returns true if a permit with this idempotency key is not known to be settled.
     #[must_use]
     pub fn is_unsettled(&self, request: &RequestId) -> bool {
@@ -222,6 +248,11 @@ impl Holder {
     /// have applied the previous report, or that must have failed.
     pub fn report(&mut self, state: &State, now_us: u64, salt: Option<u128>, report: &mut Report) {
         self.follow(state, now_us, salt.is_none());
+        let renewal = self.renewal(state, now_us);
+        if let (Renewal::InPlace | Renewal::Close, Some(held)) = (renewal, self.blocks.last_mut()) {
+            held.is_stopped = true;
+        }
+
         let mut open = 0;
         for held in &self.blocks {
             let mut settles = held.unsettled.iter().map(|(settle, _)| settle);
@@ -239,7 +270,7 @@ impl Holder {
 
         if let Some(salt) = salt
             && open < caps::BLOCKS_PER_HOLDER_MAX
-            && self.needs_block(state, now_us)
+            && matches!(renewal, Renewal::Beside | Renewal::InPlace)
             && report.take_space(OPEN_BYTES)
         {
             let (resource, (units, ttl_ms)) = (self.resource.clone(), self.demand.wanted(now_us));
@@ -284,24 +315,23 @@ impl Holder {
         });
     }
 
-    fn needs_block(&self, state: &State, now_us: u64) -> bool {
-        let is_fresh = |held: &Held| {
-            let mut amounts = held.units.iter().zip(&held.left);
-            let is_young = |block: &Block| now_us < block.sent_us + caps::BLOCK_VALID_US / 2;
-            !held.is_stopped
-                && amounts.all(|((_, units), (_, left))| *left > units / 2)
-                && state.records.blocks.get(&held.id).is_some_and(|block| is_young(block))
-        };
-        self.demand.is_recent(now_us)
-            && self.ask_from_us <= now_us
-            && !self.blocks.last().is_some_and(is_fresh)
-            && state.may_open(&self.resource).is_ok()
-    }
-
     /// Returns true while the holder has a block, of which the state needs to hear.
     #[must_use]
     pub fn has_blocks(&self) -> bool {
         !self.blocks.is_empty()
+    }
+
+    /// Returns the time until which the holder would renew its blocks, if it has had so few requests
+    /// lately that a busier resource should take its place.
+    #[must_use]
+    pub fn idle_until_us(&self, now_us: u64) -> Option<u64> {
+        self.demand.is_idle(now_us).then(|| self.demand.lasts_until_us())
+    }
+
+    /// Stops all blocks and drops the demand, so that the holder finishes unless it gets a request.
+    pub fn retire(&mut self) {
+        self.demand = Demand::default();
+        self.blocks.iter_mut().for_each(|held| held.is_stopped = true);
     }
 
     /// Returns true if the holder has no block and wants none, so that it can be dropped.
@@ -315,11 +345,12 @@ impl State {
     /// Checks that a request for a block of the resource has a chance.
     fn may_open(&self, name: &ResourceName) -> Result<(), Miss> {
         let (id, record) = self.find_current(name).ok_or(Miss::Ineligible)?;
-        let is_small = |limit: &LimitSpec| limit.rule.capacity() < caps::BLOCK_CAPACITY_MIN;
-        if record.spec.grants != Grants::Fast || record.spec.limits.values().any(is_small) {
+        let allows_blocks = record.spec.limits.values().all(|limit| limit.rule.allows_blocks());
+        if record.spec.grants != Grants::Fast || !allows_blocks {
             return Err(Miss::Ineligible);
         }
-        let is_recalled = self.live(id).has_waiting() || self.now() < record.paused_until();
+        let is_recalled = self.live(id).has_waiting()
+            || self.now() < record.paused_until().max(record.recalled_until());
         if is_recalled { Err(Miss::Recalled) } else { Ok(()) }
     }
 }

@@ -166,6 +166,8 @@ pub enum BlockEvent {
         lease: LeaseId,
         /// Its load.
         load: Load,
+        /// The units by limit that were not charged, because its release had debited them.
+        credited: Vec<(LimitName, u64)>,
     },
     /// The holder did not close the block in time, so its units were charged.
     WrittenOff {
@@ -178,5 +180,7 @@ pub enum BlockEvent {
     Ended {
         /// The block.
         block: u64,
+        /// The units of its write-off that a late close has refunded, by limit.
+        refunded: Vec<(LimitName, u64)>,
     },
 }

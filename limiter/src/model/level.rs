@@ -10,7 +10,7 @@
 //! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work budget per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
-//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names |
+//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection |
 
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,8 @@ pub const LEVEL_FAST: u32 = 4;
 pub const LEVEL_PACE: u32 = 5;
 /// Adds percent-encoded characters in names, lanes and patterns.
 pub const LEVEL_ESCAPES: u32 = 5;
+/// Adds the cap on blocks, and refunds of their write-offs.
+pub const LEVEL_BLOCK_CAP: u32 = 5;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_PACE;
 
@@ -81,6 +83,14 @@ rules! {
     bounds_carry_over since 4;
     /// Responses to changes have their own retention budget, counted from the commit.
     retains_changes_apart since 4;
+    /// One holder reserves only a small part of a rate limit.
+    caps_blocks since 5;
+    /// A write-off comes early for a waiter, and a late close refunds it.
+    refunds_write_offs since 5;
+    /// A rejection that only blocks cause recalls them.
+    recalls_on_rejection since 5;
+    /// The settle of an adopted permit does not charge its usage twice.
+    corrects_adoptions since 5;
     /// An observation debits the limit's gate instead of its counter, so that the debit can end.
     gates_observations since 5;
     /// A success ends the doubling of pauses, and raises the pace.

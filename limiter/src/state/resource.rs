@@ -12,11 +12,12 @@ use crate::limit::gate::Gate;
 use crate::limit::{Counter, Fit, Limit};
 use crate::model::feedback::PauseView;
 use crate::model::ids::{LeaseSeq, ResourceId};
-use crate::model::level::Level;
+use crate::model::level::{LEVEL_BLOCK_CAP, Level};
 use crate::model::load::Load;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::outcome::{Refusal, ResourceView};
 use crate::model::spec::{Cost, ResourceSpec};
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::feedback::pause::{INDEFINITE, PauseState};
 use crate::state::lanes::LaneClock;
@@ -43,16 +44,19 @@ pub struct ResourceRecord {
     pub(crate) deleted: bool,
     /// `None` unless the resource has been paused or throttled since its last resume.
     pub(crate) pause: Option<Box<PauseState>>,
-    /// `None` for an ordinary resource without lanes in use.
+    /// `None` for an ordinary resource without lanes in use or a recall.
     pub(crate) sharing: Option<Box<Sharing>>,
 }
 
-/// The state of a resource that only templates, instances and lanes need.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The state of a resource that only templates, instances, lanes and blocks need.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Sharing {
     pub role: Role,
     pub lanes: Option<LaneClock>,
+    /// The end of the last recall that a rejection caused. No block opens until then.
+    pub recalled_until: LogTime,
 }
+stored!(Sharing: [role] lanes [] { 1: recalled_until since LEVEL_BLOCK_CAP });
 
 /// The relation of a resource to templates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +100,10 @@ impl ResourceRecord {
 
     pub(crate) fn lane_clock_mut(&mut self) -> Option<&mut LaneClock> {
         self.sharing.as_mut()?.lanes.as_mut()
+    }
+
+    pub(crate) fn recalled_until(&self) -> LogTime {
+        self.sharing.as_ref().map_or(LogTime(0), |sharing| sharing.recalled_until)
     }
 
     /// Edits [`Sharing`], which is stored only while it differs from its default.

@@ -17,6 +17,7 @@
 //!   paces.rs    limits that the provider reports, and the blocks that a cut recalls
 //!   judge.rs    the bounds that all grants together must keep
 //!   cases.rs    single cases that no random run reaches
+//!   share.rs    the share of fast grants without faults
 //! ```
 
 #![allow(
@@ -36,6 +37,7 @@ mod judge;
 mod nodes;
 mod paces;
 mod setup;
+mod share;
 mod world;
 
 use std::collections::BTreeMap;
@@ -43,7 +45,7 @@ use std::collections::BTreeMap;
 use world::World;
 
 /// The situations that a default run must have met, each at least once in 20 seeds.
-const SITUATIONS: [&str; 16] = [
+const SITUATIONS: [&str; 18] = [
     "fast grant",
     "committed grant",
     "grant in a block's last microsecond",
@@ -56,6 +58,8 @@ const SITUATIONS: [&str; 16] = [
     "adoption",
     "settle after an adoption",
     "write-off",
+    "refunded write-off",
+    "usage credited to a settle",
     "restart",
     "delete",
     "cut",

@@ -238,8 +238,12 @@ impl World {
                 }
                 EventKind::Granted { path: GrantPath::Adopted, .. } => self.note("adoption"),
                 EventKind::Block(BlockEvent::WrittenOff { .. }) => self.note("write-off"),
-                EventKind::Block(BlockEvent::SettledLate { .. }) => {
+                EventKind::Block(BlockEvent::Ended { refunded, .. }) if !refunded.is_empty() => {
+                    self.note("refunded write-off");
+                }
+                EventKind::Block(BlockEvent::SettledLate { credited, .. }) => {
                     self.note("settle after an adoption");
+                    credited.iter().for_each(|_| self.note("usage credited to a settle"));
                 }
                 _ => {}
             }

@@ -418,17 +418,24 @@ impl Labels {
     }
 
     fn block_event(&self, event: &BlockEvent) -> String {
+        let noted = |verb: &str, units: &Vec<_>| match units.is_empty() {
+            true => String::new(),
+            false => format!(", {verb} {}", amounts(units)),
+        };
         match event {
             BlockEvent::Opened { block, units: reserved } => {
                 format!("block {block} opened, {}", units(reserved))
             }
-            BlockEvent::SettledLate { lease, load } => {
-                format!("{} settled late, load {}", self.of(*lease), load.total())
+            BlockEvent::SettledLate { lease, load, credited } => {
+                let credited = noted("credited", credited);
+                format!("{} settled late, load {}{credited}", self.of(*lease), load.total())
             }
             BlockEvent::WrittenOff { block, debited } => {
                 format!("block {block} written off, debited {}", amounts(debited))
             }
-            BlockEvent::Ended { block } => format!("block {block} ended"),
+            BlockEvent::Ended { block, refunded } => {
+                format!("block {block} ended{}", noted("refunded", refunded))
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use crate::naive::{Answer, Happens, LeaseStage};
 pub type Tally = BTreeMap<&'static str, u64>;
 
 /// What a long run must have seen, each at least once in a thousand sequences.
-pub const KINDS: [&str; 74] = [
+pub const KINDS: [&str; 77] = [
     "waiting",
     "held",
     "limit exceeded",
@@ -73,6 +73,9 @@ pub const KINDS: [&str; 74] = [
     "block closed",
     "block written off",
     "block removed",
+    "written off early",
+    "write-off refunded",
+    "recalled by a rejection",
     "settled",
     "settle ignored",
     "settled after a delete",

@@ -7,7 +7,7 @@ mod sync;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
@@ -24,7 +24,8 @@ use crate::telemetry::fast::{FastCounter, FastCounters};
 
 /// The time for which a holder may grant from a block.
 pub const BLOCK_VALID: Duration = Duration::from_micros(BLOCK_VALID_US);
-/// Resources of one group for which a node holds blocks. Any others take the committed path.
+/// Resources of one group for which a node holds blocks. Any others take the committed path
+/// until an idle one has made way.
 const RESOURCES_MAX: usize = 1_000;
 
 /// A clock that keeps running while the machine is suspended. On macOS the monotonic one does.
@@ -51,6 +52,8 @@ pub struct Holders {
     pub group: Group,
     id: HolderId,
     slots: RwLock<BTreeMap<ResourceName, Arc<Slot>>>,
+    /// The requests since the last report that found no free slot.
+    crowded_out: AtomicUsize,
     counters: FastCounters,
     /// Signals a request, after which there may be something to report.
     requested: Notify,
@@ -67,6 +70,7 @@ impl Holders {
             group: group.clone(),
             id: HolderId { node: group.node(), process: rand::random() },
             slots: RwLock::default(),
+            crowded_out: AtomicUsize::new(0),
             counters: counters.clone(),
             requested: Notify::new(),
             followed: Notify::new(),
@@ -99,7 +103,11 @@ impl Holders {
         if request.acquire.level_of_names() > state.feature_level() {
             return Err(Miss::Ineligible);
         }
-        let slot = self.slot(&request.acquire.resource).ok_or(Miss::NoBlock)?;
+        let Some(slot) = self.slot(&request.acquire.resource) else {
+            self.crowded_out.fetch_add(1, Ordering::Relaxed);
+            self.requested.notify_one();
+            return Err(Miss::NoBlock);
+        };
         let granted = {
             let mut holder = slot.holder.lock();
             holder.grant(state, request, (now_us(), log_now))

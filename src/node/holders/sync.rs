@@ -8,7 +8,7 @@ use ratequeue_limiter::{Command, Report, SyncBlocks};
 use ratequeue_raft::SubmitError;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Holders, now_us};
+use super::{Holders, Slot, now_us};
 
 /// The shortest time between two reports.
 const INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -46,6 +46,7 @@ impl Holders {
 
     fn report(&self, round: usize, failures: u32) -> SyncBlocks {
         let mut slots: Vec<_> = self.slots.read().values().map(Arc::clone).collect();
+        retire_idle(&slots, self.crowded_out.swap(0, Ordering::Relaxed));
         // A report is bounded, so the holders take turns to go first.
         let first = round.checked_rem(slots.len()).unwrap_or_default();
         slots.rotate_left(first);
@@ -92,4 +93,18 @@ impl Holders {
         // Running out of time is news too.
         let _ = timeout(INTERVAL_MAX, news).await;
     }
+}
+
+/// Retires up to `count` idle holders, starting with those whose blocks would end first.
+fn retire_idle(slots: &[Arc<Slot>], count: usize) {
+    if count == 0 {
+        return;
+    }
+    let now_us = now_us();
+    let mut idle: Vec<_> = slots
+        .iter()
+        .filter_map(|slot| Some((slot.holder.lock().idle_until_us(now_us)?, slot)))
+        .collect();
+    idle.sort_unstable_by_key(|(until_us, _)| *until_us);
+    idle.into_iter().take(count).for_each(|(_, slot)| slot.holder.lock().retire());
 }

@@ -1,8 +1,8 @@
 //! The audit of fast grants against real holders, and against forged events.
 
 use ratequeue_limiter::{
-    Adopt, BlockEvent, DeleteResource, FastRequest, Holder, HolderId, NamePattern, OpenBlock,
-    PaceCause, Report as SyncReport, Settle, SyncBlocks,
+    Adopt, BlockEvent, CloseBlock, DeleteResource, FastRequest, Holder, HolderId, LEVEL_FAST,
+    NamePattern, OpenBlock, PaceCause, Report as SyncReport, Settle, SyncBlocks,
 };
 use serde_json::{Value, json};
 
@@ -14,8 +14,9 @@ const NODE: HolderId = HolderId { node: 7, process: 1 };
 const SALT: u128 = 987_654_321_987_654_321;
 
 impl Group {
+    /// A group with a fast resource, at the level whose blocks may take much of a long window.
     fn fast(window_ms: u64) -> Self {
-        let mut group = Self::new();
+        let mut group = Self::at_level(LEVEL_FAST);
         let put = group.put_fast(CAPACITY, window_ms);
         group.apply(0, vec![Command::PutResource(put)]);
         group
@@ -107,6 +108,7 @@ impl Node {
 
 fn random_history(seed: u64, is_adaptive: bool) -> Vec<Decision> {
     let (mut random, mut group) = (StdRng::seed_from_u64(seed), Group::fast(1_000));
+    group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX)]);
     if is_adaptive {
         group.is_adaptive = true;
         let put = group.put_fast(CAPACITY, 1_000);
@@ -226,6 +228,27 @@ fn a_block_that_does_not_fit_or_omits_a_cost_is_a_breach() {
 }
 
 #[test]
+fn a_late_close_frees_its_write_off_and_no_more() {
+    let mut group = Group::fast(HOUR_MS);
+    let (block, _) = group.open();
+    group.apply(7_000_000, vec![Command::Tick]);
+    let refunded = vec![(LimitName::new("window").unwrap(), 41)];
+    group.granted(EventKind::Block(BlockEvent::Ended { block, refunded }));
+    assert_eq!(group.details(), ["41 units were refunded of a charge of 40"]);
+
+    let mut group = Group::fast(HOUR_MS);
+    let (block, _) = group.open();
+    group.apply(0, vec![Command::RaiseLevel(LEVEL_MAX)]);
+    group.apply(7_000_000, vec![Command::Tick]);
+    group.settle(block, 5);
+    let closes = vec![CloseBlock { block, granted: 1 }];
+    let acquire = group.acquire(94);
+    let sync = Command::SyncBlocks(SyncBlocks { closes, ..SyncBlocks::new(NODE) });
+    group.apply(0, vec![sync, acquire]);
+    assert_eq!((group.details(), group.report("window").most), (vec![], 99));
+}
+
+#[test]
 fn a_write_off_frees_no_slots() {
     let mut group = Group::fast(HOUR_MS);
     group.open();
@@ -262,7 +285,11 @@ fn a_permit_that_is_forged_or_repeated_is_a_breach() {
     group.forge_grant(permit, 1, GrantPath::Adopted);
     group.forge_grant(committed, 11, GrantPath::Fast);
     let lease = LeaseId { seq: block + 1, tag: 0 };
-    group.granted(EventKind::Block(BlockEvent::SettledLate { lease, load: Load::Scalar(1) }));
+    group.granted(EventKind::Block(BlockEvent::SettledLate {
+        lease,
+        load: Load::Scalar(1),
+        credited: Vec::new(),
+    }));
     let expected = [
         "permit 1 was settled twice or out of order",
         "permit 1 became a lease twice",
@@ -296,7 +323,7 @@ fn a_pause_forbids_an_open_but_no_settle() {
 
 #[test]
 fn the_blocks_of_a_deleted_instance_do_not_count_for_its_successor() {
-    let mut group = Group::new();
+    let mut group = Group::at_level(LEVEL_FAST);
     let template = ResourceName::new("all").unwrap().of_template();
     let mut deleted = api();
     for is_last in [false, true] {

@@ -28,13 +28,13 @@ impl State {
         Some((*id, &**block, id.position(seq))).filter(|(_, _, nth)| *nth < block.permits)
     }
 
-    /// Returns true if the holder of a block should stop: its resource has a queue, is paused, is
-    /// deleted, has another version or has a lower pace.
+    /// Returns true if the holder of a block should stop: its resource has a queue, is paused or
+    /// deleted, has another version or a lower pace, or has rejected a request because of blocks.
     pub(crate) fn is_recalled(&self, block: &Block) -> bool {
         self.live(block.resource).has_waiting()
             || self.current(block.resource).is_none_or(|record| {
                 (record.version, record.effective_index) != block.version
-                    || self.now() < record.paused_until()
+                    || self.now() < record.paused_until().max(record.recalled_until())
                     || record.gates().any(|gate| gate.is_lowered_since(block.stamp))
             })
     }
@@ -54,6 +54,14 @@ impl State {
                 && permit_id(block.salt, lease.seq, owner) == lease
                 && self.current(block.resource).is_some()
         })
+    }
+
+    /// The resource of the permit with this lease number, if that is not a lease yet. The permit may
+    /// never have been granted.
+    #[must_use]
+    pub fn pending_permit(&self, lease: LeaseId) -> Option<&ResourceName> {
+        let (_, block, nth) = self.block_of(lease.number())?;
+        (nth >= block.settled && !block.adopted.contains(&nth)).then_some(&block.name)
     }
 
     /// Returns true while a holder may still grant against a change that was made by the log entry

@@ -13,21 +13,26 @@
 //! - Permits are settled in order, each at most once.
 
 pub(crate) mod index;
+pub(crate) mod size;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
-use crate::model::block::{HolderId, Units};
+use crate::limit::Charge;
+use crate::model::block::{HolderId, Units, units_of};
 use crate::model::ids::ResourceId;
+use crate::model::level::LEVEL_BLOCK_CAP;
 use crate::model::load::Load;
 use crate::model::name::ResourceName;
+use crate::model::spec::LimitSpec;
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
 
 /// Capacity that one holder has reserved. Permit k has the lease number of the block plus k, and
 /// the fencing token `first_token + k`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
     pub(crate) first_token: u64,
     pub(crate) permits: u64,
@@ -48,6 +53,21 @@ pub struct Block {
     /// The later permits that have become leases already.
     pub(crate) adopted: BTreeSet<u64>,
     pub(crate) is_written_off: bool,
+    /// The next time at which a waiter would have it written off; `None` below level 5.
+    pub(crate) check_at: Option<LogTime>,
+    /// The write-off that a close would refund; `None` below level 5.
+    pub(crate) write_off: Option<Box<WriteOff>>,
+}
+stored!(Block: [] first_token [
+    permits, ttl_ms, resource, name, version, holder, sent_us, salt, stamp, log_index, units,
+    settled, adopted, is_written_off
+] { 1: check_at since LEVEL_BLOCK_CAP, 2: write_off since LEVEL_BLOCK_CAP });
+
+/// The charges for a block whose holder stayed silent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WriteOff {
+    pub at: LogTime,
+    pub charges: Vec<Charge>,
 }
 
 impl Block {
@@ -56,10 +76,23 @@ impl Block {
         self.stamp.after_us(caps::BLOCK_VALID_US)
     }
 
-    /// The time of its write-off, or after that of its removal.
+    /// The latest time of its write-off.
+    pub(crate) fn grace_ends(&self) -> LogTime {
+        self.valid_until().after_us(caps::BLOCK_GRACE_US)
+    }
+
+    /// The time at which it may be written off, or after that is removed.
     pub(crate) fn timer(&self) -> LogTime {
-        let write_off = self.valid_until().after_us(caps::BLOCK_GRACE_US);
-        if self.is_written_off { write_off.after_ms(self.ttl_ms) } else { write_off }
+        if self.is_written_off {
+            self.grace_ends().after_ms(self.ttl_ms)
+        } else {
+            self.check_at.unwrap_or(self.grace_ends())
+        }
+    }
+
+    /// The units that it reserves under a limit.
+    pub(crate) fn reserved(&self, limit: &LimitSpec) -> u64 {
+        if limit.rule.is_rate() { units_of(&self.units, &limit.cost) } else { self.slots() }
     }
 
     /// Returns true if a limit counted this dimension when the block was opened.

@@ -49,15 +49,24 @@ struct Origin {
     effective_index: u64,
 }
 
-/// The other fields: counters, `limits_made`, pause, `followed`, `keep_until`, `eviction` and gates.
-type Own = (Box<[Counter]>, u32, Option<Box<PauseState>>, u64, LogTime, Option<u64>, Gates);
+/// The other fields: counters, `limits_made`, the pause with `recalled_until`, `followed`,
+/// `keep_until`, `eviction` and gates.
+type Own =
+    (Box<[Counter]>, u32, (Option<Box<PauseState>>, LogTime), u64, LogTime, Option<u64>, Gates);
 
 impl Packed {
     pub(super) fn unpack(&self) -> ResourceRecord {
         let own = postcard::from_bytes::<Own>(&self.own);
         debug_assert!(own.is_ok(), "this process encoded the bytes");
-        let (mut counters, limits_made, pause, followed, keep_until, eviction, gates) =
-            own.unwrap_or_default();
+        let (
+            mut counters,
+            limits_made,
+            (pause, recalled_until),
+            followed,
+            keep_until,
+            eviction,
+            gates,
+        ) = own.unwrap_or_default();
         attach_gates(&mut counters, gates);
         let Origin { spec, template, pattern, version, effective_index } = &*self.origin;
         let (template, pattern) = (template.clone(), pattern.clone());
@@ -72,7 +81,7 @@ impl Packed {
             sweep: None,
             deleted: false,
             pause,
-            sharing: Some(Box::new(Sharing { role, lanes: None })),
+            sharing: Some(Box::new(Sharing { role, lanes: None, recalled_until })),
         }
     }
 }
@@ -104,8 +113,15 @@ impl ResourceTable {
         let instance = record.instance().filter(|instance| instance.eviction.is_some())?;
         let Instance { template, pattern, followed, keep_until, eviction } = instance;
         let ResourceRecord { counters, limits_made, pause, .. } = &**record;
-        let own =
-            (counters, limits_made, pause, followed, keep_until, eviction, gates_of(counters));
+        let own = (
+            counters,
+            limits_made,
+            (pause, record.recalled_until()),
+            followed,
+            keep_until,
+            eviction,
+            gates_of(counters),
+        );
         let mut buffer = [0; 256];
         let own = match postcard::to_slice(&own, &mut buffer) {
             Ok(bytes) => Box::from(&*bytes),

@@ -1,11 +1,12 @@
 //! Fast grants: blocks, their permits and their timers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::limit::{capacity, cost_of};
+use super::limit::{Charged, capacity, cost_of};
 use super::{Answer, LeaseStage, Model};
 use crate::steps::{Acquire, COSTS, Cost, Kind, Load, Open, Sync};
 
+const SECOND_US: u64 = 1_000_000;
 /// The validity of a block and the grace period after it.
 const WRITE_OFF_US: u64 = 7_000_000;
 
@@ -22,8 +23,11 @@ pub struct Block {
     /// By cost, in the order of [`COSTS`].
     units: [u64; 3],
     adopted: BTreeSet<u64>,
+    opened_at: u64,
     due: u64,
     is_written_off: bool,
+    /// The charges of its write-off, by limit.
+    charges: BTreeMap<&'static str, Charged>,
     /// True once a permit may exceed the limits, because they have changed or it was not reserved.
     pub(super) is_overdrawn: bool,
 }
@@ -81,12 +85,59 @@ impl Model {
                 |block: &Block| (block.first, Some(block.settled)) == (target.first, granted);
             if let Some(block) = self.blocks.iter().position(is_closed) {
                 self.seen.push("block closed");
-                self.blocks.remove(block);
+                let block = self.blocks.remove(block);
+                self.refund_write_off(&block);
                 self.turns(target.resource);
             }
         }
         sync.open.iter().for_each(|open| self.open(sync.resource, open));
         Answer::Permits(made)
+    }
+
+    fn refund_write_off(&mut self, block: &Block) {
+        let resource = &mut self.resources[block.resource];
+        for (name, limit) in resource.limits.iter_mut().filter(|_| self.level > 4) {
+            let charge = block.charges.get(name).filter(|charge| charge.uid == limit.uid);
+            if charge.is_some_and(|charge| limit.refund(charge, charge.units, self.now) > 0) {
+                self.seen.push("write-off refunded");
+            }
+        }
+    }
+
+    /// Recalls the blocks of each resource that a rejected request would fit without them.
+    pub(super) fn recall_after(&mut self, acquire: &Acquire, answer: &Answer) {
+        let is_rejected = matches!(
+            answer,
+            Answer::LimitExceeded(_)
+                | Answer::QueueFull(_)
+                | Answer::LaneFull(_)
+                | Answer::OneOf(_)
+        );
+        let names = std::iter::once(&acquire.resource).chain(&acquire.alternatives);
+        let ids: Vec<_> = names.filter_map(|name| self.find(name)).collect();
+        for id in ids.into_iter().filter(|_| is_rejected && self.level > 4).collect::<Vec<_>>() {
+            let fits_alone = self.resources[id].limits.iter().all(|(name, limit)| {
+                let needed = self.needed(&limit.spec, &acquire.load);
+                limit.fits(needed, self.held_cost(id, name), self.now)
+            });
+            if fits_alone
+                && !self.blocking(id, &acquire.load).is_empty()
+                && self.impossible(id, &acquire.load).is_none()
+                && !self.is_waited_for(id)
+                && !self.is_paused(id)
+            {
+                self.seen.push("recalled by a rejection");
+                self.recalled_until.insert(id, self.now + 3 * SECOND_US);
+            }
+        }
+    }
+
+    fn is_recalled(&self, id: usize) -> bool {
+        self.recalled_until.get(&id).is_some_and(|until| self.now < *until)
+    }
+
+    fn is_waited_for(&self, id: usize) -> bool {
+        !self.places(id, |_| true).is_empty() || self.first_deferred(id).is_some()
     }
 
     /// Returns the lease that the permit has become, if any.
@@ -116,7 +167,7 @@ impl Model {
         }
         if was_adopted {
             self.seen.push("settled after its adoption");
-            self.charge_rates(id, costs);
+            self.settle_adopted(id, number, costs);
             return None;
         }
 
@@ -146,10 +197,38 @@ impl Model {
         lease
     }
 
-    fn charge_rates(&mut self, id: usize, units: [u64; 3]) {
-        let limits = self.resources[id].limits.values_mut();
-        for limit in limits.filter(|limit| limit.spec.kind != Kind::Concurrency) {
-            limit.count(usize::MAX, units[limit.spec.cost as usize], self.now);
+    /// Charges an adopted lease its load, less what its release has debited.
+    fn settle_adopted(&mut self, id: usize, number: u64, costs: [u64; 3]) {
+        let lease = self.leases.iter_mut().find(|lease| lease.number == number).unwrap();
+        let is_corrected = self.level > 4 && !lease.forgotten;
+        let debited = match &lease.released {
+            Some(Answer::Released { debited, life: LeaseStage::Released, .. }) if is_corrected => {
+                debited.iter().cloned().collect()
+            }
+            _ => BTreeMap::new(),
+        };
+        let limits = self.resources[id].limits.iter_mut();
+        for (name, limit) in limits.filter(|(_, limit)| limit.spec.kind != Kind::Concurrency) {
+            let cost = costs[limit.spec.cost as usize];
+            let units = cost.saturating_sub(debited.get(*name).copied().unwrap_or(0));
+            limit.count(usize::MAX, units, self.now);
+            if is_corrected {
+                *lease.progress.counted.entry(limit.uid).or_default() += units;
+            }
+        }
+    }
+
+    fn write_off(&mut self, nth: usize) {
+        self.seen.push("block written off");
+        let block = &mut self.blocks[nth];
+        block.is_written_off = true;
+        block.due = block.opened_at + WRITE_OFF_US + block.ttl_ms * 1000;
+        let units = std::mem::take(&mut block.units);
+        let owner = usize::MAX / 2 - usize::try_from(block.first).unwrap();
+        let limits = self.resources[block.resource].limits.iter_mut();
+        for (name, limit) in limits.filter(|(_, limit)| limit.spec.kind != Kind::Concurrency) {
+            let charge = limit.count(owner, units[limit.spec.cost as usize], self.now);
+            block.charges.insert(name, charge);
         }
     }
 
@@ -184,8 +263,7 @@ impl Model {
             self.resources[block.resource].name == name && block.holder == open.holder
         };
         let own: Vec<_> = self.blocks.iter().filter(is_own).map(|block| block.salt).collect();
-        let is_waited_for =
-            !self.places(id, |_| true).is_empty() || self.first_deferred(id).is_some();
+        let is_waited_for = self.is_waited_for(id) || self.is_recalled(id);
         let is_changing = resource.changed_in == self.entries;
         if !resource.spec.is_fast || is_changing || is_waited_for || self.is_paused(id) {
             return;
@@ -197,6 +275,14 @@ impl Model {
             let half = capacity(&limit.spec).saturating_sub(used) / 2;
             let amount = &mut units[limit.spec.cost as usize];
             *amount = half.saturating_sub(self.reserved(id, name)).min(*amount);
+            if self.level > 4 && limit.spec.kind != Kind::Concurrency {
+                let refill =
+                    u128::from(limit.spec.quota) * 10_000 / u128::from(limit.spec.window_ms);
+                let cap = u64::try_from(refill).unwrap_or(u64::MAX).max(limit.spec.quota / 100);
+                let own = self.blocks_of(id).filter(|block| block.holder == open.holder);
+                let own: u64 = own.map(|block| block.units[limit.spec.cost as usize]).sum();
+                *amount = cap.saturating_sub(own).min(*amount);
+            }
             costs.push(limit.spec.cost);
         }
         let is_empty = costs.iter().any(|cost| units[*cost as usize] == 0);
@@ -213,7 +299,9 @@ impl Model {
             ttl_ms: open.ttl_ms,
             units: COSTS.map(|cost| if costs.contains(&cost) { units[cost as usize] } else { 0 }),
             adopted: BTreeSet::new(),
-            due: self.now + WRITE_OFF_US,
+            opened_at: self.now,
+            due: self.now + if self.level > 4 { 2 * SECOND_US } else { WRITE_OFF_US },
+            charges: BTreeMap::new(),
             is_written_off: false,
             is_overdrawn: false,
         });
@@ -228,15 +316,17 @@ impl Model {
             let Some(nth) = due.min_by_key(|nth| self.blocks[*nth].due) else { return };
             let id = self.blocks[nth].resource;
             self.settle(id);
-            let block = &mut self.blocks[nth];
-            if std::mem::replace(&mut block.is_written_off, true) {
+            let is_needed =
+                !self.resources[id].deleted && (self.is_waited_for(id) || self.is_recalled(id));
+            let latest = self.blocks[nth].opened_at + WRITE_OFF_US;
+            if self.blocks[nth].is_written_off {
                 self.seen.push("block removed");
                 self.blocks.remove(nth);
+            } else if is_needed || latest <= self.now {
+                self.seen.extend((self.now < latest).then_some("written off early"));
+                self.write_off(nth);
             } else {
-                self.seen.push("block written off");
-                block.due += block.ttl_ms * 1000;
-                let units = std::mem::take(&mut block.units);
-                self.charge_rates(id, units);
+                self.blocks[nth].due = latest.min(self.now + SECOND_US);
             }
             self.settle(id);
             self.settle_touched();

@@ -192,6 +192,8 @@ pub struct Model {
     /// The lease numbers that were issued or reserved.
     numbers: u64,
     pub blocks: Vec<Block>,
+    /// The end of the last recall by a rejection, by resource.
+    recalled_until: BTreeMap<usize, u64>,
     /// The blocks as they were when the entry began.
     pub block_targets: Vec<Block>,
 }
@@ -365,7 +367,11 @@ impl Model {
 
     fn answer(&mut self, command: &Command) -> Answer {
         match command {
-            Command::Acquire(acquire, call) => self.acquire(acquire, *call),
+            Command::Acquire(acquire, call) => {
+                let answer = self.acquire(acquire, *call);
+                self.recall_after(acquire, &answer);
+                answer
+            }
             Command::Reattach { request, call } => {
                 let Some(lease) = self.target(*request) else { return Answer::NoLease };
                 self.call_for(lease, *call);

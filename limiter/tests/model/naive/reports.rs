@@ -19,7 +19,7 @@ pub struct Progress {
     pub deferral: Option<(u64, BTreeMap<u64, u64>)>,
     reports: Vec<Used>,
     /// The usage already debited for, by limit uid.
-    counted: BTreeMap<u64, u64>,
+    pub counted: BTreeMap<u64, u64>,
     throttled: Option<(u64, Option<u64>)>,
     /// The scalar usage according to the last report that had one.
     total: Option<u64>,

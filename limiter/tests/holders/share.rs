@@ -1,0 +1,230 @@
+//! The share of fast grants for ordinary quotas, and what a holder costs, in simulated time.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use ratequeue_limiter::{
+    Acquire, Algorithm, Command, Condition, Cost, FastRequest, FeedbackSpec, Grants, Holder,
+    HolderId, Kind, LEVEL_MAX, LeaseSpec, LimitDraft, LimitName, Load, LogTime, Metadata, Priority,
+    PutResource, QueueSpec, Report, RequestId, ResourceName, ResourceSpec, State, SyncBlocks,
+    TrueUp, WaitMs,
+};
+
+use crate::setup::{MS, SECOND};
+
+const ID: HolderId = HolderId { node: 1, process: 1 };
+const MINUTE: u64 = 60 * SECOND;
+/// The time that a report takes, which is also the shortest time between two.
+const ROUND_TRIP_US: u64 = 5 * MS;
+/// The time after which an idle holder checks its blocks.
+const POLL_US: u64 = 100 * MS;
+
+/// One holder of a resource with the `openai` preset, on a healthy node.
+struct Node {
+    state: State,
+    holder: Holder,
+    now: u64,
+    entries: u64,
+    requests: u64,
+    /// The time of the next report, and the report that is applied just before it.
+    next: (u64, Option<SyncBlocks>),
+}
+
+fn name() -> ResourceName {
+    ResourceName::new("openai").unwrap()
+}
+
+fn preset(rpm: u64, tpm: u64) -> ResourceSpec {
+    let bucket = |quota, cost| LimitDraft {
+        kind: Some(Kind::Rate),
+        algorithm: Some(Algorithm::TokenBucket),
+        window_ms: Some(MINUTE / MS),
+        quota: Some(quota),
+        cost: Some(cost),
+        ..LimitDraft::default()
+    };
+    let tokens = LimitDraft {
+        true_up: Some(TrueUp::Both),
+        overdraft: Some(true),
+        ..bucket(tpm, Cost::Load)
+    };
+    let limits = [("rpm", bucket(rpm, Cost::One)), ("tpm", tokens)];
+    let limits = limits.map(|(name, limit)| (LimitName::new(name).unwrap(), limit)).into();
+    let feedback = FeedbackSpec { adaptive: true, headroom_percent: 5, ..FeedbackSpec::default() };
+    let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
+    spec.with_feedback(feedback).unwrap().with_grants(Grants::Fast).unwrap()
+}
+
+fn tokens(input: u64, output: u64) -> Load {
+    let named = |(name, units)| (LimitName::new(name).unwrap(), units);
+    Load::Map(BTreeMap::from([("input", input), ("output", output)].map(named)).into())
+}
+
+impl Node {
+    fn new(rpm: u64, tpm: u64) -> Self {
+        let (state, holder) = (State::at_level(LEVEL_MAX), Holder::new(ID, name()));
+        let mut node = Self { state, holder, now: 0, entries: 0, requests: 0, next: (0, None) };
+        node.apply(Command::PutResource(PutResource {
+            request: RequestId::new("put").unwrap(),
+            resource: name(),
+            spec: preset(rpm, tpm),
+            condition: Condition::Any,
+            pattern: None,
+        }));
+        node
+    }
+
+    fn apply(&mut self, command: Command) {
+        self.entries += 1;
+        let mut applied = self.state.apply(self.entries, LogTime(self.now), vec![command]);
+        applied.outcomes.remove(0).unwrap();
+    }
+
+    /// Sends the holder's reports until the time `until`.
+    fn run(&mut self, until: u64) {
+        while self.next.0 <= until {
+            self.now = self.next.0;
+            if let Some(sync) = self.next.1.take() {
+                self.apply(Command::SyncBlocks(sync));
+            }
+            let mut report = Report::new(ID);
+            self.holder.report(&self.state, self.now, Some(self.now.into()), &mut report);
+            self.next = match report.sync.items() {
+                0 => (self.now + POLL_US, None),
+                _ => (self.now + ROUND_TRIP_US, Some(report.sync)),
+            };
+        }
+        self.now = until;
+    }
+
+    /// Makes a request, which must be granted at once. Returns true if the grant is fast.
+    fn acquire(&mut self, load: Load) -> bool {
+        self.requests += 1;
+        let acquire = Acquire {
+            request: RequestId::new(&self.requests.to_string()).unwrap(),
+            resource: name(),
+            load,
+            priority: Priority::DEFAULT,
+            wait_ms: WaitMs::NONE,
+            ttl_ms: None,
+            metadata: Metadata::default(),
+            lane: None,
+            alternatives: Vec::new(),
+        };
+        let request = FastRequest { acquire: &acquire, owner: None, call: 1, is_keyed: true };
+        let is_fast =
+            self.holder.grant(&self.state, request, (self.now, LogTime(self.now))).is_ok();
+        if !is_fast {
+            self.apply(Command::Acquire(acquire));
+        }
+        if self.next.1.is_none() {
+            self.next.0 = self.now;
+        }
+        is_fast
+    }
+}
+
+/// Requests of 2,000 tokens on average, in bursts that arrive at random.
+#[derive(Debug, Clone, Copy)]
+struct Traffic {
+    /// The quotas of the preset.
+    rpm: u64,
+    tpm: u64,
+    requests_per_minute: u64,
+    burst: u64,
+    is_embedding: bool,
+}
+
+impl Traffic {
+    fn chat(rpm: u64, tpm: u64, requests_per_minute: u64) -> Self {
+        Self { rpm, tpm, requests_per_minute, burst: 1, is_embedding: false }
+    }
+
+    /// The percentage of fast grants in five minutes, after one to warm up.
+    fn fast_percent(self) -> u64 {
+        let (mut node, mut rng) = (Node::new(self.rpm, self.tpm), StdRng::seed_from_u64(1));
+        let gap_us = MINUTE * self.burst / self.requests_per_minute;
+        let (mut fast, mut all) = (0, 0);
+        let mut start = 0;
+        while start < 6 * MINUTE {
+            node.run(node.now.max(start));
+            for _ in 0..self.burst {
+                let output = if self.is_embedding { 0 } else { 500 };
+                let is_fast = node.acquire(tokens(rng.random_range(1_000..3_000) - output, output));
+                if start >= MINUTE {
+                    (fast, all) = (fast + u64::from(is_fast), all + 1);
+                }
+                node.run(node.now + 200);
+            }
+            // Single requests are a Poisson process. Bursts keep apart, or they would be larger ones.
+            start += match self.burst {
+                1 => (0..).take_while(|_| !rng.random_ratio(1, 65)).map(|_: u64| gap_us / 64).sum(),
+                _ => rng.random_range(gap_us * 3 / 4..gap_us * 5 / 4),
+            };
+        }
+        assert_eq!(node.state.defects(), 0);
+        100 * fast / all
+    }
+}
+
+#[test]
+fn nine_in_ten_grants_are_fast_up_to_half_the_quota() {
+    let half = Traffic::chat(500, 500_000, 125);
+    let workloads = [
+        Traffic::chat(500, 500_000, 12),
+        Traffic::chat(500, 500_000, 60),
+        half,
+        Traffic { is_embedding: true, ..half },
+        Traffic { burst: 10, ..half },
+        Traffic { burst: 20, ..half },
+        // The cap is 83,333 tokens.
+        Traffic { burst: 40, ..half },
+        Traffic::chat(500, 2_000_000, 250),
+        Traffic { burst: 80, ..Traffic::chat(500, 2_000_000, 250) },
+        Traffic::chat(5_000, 450_000, 112),
+        Traffic { is_embedding: true, ..Traffic::chat(5_000, 5_000_000, 1_250) },
+        Traffic { burst: 10, ..Traffic::chat(30_000, 150_000_000, 170) },
+    ];
+    let shares = workloads.map(|traffic| (traffic.fast_percent(), traffic));
+    shares.iter().for_each(|(percent, traffic)| println!("{percent} %: {traffic:?}"));
+    assert!(shares.iter().all(|(percent, _)| *percent >= 90));
+}
+
+#[test]
+fn a_burst_gets_no_more_fast_grants_than_the_cap_holds() {
+    let mut node = Node::new(500, 500_000);
+    let mut burst = |at| {
+        node.run(at);
+        (0..60).filter(|_| node.acquire(Load::Scalar(2_000))).count()
+    };
+    assert_eq!([burst(0), burst(5_100 * MS)], [0, 41]);
+}
+
+#[test]
+fn blocks_are_renewed_for_longer_the_more_requests_there_were() {
+    for (requests, seconds) in [(1, 1), (2, 4), (3, 9), (6, 30), (20, 30)] {
+        let mut node = Node::new(500, 500_000);
+        (0..requests).for_each(|_| _ = node.acquire(Load::Scalar(100)));
+        node.run(seconds * SECOND - POLL_US);
+        assert!(node.holder.has_blocks(), "{requests} requests");
+        node.run(seconds * SECOND + 1_700 * MS);
+        assert!(!node.holder.has_blocks(), "{requests} requests");
+    }
+}
+
+#[test]
+fn only_a_holder_with_few_recent_requests_makes_way() {
+    let (mut rare, mut busy) = (Node::new(500, 500_000), Node::new(500, 500_000));
+    (0..2).for_each(|_| _ = rare.acquire(Load::Scalar(100)));
+    (0..6).for_each(|_| _ = busy.acquire(Load::Scalar(100)));
+    let idle_at = |node: &Node, at: [u64; 2]| at.map(|at| node.holder.idle_until_us(at));
+    assert_eq!(idle_at(&rare, [SECOND - 1, SECOND]), [None, Some(4 * SECOND)]);
+    assert_eq!(idle_at(&busy, [15 * SECOND, 15 * SECOND + 1]), [None, Some(30 * SECOND)]);
+
+    rare.run(SECOND);
+    rare.holder.retire();
+    rare.run(SECOND + 2 * POLL_US);
+    assert!(rare.holder.is_finished(rare.now));
+    assert_eq!(rare.state.usage(&name(), rare.state.now()).unwrap().blocks, 0);
+}
