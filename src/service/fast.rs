@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use ratequeue_limiter::{Adopt, Command, Grants, KeyId, LeaseId, ResourceName, State};
+use ratequeue_limiter::{Action, Adopt, Command, Grants, KeyId, LeaseId, ResourceName, State};
 use ratequeue_raft::{Group, SubmitError};
 use tokio::time::timeout;
 
 use super::router::{Attempt, Handled};
 use super::{Routed, Service};
+use crate::auth::Caller;
 use crate::node::holders::BLOCK_VALID;
 
 /// The time that a request waits for the settle of its permit before it adopts the permit.
@@ -48,11 +49,17 @@ impl Permit {
         Ok(())
     }
 
-    /// Runs a request for this lease, which may have been granted from a block.
+    /// Runs a request for this lease, which may have been granted from a block. `access` is the
+    /// client, and the permission that it needs for a lease that is not its own.
     ///
     /// # Errors
     /// Those of `request`, or the group is unavailable.
-    pub async fn run<T, F>(self, group: &Group, request: impl Fn() -> F) -> Handled<T>
+    pub async fn run<T, F>(
+        self,
+        group: &Group,
+        access: (&Caller, Action),
+        request: impl Fn() -> F,
+    ) -> Handled<T>
     where
         F: Future<Output = Handled<T>>,
     {
@@ -62,7 +69,7 @@ impl Permit {
         }
         match request().await {
             Err(error) if error.is_lease_not_found() => {
-                let is_permit = Box::pin(self.catch_up(group)).await?;
+                let is_permit = Box::pin(self.catch_up(group, access)).await?;
                 if is_permit { Box::pin(request()).await } else { Err(error) }
             }
             result => result,
@@ -70,9 +77,19 @@ impl Permit {
     }
 
     /// Looks for the permit in an up-to-date replica, and returns true if it is a lease now.
-    async fn catch_up(self, group: &Group) -> Result<bool, SubmitError> {
+    async fn catch_up(
+        self,
+        group: &Group,
+        (caller, action): (&Caller, Action),
+    ) -> Result<bool, SubmitError> {
         group.read_barrier().await?;
         self.make_lease(group).await?;
+        // The id proves nothing for another API key, which therefore only waits for the settle.
+        let resource = group.read(|state| state.pending_permit(self.lease).cloned());
+        if resource.is_some_and(|resource| caller.check(action, &resource).is_ok()) {
+            let settled = group.wait_until(|state, _| state.pending_permit(self.lease).is_none());
+            let _ = timeout(SETTLE_WAIT, settled).await;
+        }
         Ok(group.read_now(|state, now| state.lease(self.lease, now).is_some_and(|it| it.is_fast)))
     }
 }

@@ -127,7 +127,9 @@ impl Service {
             Ok((self.finish(guard, caller, view)?, None))
         };
         let permit = Permit { lease, owner: caller.key_id() };
-        let read = async |group: Group| permit.run(&group, || read_once(&group)).await;
+        let read = async |group: Group| {
+            permit.run(&group, (caller, Action::Read), || read_once(&group)).await
+        };
 
         for _ in 0..REFRESHES_MAX {
             match router.by_lease(group, lease, &read).await {
@@ -209,7 +211,8 @@ impl Service {
             Ok((Updated { value, warnings }, index))
         };
         let permit = Permit { lease: release.lease, owner: context.caller.key_id() };
-        let handle = async |group: Group| permit.run(&group, || release_once(&group)).await;
+        let access = (&context.caller, Action::Resources);
+        let handle = async |group: Group| permit.run(&group, access, || release_once(&group)).await;
         self.keep_lease_in_region(permit.lease, router.by_lease(group, permit.lease, handle).await)
     }
 
@@ -235,7 +238,8 @@ impl Service {
             Ok((Updated { value, warnings }, index))
         };
         let permit = Permit { lease: extend.lease, owner: context.caller.key_id() };
-        let handle = async |group: Group| permit.run(&group, || extend_once(&group)).await;
+        let access = (&context.caller, Action::Resources);
+        let handle = async |group: Group| permit.run(&group, access, || extend_once(&group)).await;
         self.keep_lease_in_region(permit.lease, router.by_lease(group, permit.lease, handle).await)
     }
 

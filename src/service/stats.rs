@@ -27,7 +27,7 @@ const BUSIEST_LANES: usize = 20;
 #[derive(Debug)]
 pub struct ResourceStatus {
     pub usage: ResourceUsage,
-    pub is_adaptive: bool,
+    pub spec: Arc<ResourceSpec>,
     pub head: Option<QueueHead>,
     pub recent: Recent,
     pub lanes: BTreeMap<String, LaneStats>,
@@ -106,8 +106,7 @@ impl Service {
                 current.ok_or_else(|| ServiceError::resource_not_found(name))?;
             let recent = self.node.stats.recent(group.name(), name);
             let lanes = lane_stats(&spec, lanes, &recent.lanes);
-            let is_adaptive = spec.feedback.adaptive;
-            Ok((ResourceStatus { usage, is_adaptive, head, recent, lanes }, None))
+            Ok((ResourceStatus { usage, spec, head, recent, lanes }, None))
         };
         self.keep_resource_in_region(name, router.by_resource(name, read).await)
     }

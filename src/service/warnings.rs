@@ -1,6 +1,8 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
-use ratequeue_limiter::{Cost, Load, Patch, ResourcePatch, ResourceSpec, ResourceView, Rule, caps};
+use ratequeue_limiter::{
+    Cost, Grants, LimitName, Load, Patch, ResourcePatch, ResourceSpec, ResourceView, Rule, caps,
+};
 
 /// The warning for a release or extend whose newer fields were dropped.
 pub const FEEDBACK_IGNORED: &str = "The feedback in this request was ignored: it needs feature \
@@ -27,7 +29,25 @@ pub fn of_definition<'a>(
     spec: &ResourceSpec,
     without_cost: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
-    [missing_cost(spec, without_cost), misleading_costs(spec), open_reserves(spec)].concat()
+    let never_fast = spec.limits.keys().filter_map(|name| never_fast(spec, name)).collect();
+    [missing_cost(spec, without_cost), misleading_costs(spec), open_reserves(spec), never_fast]
+        .concat()
+}
+
+/// Explains why a limit keeps a resource with fast grants from making any.
+pub fn never_fast(spec: &ResourceSpec, name: &LimitName) -> Option<String> {
+    let rule = spec.limits.get(name)?.rule;
+    if spec.grants != Grants::Fast || rule.allows_blocks() {
+        return None;
+    }
+    let reason = if !rule.is_rate() {
+        format!("has fewer than {} slots", caps::BLOCK_SLOTS_MIN)
+    } else if rule.capacity() < 2 {
+        "has a capacity of 1, and blocks may reserve only half of it".to_owned()
+    } else {
+        "has a quota below 100, and refills less than one unit in 10 s".to_owned()
+    };
+    Some(format!("No grant can be fast, because limit \"{name}\" {reason}."))
 }
 
 /// Warns about each token bucket whose quota a patch has set without its explicit burst, which then

@@ -1,6 +1,7 @@
 //! Fast grants on one node.
 
 use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -138,6 +139,59 @@ async fn only_its_api_key_can_release_a_fast_grant() {
     owner.release(&id).await.is(200);
     let id = owner.granted_fast("r", json!({})).await.id();
     owner.release(&id).await.is(200);
+}
+
+#[tokio::test]
+async fn an_administrator_can_release_a_fast_grant_at_once() {
+    let node = NodeInside::with_keys().await;
+    node.client.create_fast("r", json!({"limits": concurrency(1_000)})).await;
+    let owner = key_for_r(&node.client).await;
+    for _ in 0..20 {
+        let id = owner.granted_fast("r", json!({})).await.id();
+        assert_eq!(node.client.release(&id).await.is(200).str("state"), "released");
+    }
+}
+
+#[tokio::test]
+async fn a_resource_that_cannot_be_fast_says_why() {
+    let node = NodeInside::start().await;
+    let limit = |quota, window_ms| json!({"kind": "rate", "quota": quota, "window_ms": window_ms});
+    let slots = |quota| json!({"kind": "concurrency", "quota": quota});
+    let cases = [
+        (slots(31), slots(32), "has fewer than 32 slots"),
+        (limit(1, 1_000), limit(2, 1_000), "has a capacity of 1"),
+        (limit(99, HOUR_MS), limit(100, HOUR_MS), "has a quota below 100"),
+        (limit(5, 60_000), limit(6, 60_000), "refills less than one unit in 10 s"),
+    ];
+    for (nth, (small, enough, reason)) in cases.into_iter().enumerate() {
+        let (client, name) = (&node.client, format!("r{nth}"));
+        let created = client.create_fast(&name, json!({"limits": {"a": small, "b": enough}})).await;
+        let warning = created.body["warnings"][0].as_str().unwrap();
+        assert!(warning.contains("limit \"a\"") && warning.contains(reason), "{warning}");
+        assert_eq!(created.body["warnings"], json!([warning]));
+        let stats = client.get(&format!("/v1/resources/{name}/stats")).await;
+        assert_eq!(stats.body["limits"]["a"]["warning"], warning);
+        assert_eq!(stats.body["limits"]["b"]["warning"], Value::Null);
+
+        client.create_fast(&format!("{name}b"), json!({"limits": {"b": enough}})).await;
+        client.granted_fast_alone(&format!("{name}b"), json!({})).await;
+    }
+}
+
+#[tokio::test]
+async fn slow_a_busy_resource_displaces_idle_holders() {
+    let node = fast_node(concurrency(1_000)).await;
+    let client = &node.client;
+    let template = json!({"match": "user:*", "limits": concurrency(100), "grants": "fast"});
+    client.put("/v1/templates/users", template).await.is(201);
+    for first in (0..1_100).step_by(100) {
+        let items = (first..first + 100).map(|nth| json!({"resource": format!("user:{nth}")}));
+        client.post("/v1/acquire:batch", json!({"items": items.collect::<Vec<_>>()})).await.is(200);
+    }
+    // Without being displaced, the holders would keep their places for 30 s.
+    let began = Instant::now();
+    client.granted_fast("r", json!({})).await;
+    assert!(began.elapsed() < Duration::from_secs(15));
 }
 
 #[tokio::test]

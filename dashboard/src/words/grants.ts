@@ -5,7 +5,7 @@ import { percent, plural, rate } from "./format.ts";
 
 export const GRANTS: Record<Grants, string> = {
   committed: "Every grant is committed to the log before the response.",
-  fast: "Nodes grant from reserved blocks, without waiting for the log. Limits hold, but fencing tokens are unordered. Every limit needs a capacity of at least 32.",
+  fast: "Nodes grant from reserved blocks, without waiting for the log. Limits hold, but fencing tokens are unordered. A concurrency limit needs at least 32 slots.",
 };
 
 export function grantsOf(resource: Resource): Grants {

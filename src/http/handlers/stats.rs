@@ -16,7 +16,7 @@ use crate::http::convert;
 use crate::http::extract::{BufferedRequest, QueryParams, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
-use crate::service::{ResourceStatus, SeriesQuery, SeriesReport, Service, wire_pause};
+use crate::service::{ResourceStatus, SeriesQuery, SeriesReport, Service, warnings, wire_pause};
 use crate::telemetry::stats::series::{COARSE_S, COARSE_STEP_S, FINE_S};
 use crate::telemetry::stats::{RangeQuery, SortBy, ratio};
 
@@ -46,9 +46,9 @@ pub async fn stats(
 }
 
 fn stats_response(name: &core::ResourceName, status: ResourceStatus, group: &str) -> Response {
-    let ResourceStatus { usage, is_adaptive, head, recent, lanes } = status;
+    let ResourceStatus { usage, spec, head, recent, lanes } = status;
     let limits = usage.limits.iter();
-    let limits = limits.map(|limit| (limit.name.to_string(), wire_limit(name, limit, is_adaptive)));
+    let limits = limits.map(|limit| (limit.name.to_string(), wire_limit(name, limit, &spec)));
 
     let mut stats = StatsDetail::default();
     stats.queue_depth = usage.queue_depth;
@@ -72,7 +72,7 @@ fn stats_response(name: &core::ResourceName, status: ResourceStatus, group: &str
 fn wire_limit(
     resource: &core::ResourceName,
     limit: &core::LimitUsage,
-    is_adaptive: bool,
+    spec: &core::ResourceSpec,
 ) -> LimitStatsDetail {
     let mut stats = LimitStatsDetail::from(LimitStats {
         quota: limit.quota,
@@ -82,13 +82,12 @@ fn wire_limit(
         utilization: ratio(limit.used, limit.capacity),
     });
     let is_rate = limit.window_ms.is_some() || limit.resets_in_ms.is_some();
-    stats.open = is_adaptive && is_rate && limit.quota >= core::caps::OPEN_QUOTA;
+    stats.open = spec.feedback.adaptive && is_rate && limit.quota >= core::caps::OPEN_QUOTA;
     (stats.reserved, stats.debited) = (limit.reserved, limit.debited);
     (stats.pace, stats.provider_limit) = (limit.pace, limit.provider_limit);
     stats.pace_cause = limit.pace_cause.map(|cause| cause.as_str().to_owned());
-    if !stats.open {
-        stats.warning = quota_warning(resource, limit);
-    }
+    let of_quota = quota_warning(resource, limit).filter(|_| !stats.open);
+    stats.warning = of_quota.or_else(|| warnings::never_fast(spec, &limit.name));
     stats
 }
 
