@@ -5,6 +5,8 @@ latency: the time to enter a lease's block, with three nodes and one call every 
 turns. A figure is the median of its rounds, and a ratio is the median of the ratios within each round.
 The CPU time includes the release, and the caller's sleep between calls.
 
+share: the fast grants of the OpenAI preset at half its quota.
+
 backlog: 10,000 waiters in one process, with on_unavailable "allow" and the node 80 ms away.
 
 A missed target is reported, and does not change the exit code.
@@ -36,6 +38,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import fast_share
 import peers
 import servers
 import systems
@@ -46,7 +49,7 @@ PYTHON_SDK, TYPESCRIPT_SDK = servers.ROOT / "sdk" / "python", servers.ROOT / "sd
 Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
 PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")
 NODE = ("node", TYPESCRIPT_SDK / "build" / "bench" / "caller.js")
-PARTS = ("latency", "backlog")
+PARTS = ("latency", "share", "backlog")
 CALLS = 200
 # Enough for a node to reserve a block again.
 WARM_UP_CALLS = 40
@@ -237,6 +240,8 @@ def main() -> None:
         samples = measure_latency(binary, args.rounds)
         print_latency(samples)
         targets += latency_targets(samples)
+    if "share" in args.only:
+        targets += fast_share.targets(binary)
     if "backlog" in args.only:
         for caller in BACKLOGS:
             try:
