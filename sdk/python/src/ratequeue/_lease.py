@@ -94,9 +94,11 @@ class LeaseState(Generic[E]):
 
     def _final_feedback(self) -> Feedback:
         with self._lock:
-            # A background report may lose the race against the release, so the release repeats it.
-            unacknowledged = (self._in_flight or NO_FEEDBACK).merged(self._queued)
-            feedback = unacknowledged.without_refund(self.request.load).merged(self._deferred)
+            feedback = self._deferred
+            if self._in_flight is not None or self._queued is not NO_FEEDBACK:
+                # A background report may lose the race against the release, so the release repeats it.
+                unacknowledged = (self._in_flight or NO_FEEDBACK).merged(self._queued)
+                feedback = unacknowledged.without_refund(self.request.load).merged(feedback)
         if self.usage_missing and self._deferred.used is None:
             message = "report_from found no usage in the response, so the full load stays charged on %s"
             warn_once(("usage", self.grant.view.resource), message, self.grant.view.resource)

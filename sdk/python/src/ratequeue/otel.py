@@ -9,7 +9,7 @@ Each acquire is a ``ratequeue.acquire`` span that ends with the grant or the fai
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Callable, Optional
 
 from ._core.responses import LeaseView
@@ -26,12 +26,16 @@ def tracer() -> Any:
     return trace.get_tracer("ratequeue")
 
 
-@contextmanager
-def acquiring(tracer: Any, request: AcquireRequest) -> Iterator[Granted]:
+_UNTRACED: AbstractContextManager[Granted] = nullcontext(lambda lease, degraded: None)
+
+
+def acquiring(tracer: Any, request: AcquireRequest) -> AbstractContextManager[Granted]:
     """Wraps an acquire in a span if there is a tracer, and yields a function that records the grant."""
-    if tracer is None:
-        yield lambda lease, degraded: None
-        return
+    return _UNTRACED if tracer is None else _span(tracer, request)
+
+
+@contextmanager
+def _span(tracer: Any, request: AcquireRequest) -> Iterator[Granted]:
     load = request.load if isinstance(request.load, int) else sum(request.load.values())
     attributes = {
         "ratequeue.resource": request.name,

@@ -14,7 +14,7 @@ from .polls import Waiter
 from .wire import NoResponse, Request, Response
 
 
-@dataclass(frozen=True)
+@dataclass
 class Send:
     """Sends a request to one node. The result is a :class:`Response` or a :class:`NoResponse`."""
 

@@ -45,6 +45,8 @@ class Feedback:
 
     def fields(self) -> dict[str, Any]:
         """Returns the fields of the request body. Defaults are omitted, because older servers reject unknown fields."""
+        if not self:
+            return {}
         fields = {
             "used": self.used,
             "outcome": None if self.outcome == "ok" else self.outcome,

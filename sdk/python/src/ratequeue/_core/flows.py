@@ -62,7 +62,7 @@ def margin(ttl: float) -> float:
     return min(ttl / 4, 0.05 + ttl * 0.0004)
 
 
-@dataclass(frozen=True)
+@dataclass
 class Grant:
     """A lease granted by a node or by the fallback."""
 
@@ -75,7 +75,7 @@ class Grant:
     """Charges the local limiter with any usage above the load."""
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(eq=False)
 class Release:
     """A release that no caller waits for."""
 
@@ -141,15 +141,14 @@ class Core:
     ) -> Flow[Response]:
         """Sends a request with retries, and once more if it was denied and the API key file has changed."""
         budget = self.settings.retry_timeout if budget is None else budget
-        send = functools.partial(retry.send, self.nodes, request, budget, self.clock, until, attempts)
         key = self.settings.api_key.value
         try:
-            response = yield from send()
+            response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts)
         except RateQueueError as denied:
             if denied.status not in (401, 403) or not self.settings.api_key.replaced(key):
                 raise
             try:
-                response = yield from send()
+                response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts)
             except RateQueueError as error:
                 if denied._outcome_unknown:
                     error._outcome_unknown = True
@@ -215,7 +214,7 @@ class Core:
         hold_ms, hold_ms_max = 0, wire.HOLD_MS_MAX
         interrupted: Optional[PollInterrupted] = None
         failing_since = float("inf")
-        waiter = polls.Waiter(request.queue)
+        waiter: Optional[polls.Waiter] = None
         deadline = began + request.wait + GRACE
         try:
             while True:
@@ -223,7 +222,8 @@ class Core:
                 try:
                     lease, response = yield from self._poll(request, attempt, hold_ms, budget, deadline)
                     if lease.state == "held":
-                        polls.SLOTS.leave(waiter)
+                        if waiter is not None:
+                            polls.SLOTS.leave(waiter)
                         return (yield from self._confirm(request, lease, response.sent))
                 except PollInterrupted as error:
                     # Check at once: the lease may have been granted meanwhile.
@@ -253,6 +253,7 @@ class Core:
                 interrupted = None
 
                 hold_ms = min(hold_ms_usual, hold_ms_max)
+                waiter = waiter or polls.Waiter(request.queue)
                 # The ids of a group sort by age. If they did not, a grant would only be noticed later.
                 if not polls.SLOTS.claim(waiter, lease.id):
                     yield from self._park(request, attempt, waiter, lease, hold_ms, began + request.wait)
@@ -261,7 +262,8 @@ class Core:
                 elif polls.SLOTS.active > POLLS_MANY:
                     hold_ms = hold_ms_max
         finally:
-            polls.SLOTS.leave(waiter)
+            if waiter is not None:
+                polls.SLOTS.leave(waiter)
 
     def _park(
         self,

@@ -42,7 +42,7 @@ NO_LEASE = (
 """Codes after which an acquire certainly has no lease."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class LeaseView:
     """A waiting or held lease, as a node reported it. Times are in seconds."""
 
@@ -247,8 +247,8 @@ def _problem(response: Response) -> Optional[dict[str, Any]]:
 
 def _object(response: Response) -> dict[str, Any]:
     try:
-        body = json.loads(response.content)
-    except ValueError:
+        body = response.json()
+    except RateQueueError:
         return {}
     return body if isinstance(body, dict) else {}
 

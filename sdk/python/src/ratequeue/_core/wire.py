@@ -1,4 +1,7 @@
-"""HTTP requests and responses as plain data, and the validation of arguments before they are sent."""
+"""HTTP requests and responses as plain data, and the validation of arguments before they are sent.
+
+Nothing changes these objects. Those that every acquire creates are not frozen, because that triples the time to create them.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +9,11 @@ import functools
 import json
 import math
 import numbers
+import os
 import re
-import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Optional, Union
+from typing import Any, Callable, Optional, Union
 from urllib.parse import quote
 
 from ..errors import ConfigurationError, RateQueueError
@@ -49,18 +52,27 @@ _DIMENSION = re.compile(r"[a-z][a-z0-9_]{0,31}\Z")
 _RESERVED = ("one", "load", "line")
 _KEY = re.compile(r"[!-~]{1,128}\Z")
 _encode = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+_decode = json.JSONDecoder().raw_decode
 
 
-@dataclass(frozen=True)
+@dataclass
 class BatchItem:
     """A request encoded as one item of a batch."""
 
     path: str
     """The batch route."""
-    text: str
+    encode: Callable[[], str]
+    """Called at most once, and not at all for a request that is sent alone."""
+    _text: Optional[str] = None
+
+    @property
+    def text(self) -> str:
+        if self._text is None:
+            self._text = self.encode()
+        return self._text
 
 
-@dataclass(frozen=True)
+@dataclass
 class Request:
     """An HTTP request. Every attempt sends it unchanged."""
 
@@ -80,7 +92,7 @@ class Request:
     """Error codes that are normally retried, but that end this request at once."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Response:
     """An HTTP response. ``sent`` is the client's clock just before the request was sent."""
 
@@ -96,6 +108,12 @@ class Response:
 
     def json(self) -> Any:
         try:
+            # A node sends an object in UTF-8, which needs none of the detection that ``json.loads`` does.
+            if self.content[:2] == b'{"':
+                text = self.content.decode()
+                body, end = _decode(text)
+                if not text[end:].strip(" \t\r\n"):
+                    return body
             return json.loads(self.content) if self.content else None
         except ValueError as error:
             raise not_a_node(self) from error
@@ -113,7 +131,7 @@ class NoResponse:
     tls_failed: bool = False
 
 
-@dataclass(frozen=True)
+@dataclass
 class AcquireRequest:
     """A validated acquire. Its key and body are the same in every attempt and poll."""
 
@@ -146,31 +164,36 @@ class AcquireRequest:
     @property
     def item(self) -> str:
         """The acquire as an item of a batch."""
-        return self._item(_encode(self.fields)[1:-1])
+        return self._item()
 
     def http(self, hold_ms: int) -> Request:
-        fields, is_pool = _encode(self.fields)[1:-1], len(self.resources) > 1
+        first, is_pool = self.resources[0], len(self.resources) > 1
         pool = f'"any_of":{_encode(self.resources)},' if is_pool else ""
         return Request(
             "POST",
-            "/v1/acquire" if is_pool else f"{resource_path(self.resources[0])}/acquire",
-            f'{{{pool}{fields},"hold_ms":{hold_ms}}}'.encode(),
+            "/v1/acquire" if is_pool else f"{resource_path(first)}/acquire",
+            f'{{{pool}{_members(self.fields)},"hold_ms":{hold_ms}}}'.encode(),
             {"idempotency-key": self.key},
             hold_ms / 1000,
             self.http(0) if hold_ms else None,
-            self.subject,
-            None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item(fields)),
+            resource_subject(first),
+            None if hold_ms else BatchItem(ACQUIRE_BATCH, self._item),
         )
 
-    def _item(self, fields: str) -> str:
+    def _item(self) -> str:
         names = self.resources
         target = f'"any_of":{_encode(names)}' if len(names) > 1 else f'"resource":{_encode(names[0])}'
-        return f'{{{target},"key":{_encode(self.key)},{fields}}}'
+        return f'{{{target},"key":{_encode(self.key)},{_members(self.fields)}}}'
 
     @property
     def nothing_used(self) -> Load:
         """Zero usage, in the shape of the load."""
         return 0 if isinstance(self.load, int) else dict.fromkeys(self.load, 0)
+
+
+def _members(fields: Mapping[str, Any]) -> str:
+    """Encodes a JSON object without its braces. Integers, which most values are, skip the slow start of the encoder."""
+    return ",".join([f'"{name}":{value if type(value) is int else _encode(value)}' for name, value in fields.items()])
 
 
 def acquire_request(
@@ -244,7 +267,7 @@ def _check_metadata(metadata: Mapping[str, str]) -> dict[str, str]:
 
 def new_key() -> str:
     """Generates an idempotency key."""
-    return secrets.token_hex(16)
+    return os.urandom(16).hex()
 
 
 def check_name(resource: str, kind: str = "resource") -> str:
@@ -324,9 +347,9 @@ def release(lease_id: str, body: Mapping[str, Any]) -> Request:
     return Request(
         "POST",
         f"/v1/leases/{lease_id}/release",
-        json.dumps(body).encode(),
+        f"{{{_members(body)}}}".encode(),
         subject=lease_subject(lease_id),
-        item=BatchItem(RELEASE_BATCH, json.dumps({"id": lease_id, **body})),
+        item=BatchItem(RELEASE_BATCH, lambda: json.dumps({"id": lease_id, **body})),
         final_codes=(FEATURE_NOT_ENABLED,) if body else (),
     )
 

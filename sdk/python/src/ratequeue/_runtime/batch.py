@@ -65,7 +65,7 @@ class Batcher:
         if item is None or self._is_disabled(send.url, item.path):
             return await self._exchange(send)
 
-        earlier = self._in_flight.get((send.url, item.text))
+        earlier = self._in_flight.get((send.url, item.text)) if self._in_flight else None
         if earlier is not None:
             # The acquire was cancelled and is being abandoned. If this overtook the batch, it would find no lease.
             await asyncio.wait({earlier}, timeout=send.timeout)

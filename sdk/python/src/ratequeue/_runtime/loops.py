@@ -85,8 +85,10 @@ class AsyncioRunner(Runner):
 
     async def run(self, flow: Flow[T], on_wait: Optional[OnWait] = None) -> T:
         """Runs a flow in the calling task."""
-        with contextlib.closing(flow):
+        try:
             return await self._steps(flow, on_wait)
+        finally:
+            flow.close()
 
     async def finish(self, make: MakeFlow, timeout: float = CLEANUP_TIMEOUT) -> None:
         """Runs a flow that survives another cancellation, and waits at most ``timeout`` for it."""

@@ -7,7 +7,7 @@ sender, which starts with the first release. Releases that arrive while its requ
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Optional
 
 from .._core import wire
@@ -69,7 +69,7 @@ class BackgroundReleases:
             runner.cleanups[sender] = send
             self._senders.add(sender)
             try:
-                runner.in_background(send)
+                runner.start_sender(send)
             except RuntimeError:
                 self._remove(runner, sender)
                 return False
@@ -118,8 +118,10 @@ class BackgroundReleases:
         runner.cleanups.pop(sender, None)
 
 
-def _batch(releases: Iterable[Release]) -> list[Release]:
+def _batch(releases: Collection[Release]) -> list[Release]:
     """Returns the first releases that fit one request."""
+    if len(releases) == 1:
+        return list(releases)
     batch: list[Release] = []
     size = 0
     for release in releases:

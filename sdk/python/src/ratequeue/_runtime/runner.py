@@ -53,6 +53,10 @@ class Runner:
         """Starts a flow without waiting for it."""
         raise NotImplementedError
 
+    def start_sender(self, make: MakeFlow) -> None:
+        """Starts a flow that sends background releases. Many of them may follow one another."""
+        self.in_background(make)
+
     def release_in_background(self, release: Release) -> bool:
         """Sends a release without waiting for it. Returns False if the caller must send it instead."""
         _clean_up_in_worker(os.getpid())

@@ -25,6 +25,8 @@ from .sockets import SocketConnection
 from .timers import Timers
 
 T = TypeVar("T")
+LINGER = 0.5
+"""Seconds for which a thread that has sent releases waits for more. Starting a thread takes longer than an acquire."""
 
 
 class ThreadRunner(Runner):
@@ -37,6 +39,9 @@ class ThreadRunner(Runner):
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
         self._permits = {url: _permits(self._connections_max) for url in core.settings.urls}
         self._timers = Timers()
+        self._idle: list[queue.SimpleQueue[Optional[MakeFlow]]] = []
+        """The inboxes of the threads that linger. Whoever removes one must put a flow or None into it."""
+        self._is_joining = False
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Timer:
         return self._timers.call_later(seconds, callback)
@@ -46,19 +51,18 @@ class ThreadRunner(Runner):
 
     def run(self, flow: Flow[T], on_wait: Optional[OnWait] = None) -> T:
         """Runs a flow in the calling thread."""
-        with contextlib.closing(flow):
+        try:
             return self._steps(flow, on_wait)
+        finally:
+            flow.close()
 
     def in_background(self, make: MakeFlow) -> threading.Thread:
         """Runs a flow in a new thread. Raises RuntimeError if no thread can be started."""
+        return self._in_thread(functools.partial(self._run_logged, make))
 
-        def run() -> None:
-            try:
-                self.run(make())
-            except Exception:
-                log.exception("a background request failed")
-
-        return self._in_thread(run)
+    def start_sender(self, make: MakeFlow) -> None:
+        if not self._hand_over(make):
+            self._in_thread(functools.partial(self._run_and_linger, make))
 
     def finish(self, make: MakeFlow, timeout: float = CLEANUP_TIMEOUT) -> None:
         """Runs a flow that survives another interrupt, and waits at most ``timeout`` for it."""
@@ -93,6 +97,42 @@ class ThreadRunner(Runner):
         super().disown()
         # The parent still uses these connections. Keep them from being finalized, which could write to them.
         _inherited.append(self)
+
+    def _join(self, until: float) -> None:
+        self._is_joining = True
+        try:
+            while self._hand_over(None):
+                pass
+            super()._join(until)
+        finally:
+            self._is_joining = False
+
+    def _hand_over(self, make: Optional[MakeFlow]) -> bool:
+        """Passes a flow to a lingering thread, or ends that thread. Returns False if there is none."""
+        try:
+            self._idle.pop().put(make)
+        except IndexError:
+            return False
+        return True
+
+    def _run_logged(self, make: MakeFlow) -> None:
+        try:
+            self.run(make())
+        except Exception:
+            log.exception("a background request failed")
+
+    def _run_and_linger(self, make: Optional[MakeFlow]) -> None:
+        inbox: queue.SimpleQueue[Optional[MakeFlow]] = queue.SimpleQueue()
+        while make is not None:
+            self._run_logged(make)
+            self._idle.append(inbox)
+            try:
+                make = inbox.get(timeout=0 if self._is_joining else LINGER)
+            except queue.Empty:
+                with contextlib.suppress(ValueError):
+                    self._idle.remove(inbox)
+                    return
+                make = inbox.get()
 
     def _run_until(self, flow: Flow[object], until: float) -> None:
         """Runs a flow until a deadline. Its background flows become cleanups."""
