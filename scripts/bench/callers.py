@@ -49,6 +49,8 @@ PYTHON_SDK, TYPESCRIPT_SDK = servers.ROOT / "sdk" / "python", servers.ROOT / "sd
 Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
 PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")
 NODE = ("node", TYPESCRIPT_SDK / "build" / "bench" / "caller.js")
+# Keeps thousands of threads from starving the nodes and the rest of the machine.
+ONE_CORE = ("nice", "taskset", "--cpu-list", max(os.sched_getaffinity(0)))
 PARTS = ("latency", "share", "backlog")
 CALLS = 200
 # Enough for a node to reserve a block again.
@@ -90,8 +92,8 @@ FLEXIBLE = Caller("`rate-limiter-flexible`", (*NODE, "flexible"), ("redis",))
 CALLERS = (ASYNCIO, BLOCKING, TYPESCRIPT, SOCKET, NODE_HTTP, LIMITS_ASYNCIO, LIMITS_BLOCKING, FLEXIBLE)
 BACKLOGS = (
     Caller(ASYNCIO.name, (*PYTHON, "backlog-asyncio")),
-    Caller(BLOCKING.name, (*PYTHON, "backlog-blocking")),
     Caller(TYPESCRIPT.name, (*NODE, "backlog")),
+    Caller(BLOCKING.name, (*ONE_CORE, *PYTHON, "backlog-blocking")),
 )
 
 Samples = dict[tuple[Caller, str], list[Sample]]
