@@ -42,7 +42,9 @@ WORKLOADS = (
 def _is_fast(url: str, workload: Workload, tokens: int) -> bool:
     body = {"load": {"input": tokens - workload.output, "output": workload.output}, "wait_ms": 1000 * TIMEOUT_S}
     path, headers = f"{url}/v1/resources/{workload.name}/acquire", {"Content-Type": "application/json"}
-    with urllib.request.urlopen(urllib.request.Request(path, json.dumps(body).encode(), headers), timeout=TIMEOUT_S) as response:
+    with urllib.request.urlopen(
+        urllib.request.Request(path, json.dumps(body).encode(), headers), timeout=TIMEOUT_S
+    ) as response:
         return json.load(response).get("fast") is True
 
 
@@ -52,7 +54,9 @@ def _run(url: str, workload: Workload) -> list[bool]:
     began, due_s, grants = time.monotonic(), 0.0, []
     while due_s < WARM_UP_S + MEASURED_S:
         time.sleep(max(0.0, began + due_s - time.monotonic()))
-        burst = [_is_fast(url, workload, generator.randint(TOKENS // 2, TOKENS * 3 // 2)) for _ in range(workload.burst)]
+        burst = [
+            _is_fast(url, workload, generator.randint(TOKENS // 2, TOKENS * 3 // 2)) for _ in range(workload.burst)
+        ]
         grants += burst if due_s >= WARM_UP_S else []
         # Bursts keep apart, or they would be larger ones.
         due_s += gap_s * (generator.expovariate(1) if workload.burst == 1 else generator.uniform(0.75, 1.25))
