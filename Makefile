@@ -250,7 +250,7 @@ fix: ## Format the code and regenerate the OpenAPI document and the command, Pyt
 golden: ## Rewrite the expected output of the golden scripts
 	UPDATE_GOLDENFILES=1 $(CARGO) test -p ratequeue-limiter --test golden
 
-bench: release-build ## Compare with Redis and a null server, time the clients, and check the targets (about eight minutes)
+bench: release-build ## Compare with Redis and a null server, time the clients, and check the targets (about twelve minutes)
 	scripts/setup.sh bench
 	scripts/bench/compare.py --binary target/release/ratequeue
 	scripts/bench/callers.py --binary target/release/ratequeue
