@@ -58,8 +58,8 @@ pub use model::feedback::{
 pub use model::lane::{LaneAmounts, LaneSpec, LaneUsage};
 pub use model::lease_id::{BadLeaseId, LeaseId};
 pub use model::level::{
-    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
-    LEVEL_MAX, LEVEL_NAMES, LEVEL_PACE, LEVEL_SHARING,
+    Features, LEVEL_BATCH, LEVEL_CALLERS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST,
+    LEVEL_KEYS, LEVEL_MAX, LEVEL_NAMES, LEVEL_PACE, LEVEL_SHARING,
 };
 pub use model::load::{BadLoad, Load};
 pub use model::name::{
@@ -68,8 +68,8 @@ pub use model::name::{
 };
 pub use model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 pub use model::outcome::{
-    Blocked, ClaimView, End, Grant, LeaseState, LeaseView, LimitUsage, LiveLeases, Outcome,
-    PastClaims, Phase, QueueHead, QueuePosition, Refusal, Released, Reply, ResourceFilter,
+    Blocked, ClaimView, End, Grant, LaneLimits, LeaseState, LeaseView, LimitUsage, LiveLeases,
+    Outcome, PastClaims, Phase, QueueHead, QueuePosition, Refusal, Released, Reply, ResourceFilter,
     ResourceUsage, ResourceView,
 };
 pub use model::patch::{

@@ -254,6 +254,9 @@ impl From<Refusal> for Failure {
             Refusal::TooManyLanes | Refusal::TooManyInstances => {
                 Self::new(ErrorCode::QueueFull, text).retry_after(BUSY_RETRY_MS)
             }
+            Refusal::NoLaneSpace { retry_after_ms } => {
+                Self::new(ErrorCode::QueueFull, text).retry_after(*retry_after_ms)
+            }
             Refusal::ClaimConflict(other) => overlap(other),
             Refusal::TemplateConflict(_) | Refusal::TooManyTemplates => {
                 Self::named(Problem::TEMPLATE_CONFLICT, text)

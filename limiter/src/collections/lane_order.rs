@@ -1,12 +1,16 @@
 //! The lanes of one resource, ordered by the turn of their first waiter.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
+use crate::collections::reserves::Reserves;
 use crate::model::ids::{LaneId, LeaseSeq};
 use crate::model::time::LogTime;
 
 /// The position of a lane's first waiter among those of all lanes. The lowest goes first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(Rust, packed(8))]
 pub(crate) struct Turn {
     pub priority: u8,
@@ -16,7 +20,7 @@ pub(crate) struct Turn {
 }
 
 /// The place of a lane in a [`LaneOrder`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Listing {
     /// Time alone changes nothing for the lane.
     #[default]
@@ -25,6 +29,8 @@ pub(crate) enum Listing {
     Ready(Turn),
     /// At this time its ceilings admit its first waiter, or it can be evicted.
     Asleep(LogTime),
+    /// This deferred lease fits its ceilings, and goes before all waiters.
+    Recharging(LeaseSeq),
 }
 
 /// The ids of a resource's lanes.
@@ -33,8 +39,13 @@ pub(crate) struct LaneOrder {
     pub all: BTreeSet<LaneId>,
     pub ready: BTreeMap<Turn, LaneId>,
     pub asleep: BTreeSet<(LogTime, LaneId)>,
+    pub recharging: BTreeMap<LeaseSeq, LaneId>,
+    /// The lanes that have leases, by their number.
+    pub busiest: BTreeSet<(Reverse<u64>, LaneId)>,
     /// Lanes whose listing is out of date. Empty once the resource has been advanced.
     pub changed: Vec<LaneId>,
+    /// `None` without reserves, and below level 5.
+    pub reserves: Option<Reserves>,
 }
 
 impl LaneOrder {
@@ -47,16 +58,31 @@ impl LaneOrder {
             Listing::Unlisted => {}
             Listing::Ready(turn) => _ = self.ready.remove(&turn),
             Listing::Asleep(at) => _ = self.asleep.remove(&(at, id)),
+            Listing::Recharging(seq) => _ = self.recharging.remove(&seq),
         }
         match next {
             Listing::Unlisted => {}
             Listing::Ready(turn) => _ = self.ready.insert(turn, id),
             Listing::Asleep(at) => _ = self.asleep.insert((at, id)),
+            Listing::Recharging(seq) => _ = self.recharging.insert(seq, id),
+        }
+    }
+
+    /// Changes the number of leases by which a lane is ranked.
+    pub fn rerank(&mut self, id: LaneId, ranked: &mut u64, leases: u64) {
+        if *ranked != leases {
+            self.busiest.remove(&(Reverse(std::mem::replace(ranked, leases)), id));
+            self.busiest.extend((leases > 0).then_some((Reverse(leases), id)));
         }
     }
 
     /// The turn of the next waiter.
     pub fn first(&self) -> Option<Turn> {
         self.ready.first_key_value().map(|(turn, _)| *turn)
+    }
+
+    /// Returns true if a lane besides this one competes.
+    pub fn has_rival(&self, id: LaneId) -> bool {
+        self.ready.values().any(|other| *other != id)
     }
 }

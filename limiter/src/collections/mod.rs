@@ -10,4 +10,5 @@ pub(crate) mod paged;
 pub(crate) mod past;
 pub(crate) mod prefixes;
 pub(crate) mod queue;
+pub(crate) mod reserves;
 pub(crate) mod shared;

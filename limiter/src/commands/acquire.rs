@@ -1,16 +1,20 @@
 //! The acquire command, which is granted, queued or refused.
 
+use crate::caps;
 use crate::collections::hash::hash_of;
 use crate::lease::access::Legacy;
 use crate::lease::transitions::Submission;
 use crate::model::command::{Acquire, NO_CALL};
 use crate::model::event::{EventKind, Rejection};
 use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::name::LaneName;
 use crate::model::outcome::{LeaseState, Outcome, Refusal, Reply};
 use crate::model::time::LogTime;
 use crate::state::admission::Request;
 use crate::state::admission::terms::Terms;
+use crate::state::lanes::Lane;
 use crate::state::lease::{DEFAULT_LANE, LeaseStage};
+use crate::state::resource::ResourceRef;
 use crate::state::store::indexes::Retained;
 use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
@@ -162,7 +166,7 @@ impl State {
                     None => Refusal::LimitExceeded(blocked()),
                 });
             }
-            if resource.live.queue.kept() >= u64::from(resource.spec.queue.max_waiting) {
+            if !self.has_queue_space(resource.with_id(id), lane) {
                 return Err(Refusal::QueueFull(blocked()));
             }
             let is_full =
@@ -174,6 +178,14 @@ impl State {
         };
         if self.lease_space() == 0 { Err(Refusal::TooManyLeases) } else { Ok(turn) }
     }
+
+    /// Returns true if a request may join the queue. One lane cannot fill it for those with few waiters.
+    fn has_queue_space(&self, resource: ResourceRef<'_>, lane: &LaneName) -> bool {
+        let (kept, max) = (resource.live.queue.kept(), u64::from(resource.spec.queue.max_waiting));
+        let lane = || self.lane(resource.id, lane).filter(|_| resource.fairness().is_some());
+        let has_few = |lane: &Lane| lane.queue.kept() < max.div_ceil(caps::LANE_SPARE_DIVISOR);
+        kept < max || (kept < 2 * max && lane().is_some_and(has_few))
+    }
 }
 
 /// The suggested delay of a refusal, or the maximum if a retry would not help.
@@ -183,7 +195,9 @@ fn retry_after_ms(refusal: &Refusal) -> u64 {
         Refusal::LimitExceeded(blocked)
         | Refusal::QueueFull(blocked)
         | Refusal::LaneQueueFull { blocked, .. } => blocked.retry_after_ms,
-        Refusal::Paused { retry_after_ms } => *retry_after_ms,
+        Refusal::Paused { retry_after_ms } | Refusal::NoLaneSpace { retry_after_ms } => {
+            *retry_after_ms
+        }
         _ => u64::MAX,
     }
 }

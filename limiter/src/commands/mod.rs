@@ -101,7 +101,7 @@ impl State {
             Command::Unclaim(unclaim) => self.unclaim_name(entry, &unclaim),
             Command::Fence(fence) => self.fence_claims(&fence),
             Command::PutClaimed(put) => self.put_claimed(entry, put),
-            Command::RaiseLevel(level) => Ok(self.raise_level(level)),
+            Command::RaiseLevel(level) => self.raise_level(level),
             Command::Call(call) => self.acquire_or_recall(entry, call.acquire, call.call),
             Command::Reattach(attend) => self.reattach(entry, attend),
             Command::Detach(detach) => self.detach(entry, &detach),

@@ -1,7 +1,7 @@
 //! Raises the feature level.
 
 use crate::model::level::Features;
-use crate::model::outcome::Reply;
+use crate::model::outcome::{Outcome, Reply};
 use crate::state::State;
 use crate::state::store::records::RecordKey;
 
@@ -10,20 +10,25 @@ impl State {
     #[must_use]
     pub fn at_level(level: u32) -> Self {
         let mut state = Self::new();
-        state.raise_level(level);
+        // Only a lane can make this fail.
+        _ = state.raise_level(level);
         state
     }
 
-    pub(crate) fn raise_level(&mut self, level: u32) -> Reply {
-        if level > self.level().0 {
+    pub(crate) fn raise_level(&mut self, level: u32) -> Outcome {
+        let before = self.level();
+        if level > before.0 {
             let changes = &mut self.records.changes;
             let create = || changes.create(RecordKey::Features, Features::default());
             let features = self.records.features.get_or_insert_with(create);
             self.records.changes.edit(RecordKey::Features, features).level = level;
 
+            if self.level().isolates_lanes() && !before.isolates_lanes() {
+                self.upgrade_lanes()?;
+            }
             // Due times depend on the level.
             self.reschedule_all();
         }
-        Reply::Level(self.level().0)
+        Ok(Reply::Level(self.level().0))
     }
 }

@@ -3,24 +3,38 @@
 use crate::caps;
 use crate::lease::access::Legacy;
 use crate::model::command::{Cancel, Detach, Keepalive, NO_CALL, Reattach, Recharge};
-use crate::model::ids::LeaseSeq;
+use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::lease_id::LeaseId;
 use crate::model::outcome::{Outcome, Reply};
 use crate::state::{Entry, State};
 
 impl State {
     pub(crate) fn keepalive(&mut self, entry: &mut Entry, keepalive: &Keepalive) -> Outcome {
-        for lease in keepalive.leases.iter().take(caps::KEEPALIVE_LEASES_MAX) {
-            let found =
-                self.records.leases.get(lease.number()).filter(|found| found.tag == lease.tag);
-            let Some(id) = found.filter(|found| found.is_waiting()).map(|found| found.resource)
-            else {
-                continue;
+        let mut leases =
+            keepalive.leases.get(..caps::KEEPALIVE_LEASES_MAX).unwrap_or(&keepalive.leases);
+        while let Some(first) = leases.first() {
+            let place = self.waits_in(*first);
+            let is_beside = |lease: &&LeaseId| self.waits_in(**lease) == place;
+            let len = match self.level().groups_keepalives() {
+                true => leases.iter().take_while(is_beside).count(),
+                false => 1,
             };
+            let (group, rest) = leases.split_at(len);
+            leases = rest;
+            let Some(id) = place else { continue };
             self.with_resource(entry, id, Legacy::Skips, |state, entry| {
-                Ok(state.keep_alive(entry.now, lease.number())?)
+                Ok(group
+                    .iter()
+                    .try_for_each(|lease| state.keep_alive(entry.now, lease.number()))?)
             })?;
         }
         Ok(Reply::Noted)
+    }
+
+    /// The resource of a waiting lease.
+    fn waits_in(&self, lease: LeaseId) -> Option<ResourceId> {
+        let found = self.records.leases.get(lease.number()).filter(|found| found.tag == lease.tag);
+        found.filter(|found| found.is_waiting()).map(|found| found.resource)
     }
 
     pub(crate) fn reattach(&mut self, entry: &mut Entry, reattach: Reattach) -> Outcome {

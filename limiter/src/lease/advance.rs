@@ -26,6 +26,7 @@ impl State {
         {
             self.end_pause(entry, id);
             left = self.expire(entry, id, left)?;
+            left = self.sweep_lanes(entry.now, id, left)?;
             left = self.sweep(entry, id, left)?;
             left = self.recharge_deferred(entry, id, left)?;
             left = self.grant_queue(entry, id, left)?;
@@ -128,6 +129,9 @@ impl State {
                 continue;
             }
             if !fits {
+                if self.note_blocker(entry.now, id) {
+                    continue;
+                }
                 break;
             }
             self.leave_pool(entry, seq, id)?;

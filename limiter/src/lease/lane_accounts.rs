@@ -1,15 +1,20 @@
-//! Books the transitions of a lease to its lane: its queue, its virtual time and its counters.
+//! Books the transitions of a lease to its lane: its queue and its counters.
 //! Nothing here has any effect on a resource without lanes.
 
 use crate::collections::queue::LaneQueue;
+use crate::lease::lane_turns::Entitlement;
+use crate::lease::level_4_lanes;
 use crate::limit::gate::Origin;
 use crate::limit::{Charge, Counter, Limit};
 use crate::model::ids::{LeaseSeq, ResourceId};
-use crate::model::spec::{ResourceSpec, Rule};
+use crate::model::spec::Rule;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lanes::{LaneClock, LaneRecord, map_parts_mut, virtual_cost};
+use crate::state::lanes::parts::PartSizes;
+use crate::state::lanes::standing::UsageRatio;
+use crate::state::lanes::{LaneClock, LaneRecord};
 use crate::state::lease::{LeaseRecord, Share};
+use crate::state::resource::Resource;
 use crate::state::store::records::EditLease;
 use crate::state::violation::InvariantViolation;
 
@@ -24,13 +29,16 @@ pub(crate) enum Correction {
 }
 
 /// A lease together with its lane, for editing.
-struct EditLane<'a> {
-    lease: &'a LeaseRecord,
-    record: &'a mut LaneRecord,
+pub(super) struct EditLane<'a> {
+    pub lease: &'a LeaseRecord,
+    pub record: &'a mut LaneRecord,
     queue: &'a mut LaneQueue,
     held: &'a mut u64,
-    spec: &'a ResourceSpec,
-    clock: &'a LaneClock,
+    pub resource: &'a Resource,
+    pub clock: &'a LaneClock,
+    /// True if another lane competes.
+    pub has_rival: bool,
+    now: LogTime,
 }
 
 impl EditLane<'_> {
@@ -50,54 +58,112 @@ impl EditLane<'_> {
         is_reserved: bool,
         applies: fn(Rule) -> bool,
     ) -> (Box<[Charge]>, Box<[Charge]>) {
-        let (spec, load) = (self.spec, &self.lease.load);
-        let charge = |amounts, counters, caps_buckets: bool| -> Box<[Charge]> {
-            let charges = map_parts_mut(spec, amounts, counters, |mut limit| {
-                let mut cost = limit.cost(load);
-                if caps_buckets && limit.is_bucket() {
-                    cost = cost.min(limit.available(now));
-                }
-                applies(limit.spec.rule).then(|| limit.charge(cost, now))
-            });
-            charges.flatten().collect()
-        };
-        let settings = spec.lane(&self.record.name);
-        let ceilings = charge(&settings.max, &mut self.record.ceilings, false);
-        // What a lane takes beyond the bucket of its reserve is no debt of that bucket.
-        (ceilings, charge(&settings.reserve, &mut self.record.reserves, !is_reserved))
+        let (load, mut ceilings, mut reserves) = (&self.lease.load, Vec::new(), Vec::new());
+        self.each_part(|mut limit, is_ceiling| {
+            let mut cost = limit.cost(load);
+            // What a lane takes beyond the bucket of its reserve is no debt of that bucket.
+            if !is_ceiling && !is_reserved && limit.is_bucket() {
+                cost = cost.min(limit.available(now));
+            }
+            let charges = if is_ceiling { &mut ceilings } else { &mut reserves };
+            charges.extend(applies(limit.spec.rule).then(|| limit.charge(cost, now)));
+            0
+        });
+        (ceilings.into(), reserves.into())
     }
 
-    /// Runs `change` on each ceiling and reserve, with the lease's charges of that kind.
-    fn each_part(&mut self, mut change: impl FnMut(Limit<'_, &mut Counter>, &[Charge])) {
-        let (settings, none) = (self.spec.lane(&self.record.name), Share::default());
-        let share = self.lease.share.as_deref().unwrap_or(&none);
-        for (amounts, counters, charges) in [
-            (&settings.max, &mut self.record.ceilings, &share.ceilings),
-            (&settings.reserve, &mut self.record.reserves, &share.reserves),
-        ] {
-            map_parts_mut(self.spec, amounts, counters, |limit| change(limit, charges))
+    /// Runs `change` on each part, and tells it whether that is a ceiling. It returns the units of a
+    /// refund that the part could not hold.
+    fn each_part(&mut self, mut change: impl FnMut(Limit<'_, &mut Counter>, bool) -> u64) {
+        let LaneRecord { name, ceilings, reserves, standing, .. } = &mut *self.record;
+        let Some(standing) = standing else {
+            let (spec, settings) = (&self.resource.spec, self.resource.spec.lane(name));
+            for (amounts, counters, is_ceiling) in
+                [(&settings.max, ceilings, true), (&settings.reserve, reserves, false)]
+            {
+                level_4_lanes::map_parts(spec, amounts, counters, |limit| {
+                    change(limit, is_ceiling)
+                })
                 .for_each(drop);
+            }
+            return;
+        };
+        let sizes = PartSizes::new(self.resource, &standing.parts);
+        for part in &mut standing.parts {
+            let Some((name, spec)) = sizes.spec(part) else { continue };
+            let is_ceiling = part.is_ceiling();
+            let surplus = change(
+                Limit { name, spec: &spec, counter: &mut part.counter, reserved: 0 },
+                is_ceiling,
+            );
+            if part.banks() {
+                part.settle_bank(spec.rule, surplus, self.now);
+            }
+        }
+    }
+
+    /// Banks the refill that the parts could not hold since the last edit, if the lane has waited.
+    fn bank_refills(&mut self, has_waited: bool) {
+        let standing = self.record.standing.as_mut();
+        let Some(standing) = standing.filter(|own| own.parts.iter().any(|part| part.banks()))
+        else {
+            return;
+        };
+        let since = std::mem::replace(&mut standing.banked_at, self.now);
+        let sizes = PartSizes::new(self.resource, &standing.parts);
+        for part in standing.parts.iter_mut().filter(|part| part.banks()) {
+            if let Some((_, spec)) = sizes.spec(part) {
+                part.bank_refill(spec.rule, has_waited.then_some(since), self.now);
+            }
         }
     }
 }
 
 impl State {
     /// The lane of a lease in one resource, which counts as changed.
-    fn edit_lane(&mut self, id: ResourceId, seq: LeaseSeq) -> Option<EditLane<'_>> {
+    pub(super) fn edit_lane(&mut self, id: ResourceId, seq: LeaseSeq) -> Option<EditLane<'_>> {
         self.records.resources.get(id)?.live.lanes.as_ref()?;
-        let lane_id = self.lane_id(id, self.records.leases.get(seq)?.lane())?;
+        let (lane_id, now) = (self.lane_id(id, self.records.leases.get(seq)?.lane())?, self.now());
+        self.catch_up_lane(lane_id, None);
         let (resource, lane) =
             (self.records.resources.get_mut(id)?, self.records.lanes.get_mut(lane_id)?);
-        let changed = &mut resource.live.lanes.as_mut()?.changed;
-        changed.extend((changed.last() != Some(&lane_id)).then_some(lane_id));
-        Some(EditLane {
+        let order = resource.live.lanes.as_mut()?;
+        let is_new = order.changed.last() != Some(&lane_id);
+        order.changed.extend(is_new.then_some(lane_id));
+        let (has_rival, has_waited, resource) =
+            (order.has_rival(lane_id), lane.waits(), &*resource);
+        let mut lane = EditLane {
             lease: self.records.leases.get(seq)?,
             record: self.records.changes.edit(lane_id.key(), &mut lane.record),
             queue: &mut lane.queue,
             held: &mut lane.held,
-            spec: &resource.record.spec,
-            clock: resource.record.lane_clock()?,
-        })
+            resource,
+            clock: resource.lane_clock()?,
+            has_rival,
+            now,
+        };
+        lane.bank_refills(has_waited);
+        Some(lane)
+    }
+
+    /// Updates the sums over the reserves after the counters of a lease's lane have changed.
+    fn recount_lane(&mut self, id: ResourceId, seq: LeaseSeq) -> Option<()> {
+        let (reserves, name) =
+            (self.records.resources.get(id)?.reserves()?, self.records.leases.get(seq)?.lane());
+        reserves.position(name)?;
+        self.recount_reserves(id, &name.clone(), self.lane_id(id, name)?)
+    }
+
+    /// Lists a held lease as deferred, or no longer. A correction or a charge of its lane goes with it.
+    pub(crate) fn defer_in_lane(
+        &mut self,
+        id: ResourceId,
+        seq: LeaseSeq,
+        is_deferred: bool,
+    ) -> Option<bool> {
+        let lane = self.lane_id(id, self.records.leases.get(seq)?.lane())?;
+        let deferred = &mut self.records.lanes.get_mut(lane)?.deferred;
+        Some(if is_deferred { deferred.insert(seq) } else { deferred.remove(&seq) })
     }
 
     pub(crate) fn join_lane(&mut self, id: ResourceId, seq: LeaseSeq) {
@@ -120,7 +186,14 @@ impl State {
         let lease = lane.lease;
         if lease.is_held() {
             *lane.held = lane.held.saturating_sub(1);
-            lane.each_part(|mut limit, _| limit.free(&lease.load));
+            lane.each_part(|mut limit, _| {
+                limit.free(&lease.load);
+                0
+            });
+            if lease.is_deferred() {
+                self.defer_in_lane(id, seq, false);
+            }
+            self.recount_lane(id, seq);
         } else {
             lane.queue.remove(lease.priority, seq);
         }
@@ -144,31 +217,53 @@ impl State {
             lease.request_with(seq, &lease.load),
         );
         debug_assert!(
-            lease.is_fast || lane.ceiling_fit(&resource.spec, &lease.load).is_by(now),
+            lease.is_fast
+                || resource.ceiling_fit(&resource.parts(lane, now), &lease.load, false).is_by(now),
             "a ceiling is exceeded"
         );
-        let is_reserved = self.reserved_fit(resource, lane, request, now).is_by(now);
+        let is_reserved = self.reserved_fit(resource.with_id(id), lane, request, now).is_by(now);
         let (turn, is_next) = Self::turn_of(resource, lane, request);
+        let (head, weight) =
+            (resource.priced(lane, request), resource.spec.lane(&lane.name).weight);
 
         let mut lane = self.edit_lane(id, seq).ok_or_else(missing)?;
         lane.queue.remove(lane.lease.priority, seq);
         *lane.held += 1;
         let (ceilings, reserves) = lane.charge_parts(now, is_reserved, |_| true);
 
-        // A fast grant takes virtual time even if it overtook a waiter.
-        let is_out_of_turn = !is_next && !lane.lease.is_fast;
-        if !is_out_of_turn {
-            lane.record.times.set(turn.priority, turn.finish);
+        let entitlement = match (is_next, lane.lease.is_fast) {
+            (true, _) => Entitlement::Turn,
+            (false, true) => Entitlement::Block,
+            (false, false) => Entitlement::Reserve,
+        };
+        // At level 4, a grant from a reserve takes no virtual time.
+        let is_out_of_turn = head.is_none() && entitlement == Entitlement::Reserve;
+        let earns_no_credit = is_out_of_turn || (head.is_some() && !lane.has_rival);
+        let load = lane.lease.load.clone();
+        match head {
+            Some(head) => lane.take_turn(turn, head, entitlement),
+            None if is_out_of_turn => {}
+            None => lane.record.times.set(turn.priority, turn.finish),
         }
         if is_next && let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
-            // A refund, a cancellation or a new weight can put a turn behind the resource's time.
+            // A ceiling, a cancellation or a new weight can put a turn behind the resource's time.
+            let is_ahead = turn.finish > clock.times.get(turn.priority);
             clock.times.raise(turn.priority, turn.finish);
+            if let (true, Some(fairness), Some(head)) = (is_ahead, &mut clock.fairness, head) {
+                fairness.last_turn = head.ratio.of(head.price) / u128::from(weight.max(1));
+            }
         }
-        if is_out_of_turn || !ceilings.is_empty() || !reserves.is_empty() {
+        self.recount_lane(id, seq);
+        self.edit_binding(id, |binding, resource| {
+            binding.note_grant(&load, resource.limits());
+        });
+
+        let paid = head.map(|head| head.ratio).filter(|ratio| *ratio != UsageRatio::FULL);
+        if earns_no_credit || paid.is_some() || !ceilings.is_empty() || !reserves.is_empty() {
             let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
             changes.edit(seq.key(), lease).edit_share(|share| {
-                (share.ceilings, share.reserves, share.is_out_of_turn) =
-                    (ceilings, reserves, is_out_of_turn);
+                (share.ceilings, share.reserves) = (ceilings, reserves);
+                (share.earns_no_credit, share.paid) = (earns_no_credit, paid);
             });
         }
         Ok(())
@@ -183,6 +278,7 @@ impl State {
     ) -> Result<(), InvariantViolation> {
         let Some(mut lane) = self.edit_lane(id, seq) else { return Ok(()) };
         let (ceilings, reserves) = lane.charge_parts(now, false, |rule| rule.is_rate());
+        self.recount_lane(id, seq);
 
         let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
         let lease = changes.edit(seq.key(), lease);
@@ -199,41 +295,28 @@ impl State {
         of: impl Fn(u32) -> Option<Correction>,
     ) {
         let Some(mut lane) = self.edit_lane(id, seq) else { return };
-        lane.each_part(|mut limit, charges| {
+        let (lease, none, is_level_4) =
+            (lane.lease, Share::default(), lane.record.standing.is_none());
+        let share = lease.share.as_deref().unwrap_or(&none);
+        lane.each_part(|mut limit, is_ceiling| {
+            let charges = if is_ceiling { &share.ceilings } else { &share.reserves };
             match (of(limit.counter.id), limit.charge_in(charges)) {
                 (Some(Correction::Debit(units)), _) => _ = limit.debit(units, now),
                 (Some(Correction::Unused(units)), Some(charge)) => {
-                    limit.refund_unused(charge, units.min(charge.amount), Origin::default(), now);
+                    // A reserve that was charged only a part of the load keeps what was used.
+                    let uncharged = limit.cost(&lease.load).saturating_sub(charge.amount);
+                    let units = if is_level_4 { units } else { units.saturating_sub(uncharged) };
+                    return limit
+                        .refund_unused(charge, units.min(charge.amount), Origin::default(), now)
+                        .1;
                 }
                 (Some(Correction::Undelivered), Some(charge)) => {
                     _ = limit.refund(charge, charge.amount, Origin::default(), now)
                 }
                 (None, _) | (_, None) => {}
             }
+            0
         });
-    }
-
-    /// Corrects the virtual time of a lease's lane from one scalar usage to another.
-    pub(crate) fn correct_virtual_time(
-        &mut self,
-        id: ResourceId,
-        seq: LeaseSeq,
-        before: u64,
-        after: u64,
-    ) {
-        let Some(EditLane { lease, record, spec, clock, .. }) = self.edit_lane(id, seq) else {
-            return;
-        };
-        if after == before
-            || (after < before && lease.share.as_ref().is_some_and(|share| share.is_out_of_turn))
-        {
-            return;
-        }
-        let cost = |load| virtual_cost(load, spec.lane(&record.name).weight);
-        let time =
-            record.times.find(lease.priority).unwrap_or_else(|| clock.times.get(lease.priority));
-        let time = time.saturating_add(cost(after)).saturating_sub(cost(before));
-        record.times.set(lease.priority, time);
-        record.idle_until = None;
+        self.recount_lane(id, seq);
     }
 }

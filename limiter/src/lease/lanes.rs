@@ -1,22 +1,21 @@
-//! The life of a lane: it is created for a request, follows changes of the spec, competes while its
-//! ceilings allow, and is evicted once it equals a new one.
-
-use std::collections::BTreeMap;
+//! The life of a lane: it is created for a request, competes while its ceilings allow, and is evicted
+//! once it has nothing to remember.
 
 use crate::caps;
 use crate::collections::lane_order::Listing;
-use crate::limit::{Counter, HeldCost, Limit, part};
+use crate::lease::level_4_lanes;
+use crate::limit::{HeldCost, part};
 use crate::model::ids::{LaneId, LeaseSeq, ResourceId};
-use crate::model::lane::LaneAmounts;
 use crate::model::load::Load;
 use crate::model::name::LaneName;
 use crate::model::outcome::Refusal;
-use crate::model::spec::{Cost, LimitSpec, ResourceSpec};
+use crate::model::spec::Cost;
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lanes::{LaneClock, LaneRecord, VirtualTimes, map_parts};
+use crate::state::lanes::standing::{PricedHead, Standing};
+use crate::state::lanes::{LaneClock, LaneRecord, VirtualTimes, parts};
 use crate::state::lease::DEFAULT_LANE;
-use crate::state::resource::ResourceRecord;
+use crate::state::resource::Resource;
 use crate::state::store::records::RecordKey;
 use crate::state::violation::InvariantViolation;
 
@@ -32,13 +31,19 @@ impl State {
         let resource = self.records.resource(id)?;
         let order = resource.live.lanes.as_ref();
         let is_plain = order.is_none() && resource.spec.lanes.is_empty() && name.is_default();
-        if is_plain || self.lane_id(id, name).is_some() {
+        if is_plain {
+            return Ok(());
+        }
+        if let Some(lane) = self.lane_id(id, name) {
+            self.catch_up_lane(lane, None);
             return Ok(());
         }
         let is_full = self.records.lanes.len() >= caps::LANES_MAX
             || order.is_some_and(|order| order.all.len() >= caps::LANES_PER_RESOURCE_MAX);
         if is_full && !name.is_default() && !resource.spec.lanes.contains_key(name.as_str()) {
-            return Err(Refusal::TooManyLanes);
+            let space_at = lane_space_at(resource, name).filter(|_| self.level().isolates_lanes());
+            let until = |at: LogTime| Refusal::NoLaneSpace { retry_after_ms: at.in_ms(now).max(1) };
+            return Err(space_at.map_or(Refusal::TooManyLanes, until));
         }
         self.start_lanes(now, id)?;
         if self.lane_id(id, name).is_none() {
@@ -49,7 +54,11 @@ impl State {
 
     /// Gives a resource lanes, with its live leases in the default one. O(live leases), but only
     /// once until the resource has none.
-    fn start_lanes(&mut self, now: LogTime, id: ResourceId) -> Result<(), InvariantViolation> {
+    pub(super) fn start_lanes(
+        &mut self,
+        now: LogTime,
+        id: ResourceId,
+    ) -> Result<(), InvariantViolation> {
         let live = &mut self.records.resource_mut(id)?.live;
         if live.lanes.is_some() {
             return Ok(());
@@ -57,9 +66,10 @@ impl State {
         live.lanes = Some(Box::default());
         let seqs: Vec<LeaseSeq> =
             live.queue.kept_from(0, LeaseSeq::FIRST).chain(live.held.iter().copied()).collect();
-        self.records
-            .edit_resource(id)?
-            .edit_sharing(|sharing| sharing.lanes = Some(LaneClock::default()));
+        let fairness = self.level().isolates_lanes().then(Box::default);
+        let clock = LaneClock { fairness, ..LaneClock::default() };
+        self.records.edit_resource(id)?.edit_sharing(|sharing| sharing.lanes = Some(clock));
+        self.index_reserves(id);
         if seqs.is_empty() {
             return Ok(());
         }
@@ -73,15 +83,6 @@ impl State {
         self.refresh_lane(now, lane_id)
     }
 
-    /// The loads of the held leases of a resource, by lane.
-    fn held_by_lane(&self, id: ResourceId) -> BTreeMap<LaneName, Vec<Load>> {
-        let mut held: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for lease in self.live(id).held.iter().filter_map(|seq| self.records.leases.get(*seq)) {
-            held.entry(lease.lane().clone()).or_default().push(lease.load.clone());
-        }
-        held
-    }
-
     fn create_lane(
         &mut self,
         now: LogTime,
@@ -91,15 +92,26 @@ impl State {
     ) -> Result<LaneId, InvariantViolation> {
         let resource = self.records.resource(id)?;
         let settings = resource.spec.lane(name);
-        let lane = LaneRecord {
+        let mut lane = LaneRecord {
             resource: id,
             name: name.clone(),
             times: VirtualTimes::default(),
-            ceilings: counters(resource, &settings.max, &[], held, now),
-            reserves: counters(resource, &settings.reserve, &[], held, now),
+            ceilings: Vec::new(),
+            reserves: Vec::new(),
             is_blocked: false,
             idle_until: None,
+            standing: None,
         };
+        if let Some(LaneClock { epoch, fairness: Some(_), .. }) = resource.lane_clock() {
+            let held =
+                |cost: &Cost| HeldCost(held.iter().map(|it| u128::from(it.cost(cost))).sum());
+            let parts = parts::convert(&[], resource, settings, |cost| Some(held(cost)), now);
+            lane.standing =
+                Some(Box::new(Standing { epoch: *epoch, parts, ..Standing::default() }));
+        } else {
+            lane.ceilings = level_4_lanes::counters(resource, &settings.max, &[], held, now);
+            lane.reserves = level_4_lanes::counters(resource, &settings.reserve, &[], held, now);
+        }
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.lanes_made += 1;
         let lane_id = LaneId(meta.lanes_made);
@@ -109,71 +121,12 @@ impl State {
         let order = self.records.resource_mut(id)?.live.lanes.get_or_insert_default();
         order.all.insert(lane_id);
         order.changed.push(lane_id);
+        self.recount_reserves(id, name, lane_id);
         Ok(lane_id)
     }
 
-    /// Carries the usage of every lane over from the previous spec of its resource. O(lanes).
-    pub(crate) fn respec_lanes(
-        &mut self,
-        now: LogTime,
-        id: ResourceId,
-        before: &ResourceSpec,
-    ) -> Result<(), InvariantViolation> {
-        let resource = self.records.resource(id)?;
-        if resource.live.lanes.is_none() {
-            let needs_lanes = !resource.spec.lanes.is_empty() && !resource.live.timers.is_empty();
-            return if needs_lanes { self.start_lanes(now, id) } else { Ok(()) };
-        }
-        if let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
-            clock.epoch = clock.epoch.wrapping_add(1);
-        }
-        let held = self.held_by_lane(id);
-        self.edit_lanes(id, |resource, lane| {
-            let (old, new) = (before.lane(&lane.name), resource.spec.lane(&lane.name));
-            let held = held.get(&lane.name).map_or(&[][..], Vec::as_slice);
-            let convert = |old: &LaneAmounts, new: &LaneAmounts, known: &[Counter]| {
-                let copy = |limit: Limit<'_>| (limit.spec.clone(), limit.counter.clone());
-                let known: Vec<_> = map_parts(before, old, known, copy).collect();
-                counters(resource, new, &known, held, now)
-            };
-            lane.ceilings = convert(&old.max, &new.max, &lane.ceilings);
-            lane.reserves = convert(&old.reserve, &new.reserve, &lane.reserves);
-        })
-    }
-
-    /// Moves the fixed windows of every lane to the periods of its resource. O(lanes).
-    pub(crate) fn reset_lanes(&mut self, id: ResourceId) -> Result<(), InvariantViolation> {
-        self.edit_lanes(id, |resource, lane| {
-            for counter in lane.ceilings.iter_mut().chain(&mut lane.reserves) {
-                let whole = resource.counters.iter().find(|whole| whole.id == counter.id);
-                whole
-                    .and_then(Counter::period)
-                    .into_iter()
-                    .for_each(|now| counter.enter_period(now));
-            }
-        })
-    }
-
-    fn edit_lanes(
-        &mut self,
-        id: ResourceId,
-        change: impl Fn(&ResourceRecord, &mut LaneRecord),
-    ) -> Result<(), InvariantViolation> {
-        if self.records.resource(id)?.live.lanes.is_none() {
-            return Ok(());
-        }
-        let Some(resource) = self.records.resources.get_mut(id) else { return Ok(()) };
-        let order = resource.live.lanes.get_or_insert_default();
-        for lane_id in &order.all {
-            let Some(lane) = self.records.lanes.get_mut(*lane_id) else { continue };
-            change(&resource.record, self.records.changes.edit(lane_id.key(), &mut lane.record));
-            order.changed.push(*lane_id);
-        }
-        Ok(())
-    }
-
-    /// Updates the lanes that have changed, and then those whose time has come. Returns the
-    /// remaining budget.
+    /// Updates the lanes that have changed, and then those whose time has come, or whose turn has
+    /// while they are out of date. Returns the remaining budget.
     pub(crate) fn refresh_lanes(
         &mut self,
         now: LogTime,
@@ -183,18 +136,31 @@ impl State {
         if self.live(id).lanes.is_none() {
             return Ok(budget);
         }
+        self.follow_paces(id);
         while let Some(order) = &mut self.records.resource_mut(id)?.live.lanes {
-            let lane_id = match (order.changed.pop(), order.asleep.first()) {
-                (Some(lane_id), _) => lane_id,
-                (None, Some((at, lane_id))) if *at <= now && budget > 0 => {
+            let lane_id = match order.changed.pop() {
+                Some(lane_id) => lane_id,
+                None => {
+                    let due = (budget > 0).then(|| self.due_lane(now, id));
+                    let Some(lane_id) = due.flatten() else { break };
                     budget -= 1;
-                    *lane_id
+                    lane_id
                 }
-                (None, _) => break,
             };
             self.refresh_lane(now, lane_id)?;
         }
         Ok(budget)
+    }
+
+    fn due_lane(&self, now: LogTime, id: ResourceId) -> Option<LaneId> {
+        let resource = self.records.resources.get(id)?;
+        let order = resource.live.lanes.as_ref()?;
+        let woken = order.asleep.first().filter(|(at, _)| *at <= now).map(|(_, lane)| *lane);
+        if woken.is_some() || !resource.is_sweeping_lanes() {
+            return woken;
+        }
+        let next = order.recharging.values().take(1).chain(order.ready.values().take(1));
+        next.copied().find(|id| self.records.lanes.get(*id).is_some_and(|it| resource.is_stale(it)))
     }
 
     /// Completes the advancing of a resource with lanes, and takes them away if none is left.
@@ -210,32 +176,68 @@ impl State {
             resource.live.lanes = None;
             resource.live.shrink();
             self.records.edit_resource(id)?.edit_sharing(|sharing| sharing.lanes = None);
-        } else if resource.spec.lanes.values().any(|lane| !lane.reserve.is_empty())
-            && let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut()
-        {
+            return Ok(());
+        }
+        let has_reserves = match resource.fairness() {
+            Some(_) => order.reserves.is_some(),
+            None => resource.spec.lanes.values().any(|lane| !lane.reserve.is_empty()),
+        };
+        if has_reserves && let Some(clock) = self.records.edit_resource(id)?.lane_clock_mut() {
             clock.advanced = now;
+        }
+        if self.live(id).lanes.as_ref().is_some_and(|order| order.ready.is_empty()) {
+            self.note_blocker(now, id);
         }
         Ok(())
     }
 
+    /// Counts the time for which each limit holds the queue back. Returns true if that may have
+    /// admitted a waiter with a reserve.
+    pub(crate) fn note_blocker(&mut self, now: LogTime, id: ResourceId) -> bool {
+        let Some(resource) = self.records.resources.get(id) else { return false };
+        let Some(fairness) = resource.fairness().filter(|_| resource.counters.len() > 1) else {
+            return false;
+        };
+        let blocker = self.blocker(resource.with_id(id), now);
+        if blocker.is_none() && !fairness.binding.is_blocked() {
+            return false;
+        }
+        self.edit_binding(id, |binding, resource| {
+            binding.note_blocker(blocker, now, resource.limits())
+        });
+        self.follow_paces(id).is_some()
+    }
+
     /// Blocks, unblocks or evicts a lane, if it exists, and updates its listing.
-    fn refresh_lane(&mut self, now: LogTime, lane_id: LaneId) -> Result<(), InvariantViolation> {
-        let Some(lane) = self.records.lanes.get_mut(lane_id) else { return Ok(()) };
+    pub(super) fn refresh_lane(
+        &mut self,
+        now: LogTime,
+        id: LaneId,
+    ) -> Result<(), InvariantViolation> {
+        self.catch_up_lane(id, None);
+        let Some(lane) = self.records.lanes.get(id) else { return Ok(()) };
         let resource = self.records.resources.get(lane.resource);
-        let Some((spec, clock)) =
-            resource.and_then(|found| Some((&found.spec, found.lane_clock()?)))
+        let Some((resource, clock)) = resource.and_then(|found| Some((found, found.lane_clock()?)))
         else {
             return Err(InvariantViolation::new("the resource of a lane has no lanes"));
         };
-        let head = lane.queue.head().and_then(|(_, seq)| self.records.leases.get(seq));
-        let is_blocked =
-            head.is_some_and(|head| !lane.ceiling_fit(spec, &head.load_in(spec)).is_by(now));
-        let is_idle = lane.is_idle();
+        let (is_blocked, is_idle) = (!self.first_fit(resource, lane).is_by(now), lane.is_idle());
+        let is_empty = is_idle && part::empty_fit(&resource.parts(lane, now)).is_by(now);
+        let head = lane.queue.head().and_then(|(_, seq)| {
+            let lease = self.records.leases.get(seq)?;
+            let head =
+                resource.priced(lane, lease.request_with(seq, &lease.load_in(&resource.spec)))?;
+            Some(PricedHead { ratio: lane.standing.as_ref()?.ratio(resource.fairness()?), ..head })
+        });
 
-        let record = self.records.changes.edit(lane_id.key(), &mut lane.record);
+        let Some(lane) = self.records.lanes.get_mut(id) else { return Ok(()) };
+        let record = self.records.changes.edit(id.key(), &mut lane.record);
         if record.is_blocked && !is_blocked {
-            // Like idleness, the time at a ceiling earns no credit.
-            clock.times.0.iter().for_each(|(priority, time)| record.times.raise(*priority, *time));
+            // The time at a ceiling earns no more credit than it takes to keep the lane's place.
+            let lag = head.map_or(0, |head| resource.lag_max(&record.name, head.price));
+            for (priority, time) in &clock.times.0 {
+                record.times.raise(*priority, time.saturating_sub(lag));
+            }
         }
         record.is_blocked = is_blocked;
         match record.idle_until {
@@ -247,12 +249,22 @@ impl State {
             Some(until) if until <= now => record.times.0.clear(),
             Some(_) => {}
         }
-
-        if is_idle && record.times.0.is_empty() && record.empty_fit(spec).is_by(now) {
-            self.remove_lane(lane_id);
-        } else {
-            self.relist_lane(lane_id);
+        if is_empty && record.times.0.is_empty() {
+            self.remove_lane(id);
+            return Ok(());
         }
+
+        if let Some(standing) = &mut record.standing {
+            standing.head = head;
+            let listing =
+                self.records.lanes.get(id).map(|lane| self.derive_listing(resource, lane));
+            let lane = self.records.lanes.get_mut(id);
+            let record = lane.map(|lane| self.records.changes.edit(id.key(), &mut lane.record));
+            if let Some(standing) = record.and_then(|record| record.standing.as_mut()) {
+                standing.listing = listing.unwrap_or_default();
+            }
+        }
+        self.relist_lane(id);
         Ok(())
     }
 
@@ -261,38 +273,21 @@ impl State {
         let resource = self.records.resources.get_mut(lane.resource);
         if let Some(order) = resource.and_then(|resource| resource.live.lanes.as_mut()) {
             order.relist(lane_id, &mut lane.listing, Listing::Unlisted);
+            order.rerank(lane_id, &mut lane.ranked, 0);
             order.all.remove(&lane_id);
         }
+        self.recount_reserves(lane.resource, &lane.name, lane_id);
         self.indexes.lanes.remove(self.lane_hash(lane.resource, &lane.name), lane_id.0);
         self.records.changes.remove(lane_id.key(), lane.record);
     }
 }
 
-/// The counters for a lane's ceilings or reserves. Usage carries over from the `known` ones
-/// wherever that of the whole limit did.
-fn counters(
-    resource: &ResourceRecord,
-    amounts: &LaneAmounts,
-    known: &[(LimitSpec, Counter)],
-    held: &[Load],
-    now: LogTime,
-) -> Vec<Counter> {
-    let held = |cost: &Cost| HeldCost(held.iter().map(|load| u128::from(load.cost(cost))).sum());
-    let epoch = resource.lane_clock().map_or(0, |clock| clock.epoch);
-    let mut counters = Vec::with_capacity(amounts.len());
-    counters.extend(resource.limits().filter_map(|whole| {
-        let spec = part::spec_of(whole.spec, *amounts.get(whole.name)?, resource.spec.feedback);
-        let id = whole.counter.id;
-        let mut counter = match known.iter().find(|(_, counter)| counter.id == id).cloned() {
-            Some((before, mut counter)) => {
-                counter.respec(&before, &spec, now, held);
-                counter.cap_backlog(spec.rule);
-                counter
-            }
-            None => Counter { epoch, ..Counter::new(id, &spec, now, held) },
-        };
-        whole.counter.period().into_iter().for_each(|period| counter.enter_period(period));
-        Some(counter)
-    }));
-    counters
+/// The time at which a resource is expected to evict a lane; `None` if that takes a release.
+fn lane_space_at(resource: &Resource, name: &LaneName) -> Option<LogTime> {
+    let order = resource.live.lanes.as_ref()?;
+    // Lanes with the same settings stay until their fixed windows reset.
+    let capped =
+        resource.limits().filter(|limit| resource.spec.lane(name).max.contains_key(limit.name));
+    let reset = capped.filter_map(|limit| Some(limit.counter.period()?.1)).max();
+    reset.or(order.asleep.first().map(|(at, _)| *at).filter(|_| order.busiest.is_empty()))
 }

@@ -2,7 +2,8 @@
 //!
 //! Grants made during a stall reach their clients together, which would exceed the limits as the
 //! provider sees them. A late lease is therefore *deferred*: its rate charges are refunded, and it
-//! is charged again, ahead of the queue, as soon as they fit.
+//! is charged again, ahead of the queue, as soon as they fit. While its lane's ceiling holds it back,
+//! it delays only that lane.
 //!
 //! A retry does not prove that the first response was lost, so a client may already be using the
 //! lease. It therefore keeps its slots, its fencing token and at least its deadline. If it is
@@ -32,8 +33,9 @@ impl State {
             return Ok(());
         }
 
-        let (deadline, origin) = (holding.deadline, lease.origin());
-        self.correct_lane(now, lease.resource, seq, |_| Some(Correction::Undelivered));
+        let (deadline, origin, place) = (holding.deadline, lease.origin(), lease.resource);
+        self.correct_lane(now, place, seq, |_| Some(Correction::Undelivered));
+        self.defer_in_lane(place, seq, true);
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let lease = changes.edit(seq.key(), lease);
         let LeaseStage::Held(holding) = &mut lease.stage else { return Ok(()) };
@@ -65,7 +67,11 @@ impl State {
     ) -> Result<usize, InvariantViolation> {
         while budget > 0 {
             let resource = self.records.resource(id)?;
-            let Some(seq) = resource.live.deferred.first().copied() else { break };
+            if resource.fairness().is_some() && !resource.live.deferred.is_empty() {
+                budget = self.refresh_lanes(entry.now, id, budget)?;
+            }
+            let resource = self.records.resource(id)?;
+            let Some(seq) = resource.first_deferred().filter(|_| budget > 0) else { break };
             if self.recharge_at(seq, entry.now).is_none_or(|at| at > entry.now) {
                 break;
             }
@@ -147,6 +153,8 @@ impl State {
         progress.recharges += 1;
         let deferral = progress.deferral.take();
         let ttl_left_us = deferral.as_ref().map_or(0, |deferral| deferral.ttl_left_us);
+        let id = lease.resource;
+        self.defer_in_lane(id, seq, false);
         self.set_deadline(entry.now, seq, entry.now.after_us(ttl_left_us))?;
         Ok(deferral)
     }

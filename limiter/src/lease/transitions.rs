@@ -329,6 +329,9 @@ impl State {
         );
         let id = self.records.lease(seq)?.resource;
         self.leave_pool(entry, seq, id)?;
+        if ending.used.is_none() && state != LeaseState::Lapsed {
+            self.settle_unreported(id, seq);
+        }
         self.leave_lane(id, seq);
         let EditLease { lease, resource, changes, .. } = self.records.lease_mut(seq)?;
         let timer = lease.timer();

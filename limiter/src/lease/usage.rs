@@ -113,7 +113,7 @@ impl State {
             entry.emit(resource, EventKind::UsageWarning);
         }
         let mut usage = usage_of(lease);
-        let known = usage.total;
+        let before = usage.clone();
         usage.record(&used);
         let actual = |usage: &ReportedUsage, cost: &Cost| match (cost, &used) {
             (Cost::One, _) | (Cost::Dimension(_), Load::Scalar(_)) => None,
@@ -154,21 +154,20 @@ impl State {
             }
         }
 
-        let total = usage.total;
         if report == Report::Running {
-            changes.edit(seq.key(), lease).progress.get_or_insert_default().usage = usage;
+            changes.edit(seq.key(), lease).progress.get_or_insert_default().usage = usage.clone();
         }
-        self.true_up_lane(entry, seq, report, (known, total), &of_lane)?;
-        Ok((corrections, total))
+        self.true_up_lane(entry, seq, report, (&before, &usage), &of_lane)?;
+        Ok((corrections, usage.total))
     }
 
-    /// Applies a report to the lane of its lease, given the scalar usage before and after it.
+    /// Applies a report to the lane of its lease, given the usage before and after it.
     fn true_up_lane(
         &mut self,
         entry: &Entry,
         seq: LeaseSeq,
         report: Report,
-        (known, total): (Option<u64>, Option<u64>),
+        (before, after): (&ReportedUsage, &ReportedUsage),
         corrections: &LaneCorrections,
     ) -> Result<(), InvariantViolation> {
         let lease = self.records.lease(seq)?;
@@ -181,9 +180,12 @@ impl State {
         }
         let of = |limit| corrections.iter().find(|(id, _)| *id == limit).map(|(_, made)| *made);
         self.correct_lane(entry.now, id, seq, of);
-        if let Some(total) = total {
+        let Some(total) = after.total else { return Ok(()) };
+        if self.level().isolates_lanes() {
+            self.settle_turn(id, seq, (before, after), report == Report::Final);
+        } else {
             let total = if report == Report::Final { total } else { total.max(load) };
-            self.correct_virtual_time(id, seq, known.unwrap_or(0).max(load), total);
+            self.correct_virtual_time(id, seq, before.total.unwrap_or(0).max(load), total);
         }
         Ok(())
     }

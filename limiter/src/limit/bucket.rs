@@ -50,6 +50,19 @@ impl Bucket {
         self.tail - self.head_at(rates, now)
     }
 
+    /// The backlog that would have drained to the present one from time 0 on.
+    pub fn origin(&self, rates: BucketRates) -> u128 {
+        (self.tail - self.head).saturating_add(u128::from(rates.quota) * u128::from(self.at.0))
+    }
+
+    /// Drains the bucket ahead of time, by up to `us` microseconds. Returns those that are left.
+    pub fn drain_ahead(&mut self, rates: BucketRates, us: u64, now: LogTime) -> u64 {
+        self.drain(rates, now);
+        let needed_us = self.fits_in_us(rates, rates.burst.into(), now);
+        self.head = self.head_at(rates, self.at.after_us(us));
+        us.saturating_sub(needed_us)
+    }
+
     /// Advances the bucket to `now`. Must be called before its parameters change.
     pub fn drain(&mut self, rates: BucketRates, now: LogTime) {
         self.head = self.head_at(rates, now);

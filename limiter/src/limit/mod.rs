@@ -12,6 +12,7 @@ pub(crate) mod part;
 pub(crate) mod throttle;
 mod usage;
 mod window;
+pub(crate) mod withheld;
 
 use std::ops::Deref;
 
@@ -198,6 +199,16 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
 
     fn gate_fit(&self, cost: u64) -> Fit {
         self.gate().map_or(Fit::ALWAYS, |gate| gate.fit(cost, self.reserved))
+    }
+
+    /// The units per window that feedback allows, or else the quota.
+    pub fn pace(&self) -> u64 {
+        self.gate().map_or(self.spec.rule.quota(), Gate::pace)
+    }
+
+    /// Returns true if the usage of a sliding window decides what fits.
+    pub fn is_windowed(&self) -> bool {
+        matches!(self.counter.usage, Usage::Window(_)) || self.gate().is_some_and(Gate::is_metered)
     }
 
     pub fn is_bucket(&self) -> bool {

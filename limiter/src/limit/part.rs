@@ -6,14 +6,20 @@
 //!
 //! The parts of a metered limit are sliding windows, like its meters. Its bucket may hold a whole
 //! window's quota, so a part that copied it would admit twice its amount.
+//!
+//! The small bucket of a paced limit would overflow while its lane waits for its turn, and when a
+//! refund arrives. So while the lane has waiters, the part *banks* what it cannot hold.
 
+use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use crate::caps;
 use crate::limit::bucket::BucketRates;
 use crate::limit::gate::Gate;
 use crate::limit::usage::{bucket_rates, window_rates};
-use crate::limit::{Counter, Fit, Limit, Usage};
+use crate::limit::{Counter, Fit, HeldCost, Limit, Usage};
 use crate::model::feedback::FeedbackSpec;
+use crate::model::name::ZoneName;
 use crate::model::spec::{LimitSpec, Rule};
 use crate::model::time::LogTime;
 
@@ -23,7 +29,7 @@ pub(crate) fn capacity_of(whole: Rule, quota: u64) -> u64 {
 }
 
 /// The rule of a part with this quota. Its burst is at least 1.
-fn rule_of(whole: Rule, quota: u64) -> Rule {
+pub(super) fn rule_of(whole: Rule, quota: u64) -> Rule {
     // A ceiling above the quota never binds.
     let quota = quota.min(whole.quota());
     whole.resized(quota, capacity_of(whole, quota).max(1))
@@ -39,6 +45,102 @@ pub(crate) fn spec_of(whole: &LimitSpec, quota: u64, feedback: FeedbackSpec) -> 
         }
         Some(_) | None => LimitSpec { rule, ..whole.clone() },
     }
+}
+
+/// The purpose of a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PartKind {
+    Ceiling,
+    Reserve,
+    /// Of a limit in which a lane with reserves has none: the most that it may take out of turn.
+    Proportion,
+}
+
+/// A ceiling or a reserve of one lane in one limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Part {
+    pub kind: PartKind,
+    /// The configured rule, before any scaling to a pace.
+    pub rule: Rule,
+    /// Has the id of the whole limit's counter.
+    pub counter: Counter,
+    /// The epoch of that counter, which tells a changed calendar from a new period.
+    whole_epoch: u32,
+    /// The refill that a full bucket has banked, in microseconds.
+    banked_us: u64,
+}
+
+impl Part {
+    pub fn new(kind: PartKind, rule: Rule, counter: Counter, whole_epoch: u32) -> Self {
+        Self { kind, rule, counter, whole_epoch, banked_us: 0 }
+    }
+
+    pub fn is_ceiling(&self) -> bool {
+        self.kind == PartKind::Ceiling
+    }
+
+    /// Converts the part to a spec, and moves it to the period of the whole limit. `held` is the cost
+    /// of the lane's held leases, if known.
+    pub fn follow(
+        &mut self,
+        kind: PartKind,
+        spec: &LimitSpec,
+        whole: &Counter,
+        held: Option<HeldCost>,
+        now: LogTime,
+    ) {
+        if (self.rule, self.kind) != (spec.rule, kind) {
+            // Only a fixed window has a time zone, and only its presence matters here.
+            let is_fixed = self.counter.period().is_some();
+            let time_zone = is_fixed.then(|| spec.time_zone.clone().unwrap_or(ZoneName::UTC));
+            let before = LimitSpec { rule: self.rule, time_zone, ..spec.clone() };
+            self.counter.respec(&before, spec, now, |_| HeldCost(0));
+            self.counter.cap_backlog(spec.rule);
+            self.banked_us = 0;
+        }
+        match (&mut self.counter.usage, held) {
+            (Usage::Concurrency(count), Some(held)) => *count = held,
+            (Usage::Fixed(fixed), _) if self.whole_epoch != whole.epoch => fixed.generation = 0,
+            _ => {}
+        }
+        whole.period().into_iter().for_each(|period| self.counter.enter_period(period));
+        (self.kind, self.rule, self.whole_epoch) = (kind, spec.rule, whole.epoch);
+    }
+
+    /// Returns true if the part is a bucket that holds less than its quota.
+    pub fn banks(&self) -> bool {
+        self.rule.capacity() < self.rule.quota()
+    }
+
+    /// Banks the refill that has overflowed since the lane began to wait, or else drops the bank.
+    pub fn bank_refill(&mut self, rule: Rule, waits_since: Option<LogTime>, now: LogTime) {
+        match waits_since {
+            Some(since) => {
+                self.bank(rule, now.since_us(self.counter.usage.empty_at(rule).max(since)))
+            }
+            None => self.banked_us = 0,
+        }
+    }
+
+    /// Banks a refund that exceeded the backlog, and refills the bucket from the bank.
+    pub fn settle_bank(&mut self, rule: Rule, surplus: u64, now: LogTime) {
+        let rates = bucket_rates(rule);
+        self.bank(rule, super::gate::scale(surplus, rates.window_us, rates.quota));
+        if let (Usage::Bucket(bucket), 1..) = (&mut self.counter.usage, self.banked_us) {
+            self.banked_us = bucket.drain_ahead(rates, self.banked_us, now);
+        }
+    }
+
+    fn bank(&mut self, rule: Rule, us: u64) {
+        let most_us = bucket_rates(rule).window_us / caps::LANE_SLACK_DIVISOR;
+        self.banked_us = self.banked_us.saturating_add(us).min(most_us);
+    }
+}
+
+/// The time at which none of some parts has anything in use.
+pub(crate) fn empty_fit(parts: &[Part]) -> Fit {
+    let fit = |part: &Part| part.counter.usage.fit(part.rule, part.rule.capacity(), 0);
+    parts.iter().map(fit).fold(Fit::ALWAYS, Ord::max)
 }
 
 /// The reserve of one lane in one limit.
@@ -82,53 +184,77 @@ impl Limit<'_> {
         self.fit(needed)
     }
 
-    /// The first time from `from` on at which `needed` fits beside the unused reserves.
-    pub fn fit_beside(&self, reserves: &[Reserve<'_>], needed: u64, from: LogTime) -> Fit {
-        if reserves.is_empty() || needed == 0 {
-            return self.fit(needed);
+    /// The quota of which the reserves are parts, given their sum. An open limit has none, so its
+    /// reserves keep their amounts while together they are at most half of its pace.
+    pub fn reserve_base(&self, reserved: impl FnOnce() -> u64) -> u64 {
+        match self.gate().filter(|gate| gate.is_open()) {
+            Some(gate) => gate.pace().max(reserved().saturating_mul(2)).min(self.spec.rule.quota()),
+            None => self.spec.rule.quota(),
         }
-        let beside = |usage, rule, overdraws| {
-            let whole = Whole { usage, rule, overdraws, quota: self.spec.rule.quota() };
-            whole.fit_beside(reserves, needed, self.reserved, from)
-        };
-        let own = || beside(&self.counter.usage, self.spec.rule, self.spec.overdraft);
-        match self.gate() {
+    }
+
+    /// The usages from which reserves are withheld: the limit's own, one of its gate, or both.
+    pub fn wholes(&self, base: u64) -> impl Iterator<Item = Whole<'_>> {
+        let (rule, overdraws) = (self.spec.rule, self.spec.overdraft);
+        let opens = Fit::OnRelease;
+        let own = Whole { usage: &self.counter.usage, rule, overdraws, base: rule.quota(), opens };
+        let gated = |usage, rule, opens| Some(Whole { usage, rule, overdraws: true, base, opens });
+        let wholes = match self.gate() {
             Some(gate @ Gate { meters: Some(meters), .. }) => {
-                self.fit(needed).max(beside(&meters.accepted.usage, gate.admitting_rule(), true))
+                [None, gated(&meters.accepted.usage, gate.admitting_rule(), opens)]
             }
             Some(gate @ Gate { mirror: Some(mirror), .. }) => {
-                own().max(beside(&mirror.usage, mirror.rule, true).min(gate.opens()))
+                [Some(own), gated(&mirror.usage, mirror.rule, gate.opens())]
             }
-            Some(_) | None => own(),
-        }
+            Some(_) | None => [Some(own), None],
+        };
+        wholes.into_iter().flatten()
+    }
+
+    /// The time at which `needed` fits, given the time at which it fits each usage beside reserves.
+    pub fn fit_beside(&self, needed: u64, base: u64, fit: impl Fn(&Whole<'_>) -> Fit) -> Fit {
+        let is_metered = self.gate().is_some_and(Gate::is_metered);
+        let alone = if is_metered { self.fit(needed) } else { Fit::ALWAYS };
+        self.wholes(base).map(|whole| fit(&whole).min(whole.opens)).fold(alone, Ord::max)
     }
 }
 
 /// A usage from which reserves are withheld: that of a limit, or one of its gate.
-struct Whole<'a> {
-    usage: &'a Usage,
-    rule: Rule,
+pub(crate) struct Whole<'a> {
+    pub usage: &'a Usage,
+    pub rule: Rule,
     /// True if a cost above the capacity fits once nothing is in use.
     overdraws: bool,
-    /// The configured quota, of which the reserves are parts.
-    quota: u64,
+    /// The quota of which the reserves are parts.
+    pub base: u64,
+    /// The time from which it lets any request pass.
+    opens: Fit,
 }
 
 impl Whole<'_> {
-    fn fit_beside(&self, reserves: &[Reserve<'_>], needed: u64, blocks: u64, from: LogTime) -> Fit {
+    pub(super) fn backlog(&self, now: LogTime) -> u128 {
+        backlog(self.usage, self.rule, now)
+    }
+
+    /// The units that must be free. An overdraft needs all that its lane can have of a full bucket.
+    pub(super) fn needed_beside(&self, needed: u64, withheld: u64) -> u64 {
+        let most = self.rule.capacity().saturating_sub(withheld).max(1);
+        if self.overdraws { needed.min(most) } else { needed }
+    }
+
+    /// The first time from `from` on at which `needed` fits beside the unused reserves, as level 4
+    /// searches for it: by visiting every reserve at every step.
+    pub fn search(&self, reserves: &[Reserve<'_>], needed: u64, blocks: u64, from: LogTime) -> Fit {
         let Self { usage, rule, .. } = *self;
         let parts: SmallVec<[_; 4]> = reserves
             .iter()
             .map(|reserve| {
-                let quota = super::gate::scale(reserve.quota, rule.quota(), self.quota);
+                let quota = super::gate::scale(reserve.quota, rule.quota(), self.base);
                 (capacity_of(rule, quota), rule_of(rule, quota), reserve.counter)
             })
             .collect();
         let withheld: u64 = parts.iter().map(|(withheld, ..)| withheld).sum();
-        // An overdraft needs all that its lane can have of a full bucket.
-        let most = rule.capacity().saturating_sub(withheld).max(1);
-        let needed = if self.overdraws { needed.min(most) } else { needed };
-        let needed = needed.saturating_add(blocks);
+        let needed = self.needed_beside(needed, withheld).saturating_add(blocks);
         let fits = |at: &LogTime| {
             let unused = parts.iter().map(|(withheld, part, counter)| {
                 let used = counter.map_or(0, |counter| backlog(&counter.usage, *part, *at));
@@ -141,9 +267,11 @@ impl Whole<'_> {
 
         let first = match usage {
             _ if fits(&from) => Some(from),
-            Usage::Window(window) => {
-                window.departures(window_rates(rule)).filter(|at| *at > from).find(fits)
-            }
+            Usage::Window(window) => window
+                .departures(window_rates(rule))
+                .map(|(at, _)| at)
+                .filter(|at| *at > from)
+                .find(fits),
             // The bucket refills at least as fast as its reserves, so what fits once goes on fitting.
             Usage::Bucket(_) => Some(usage.empty_at(rule)).filter(fits).map(|mut fitting| {
                 let mut short = from;

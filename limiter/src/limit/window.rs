@@ -79,9 +79,12 @@ impl Window {
         at
     }
 
-    /// The times at which units become free, in order.
-    pub fn departures(&self, rates: WindowRates) -> impl Iterator<Item = LogTime> {
-        self.segments.iter().map(move |(segment, _)| rates.leaves_at(*segment))
+    /// The times at which units become free, in order, with the units.
+    pub fn departures(
+        &self,
+        rates: WindowRates,
+    ) -> impl DoubleEndedIterator<Item = (LogTime, u64)> {
+        self.segments.iter().map(move |(segment, units)| (rates.leaves_at(*segment), *units))
     }
 
     /// Estimates the microseconds from `now` until `amount` has fit. It may exceed the quota.

@@ -200,9 +200,10 @@ impl Rejection {
     pub(crate) fn of(refusal: &Refusal) -> Option<Self> {
         Some(match refusal {
             Refusal::LimitExceeded(_) => Self::LimitExceeded,
-            Refusal::QueueFull(_) | Refusal::LaneQueueFull { .. } | Refusal::TooManyLanes => {
-                Self::QueueFull
-            }
+            Refusal::QueueFull(_)
+            | Refusal::LaneQueueFull { .. }
+            | Refusal::TooManyLanes
+            | Refusal::NoLaneSpace { .. } => Self::QueueFull,
             Refusal::LoadExceedsCapacity { .. } => Self::LoadExceedsCapacity,
             Refusal::DimensionNeeded { .. } => Self::DimensionNeeded,
             Refusal::TooManyLeases => Self::TooManyLeases,

@@ -14,7 +14,7 @@ pub type LaneAmounts = BTreeMap<LimitName, u64>;
 /// The settings of one lane.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaneSpec {
-    /// The share of the granted load while lanes compete, 1 to 1,000.
+    /// The share of the limit that binds while lanes compete, 1 to 1,000.
     pub weight: u64,
     /// The most that the lane may use of each limit.
     pub max: LaneAmounts,
@@ -46,12 +46,17 @@ pub struct LaneUsage {
     pub held: u64,
 }
 
-/// The settings that apply to a lane.
+/// The settings that apply to a lane: its own, or else those of its longest prefix.
 pub(crate) fn settings<'a>(
     lanes: &'a BTreeMap<LaneKey, LaneSpec>,
     lane: &LaneName,
 ) -> &'a LaneSpec {
-    lanes.get(lane.as_str()).or_else(|| lanes.get("*")).unwrap_or(&UNCONFIGURED)
+    let by_prefix = || {
+        let matches = |key: &LaneKey| key.prefix().is_some_and(|it| lane.as_str().starts_with(it));
+        let matching = lanes.iter().filter(|(key, _)| matches(key));
+        matching.max_by_key(|(key, _)| key.as_str().len()).map(|(_, settings)| settings)
+    };
+    lanes.get(lane.as_str()).or_else(by_prefix).unwrap_or(&UNCONFIGURED)
 }
 
 /// Validates lanes against the quotas of their resource. An error is a field and its requirement.

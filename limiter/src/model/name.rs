@@ -12,7 +12,7 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::caps;
-use crate::model::level::{LEVEL_ESCAPES, LEVEL_FIRST, LEVEL_NAMES, LEVEL_SHARING};
+use crate::model::level::{LEVEL_ESCAPES, LEVEL_FAIRNESS, LEVEL_FIRST, LEVEL_NAMES, LEVEL_SHARING};
 
 const LIMIT_NAME: &str = "a limit or dimension name";
 const WHY_LIMIT_NAME: &str = "must be 1 to 32 characters of a-z 0-9 _, start with a letter, and not be one, load, line or queue";
@@ -129,7 +129,7 @@ name! {
     LaneName, check_lane_name, read: check_lane_name
 }
 name! {
-    /// The subject of lane settings: a lane, or `*` for each lane without settings of its own.
+    /// The subject of lane settings: a lane, or a prefix and `*` for each lane under it without its own.
     LaneKey, check_lane_key, read: check_lane_key
 }
 name! {
@@ -149,10 +149,25 @@ impl LaneName {
 }
 
 impl LaneKey {
-    /// The lane that the key names; `None` for `*`.
+    /// The text before the `*` of a key that has one.
+    #[must_use]
+    pub fn prefix(&self) -> Option<&str> {
+        self.as_str().strip_suffix('*')
+    }
+
+    /// The lowest feature level at which every member accepts the key's form.
+    pub(crate) fn level(&self) -> u32 {
+        if self.prefix().is_some_and(|prefix| !prefix.is_empty()) {
+            LEVEL_FAIRNESS
+        } else {
+            LEVEL_SHARING
+        }
+    }
+
+    /// The lane that the key names; `None` for a prefix.
     #[must_use]
     pub fn lane(&self) -> Option<LaneName> {
-        (self.as_str() != "*").then(|| LaneName(self.0.clone()))
+        self.prefix().is_none().then(|| LaneName(self.0.clone()))
     }
 }
 
@@ -240,7 +255,7 @@ fn check_lane_name(text: &str) -> Result<(), BadName> {
 }
 
 fn check_lane_key(text: &str) -> Result<(), BadName> {
-    if text == "*" { Ok(()) } else { check_lane_name(text) }
+    if text == "*" { Ok(()) } else { check_lane_name(text.strip_suffix('*').unwrap_or(text)) }
 }
 
 fn check_zone_name(text: &str) -> Result<(), BadName> {

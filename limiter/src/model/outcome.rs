@@ -210,6 +210,12 @@ pub enum Refusal {
     /// A resource of a pool does not exist.
     #[error("resource {0} not found")]
     MemberNotFound(ResourceName),
+    /// Like [`Refusal::TooManyLanes`], where none of them will be evicted for some time.
+    #[error("{}", Self::TooManyLanes)]
+    NoLaneSpace {
+        /// The estimated time until one is.
+        retry_after_ms: u64,
+    },
 }
 
 impl From<OutOfBounds> for Refusal {
@@ -491,6 +497,15 @@ pub struct LimitUsage {
     pub debited: u64,
 }
 
+/// The usage of one lane's ceilings and reserves, each in the order of their limits.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LaneLimits {
+    /// One for each `max` of its settings.
+    pub ceilings: Vec<LimitUsage>,
+    /// One for each `reserve`.
+    pub reserves: Vec<LimitUsage>,
+}
+
 /// The first waiter of a resource, and what blocks it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueHead {
@@ -502,6 +517,8 @@ pub struct QueueHead {
     pub priority: u8,
     /// The time spent in the queue.
     pub waited_ms: u64,
+    /// True for a late grant that waits to be recharged.
+    pub is_deferred: bool,
     /// The limits that block it now, in name order.
     pub violated: Vec<LimitName>,
     /// The lane; `None` for the default one.
@@ -543,6 +560,8 @@ pub struct ResourceUsage {
     /// Waiters that are skipped because their client is away. They count towards `max_waiting`,
     /// but not towards `queue_depth`.
     pub skipped: u64,
+    /// Late grants that wait to be recharged. They count as held.
+    pub deferred: u64,
     /// Blocks of fast grants.
     pub blocks: u64,
     /// The active pause, if any.

@@ -173,7 +173,11 @@ impl ResourcePatch {
             Patch::Keep | Patch::Reset => None,
         };
         let others = claims.then_some(LEVEL_CALLERS).into_iter().chain(fixed).chain(feedback);
-        limits.chain(others).fold(self.extension_level(), u32::max)
+        let lanes = match &self.lanes {
+            Patch::Set(lanes) => lanes.keys().map(LaneKey::level).max(),
+            Patch::Keep | Patch::Reset => None,
+        };
+        limits.chain(others).chain(lanes).fold(self.extension_level(), u32::max)
     }
 }
 

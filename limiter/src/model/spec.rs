@@ -523,7 +523,8 @@ impl ResourceSpec {
         let claims = self.queue.claim_ms != caps::CLAIM_MS_DEFAULT;
         let limits = self.limits.values().map(Extensible::extension_level);
         let own = self.extension_level().max(self.feedback.extension_level());
-        limits.chain(claims.then_some(LEVEL_CALLERS)).fold(own, u32::max)
+        let lanes = self.lanes.keys().map(LaneKey::level);
+        limits.chain(lanes).chain(claims.then_some(LEVEL_CALLERS)).fold(own, u32::max)
     }
 
     /// The dimensions that the limits count.

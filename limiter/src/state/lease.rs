@@ -13,13 +13,16 @@ use crate::model::command::NO_CALL;
 use crate::model::event::Corrections;
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
+use crate::model::level::LEVEL_FAIRNESS;
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, RequestId, ResourceName};
 use crate::model::numbers::Metadata;
 use crate::model::outcome::{LeaseState, Refusal};
 use crate::model::spec::ResourceSpec;
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::admission::Request;
+use crate::state::lanes::standing::UsageRatio;
 use crate::state::stored::lease::{StoredEnd, StoredLease};
 
 /// A lease in any stage. Its stored form is in `state/stored/`.
@@ -49,7 +52,7 @@ pub struct LeaseRecord {
 }
 
 /// The lane and the pool of a lease.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     /// `None` for the default lane.
     pub lane: Option<LaneName>,
@@ -57,11 +60,14 @@ pub(crate) struct Share {
     pub ceilings: Box<[Charge]>,
     /// The charges to the lane's reserves.
     pub reserves: Box<[Charge]>,
-    /// True if it was granted out of turn, which takes no virtual time.
-    pub is_out_of_turn: bool,
+    /// True if its grant delayed no other lane's turn: it had no rival or, at level 4, was out of turn.
+    pub earns_no_credit: bool,
     /// `Some` while a pool's lease waits.
     pub pool: Option<Box<Pool>>,
+    /// The part of its price that its lane has paid; `None` for all of it.
+    pub paid: Option<UsageRatio>,
 }
+stored!(Share: [] lane [ceilings, reserves, earns_no_credit, pool] { 1: paid since LEVEL_FAIRNESS });
 
 /// The state of a lease that was requested from a pool, and waits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,6 +21,7 @@ use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::feedback::pause::{INDEFINITE, PauseState};
 use crate::state::lanes::LaneClock;
+use crate::state::lanes::standing::Fairness;
 use crate::state::lease::{LeaseRecord, Presence};
 use crate::state::store::changes::Tracked;
 use crate::state::stored::resource::StoredResource;
@@ -104,6 +105,20 @@ impl ResourceRecord {
 
     pub(crate) fn recalled_until(&self) -> LogTime {
         self.sharing.as_ref().map_or(LogTime(0), |sharing| sharing.recalled_until)
+    }
+
+    /// The state that its lanes share from level 5.
+    pub(crate) fn fairness(&self) -> Option<&Fairness> {
+        self.lane_clock()?.fairness.as_deref()
+    }
+
+    pub(crate) fn fairness_mut(&mut self) -> Option<&mut Fairness> {
+        self.lane_clock_mut()?.fairness.as_deref_mut()
+    }
+
+    /// Returns true while some lanes have yet to follow a change or a reset.
+    pub(crate) fn is_sweeping_lanes(&self) -> bool {
+        self.fairness().is_some_and(|fairness| fairness.sweep.is_some())
     }
 
     /// Edits [`Sharing`], which is stored only while it differs from its default.
@@ -260,7 +275,7 @@ impl Resource {
 
     /// Returns true if the work budget has left work unfinished.
     pub fn is_left_over(&self) -> bool {
-        self.deleted || self.sweep.is_some()
+        self.deleted || self.sweep.is_some() || self.is_sweeping_lanes()
     }
 }
 

@@ -139,10 +139,11 @@ impl State {
         let timer = resource.live.timers.first().map(|(at, _)| *at);
         let lane = resource.live.lanes.as_ref().and_then(|order| Some(order.asleep.first()?.0));
         let from = resource.lane_clock().map_or(LogTime(0), |clock| clock.advanced);
-        let next_grant = match resource.live.deferred.first() {
-            Some(seq) => self.recharge_at(*seq, from),
+        let next_grant = match resource.first_deferred() {
+            Some(seq) => self.recharge_at(seq, from),
             None => {
-                let reserved = self.reserved_heads(resource.with_id(id), from).map(|(_, fit)| fit);
+                let reserved = self.reserved_heads(resource.with_id(id), from, false);
+                let reserved = reserved.map(|(_, fit)| fit);
                 self.head_fit(resource.with_id(id), from)
                     .and_then(|fit| reserved.fold(fit, Ord::min).time())
             }

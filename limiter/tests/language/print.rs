@@ -107,6 +107,7 @@ pub fn refusal(refusal: &Refusal) -> String {
             format!("queue-full in {lane}: {}", blocked(by))
         }
         Refusal::TooManyLanes
+        | Refusal::NoLaneSpace { .. }
         | Refusal::ClaimConflict(_)
         | Refusal::TemplateConflict(_)
         | Refusal::TemplateInUse

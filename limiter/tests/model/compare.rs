@@ -158,6 +158,7 @@ fn refused(refusal: &Refusal) -> Result<Answer, String> {
         | Refusal::ResourceExists
         | Refusal::ClaimOutdated { .. }
         | Refusal::TooManyLanes
+        | Refusal::NoLaneSpace { .. }
         | Refusal::ClaimConflict(_)
         | Refusal::TemplateConflict(_)
         | Refusal::TooManyTemplates

@@ -11,7 +11,7 @@
 //!   compare.rs  answers and events
 //!   state.rs    what the state shows
 //!   history/    what must hold whatever the model says
-//!   adaptive/   adaptive resources, which are checked against bounds instead of the model
+//!   adaptive/   adaptive resources and the lanes of level 5, which are checked against bounds instead of the model
 //!   kinds.rs    what a long run must have seen
 //! ```
 
@@ -162,6 +162,19 @@ fn random_commands_agree_with_the_model_on_even_seeds() {
 fn adaptive_resources_admit_neither_too_much_nor_too_little() {
     let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
     sequences(seeds(8), steps::adaptive_steps, check, &adaptive::KINDS);
+}
+
+#[test]
+fn lanes_stay_within_their_bounds() {
+    let check = |steps: &[Step], seed| adaptive::run(steps, with_twins(seed));
+    sequences(seeds(4), steps::lane_steps, check, &["deferred", "recharged", "withdrawn"]);
+}
+
+#[test]
+fn lanes_in_use_follow_the_group_to_level_5() {
+    let check =
+        |steps: &[Step], _| adaptive::run_from(ratequeue_limiter::LEVEL_SHARING, steps, true);
+    sequences(seeds(20), steps::upgrade_steps, check, &["deferred", "withdrawn"]);
 }
 
 /// The sums were computed by the limiter of commit 082aae7, and that of level 4 by release 0.2.0.

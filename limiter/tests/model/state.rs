@@ -127,7 +127,7 @@ impl Run {
         })?;
 
         let head = self.state.queue_head(&name, self.state.now()).map(|head| head.lease);
-        let expected = model.head(id).map(|lease| self.ids[lease]);
+        let expected = model.first_deferred(id).or(model.head(id)).map(|lease| self.ids[lease]);
         ensure(head == expected, || format!("the head of {name} is {head:?}, not {expected:?}"))?;
 
         let lanes = self.state.lane_usage(&name, LANES.len());

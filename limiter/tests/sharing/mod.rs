@@ -1,6 +1,8 @@
 //! The promises of lanes and templates that take many leases to test.
 
+mod isolation;
 mod lanes;
+mod many_lanes;
 mod templates;
 
 use ratequeue_limiter::{
@@ -23,7 +25,11 @@ impl Group {
     }
 
     fn with(spec: &ResourceSpec) -> Self {
-        let mut group = Self::new();
+        Self::at_level(LEVEL_MAX, spec)
+    }
+
+    fn at_level(level: u32, spec: &ResourceSpec) -> Self {
+        let mut group = Self { state: State::at_level(level), ..Self::new() };
         let put = group.put("api", spec);
         group.decide(put).unwrap();
         group

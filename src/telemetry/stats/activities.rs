@@ -198,6 +198,7 @@ impl Activities {
         let (queue_load, oldest_wait_ms, skipped, paused, limits) = (0, 0, 0, None, Vec::new());
         let usage = ResourceUsage {
             blocks: 0,
+            deferred: 0,
             queue_depth,
             queue_load,
             oldest_wait_ms,

@@ -181,6 +181,7 @@ mod tests {
             held,
             skipped: 0,
             blocks: 0,
+            deferred: 0,
             paused: None,
             limits: Vec::new(),
         };

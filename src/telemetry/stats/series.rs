@@ -166,6 +166,7 @@ mod tests {
             held: 1,
             skipped: 0,
             blocks: 0,
+            deferred: 0,
             paused: None,
             limits: vec![limit],
         }

@@ -12,7 +12,7 @@ use crate::model::spec::{Cost, ResourceSpec};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::Request;
-use crate::state::lanes::{Lane, map_parts};
+use crate::state::lanes::Lane;
 use crate::state::lease::LeaseRecord;
 use crate::state::resource::{Resource, ResourceRef};
 
@@ -43,11 +43,10 @@ impl State {
         let limits = resource.limits().filter(|limit| {
             !fits(limit) || !self.limit_fit(resource, limit, request, now).is_by(now)
         });
-        let ceilings = self.lane_in(resource, request).into_iter().flat_map(|lane| {
-            let max = &resource.spec.lane(&lane.name).max;
-            let name = |limit: Limit<'_>| (!fits(&limit)).then(|| limit.name.clone());
-            map_parts(&resource.spec, max, &lane.ceilings, name).flatten()
-        });
+        let lane = self.lane_in(resource, request);
+        let parts = lane.map(|lane| resource.parts(lane, now)).unwrap_or_default();
+        let name = |limit: Limit<'_>, _| (!fits(&limit)).then(|| limit.name.clone());
+        let ceilings = resource.map_parts(&parts, true, name).flatten();
         (limits.map(|limit| limit.name.clone()).collect(), ceilings.collect())
     }
 
@@ -107,18 +106,21 @@ impl State {
         let mut estimate_ms =
             resource.limits().map(|limit| fits_ms(limit, ahead)).fold(1, u64::max);
         if let Some(lane) = self.lane_in(resource, request) {
-            let (spec, own) = (&resource.spec, lane.queue.before(priority, seq));
+            let (parts, own) = (resource.parts(lane, now), lane.queue.before(priority, seq));
             let in_ms = |fit: Fit| fit.time().map(|at| at.in_ms(now).max(1));
             let shared_ms = in_ms(self.shared_fit(resource, request, now));
             estimate_ms = estimate_ms.max(shared_ms.unwrap_or(caps::RETRY_AFTER_CONCURRENCY_MS));
             if own.count == 0 {
-                let reserved_ms = in_ms(self.reserved_fit(&resource, lane, request, now));
+                let reserved_ms = in_ms(self.reserved_fit(resource, lane, request, now));
                 estimate_ms = estimate_ms.min(reserved_ms.unwrap_or(u64::MAX));
             }
-            let ceilings = map_parts(spec, &spec.lane(&lane.name).max, &lane.ceilings, |limit| {
-                fits_ms(limit, own)
-            });
+            let ceilings = resource.map_parts(&parts, true, |limit, _| fits_ms(limit, own));
             estimate_ms = ceilings.fold(estimate_ms, u64::max);
+        }
+        let own_deferred = self.lane_in(resource, request).and_then(|lane| lane.deferred.first());
+        for seq in resource.first_deferred().iter().chain(own_deferred) {
+            let recharge_ms = self.recharge_at(*seq, now).map(|at| at.in_ms(now));
+            estimate_ms = estimate_ms.max(recharge_ms.unwrap_or(caps::RETRY_AFTER_CONCURRENCY_MS));
         }
         let paused_ms = resource.paused(now).map_or(1, |pause| pause.retry_after_ms());
         estimate_ms.max(paused_ms).min(caps::DURATION_MS_MAX)

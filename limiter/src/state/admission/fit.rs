@@ -1,40 +1,38 @@
 //! Decides whether the limits of a resource have space for a request, and from when.
 
-use std::borrow::Cow;
-
 use smallvec::SmallVec;
 
 use crate::limit::part::{self, Reserve};
+use crate::limit::withheld::Withheld;
 use crate::limit::{Fit, Limit};
 use crate::model::ids::LeaseSeq;
-use crate::model::lane::LaneAmounts;
 use crate::model::load::Load;
 use crate::model::name::LaneName;
 use crate::model::outcome::Refusal;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::Request;
-use crate::state::lanes::{LANE_RULES, Lane, map_parts};
-use crate::state::resource::{Resource, ResourceRecord, ResourceRef};
+use crate::state::lanes::{LANE_RULES, Lane};
+use crate::state::resource::{Resource, ResourceRef};
 
-impl ResourceRecord {
+impl Resource {
     /// Returns the refusal for a load that its lane can never be granted.
     pub(crate) fn impossible_in(&self, lane: &LaneName, load: &Load) -> Option<Refusal> {
         let refusal = self.impossible(load);
         if refusal.is_some() || self.spec.lanes.is_empty() {
             return refusal;
         }
+        let settings = self.spec.lane(lane);
         self.limits().find_map(|limit| {
-            let rule = limit.spec.rule;
-            let (mut capacity, mut quota) = (rule.capacity(), rule.quota());
-            for (_, reserve) in self.reserves_beside(lane, &limit) {
-                capacity = capacity.saturating_sub(part::capacity_of(rule, reserve));
-                quota = quota.saturating_sub(reserve);
-            }
+            let (rule, (quotas, capacities)) = (limit.spec.rule, self.reserved_in(&limit));
+            let own = settings.reserve.get(limit.name).copied().unwrap_or(0);
+            let quota = rule.quota().saturating_sub(quotas.saturating_sub(own));
+            let withheld = capacities.saturating_sub(part::capacity_of(rule, own));
+            let mut capacity = rule.capacity().saturating_sub(withheld);
             if limit.spec.overdraft && capacity > 0 {
                 capacity = capacity.max(quota);
             }
-            if let Some(max) = self.spec.lane(lane).max.get(limit.name) {
+            if let Some(max) = settings.max.get(limit.name) {
                 capacity =
                     capacity.min(part::spec_of(limit.spec, *max, self.spec.feedback).max_cost());
             }
@@ -42,30 +40,6 @@ impl ResourceRecord {
             let is_too_large = cost.max(limit.needed(load, LANE_RULES)) > capacity;
             let limit = limit.name.clone();
             is_too_large.then_some(Refusal::LoadExceedsCapacity { limit, cost, capacity })
-        })
-    }
-
-    /// Scales the reserves of a lane to the paces of their limits.
-    fn paced<'a>(&self, reserve: &'a LaneAmounts) -> Cow<'a, LaneAmounts> {
-        let mut paced = Cow::Borrowed(reserve);
-        for limit in self.limits() {
-            let gate = limit.counter.gate.as_ref().filter(|gate| gate.cause().is_some());
-            if let (Some(gate), Some(amount)) = (gate, reserve.get(limit.name)) {
-                paced.to_mut().insert(limit.name.clone(), gate.scaled(*amount).max(1));
-            }
-        }
-        paced
-    }
-
-    /// The reserves of the other lanes in one limit.
-    fn reserves_beside<'a>(
-        &'a self,
-        lane: &'a LaneName,
-        limit: &'a Limit<'_>,
-    ) -> impl Iterator<Item = (LaneName, u64)> {
-        self.spec.lanes.iter().filter_map(move |(key, settings)| {
-            let quota = *settings.reserve.get(limit.name)?;
-            Some((key.lane().filter(|other| other != lane)?, quota))
         })
     }
 }
@@ -95,17 +69,59 @@ impl State {
         from: LogTime,
     ) -> Fit {
         let needed = limit.needed(request.load, self.level());
-        if resource.spec.lanes.is_empty() {
+        let Some(reserves) = resource.reserves() else {
+            let is_plain = resource.spec.lanes.is_empty() || resource.fairness().is_some();
+            return if is_plain {
+                limit.fit(needed)
+            } else {
+                self.search_fit(resource, limit, request, from)
+            };
+        };
+        let Some(sums) = reserves.of_limit(limit.counter.id).filter(|sums| sums.quota > 0) else {
+            return limit.fit(needed);
+        };
+        let own = reserves.position(request.lane);
+        let own_quota = own.and_then(|_| resource.spec.lane(request.lane).reserve.get(limit.name));
+        if needed == 0 || own_quota == Some(&sums.quota) {
             return limit.fit(needed);
         }
-        let reserve = |(other, quota): (LaneName, u64)| {
-            let nth = resource.spec.lane(&other).reserve.keys().position(|name| name == limit.name);
-            let counter = self.lane(resource.id, &other).and_then(|lane| lane.reserves.get(nth?));
-            Reserve { quota, counter }
-        };
-        let reserves: SmallVec<[_; 4]> =
-            resource.reserves_beside(request.lane, limit).map(reserve).collect();
-        limit.fit_beside(&reserves, needed, from)
+        limit.fit_beside(needed, limit.reserve_base(|| sums.quota), |whole| {
+            let fit =
+                |withheld: &Withheld| withheld.fit(whole, own, (needed, limit.reserved), from);
+            let known =
+                sums.withheld.iter().find(|sum| (sum.rule, sum.base) == (whole.rule, whole.base));
+            // The sums follow a new pace only when the resource is advanced.
+            known.map_or_else(
+                || fit(&self.sum_withheld(resource, &reserves.lanes, limit, whole)),
+                fit,
+            )
+        })
+    }
+
+    /// Like [`State::limit_fit`], without the sums that level 5 keeps. O(reserves) for each step.
+    pub(crate) fn search_fit(
+        &self,
+        resource: ResourceRef<'_>,
+        limit: &Limit<'_>,
+        request: Request<'_>,
+        from: LogTime,
+    ) -> Fit {
+        let others = resource.spec.lanes.iter().filter_map(|(key, settings)| {
+            let quota = *settings.reserve.get(limit.name)?;
+            let lane = self.lane(resource.id, &key.lane().filter(|other| other != request.lane)?);
+            Some(Reserve {
+                quota,
+                counter: lane.and_then(|lane| lane.reserve_in(limit.counter.id)),
+            })
+        });
+        let reserves: SmallVec<[_; 4]> = others.collect();
+        let needed = limit.needed(request.load, self.level());
+        if reserves.is_empty() || needed == 0 {
+            return limit.fit(needed);
+        }
+        let base = resource.reserve_base(limit);
+        limit
+            .fit_beside(needed, base, |whole| whole.search(&reserves, needed, limit.reserved, from))
     }
 
     /// The time at which a request fits when it is its turn. Ceilings are not considered.
@@ -122,25 +138,21 @@ impl State {
     /// The time at which a request fits out of turn, on its lane's reserve.
     pub(crate) fn reserved_fit(
         &self,
-        resource: &Resource,
+        resource: ResourceRef<'_>,
         lane: &Lane,
         request: Request<'_>,
         from: LogTime,
     ) -> Fit {
-        let (load, reserve) = (request.load, &resource.spec.lane(&lane.name).reserve);
-        if reserve.is_empty() {
-            return Fit::OnRelease;
+        let (load, parts) = (request.load, resource.parts(lane, from));
+        let own = resource.own_reserve_fit(&parts, load);
+        if own == Fit::OnRelease {
+            return own;
         }
-        let paced = resource.paced(reserve);
-        let own = map_parts(&resource.spec, &paced, &lane.reserves, |part| {
-            let is_possible = part.cost(load) <= part.spec.max_cost();
-            if is_possible { part.fit(part.needed(load, LANE_RULES)) } else { Fit::OnRelease }
+        let limits = resource.limits().map(|limit| match lane.reserve_in(limit.counter.id) {
+            Some(_) => limit.fit_reserved(limit.needed(load, LANE_RULES), limit.cost(load)),
+            None => self.limit_fit(resource, &limit, request, from),
         });
-        let limits = resource.limits().map(|limit| match reserve.contains_key(limit.name) {
-            true => limit.fit_reserved(limit.needed(load, LANE_RULES), limit.cost(load)),
-            false => self.limit_fit(resource.with_id(lane.resource), &limit, request, from),
-        });
-        own.chain(limits).fold(resource.pause_fit(), Ord::max)
+        limits.fold(own.max(resource.pause_fit()), Ord::max)
     }
 
     /// The time at which a deferred lease can be recharged, within its lane's ceilings and beside
@@ -156,12 +168,9 @@ impl State {
         let rates = resource.limits().filter(|limit| limit.spec.rule.is_rate());
         let request = lease.request_with(seq, load);
         let limits = rates.map(|limit| self.limit_fit(resource, &limit, request, from));
-        let ceilings = self.lane(resource.id, lease.lane()).into_iter().flat_map(|lane| {
-            let max = &resource.spec.lane(&lane.name).max;
-            map_parts(&resource.spec, max, &lane.ceilings, |part| {
-                part.spec.rule.is_rate().then(|| part.fit(part.needed(load, LANE_RULES)))
-            })
-        });
-        limits.chain(ceilings.flatten()).fold(resource.pause_fit(), Ord::max).time()
+        let lane = self.lane(resource.id, lease.lane());
+        let ceilings =
+            lane.map(|lane| resource.ceiling_fit(&resource.parts(lane, from), load, true));
+        limits.chain(ceilings).fold(resource.pause_fit(), Ord::max).time()
     }
 }

@@ -1,20 +1,51 @@
 //! Decides which request of a resource goes next.
 
 use crate::collections::lane_order::{Listing, Turn};
-use crate::limit::Fit;
+use crate::collections::reserves::Reserves;
+use crate::limit::{Fit, Limit};
 use crate::model::ids::LeaseSeq;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::Request;
-use crate::state::lanes::{Lane, virtual_cost};
+use crate::state::lanes::Lane;
+use crate::state::lanes::price::virtual_cost;
+use crate::state::lanes::standing::PricedHead;
 use crate::state::resource::{Resource, ResourceRef};
+
+impl Resource {
+    /// The deferred lease that goes before all waiters. From level 5, one that its lane's ceilings
+    /// hold back delays only that lane.
+    pub(crate) fn first_deferred(&self) -> Option<LeaseSeq> {
+        let first = self.live.deferred.first()?;
+        match self.live.lanes.as_ref().filter(|_| self.fairness().is_some()) {
+            Some(order) => order.recharging.keys().next().copied(),
+            None => Some(*first),
+        }
+    }
+
+    /// The price of a request that is, or would be, the first of its lane; `None` below level 5.
+    pub(crate) fn priced(&self, lane: &Lane, request: Request<'_>) -> Option<PricedHead> {
+        let (standing, fairness) = (lane.standing.as_ref()?, self.fairness()?);
+        let seq = request.seq;
+        let new = || PricedHead {
+            seq,
+            price: self.price_of(request.load),
+            ratio: standing.ratio(fairness),
+        };
+        Some(standing.head.filter(|head| head.seq == seq).unwrap_or_else(new))
+    }
+}
 
 impl State {
     /// The turn of a request that is, or would be, the first of its lane, and whether it is next.
     pub(crate) fn turn_of(resource: &Resource, lane: &Lane, request: Request<'_>) -> (Turn, bool) {
         let Request { priority, seq, .. } = request;
         let start = resource.lane_clock().map_or(0, |clock| lane.start(clock, priority));
-        let cost = virtual_cost(request.load.total(), resource.spec.lane(&lane.name).weight);
+        let weight = resource.spec.lane(&lane.name).weight;
+        let cost = match resource.priced(lane, request) {
+            Some(PricedHead { price, ratio, .. }) => ratio.of(price) / u128::from(weight.max(1)),
+            None => virtual_cost(request.load.total(), weight),
+        };
         let turn = Turn { priority, finish: start.saturating_add(cost), seq };
         let first = resource.live.lanes.as_ref().and_then(|order| order.first());
         (turn, first.is_none_or(|first| turn <= first))
@@ -27,7 +58,7 @@ impl State {
         request: Request<'_>,
         now: LogTime,
     ) -> bool {
-        if !resource.live.deferred.is_empty() {
+        if resource.first_deferred().is_some() {
             return false;
         }
         if resource.live.lanes.is_none() {
@@ -37,8 +68,9 @@ impl State {
         let Some(lane) = self.lane(resource.id, request.lane) else { return false };
         let is_next = || Self::turn_of(&resource, lane, request).1;
         lane.queue.head().is_none_or(|(first, _)| request.priority < first)
-            && lane.ceiling_fit(&resource.spec, request.load).is_by(now)
-            && (self.reserved_fit(&resource, lane, request, now).is_by(now)
+            && lane.deferred.is_empty()
+            && resource.ceiling_fit(&resource.parts(lane, now), request.load, false).is_by(now)
+            && (self.reserved_fit(resource, lane, request, now).is_by(now)
                 || (is_next() && self.fits(resource, request, now)))
     }
 
@@ -58,21 +90,40 @@ impl State {
         Some(self.shared_fit(resource, lease.request_with(seq, &load), from))
     }
 
-    /// The first waiter of each lane with a reserve, and the time at which it fits out of turn.
+    /// The waiters that may go out of turn, and the time at which each fits. With `is_due`, those that
+    /// cannot fit at `from` may be left out.
     pub(crate) fn reserved_heads<'a>(
         &'a self,
         resource: ResourceRef<'a>,
         from: LogTime,
+        is_due: bool,
     ) -> impl Iterator<Item = (LeaseSeq, Fit)> {
-        let reserving =
-            resource.resource.spec.lanes.iter().filter(|(_, lane)| !lane.reserve.is_empty());
-        reserving.filter_map(move |(key, _)| {
-            let lane = self.lane(resource.id, &key.lane()?)?;
-            let Listing::Ready(Turn { seq, .. }) = lane.listing else { return None };
+        let indexed = resource.resource.reserves().into_iter().flat_map(Reserves::first_heads);
+        let indexed = indexed.filter(move |head| !is_due || head.at <= from).map(|head| head.seq);
+        let settings = resource.fairness().is_none().then_some(&resource.resource.spec.lanes);
+        let reserving = settings.into_iter().flatten().filter(|(_, lane)| !lane.reserve.is_empty());
+        let of_level_4 = reserving.filter_map(move |(key, _)| {
+            let listing = self.lane(resource.id, &key.lane()?)?.listing;
+            if let Listing::Ready(Turn { seq, .. }) = listing { Some(seq) } else { None }
+        });
+        indexed.chain(of_level_4).filter_map(move |seq| {
             let lease = self.records.leases.get(seq)?;
-            let load = lease.load_in(&resource.spec);
-            Some((seq, self.reserved_fit(&resource, lane, lease.request_with(seq, &load), from)))
+            let (lane, load) =
+                (self.lane(resource.id, lease.lane())?, lease.load_in(&resource.spec));
+            Some((seq, self.reserved_fit(resource, lane, lease.request_with(seq, &load), from)))
         })
+    }
+
+    /// The limit that holds back longest the waiter whose turn it is, if any does.
+    pub(crate) fn blocker(&self, resource: ResourceRef<'_>, now: LogTime) -> Option<u32> {
+        let seq = Self::head(&resource)?;
+        let lease = self.records.leases.get(seq)?;
+        let load = lease.load_in(&resource.spec);
+        let request = lease.request_with(seq, &load);
+        let fit =
+            |limit: Limit<'_>| (self.limit_fit(resource, &limit, request, now), limit.counter.id);
+        let (fit, id) = resource.limits().map(fit).max()?;
+        (!fit.is_by(now)).then_some(id)
     }
 
     /// The waiter to grant next, and whether it fits now. Reserves go before `head`, oldest first.
@@ -82,10 +133,10 @@ impl State {
         head: LeaseSeq,
         now: LogTime,
     ) -> Option<(LeaseSeq, bool)> {
-        if !resource.live.deferred.is_empty() {
+        if resource.first_deferred().is_some() {
             return None;
         }
-        let reserved = self.reserved_heads(resource, now).filter(|(_, fit)| fit.is_by(now));
+        let reserved = self.reserved_heads(resource, now, true).filter(|(_, fit)| fit.is_by(now));
         let reserved = reserved.map(|(seq, _)| seq).min();
         let seq = reserved.unwrap_or(head);
         let lease = self.records.leases.get(seq)?;

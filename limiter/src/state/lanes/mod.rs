@@ -1,8 +1,18 @@
 //! Lanes, which share a resource by self-clocked fair queuing (S. Golestani, 1994).
 //!
-//! A lane's virtual time advances by load / weight with each grant, and the waiter with the lowest
-//! result goes next. For example, with loads of 100, `chat` at weight 2 finishes its turns at 50, 100
+//! A lane's virtual time advances by price / weight with each grant, and the waiter with the lowest
+//! result goes next. For example, with prices of 100, `chat` at weight 2 finishes its turns at 50, 100
 //! and 150, and `batch` at weight 1 at 100 and 200. So `chat` gets two grants for each of `batch`.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | [`binding`], [`price`] | The limit that binds, and what a request costs in it |
+//! | [`standing`] | Predicted usage and credit |
+//! | [`parts`], [`reserves`] | The ceilings and reserves of one lane; their sums over all lanes |
+//! | [`index`] | Finding a lane, and its place in the order |
+//!
+//! Below feature level 5 the price is the load, a lane has no standing, and its counters follow the
+//! spec by position.
 //!
 //! # Invariants
 //!
@@ -10,38 +20,36 @@
 //!   Meanwhile each of its live leases is in exactly one lane.
 //! - A lane that starts to wait begins at the resource's virtual time or later: idleness earns no
 //!   credit.
-//! - A lane is evicted only when it equals a new one.
+//! - A lane is evicted only when it has no lease, no counted usage and no debt.
+//! - A lane follows a change of its resource before anything is granted or booked to it.
 
+pub(crate) mod binding;
 pub(crate) mod check;
 pub(crate) mod index;
+pub(crate) mod parts;
+pub(crate) mod price;
+pub(crate) mod reserves;
+pub(crate) mod standing;
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
 use crate::collections::lane_order::Listing;
 use crate::collections::queue::LaneQueue;
-use crate::limit::{Counter, Fit, Limit, part};
+use crate::limit::Counter;
 use crate::model::ids::{LeaseSeq, ResourceId};
-use crate::model::lane::LaneAmounts;
-use crate::model::level::{LEVEL_SHARING, Level};
-use crate::model::load::Load;
+use crate::model::level::{LEVEL_FAIRNESS, LEVEL_SHARING, Level};
 use crate::model::name::LaneName;
-use crate::model::spec::ResourceSpec;
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
+use crate::state::lanes::standing::{Fairness, Standing};
 use crate::state::lease::{LeaseRecord, Presence};
 use crate::state::store::changes::Tracked;
 
 /// The rules in force wherever there are lanes.
 pub(crate) const LANE_RULES: Level = Level(LEVEL_SHARING);
-
-/// Virtual time per unit of load at weight 1. The usual weights divide it, so their ties are exact.
-const TIME_PER_UNIT: u128 = 18_018_000;
-
-/// The virtual time that a load takes. A load of 0 counts as 1.
-pub(crate) fn virtual_cost(load: u64, weight: u64) -> u128 {
-    u128::from(load.max(1)) * TIME_PER_UNIT / u128::from(weight.max(1))
-}
 
 /// Virtual times by priority, in the order of priorities.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,16 +81,19 @@ impl VirtualTimes {
 }
 
 /// The state that the lanes of a resource share.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LaneClock {
     /// The latest virtual times that a grant has reached.
     pub times: VirtualTimes,
     /// With reserves: the time at which the resource was last advanced. Searches start there.
     pub advanced: LogTime,
-    /// Counts the changes of the spec. A new counter of a lane starts with it as its epoch, which
-    /// keeps it from refunding the charges of an earlier counter.
+    /// Counts the changes of the spec, and from level 5 the resets. A new counter of a lane starts
+    /// with it as its epoch, which keeps it from refunding the charges of an earlier counter.
     pub epoch: u32,
+    /// `None` below level 5.
+    pub fairness: Option<Box<Fairness>>,
 }
+stored!(LaneClock: [times] advanced [epoch] { 1: fairness since LEVEL_FAIRNESS });
 
 impl LaneClock {
     /// The lowest virtual time of a lane without a waiter of this priority: idleness earns no
@@ -93,12 +104,12 @@ impl LaneClock {
 }
 
 /// A lane that has leases, counted usage or a debt of virtual time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaneRecord {
     pub(crate) resource: ResourceId,
     pub(crate) name: LaneName,
     pub(crate) times: VirtualTimes,
-    /// One for each `max` of its settings, in order, with the id of the limit's own counter.
+    /// Level 4: one for each `max` of its settings, in order, with the id of the limit's counter.
     pub(crate) ceilings: Vec<Counter>,
     /// The same for each `reserve`.
     pub(crate) reserves: Vec<Counter>,
@@ -106,7 +117,12 @@ pub struct LaneRecord {
     pub(crate) is_blocked: bool,
     /// While it has no lease: the time at which its virtual times are dropped.
     pub(crate) idle_until: Option<LogTime>,
+    /// `None` until the lane has followed the group to level 5.
+    pub(crate) standing: Option<Box<Standing>>,
 }
+stored!(LaneRecord: [] resource [name, times, ceilings, reserves, is_blocked, idle_until] {
+    1: standing since LEVEL_FAIRNESS,
+});
 
 /// A lane in memory: its record and its derived state.
 #[derive(Debug)]
@@ -114,12 +130,17 @@ pub(crate) struct Lane {
     pub record: Tracked<LaneRecord>,
     pub queue: LaneQueue,
     pub held: u64,
+    /// Its held leases that wait to be recharged.
+    pub deferred: BTreeSet<LeaseSeq>,
     pub listing: Listing,
+    /// The number of leases by which it is ranked in its resource.
+    pub ranked: u64,
 }
 
 impl From<Tracked<LaneRecord>> for Lane {
     fn from(record: Tracked<LaneRecord>) -> Self {
-        Self { record, queue: LaneQueue::default(), held: 0, listing: Listing::Unlisted }
+        let (queue, deferred, listing) = Default::default();
+        Self { record, queue, held: 0, deferred, listing, ranked: 0 }
     }
 }
 
@@ -130,54 +151,12 @@ impl Deref for Lane {
     }
 }
 
-/// Maps the ceilings or the reserves of a lane, as limits.
-pub(crate) fn map_parts<T>(
-    spec: &ResourceSpec,
-    amounts: &LaneAmounts,
-    counters: &[Counter],
-    map: impl Fn(Limit<'_>) -> T,
-) -> impl Iterator<Item = T> {
-    amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
-        let spec = part::spec_of(spec.limits.get(name)?, *quota, spec.feedback);
-        Some(map(Limit { name, spec: &spec, counter, reserved: 0 }))
-    })
-}
-
-/// Like [`map_parts`], with mutable counters.
-pub(crate) fn map_parts_mut<T>(
-    spec: &ResourceSpec,
-    amounts: &LaneAmounts,
-    counters: &mut [Counter],
-    mut map: impl FnMut(Limit<'_, &mut Counter>) -> T,
-) -> impl Iterator<Item = T> {
-    amounts.iter().zip(counters).filter_map(move |((name, quota), counter)| {
-        let spec = part::spec_of(spec.limits.get(name)?, *quota, spec.feedback);
-        Some(map(Limit { name, spec: &spec, counter, reserved: 0 }))
-    })
-}
-
-impl LaneRecord {
-    /// The time at which a load fits the lane's ceilings.
-    pub(crate) fn ceiling_fit(&self, spec: &ResourceSpec, load: &Load) -> Fit {
-        let fit = |limit: Limit<'_>| limit.fit(limit.needed(load, LANE_RULES));
-        map_parts(spec, &spec.lane(&self.name).max, &self.ceilings, fit).fold(Fit::ALWAYS, Ord::max)
-    }
-
-    /// The time at which none of the lane's counters has anything in use.
-    pub(crate) fn empty_fit(&self, spec: &ResourceSpec) -> Fit {
-        let settings = spec.lane(&self.name);
-        let fit = |limit: Limit<'_>| limit.fit(limit.spec.rule.capacity());
-        map_parts(spec, &settings.max, &self.ceilings, fit)
-            .chain(map_parts(spec, &settings.reserve, &self.reserves, fit))
-            .fold(Fit::ALWAYS, Ord::max)
-    }
-}
-
 impl Lane {
     /// Lists a live lease.
     pub fn add(&mut self, seq: LeaseSeq, lease: &LeaseRecord) {
         if lease.is_held() {
             self.held += 1;
+            self.deferred.extend(lease.is_deferred().then_some(seq));
             return;
         }
         self.queue.push(lease.priority, seq, lease.load.total());
@@ -188,6 +167,11 @@ impl Lane {
 
     pub fn is_idle(&self) -> bool {
         self.held == 0 && self.queue.kept() == 0
+    }
+
+    /// Returns true if a lease of the lane waits for a grant or a recharge.
+    pub fn waits(&self) -> bool {
+        self.queue.waiting() > 0 || !self.deferred.is_empty()
     }
 
     /// The virtual time at which the lane's next turn starts.

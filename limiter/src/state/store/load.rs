@@ -1,5 +1,6 @@
 //! Rebuilds a state from its records.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::collections::shared::Shared;
@@ -108,7 +109,9 @@ impl State {
                 }
             }
         }
-        lanes.into_iter().for_each(|(id, _)| _ = self.relist_lane(id));
+        lanes.iter().for_each(|(id, _)| _ = self.relist_lane(*id));
+        let resources: BTreeSet<_> = lanes.into_iter().map(|(_, resource)| resource).collect();
+        resources.into_iter().for_each(|id| _ = self.index_reserves(id));
         Ok(())
     }
 

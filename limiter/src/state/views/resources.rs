@@ -1,18 +1,15 @@
 //! Reads of resources, templates and their usage. They never enter the log.
 
 use std::borrow::Cow;
-use std::cmp::Reverse;
 use std::ops::Bound;
 
 use crate::collections::live::{self, Leases};
 use crate::collections::prefixes::under;
 use crate::model::ids::ResourceId;
-use crate::model::lane::LaneUsage;
-use crate::model::name::{LaneName, NamePattern, ResourceName};
+use crate::model::name::{LimitName, NamePattern, ResourceName};
 use crate::model::outcome::{LiveLeases, QueueHead, ResourceFilter, ResourceUsage, ResourceView};
 use crate::model::time::LogTime;
 use crate::state::State;
-use crate::state::lanes::Lane;
 use crate::state::resource::ResourceRecord;
 
 /// The lowest name that is not a template's.
@@ -181,58 +178,39 @@ impl State {
             oldest_wait_ms: oldest.map_or(0, |arrived| at.since_us(arrived) / 1000),
             held: u64::try_from(live.held.len()).unwrap_or(u64::MAX),
             skipped: live.queue.skipped() as u64,
+            deferred: live.deferred.len() as u64,
             paused: record.paused(at),
             blocks: live.blocks.as_ref().map_or(0, |blocks| blocks.blocks),
             limits: record.limits_with(live).map(|limit| limit.view(at)).collect(),
         })
     }
 
-    /// The configured lanes of a resource, then up to `busiest` others by their number of leases.
-    /// Empty while it has no lanes. O(lanes), unless `busiest` is 0.
-    #[must_use]
-    pub fn lane_usage(&self, name: &ResourceName, busiest: usize) -> Vec<LaneUsage> {
-        let Some((id, record)) = self.find_current(name) else { return Vec::new() };
-        let usage = |name: LaneName, lane: Option<&Lane>| LaneUsage {
-            weight: record.spec.lane(&name).weight,
-            queue_depth: lane.map_or(0, |lane| lane.queue.waiting()),
-            held: lane.map_or(0, |lane| lane.held),
-            name,
-        };
-        let configured = record.spec.lanes.keys().filter_map(|key| key.lane());
-        let configured = configured.map(|name| usage(name.clone(), self.lane(id, &name)));
-
-        let order = self.live(id).lanes.as_ref().filter(|_| busiest > 0);
-        let lanes = order.into_iter().flat_map(|order| &order.all);
-        let mut others: Vec<_> = lanes
-            .filter_map(|id| self.records.lanes.get(*id))
-            .filter(|lane| !record.spec.lanes.contains_key(lane.name.as_str()))
-            .map(|lane| (Reverse(lane.queue.waiting() + lane.held), &lane.name))
-            .collect();
-        if others.len() > busiest {
-            others.select_nth_unstable(busiest);
-            others.truncate(busiest);
-        }
-        others.sort_unstable();
-        let others = others.into_iter().map(|(_, name)| usage(name.clone(), self.lane(id, name)));
-        configured.chain(others).collect()
-    }
-
-    /// The next waiter of a resource and what blocks it at log time `at`, if any. If ceilings block
-    /// every lane, it is the first by priority and arrival. O(log n + limits).
+    /// The next waiter or deferred lease of a resource, and what blocks it at log time `at`. If
+    /// ceilings block every lane, it is the first by priority and arrival. O(log n + limits).
     #[must_use]
     pub fn queue_head(&self, name: &ResourceName, at: LogTime) -> Option<QueueHead> {
         let id = self.find_resource(name)?;
-        let resource = self.records.resources.get(id)?;
-        let seq = Self::head(resource).or_else(|| resource.live.queue.head())?;
+        let resource = self.records.resources.get(id)?.with_id(id);
+        let capped = || resource.live.deferred.first().copied().or(resource.live.queue.head());
+        let seq = resource.first_deferred().or_else(|| Self::head(&resource)).or_else(capped)?;
         let lease = self.records.leases.get(seq)?;
         let (at, load) = (at.max(self.now()), lease.load_in(&resource.spec));
 
-        let request = lease.request_with(seq, &load);
-        let (violated, ceilings) = self.exhausted(resource.with_id(id), request, at);
-        let ceiling =
-            self.lane(id, lease.lane()).map(|lane| lane.ceiling_fit(&resource.spec, &load));
-        let fit =
-            ceiling.into_iter().fold(self.shared_fit(resource.with_id(id), request, at), Ord::max);
+        let (request, is_deferred) = (lease.request_with(seq, &load), lease.is_deferred());
+        let (mut violated, mut ceilings) = self.exhausted(resource, request, at);
+        // A deferred lease holds its slots already.
+        let is_needed = |name: &LimitName| {
+            !is_deferred || resource.spec.limits.get(name).is_some_and(|limit| limit.rule.is_rate())
+        };
+        violated.retain(is_needed);
+        ceilings.retain(is_needed);
+        let fits_at = if is_deferred {
+            self.recharge_at(seq, at)
+        } else {
+            let parts = self.lane(id, lease.lane()).map(|lane| resource.parts(lane, at));
+            let ceiling = resource.ceiling_fit(&parts.unwrap_or_default(), &load, false);
+            ceiling.max(self.shared_fit(resource, request, at)).time()
+        };
         let needs =
             resource.limits().map(|limit| (limit.name.clone(), limit.needed(&load, self.level())));
         Some(QueueHead {
@@ -240,11 +218,12 @@ impl State {
             load: lease.load.clone(),
             priority: lease.priority,
             waited_ms: at.since_us(lease.arrived) / 1000,
+            is_deferred,
             violated,
             lane: lease.named_lane().cloned(),
             ceilings,
-            needs: needs.filter(|(_, needed)| *needed > 0).collect(),
-            fits_in_ms: fit.time().map(|fits_at| fits_at.in_ms(at)),
+            needs: needs.filter(|(name, needed)| *needed > 0 && is_needed(name)).collect(),
+            fits_in_ms: fits_at.map(|fits_at| fits_at.in_ms(at)),
         })
     }
 }

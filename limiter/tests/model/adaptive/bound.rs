@@ -43,6 +43,16 @@ pub fn overdrawn(rule: Rule) -> Rule {
     Rule::TokenBucket { quota, window_ms, burst: Some(quota.max(rule.capacity())) }
 }
 
+/// The rule of a ceiling, whose small bucket may bank an eighth of its quota.
+pub fn banked(rule: Rule) -> Rule {
+    match rule {
+        Rule::TokenBucket { quota, window_ms, burst: Some(burst) } if burst < quota => {
+            Rule::TokenBucket { quota, window_ms, burst: Some(burst + quota.div_ceil(8)) }
+        }
+        _ => rule,
+    }
+}
+
 /// Returns true if a cost fits after the charges. One above the capacity needs all of it. For a
 /// fixed window, the charges must be those of the period.
 pub fn fits(

@@ -2,7 +2,7 @@
 
 use ratequeue_limiter::{LeaseId, Load, Rule, caps};
 
-use super::bound::{Side, Units, fits, overdrawn, scaled, sliding};
+use super::bound::{Side, Units, banked, fits, overdrawn, scaled, sliding};
 use super::{Lease, Limit};
 use crate::run::ensure;
 
@@ -136,7 +136,12 @@ impl Floor {
         check("configured limit", widened(rule), cost, &mut self.units(self.rule_from, is_kept))?;
         if let Some(ceiling) = limit.ceiling(lease) {
             let is_own = |charge: &Charge| is_kept(charge) && charge.lane == lease.lane;
-            check("ceiling", ceiling, cost, &mut self.units(self.rule_from, is_own))?;
+            check(
+                "ceiling",
+                banked(ceiling),
+                cost.min(ceiling.capacity()),
+                &mut self.units(self.rule_from, is_own),
+            )?;
         }
 
         if limit.is_metered() {

@@ -114,13 +114,22 @@ struct Run {
     requests: BTreeMap<u64, LeaseId>,
     /// The salts of the blocks, by id.
     salts: BTreeMap<u64, u128>,
+    /// False if only the invariants of the state are checked.
+    has_books: bool,
     tally: Tally,
 }
 
 pub fn run(steps: &[Step], twins: bool) -> Result<Tally, String> {
+    run_from(LEVEL_MAX, steps, twins)
+}
+
+/// Starts at a feature level. A lower one is raised halfway, and then only the invariants of the state
+/// are checked.
+pub fn run_from(level: u32, steps: &[Step], twins: bool) -> Result<Tally, String> {
     let mut run = Run {
-        state: State::at_level(LEVEL_MAX),
-        twins: twins.then(|| Twins::at_level(LEVEL_MAX)),
+        state: State::at_level(level),
+        twins: twins.then(|| Twins::at_level(level)),
+        has_books: level == LEVEL_MAX,
         index: 0,
         books: NAMES.map(|name| (name, Books::default())).into(),
         leases: BTreeMap::new(),
@@ -129,7 +138,10 @@ pub fn run(steps: &[Step], twins: bool) -> Result<Tally, String> {
         salts: BTreeMap::new(),
         tally: Tally::new(),
     };
-    for step in steps {
+    for (nth, step) in steps.iter().enumerate() {
+        if nth == steps.len() / 2 && level < LEVEL_MAX {
+            run.apply(run.state.now(), core::Command::RaiseLevel(LEVEL_MAX))?;
+        }
         run.step(step).map_err(|error| format!("at entry {}: {error}", run.index))?;
     }
     run.twins.as_mut().map_or(Ok(()), Twins::finish)?;
@@ -172,25 +184,36 @@ impl Run {
             Some((block.id, block.settled, self.salts[&block.id]))
         };
         let command = translate::command(step, |key| self.requests.get(&key).copied(), block_of);
+        let applied = self.apply(stamp, command.clone())?;
+        self.note_leases(step, &applied);
+        if !self.has_books {
+            return Ok(());
+        }
+        for name in NAMES {
+            self.check(name, step, &command, &applied)
+                .map_err(|error| format!("{name}/{error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Applies a command, and checks the state and its twins.
+    fn apply(&mut self, stamp: LogTime, command: core::Command) -> Result<Applied, String> {
         self.index += 1;
+        let is_raise = matches!(command, core::Command::RaiseLevel(_));
         let applied = self.state.apply(self.index, stamp, vec![command.clone()]);
         if let Some(twins) = &mut self.twins {
-            let other = twins.apply(stamp, vec![command.clone()])?;
+            let other = twins.apply(stamp, vec![command])?;
             let is_same = other == applied && twins.state.digest() == self.state.digest();
             ensure(is_same, || format!("a twin answers {other:?}, not {applied:?}"))?;
         }
 
         self.state.check().map_err(|broken| broken.to_string())?;
         let due = self.state.next_due();
-        ensure(self.state.defects() == 0 && due.is_none_or(|due| due > stamp), || {
-            format!("a defect, or work that is due at {due:?}: {applied:?}")
-        })?;
-        self.note_leases(step, &applied);
-        for name in NAMES {
-            self.check(name, step, &command, &applied)
-                .map_err(|error| format!("{name}/{error}"))?;
-        }
-        Ok(())
+        ensure(
+            self.state.defects() == 0 && (due.is_none_or(|due| due > stamp) || is_raise),
+            || format!("a defect, or work that is due at {due:?}: {applied:?}"),
+        )?;
+        Ok(applied)
     }
 
     /// Notes the leases and blocks that an entry has created, so that later steps can name them.

@@ -231,7 +231,7 @@ impl Model {
         self.turns(resource);
     }
 
-    pub(super) fn first_deferred(&self, resource: usize) -> Option<usize> {
+    pub fn first_deferred(&self, resource: usize) -> Option<usize> {
         let deferred =
             self.leases.iter().enumerate().filter(|(_, lease)| {
                 lease.resource == resource && lease.progress.deferral.is_some()

@@ -2,7 +2,7 @@
 //! with feedback.
 
 use rand::RngExt;
-use ratequeue_limiter::{LEVEL_MAX, caps};
+use ratequeue_limiter::{LEVEL_MAX, LEVEL_SHARING, caps};
 
 use super::dice::{Dice, steps_with};
 use super::sharing::Features;
@@ -18,6 +18,17 @@ const HUGE: u64 = caps::LOAD_MAX - 2;
 pub fn adaptive_steps(seed: u64, commands: usize) -> Vec<Step> {
     let features = Features { adaptive: true, ..Features::of(LEVEL_MAX, seed) };
     steps_with(features, LEVEL_MAX, seed, 3 * commands)
+}
+
+/// Steps with lanes on resources that are not adaptive.
+pub fn lane_steps(seed: u64, commands: usize) -> Vec<Step> {
+    steps_with(Features { lanes: true, ..Features::of(LEVEL_MAX, seed) }, LEVEL_MAX, seed, commands)
+}
+
+/// Steps with lanes that level 4 accepts.
+pub fn upgrade_steps(seed: u64, commands: usize) -> Vec<Step> {
+    let features = Features { lanes: true, ..Features::of(LEVEL_SHARING, seed) };
+    steps_with(features, LEVEL_SHARING, seed, commands)
 }
 
 fn bucket(quota: u64, window_ms: u64, cost: Cost) -> Limit {

@@ -32,6 +32,8 @@ pub fn level(seed: u64) -> u32 {
         0 => 1,
         1 => 3,
         2 => 4,
+        // From level 5 on, lanes are checked against bounds and against their shares instead.
+        _ if Features::of(LEVEL_MAX, seed).lanes => 4,
         _ => LEVEL_MAX,
     }
 }

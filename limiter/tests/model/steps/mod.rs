@@ -13,7 +13,7 @@ pub mod translate;
 
 use std::collections::BTreeMap;
 
-pub use adaptive::adaptive_steps;
+pub use adaptive::{adaptive_steps, lane_steps, upgrade_steps};
 pub use dice::{level, steps, steps_at};
 
 /// The names that can be resources. Templates match the last two.

@@ -1,0 +1,242 @@
+//! What reserves and the number of lanes cost.
+//!
+//! `cargo bench -p ratequeue-limiter --bench lanes`. Each figure compares two sizes in turn, in one
+//! run, and is the median of the turns. It exits with 1 if a ratio misses its target.
+
+#![allow(clippy::disallowed_types, clippy::unwrap_used, clippy::indexing_slicing, missing_docs)]
+
+use std::collections::BTreeMap;
+use std::hint::black_box;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use ratequeue_limiter::{
+    Acquire, Algorithm, BeginPeriod, CalendarPeriod, Command, Condition, EventKind, FeedbackSpec,
+    Keepalive, Kind, LEVEL_MAX, LaneKey, LaneName, LaneSpec, LeaseId, LeaseSpec, LimitDraft,
+    LimitName, Load, LogTime, Metadata, Priority, PutResource, QueueSpec, Release, Reply,
+    RequestId, ResourceName, ResourceSpec, State, WaitMs, caps,
+};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const TURNS: usize = 11;
+const QUOTA: u64 = 6_400;
+
+struct Group {
+    state: State,
+    index: u64,
+    now: LogTime,
+    /// The time spent applying entries, and their number.
+    spent: (Duration, u32),
+    waiting: BTreeMap<LeaseId, LaneName>,
+    granted: Vec<(LeaseId, LaneName)>,
+}
+
+fn api() -> ResourceName {
+    ResourceName::new("api").unwrap()
+}
+
+fn units() -> LimitName {
+    LimitName::new("units").unwrap()
+}
+
+fn lane(nth: u64) -> LaneName {
+    LaneName::new(&format!("lane-{nth}")).unwrap()
+}
+
+fn spec(limit: LimitDraft, lanes: BTreeMap<LaneKey, LaneSpec>) -> ResourceSpec {
+    let queue = QueueSpec { max_wait_ms: caps::DURATION_MS_MAX, ..QueueSpec::default() };
+    let limit = LimitDraft { kind: Some(Kind::Rate), ..limit };
+    let spec = ResourceSpec::new([(units(), limit)].into(), queue, LeaseSpec::default());
+    spec.unwrap().with_lanes(lanes).unwrap()
+}
+
+impl Group {
+    fn with(spec: ResourceSpec) -> Self {
+        let (index, now, spent, waiting, granted) = Default::default();
+        let mut group =
+            Self { state: State::at_level(LEVEL_MAX), index, now, spent, waiting, granted };
+        group.put(spec);
+        group
+    }
+
+    fn request(&self) -> RequestId {
+        RequestId::new(&format!("r{}", self.index)).unwrap()
+    }
+
+    fn put(&mut self, spec: ResourceSpec) -> Duration {
+        let (request, condition) = (self.request(), Condition::Any);
+        self.apply(Command::PutResource(PutResource {
+            request,
+            resource: api(),
+            spec,
+            condition,
+            pattern: None,
+        }))
+    }
+
+    fn acquire(&mut self, lane: LaneName) -> Duration {
+        self.apply(Command::Acquire(Acquire {
+            request: self.request(),
+            resource: api(),
+            load: Load::Scalar(1),
+            priority: Priority::DEFAULT,
+            wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
+            ttl_ms: None,
+            metadata: Metadata::default(),
+            lane: Some(lane),
+            alternatives: Vec::new(),
+        }))
+    }
+
+    fn apply(&mut self, command: Command) -> Duration {
+        self.index += 1;
+        let begun = Instant::now();
+        let applied = black_box(self.state.apply(self.index, self.now, vec![command]));
+        let took = begun.elapsed();
+        self.spent = (self.spent.0 + took, self.spent.1 + 1);
+        let _: &Reply = applied.outcomes[0].as_ref().unwrap();
+        for event in applied.events {
+            if let (EventKind::Queued { lease, .. }, Some(lane)) = (&event.kind, &event.lane) {
+                self.waiting.insert(*lease, lane.clone());
+            } else if let (EventKind::Granted { lease, .. }, Some(lane)) = (event.kind, event.lane)
+            {
+                self.waiting.remove(&lease);
+                self.granted.push((lease, lane));
+            }
+        }
+        took
+    }
+
+    /// Runs a saturated window in which every grant is released and replaced. Returns the mean time
+    /// of an entry.
+    fn window(&mut self) -> Duration {
+        self.spent = Default::default();
+        for _ in 0..6 {
+            let until = self.now.after_ms(10_000);
+            let leases = self.waiting.keys().copied().collect();
+            self.apply(Command::Keepalive(Keepalive { leases }));
+            while self.now < until {
+                match self.granted.pop() {
+                    Some((lease, lane)) => {
+                        self.apply(Command::Release(Release::new(lease, None)));
+                        self.acquire(lane);
+                    }
+                    None => {
+                        self.now =
+                            self.state.next_tick().map_or(until, |at| at.clamp(self.now, until));
+                        self.apply(Command::Tick);
+                    }
+                }
+            }
+        }
+        self.spent.0 / self.spent.1
+    }
+
+    /// Returns the longest time of an entry, from one that took `first` until no work is left over.
+    fn longest_from(&mut self, first: Duration) -> Duration {
+        let mut longest = first;
+        while self.state.next_due().is_some_and(|due| due <= self.now) {
+            longest = longest.max(self.apply(Command::Tick));
+        }
+        longest
+    }
+}
+
+/// 1,000 waiters in 64 lanes, each of which may reserve 1/128 of the limit.
+fn saturated(algorithm: Algorithm, adaptive: bool, has_reserves: bool) -> Group {
+    let limit = LimitDraft {
+        algorithm: Some(algorithm),
+        quota: Some(QUOTA),
+        window_ms: Some(60_000),
+        ..LimitDraft::default()
+    };
+    let reserve = has_reserves.then(|| (units(), QUOTA / 128)).into_iter().collect();
+    let settings = LaneSpec { reserve, ..LaneSpec::default() };
+    let lanes = (0..64).map(|nth| (LaneKey::new(lane(nth).as_str()).unwrap(), settings.clone()));
+    let feedback = FeedbackSpec { adaptive, ..FeedbackSpec::default() };
+    let mut group = Group::with(spec(limit, lanes.collect()).with_feedback(feedback).unwrap());
+    // Spread over a window, so that every segment of every reserve is in use.
+    for nth in 0..QUOTA {
+        group.now = group.now.after_us(60_000_000 / QUOTA);
+        group.acquire(lane(nth % 64));
+    }
+    group.granted.clear();
+    while group.waiting.len() < 1_000 {
+        group.acquire(lane(group.index % 64));
+        group.granted.clear();
+    }
+    group.window();
+    group
+}
+
+fn monthly(ceiling: u64) -> ResourceSpec {
+    let (algorithm, period) = (Some(Algorithm::FixedWindow), Some(CalendarPeriod::Month));
+    let limit = LimitDraft { algorithm, period, quota: Some(1 << 40), ..LimitDraft::default() };
+    let settings = LaneSpec { max: [(units(), ceiling)].into(), ..LaneSpec::default() };
+    spec(limit, [(LaneKey::new("*").unwrap(), settings)].into())
+}
+
+/// Returns the longest that a change, a read and a reset hold the state with so many lanes.
+fn longest_with(lanes: u64) -> [Duration; 3] {
+    let mut group = Group::with(monthly(1_000));
+    let calendar = group.state.periods().keys().next().unwrap().clone();
+    let begin = |number| {
+        Command::BeginPeriod(BeginPeriod {
+            calendar: calendar.clone(),
+            number,
+            remaining_ms: 1 << 31,
+        })
+    };
+    group.apply(begin(1));
+    for nth in 0..lanes {
+        group.acquire(lane(nth));
+        let (lease, _) = group.granted.pop().unwrap();
+        group.apply(Command::Release(Release::new(lease, None)));
+    }
+
+    let first = group.put(monthly(2_000));
+    let change = group.longest_from(first);
+    let begun = Instant::now();
+    black_box((group.state.lane_usage(&api(), 20), group.state.usage(&api(), group.now)));
+    let read = begun.elapsed();
+    let first = group.apply(begin(2));
+    [change, read, group.longest_from(first)]
+}
+
+/// Prints the medians of some pairs, and returns true if their ratio is at most the target.
+fn report(what: &str, pairs: &[[Duration; 2]], target: f64) -> bool {
+    let [small, large] = [0, 1].map(|side| {
+        let mut times: Vec<_> = pairs.iter().map(|pair| pair[side]).collect();
+        times.sort();
+        times[times.len() / 2]
+    });
+    let ratio = large.div_duration_f64(small);
+    println!("{what}: {small:.1?} and {large:.1?}, ratio {ratio:.2} (target {target})");
+    ratio <= target
+}
+
+fn main() -> ExitCode {
+    let mut is_met = true;
+    for (name, algorithm, adaptive) in [
+        ("sliding window", Algorithm::SlidingWindow, false),
+        ("token bucket", Algorithm::TokenBucket, false),
+        ("adaptive bucket", Algorithm::TokenBucket, true),
+    ] {
+        let mut groups = [false, true].map(|reserves| saturated(algorithm, adaptive, reserves));
+        let pairs: Vec<_> = (0..TURNS).map(|_| groups.each_mut().map(Group::window)).collect();
+        is_met &= report(&format!("a decision with 0 and 64 reserves, {name}"), &pairs, 3.0);
+    }
+
+    let turns: Vec<_> = (0..5).map(|_| [2_000, 200_000].map(longest_with)).collect();
+    for (nth, what) in ["a change", "a read", "a reset"].into_iter().enumerate() {
+        let pairs: Vec<_> = turns.iter().map(|turn| turn.map(|times| times[nth])).collect();
+        is_met &= report(
+            &format!("the longest step of {what} with 2,000 and 200,000 lanes"),
+            &pairs,
+            2.0,
+        );
+    }
+    if is_met { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,143 @@
+//! Moves the virtual time of a lane: when it takes a turn, and when its usage is reported.
+
+use crate::caps;
+use crate::collections::lane_order::Turn;
+use crate::lease::lane_accounts::EditLane;
+use crate::model::ids::{LeaseSeq, ResourceId};
+use crate::model::spec::Cost;
+use crate::state::State;
+use crate::state::lanes::binding::Binding;
+use crate::state::lanes::parts::PartSizes;
+use crate::state::lanes::standing::{PricedHead, UsageRatio};
+use crate::state::lease::ReportedUsage;
+use crate::state::resource::ResourceRecord;
+
+/// The way in which a lease got its grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Entitlement {
+    Turn,
+    Reserve,
+    /// A fast grant that overtook a waiter.
+    Block,
+}
+
+impl EditLane<'_> {
+    fn weight(&self) -> u128 {
+        self.resource.spec.lane(&self.record.name).weight.max(1).into()
+    }
+
+    /// Advances the lane by the turn of its lease.
+    pub fn take_turn(&mut self, turn: Turn, head: PricedHead, entitlement: Entitlement) {
+        let (weight, clock) = (self.weight(), self.clock.times.get(turn.priority));
+        let Some(standing) = &mut self.record.standing else { return };
+        // No lane has been put at a disadvantage by a turn without rivals.
+        if !self.has_rival {
+            standing.credit = 0;
+        }
+        let price = head.ratio.of(head.price);
+        let mut time = turn.finish.saturating_sub(standing.spend_credit(price / 2) / weight);
+        if entitlement == Entitlement::Reserve {
+            // A lane whose reserve exceeds its share owes nothing for the difference.
+            let sizes = PartSizes::new(self.resource, &standing.parts);
+            let lead = sizes.reserved_of(self.resource.debt_max(price)) / weight;
+            let start = turn.finish.saturating_sub(price / weight);
+            time = time.min(clock.saturating_add(lead).max(start));
+        }
+        self.record.times.set(turn.priority, time);
+    }
+
+    /// Corrects the price that the lane has paid for its lease, whose load has the price `estimated`.
+    fn settle(&mut self, paid: u128, due: u128, estimated: u128) {
+        let (priority, weight) = (self.lease.priority, self.weight());
+        let (clock, most) = (self.clock.times.get(priority), self.resource.debt_max(estimated));
+        let time = self.record.times.find(priority).unwrap_or(clock);
+        let Some(standing) = self.record.standing.as_mut().filter(|_| due != paid) else { return };
+        let time = if due > paid {
+            let debt = due - paid - standing.spend_credit(due - paid);
+            time.saturating_add(debt / weight).min(clock.saturating_add(most / weight).max(time))
+        } else {
+            let back = ((paid - due) / weight).min(time.saturating_sub(clock));
+            if self.has_rival && self.lease.share.as_ref().is_none_or(|it| !it.earns_no_credit) {
+                let most = most / u128::from(caps::LANE_SLACK_DIVISOR);
+                standing.credit = (standing.credit + (paid - due - back * weight)).min(most);
+            }
+            time - back
+        };
+        self.record.times.set(priority, time);
+        self.record.idle_until = None;
+    }
+}
+
+impl State {
+    /// Edits the search for the limit that binds, if a resource has a choice.
+    pub(crate) fn edit_binding(
+        &mut self,
+        id: ResourceId,
+        change: impl FnOnce(&mut Binding, &ResourceRecord),
+    ) -> Option<()> {
+        self.records.resources.get(id).filter(|it| it.counters.len() > 1)?.fairness()?;
+        let record = self.records.edit_resource(id).ok()?;
+        let mut binding = std::mem::take(&mut record.fairness_mut()?.binding);
+        change(&mut binding, record);
+        record.fairness_mut().map(|fairness| fairness.binding = binding)
+    }
+
+    /// Settles the turn of a lease with a report, given the usage known before and after it. Only a
+    /// final one refunds, and counts what it does not name as the load.
+    pub(crate) fn settle_turn(
+        &mut self,
+        id: ResourceId,
+        seq: LeaseSeq,
+        (before, after): (&ReportedUsage, &ReportedUsage),
+        is_final: bool,
+    ) -> Option<()> {
+        self.records.resources.get(id)?.fairness()?;
+        let mut lane = self.edit_lane(id, seq)?;
+        let (lease, resource) = (lane.lease, lane.resource);
+        let price = |usage: &ReportedUsage, or_load: bool| {
+            resource.price(|cost| {
+                usage.of(cost).unwrap_or(if or_load { lease.load.cost(cost) } else { 0 })
+            })
+        };
+        let estimated = resource.price_of(&lease.load);
+        let ratio = lease.share.as_ref().and_then(|share| share.paid).unwrap_or(UsageRatio::FULL);
+        let known = before.total.map_or(0, |_| price(before, false));
+        let (paid, used) = (ratio.of(estimated).max(known), price(after, is_final));
+        lane.settle(paid, if is_final { used } else { used.max(paid) }, estimated);
+        if is_final {
+            UsageRatio::learn(&mut lane.record.standing.as_mut()?.ratio, used, estimated);
+            let fairness = self.records.edit_resource(id).ok()?.fairness_mut()?;
+            UsageRatio::learn(&mut fairness.ratio, used, estimated);
+            let load = self.records.leases.get(seq)?.load.clone();
+            self.edit_binding(id, |binding, resource| {
+                binding.note_report(&load, |cost| after.of(cost), resource.limits());
+            });
+        }
+        Some(())
+    }
+
+    /// Settles the turn of a held lease that ends without a final report. It has used its load, or
+    /// more if it has said so.
+    pub(crate) fn settle_unreported(&mut self, id: ResourceId, seq: LeaseSeq) -> Option<()> {
+        self.records.resources.get(id)?.fairness()?;
+        let lease = self.records.leases.get(seq).filter(|lease| lease.is_held())?;
+        let before = lease.progress.as_ref().map(|it| it.usage.clone()).unwrap_or_default();
+        let mut after = before.clone();
+        after.total = after.total.map(|total| total.max(lease.load.total()));
+        for (name, units) in lease.load.dimensions() {
+            after.dimensions.entry(name.clone()).and_modify(|used| *used = units.max(*used));
+        }
+        self.settle_turn(id, seq, (&before, &after), true)
+    }
+}
+
+impl ReportedUsage {
+    /// The reported units of a cost, if any.
+    fn of(&self, cost: &Cost) -> Option<u64> {
+        match cost {
+            Cost::One => None,
+            Cost::Load => self.total,
+            Cost::Dimension(name) => self.dimensions.get(name).copied(),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The price of a request: the virtual time that it takes at weight 1.
+//!
+//! Lanes share the limit that binds, so the price is the time that this limit needs for the request.
+//! With 500 requests and 90,000 tokens a minute, a load of 3,000 costs 0.12 s while `rpm` binds, and
+//! 2 s while `tpm` does. Until a limit has held a waiter back, the highest of these prices applies, as
+//! in dominant resource fairness (A. Ghodsi et al., 2011).
+
+use crate::caps;
+use crate::limit::Limit;
+use crate::model::load::Load;
+use crate::model::name::LaneName;
+use crate::model::spec::Cost;
+use crate::state::lanes::binding::horizon_ms;
+use crate::state::resource::Resource;
+
+/// Virtual time per unit of load at weight 1. The usual weights divide it, so their ties are exact.
+const TIME_PER_UNIT: u128 = 18_018_000;
+/// Units per millisecond of a limit's time.
+const UNITS_PER_MS: u64 = 1 << 20;
+
+/// The virtual time that some units take. 0 counts as 1.
+pub(crate) fn virtual_cost(units: u64, weight: u64) -> u128 {
+    u128::from(units.max(1)) * TIME_PER_UNIT / u128::from(weight.max(1))
+}
+
+impl Resource {
+    /// Returns true if the limits count nothing but leases held. Lanes then share the load, which is
+    /// the only estimate of the time for which a lease holds its slot.
+    fn shares_load(&self) -> bool {
+        self.spec.limits.values().all(|limit| !limit.rule.is_rate() && limit.cost == Cost::One)
+    }
+
+    pub(crate) fn price_of(&self, load: &Load) -> u128 {
+        self.price(|cost| load.cost(cost))
+    }
+
+    /// The price of a usage, given its units under each cost. At most that of a whole quota.
+    pub(crate) fn price(&self, units: impl Fn(&Cost) -> u64) -> u128 {
+        if self.shares_load() {
+            return virtual_cost(units(&Cost::Load), 1);
+        }
+        let price = |limit: Limit<'_>| {
+            let pace = limit.pace();
+            let per_unit = (horizon_ms(&limit) * UNITS_PER_MS / pace).max(1);
+            virtual_cost(units(&limit.spec.cost).min(pace), 1) * u128::from(per_unit)
+        };
+        let binding = self.fairness().and_then(|fairness| fairness.binding.limit);
+        match self.limits().find(|limit| Some(limit.counter.id) == binding) {
+            Some(limit) => price(limit),
+            None => self.limits().map(price).max().unwrap_or(0),
+        }
+    }
+
+    /// The most that a lane may stay behind the clock while a ceiling blocks it: a part of its smallest
+    /// ceiling, and the last turn, by which a lane with a lower weight may have moved the clock.
+    pub(crate) fn lag_max(&self, lane: &LaneName, request: u128) -> u128 {
+        let (settings, whole) = (self.spec.lane(lane), self.price(|_| u64::MAX));
+        let ceilings = self.limits().filter_map(|limit| {
+            let ceiling = limit.pace().min(*settings.max.get(limit.name)?);
+            Some(whole / u128::from(limit.pace()) * u128::from(ceiling))
+        });
+        let slack = ceilings.min().unwrap_or(0) / u128::from(caps::LANE_SLACK_DIVISOR);
+        let slack = if self.shares_load() { request } else { slack };
+        let last_turn = self.fairness().map_or(0, |fairness| fairness.last_turn);
+        (slack / u128::from(settings.weight.max(1))).saturating_add(last_turn)
+    }
+
+    /// The most that a lane can owe: the price of a whole quota. Without one, it is a multiple of the
+    /// price of a request.
+    pub(crate) fn debt_max(&self, request: u128) -> u128 {
+        match self.shares_load() {
+            true => request.saturating_mul(caps::LANE_DEBT_REQUESTS.into()),
+            false => self.price(|_| u64::MAX),
+        }
+    }
+}

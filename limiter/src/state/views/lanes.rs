@@ -1,0 +1,78 @@
+//! Reads of lanes. None of them visits all lanes of a resource.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use crate::limit::part::PartKind;
+use crate::limit::{Limit, part};
+use crate::model::lane::LaneUsage;
+use crate::model::name::{LaneName, ResourceName};
+use crate::model::outcome::{LaneLimits, LimitUsage};
+use crate::model::time::LogTime;
+use crate::state::State;
+use crate::state::lanes::{Lane, parts};
+
+impl State {
+    /// The configured lanes of a resource, then up to `busiest` others by their number of leases.
+    /// Empty while it has no lanes. O(configured lanes + `busiest`).
+    #[must_use]
+    pub fn lane_usage(&self, name: &ResourceName, busiest: usize) -> Vec<LaneUsage> {
+        let Some((id, record)) = self.find_current(name) else { return Vec::new() };
+        let usage = |name: LaneName, lane: Option<&Lane>| LaneUsage {
+            weight: record.spec.lane(&name).weight,
+            queue_depth: lane.map_or(0, |lane| lane.queue.waiting()),
+            held: lane.map_or(0, |lane| lane.held),
+            name,
+        };
+        let configured = record.spec.lanes.keys().filter_map(|key| key.lane());
+        let configured = configured.map(|name| usage(name.clone(), self.lane(id, &name)));
+
+        let order = self.live(id).lanes.as_deref().into_iter();
+        let busy = order.clone().flat_map(|order| &order.busiest).map(|(_, id)| id);
+        let idle = order.flat_map(|order| &order.all).filter_map(|id| self.records.lanes.get(*id));
+        let others = busy.filter_map(|id| self.records.lanes.get(*id));
+        let others = others.chain(idle.filter(|lane| lane.ranked == 0));
+        let others = others.filter(|lane| !record.spec.lanes.contains_key(lane.name.as_str()));
+        let mut others: Vec<_> = others.take(busiest).collect();
+        others.sort_unstable_by_key(|lane| (Reverse(lane.ranked), &lane.name));
+        configured
+            .chain(others.into_iter().map(|lane| usage(lane.name.clone(), Some(lane))))
+            .collect()
+    }
+
+    /// The usage of a lane's ceilings and reserves at log time `at`, also if the lane or the instance
+    /// is not in use. `None` if the name is no resource and matches no template. O(limits).
+    #[must_use]
+    pub fn lane_limits(
+        &self,
+        name: &ResourceName,
+        lane: &LaneName,
+        at: LogTime,
+    ) -> Option<LaneLimits> {
+        let (in_use, record) = match self.find_current(name) {
+            Some((id, record)) => (self.lane(id, lane), record),
+            None => (None, self.template_for(name.as_str()).map(|it| Cow::Borrowed(&*it.record))?),
+        };
+        let mut record = record.into_owned();
+        record.enter_periods(&record.missed_periods(self.periods()));
+        let at = at.max(self.now());
+        let unused = || parts::convert(&[], &record, record.spec.lane(lane), |_| None, at);
+        let parts = in_use.map_or_else(unused, |lane| lane.parts_under(&record, None, at));
+
+        let of_kind = |kind| -> Vec<LimitUsage> {
+            let views = parts.iter().filter(|part| part.kind == kind).filter_map(|part| {
+                let whole = record.limits().find(|whole| whole.counter.id == part.counter.id)?;
+                let spec = part::spec_of(whole.spec, part.rule.quota(), record.spec.feedback);
+                Some(
+                    Limit { name: whole.name, spec: &spec, counter: &part.counter, reserved: 0 }
+                        .view(at),
+                )
+            });
+            views.collect()
+        };
+        Some(LaneLimits {
+            ceilings: of_kind(PartKind::Ceiling),
+            reserves: of_kind(PartKind::Reserve),
+        })
+    }
+}

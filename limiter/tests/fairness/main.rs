@@ -1,0 +1,149 @@
+//! A lane that always has waiters gets its weighted max-min share of the limit that binds, between
+//! its reserve and its ceiling, in reported usage.
+//!
+//! The expected shares come from water-filling, which knows nothing of the scheduler.
+//! `RATEQUEUE_FAIRNESS_SEEDS` (60) changes the number of random scenarios.
+
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, missing_docs)]
+#![allow(clippy::wildcard_enum_match_arm, clippy::float_arithmetic)]
+#![allow(clippy::cast_possible_truncation, clippy::cast_precision_loss, clippy::cast_sign_loss)]
+#![allow(clippy::disallowed_methods, reason = "a test may read its own settings")]
+
+mod run;
+mod scenario;
+
+use ratequeue_limiter::{LEVEL_MAX, LEVEL_SHARING};
+use scenario::{Scenario, Shape};
+
+const TOLERANCE: f64 = 0.1;
+const SHAPES: [Shape; 6] = [
+    Shape::Preset,
+    Shape::Preset,
+    Shape::OpenPreset,
+    Shape::PacedPreset,
+    Shape::Buckets,
+    Shape::Windows,
+];
+
+fn usage(scenario: &Scenario, level: u32) -> Vec<[f64; 3]> {
+    run::run(scenario, level, &mut |_, _, _, _| {})
+}
+
+/// The largest relative error of a share. The quota counts without the headroom of a preset.
+fn error(scenario: &Scenario, level: u32) -> (f64, String) {
+    let used: Vec<_> = usage(scenario, level).iter().map(|used| used[scenario.binding]).collect();
+    let quota = scenario.quotas[scenario.binding] as f64;
+    let quota = if scenario.is_adaptive() { 0.95 * quota } else { quota };
+    let bounds = [false, true].map(|is_generous| scenario.shares(quota, is_generous));
+    let errors = used.iter().enumerate().map(|(nth, used)| {
+        let (low, high) = (bounds[0][nth].min(bounds[1][nth]), bounds[0][nth].max(bounds[1][nth]));
+        // A lane behind a higher priority has no share to compare with.
+        (used - used.clamp(low, high)).abs() / if high > 0.0 { high } else { quota / 10.0 }
+    });
+    (errors.fold(0.0, f64::max), format!("used {used:.0?}, expected {bounds:.0?} in {scenario:?}"))
+}
+
+fn assert_fair(scenario: &Scenario) {
+    let (error, details) = error(scenario, LEVEL_MAX);
+    assert!(error <= TOLERANCE, "off by {error:.2}: {details}");
+}
+
+fn assert_fixed(scenario: &Scenario) {
+    assert!(error(scenario, LEVEL_SHARING).0 > TOLERANCE, "level 4 is fair too");
+    assert_fair(scenario);
+}
+
+/// Every second seed, so that two tests share the work.
+fn random_scenarios(first: u64) {
+    let seeds = std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(60, |text| text.parse().unwrap());
+    let seeds = (first..=seeds).step_by(2);
+    let errors: Vec<_> =
+        seeds.map(|seed| error(&Scenario::random(seed, &SHAPES), LEVEL_MAX)).collect();
+    println!(
+        "the largest error is {:.3}",
+        errors.iter().map(|(error, _)| *error).fold(0.0, f64::max)
+    );
+    let unfair = errors.iter().filter(|(error, _)| *error > TOLERANCE);
+    let unfair: Vec<_> =
+        unfair.map(|(error, details)| format!("off by {error:.2}: {details}")).collect();
+    assert!(unfair.is_empty(), "{} are unfair:\n{}", unfair.len(), unfair.join("\n"));
+}
+
+#[test]
+fn lanes_get_their_shares_on_odd_seeds() {
+    random_scenarios(1);
+}
+
+#[test]
+fn lanes_get_their_shares_on_even_seeds() {
+    random_scenarios(2);
+}
+
+/// Level 4 has the rules of release 0.2.0.
+#[test]
+fn the_random_scenarios_find_the_faults_of_level_4() {
+    let shapes = [Shape::PacedPreset, Shape::Buckets, Shape::Windows];
+    let errors = (1..=12).map(|seed| error(&Scenario::random(seed, &shapes), LEVEL_SHARING).0);
+    assert!(errors.filter(|error| *error > TOLERANCE).count() >= 3);
+}
+
+#[test]
+fn lanes_share_requests_when_those_bind() {
+    let tenants = [(1, 20.0), (1, 4_000.0)];
+    assert_fixed(&Scenario::plain(Shape::PacedPreset, [500, 2_000_000], 0, &tenants));
+    assert_fair(&Scenario::plain(Shape::Preset, [500, 1_200_000], 0, &tenants));
+}
+
+/// Equal requests would exhaust the tokens, and equal tokens the requests.
+#[test]
+fn two_limits_that_bind_are_both_used() {
+    for shape in [Shape::Preset, Shape::PacedPreset, Shape::Buckets, Shape::Windows] {
+        let scenario = Scenario::plain(shape, [500, 100_000], 0, &[(1, 20.0), (1, 1_000.0)]);
+        let used = usage(&scenario, LEVEL_MAX);
+        let (requests, tokens) = (used[0][0] + used[1][0], used[0][1] + used[1][1]);
+        assert!(requests > 0.8 * 500.0 && tokens > 0.8 * 100_000.0, "{shape:?}: {used:?}");
+        assert!(used[0][0] > 250.0 && used[1][1] > 50_000.0, "{shape:?}: {used:?}");
+    }
+}
+
+#[test]
+fn a_ceiling_above_the_share_keeps_the_weight() {
+    let tenants = [(9, 3_600.0), (1, 3_600.0)];
+    let mut scenario = Scenario::plain(Shape::PacedPreset, [500, 90_000], 1, &tenants);
+    scenario.tenants[0].ceiling = Some((1, 80_000));
+    assert_fixed(&scenario);
+}
+
+#[test]
+fn a_lane_gets_its_whole_ceiling_despite_refunds_and_rivals() {
+    for (used, estimate, latency_s, ceiling) in
+        [(500.0, 5.0, 4.0, 30_000), (1_000.0, 2.6, 1.0, 10_000)]
+    {
+        let mut scenario =
+            Scenario::plain(Shape::PacedPreset, [5_000, 200_000], 1, &[(1, used); 5]);
+        scenario
+            .tenants
+            .iter_mut()
+            .for_each(|it| (it.estimate, it.latency_s) = (estimate, latency_s));
+        scenario.tenants[0].ceiling = Some((1, ceiling));
+        assert_fixed(&scenario);
+    }
+}
+
+#[test]
+fn a_reserve_is_delivered_despite_refunds_and_a_higher_priority() {
+    let mut scenario = Scenario::plain(Shape::PacedPreset, [5_000, 200_000], 1, &[(1, 500.0); 2]);
+    scenario.tenants.iter_mut().for_each(|it| (it.estimate, it.latency_s) = (5.0, 4.0));
+    (scenario.tenants[0].priority, scenario.tenants[1].reserve) = (0, Some((1, 30_000)));
+    assert_fixed(&scenario);
+}
+
+#[test]
+fn a_reserve_in_one_limit_takes_only_its_proportion_of_another() {
+    for shape in [Shape::Preset, Shape::PacedPreset] {
+        let mut scenario = Scenario::plain(shape, [500, 90_000], 1, &[(1, 1_000.0); 2]);
+        (scenario.tenants[0].priority, scenario.tenants[1].reserve) = (0, Some((0, 100)));
+        let tokens = usage(&scenario, LEVEL_MAX)[1][1];
+        assert!((16_000.0..19_000.0).contains(&tokens), "{shape:?}: {tokens} of 18,000");
+    }
+}

@@ -1,0 +1,231 @@
+//! Runs a scenario through the state machine in simulated time. Every tenant always has waiters.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use ratequeue_limiter::{
+    Acquire, Applied, Command, Condition, EventKind, Feedback, Keepalive, LaneName, LeaseId, Load,
+    LogTime, Metadata, NamePattern, Priority, ProviderQuota, PutResource, Recharge, Release,
+    RequestId, ResourceName, State, WaitMs, WorkOutcome, caps,
+};
+
+use super::scenario::{LIMITS, Scenario, Shape, Tenant, WINDOW_S, name};
+
+/// The windows before the measurement, which hold the first burst and the first headers.
+pub const WARM_UP: f64 = 2.0;
+pub const WINDOWS: f64 = 10.0;
+const NAMES: [&str; 2] = ["api:a", "api:b"];
+
+/// Sees every entry: its index, its commands, its result and the state after it.
+pub type Observer<'a> = &'a mut dyn FnMut(u64, &[Command], &Applied, &State);
+
+enum Step {
+    Release(LeaseId),
+    /// A retry, long after the grant.
+    Recharge(LeaseId),
+    Keepalive,
+}
+
+struct Run<'a> {
+    scenario: &'a Scenario,
+    observer: Observer<'a>,
+    state: State,
+    now: LogTime,
+    index: u64,
+    requests: u64,
+    dice: SmallRng,
+    /// By time in microseconds, and order of scheduling.
+    steps: BTreeMap<(u64, u64), Step>,
+    scheduled: u64,
+    /// The tenants of the leases.
+    waiting: BTreeMap<LeaseId, usize>,
+    held: BTreeMap<LeaseId, usize>,
+    /// By tenant: the waiters that it has yet to add.
+    missing: Vec<usize>,
+    used: Vec<[f64; 3]>,
+}
+
+/// Returns the usage that each tenant reports in a window, by limit and for each resource.
+pub fn run(scenario: &Scenario, level: u32, observer: Observer<'_>) -> Vec<[f64; 3]> {
+    let shares = scenario.shares(scenario.quotas[scenario.binding] as f64, true);
+    // More than a window's grants, which a bucket or a window may admit at once.
+    let backlog = |(share, tenant): (&f64, &Tenant)| {
+        (1.5 * share / tenant.usage[scenario.binding]) as usize * scenario.resources + 10
+    };
+    let mut run = Run {
+        scenario,
+        observer,
+        state: State::at_level(level),
+        now: LogTime(0),
+        index: 0,
+        requests: 0,
+        dice: SmallRng::seed_from_u64(scenario.seed),
+        steps: BTreeMap::new(),
+        scheduled: 0,
+        waiting: BTreeMap::new(),
+        held: BTreeMap::new(),
+        missing: vec![0; shares.len()],
+        used: vec![[0.0; 3]; shares.len()],
+    };
+    run.create();
+    run.missing = shares.iter().zip(&scenario.tenants).map(backlog).collect();
+    run.schedule(0.0, Step::Keepalive);
+    while run.seconds() < (WARM_UP + WINDOWS) * WINDOW_S {
+        run.step();
+    }
+    run.state.check().unwrap();
+    run.used
+        .iter()
+        .map(|used| used.map(|units| units / WINDOWS / scenario.resources as f64))
+        .collect()
+}
+
+fn resource(name: &str) -> ResourceName {
+    ResourceName::new(name).unwrap()
+}
+
+impl Run<'_> {
+    fn seconds(&self) -> f64 {
+        self.now.0 as f64 / 1e6
+    }
+
+    fn request(&mut self) -> RequestId {
+        self.requests += 1;
+        RequestId::new(&format!("r{}", self.requests)).unwrap()
+    }
+
+    fn create(&mut self) {
+        let names = NAMES[..self.scenario.resources].iter().map(|name| (resource(name), None));
+        let template = (resource("api").of_template(), NamePattern::new("api:*").ok());
+        let puts: Vec<_> = if self.scenario.is_template { vec![template] } else { names.collect() };
+        for (resource, pattern) in puts {
+            let (request, spec, condition) = (self.request(), self.scenario.spec(), Condition::Any);
+            let put = PutResource { request, resource, spec, condition, pattern };
+            self.apply(vec![Command::PutResource(put)]);
+        }
+    }
+
+    fn schedule(&mut self, in_s: f64, step: Step) {
+        self.scheduled += 1;
+        self.steps.insert((self.now.0 + (in_s * 1e6) as u64, self.scheduled), step);
+    }
+
+    fn step(&mut self) {
+        let next = LogTime(self.steps.first_key_value().unwrap().0.0);
+        let tick = self.state.next_tick().filter(|tick| *tick < next);
+        self.now = self.now.max(tick.unwrap_or(next));
+        let step = if tick.is_some() { None } else { self.steps.pop_first().map(|(_, step)| step) };
+        let mut commands = match step {
+            None => vec![Command::Tick],
+            Some(Step::Release(lease)) => vec![self.release(lease)],
+            Some(Step::Recharge(lease)) => vec![Command::Recharge(Recharge { lease })],
+            Some(Step::Keepalive) => {
+                self.schedule(14.0, Step::Keepalive);
+                let leases: Vec<_> = self.waiting.keys().copied().collect();
+                let chunks = leases.chunks(caps::KEEPALIVE_LEASES_MAX);
+                chunks
+                    .map(|leases| Command::Keepalive(Keepalive { leases: leases.into() }))
+                    .collect()
+            }
+        };
+        // The tenants take turns, so that none is alone for long.
+        while self.missing.iter().any(|missing| *missing > 0) {
+            for tenant in 0..self.missing.len() {
+                if self.missing[tenant] > 0 {
+                    self.missing[tenant] -= 1;
+                    commands.push(self.acquire(tenant));
+                }
+            }
+        }
+        self.apply(commands);
+    }
+
+    fn apply(&mut self, commands: Vec<Command>) {
+        self.index += 1;
+        let applied = self.state.apply(self.index, self.now, commands.clone());
+        let refusal = applied.outcomes.iter().find_map(|outcome| outcome.as_ref().err());
+        assert!(
+            refusal.is_none() && applied.violations.is_empty(),
+            "{refusal:?} in {:?}",
+            self.scenario
+        );
+        (self.observer)(self.index, &commands, &applied, &self.state);
+
+        for event in &applied.events {
+            let tenant = || event.lane.as_ref().unwrap().as_str()[1..].parse::<usize>().unwrap();
+            match event.kind {
+                EventKind::Queued { lease, .. } => _ = self.waiting.insert(lease, tenant()),
+                EventKind::Granted { lease, .. } => {
+                    self.waiting.remove(&lease);
+                    self.held.insert(lease, tenant());
+                    self.missing[tenant()] += 1;
+                    match self.scenario.has_late_grants && self.dice.random_bool(0.02) {
+                        true => self.schedule(4.0, Step::Recharge(lease)),
+                        false => self.send(lease),
+                    }
+                }
+                EventKind::Recharged { lease } => self.send(lease),
+                _ => {}
+            }
+        }
+    }
+
+    fn send(&mut self, lease: LeaseId) {
+        let latency_s = self.scenario.tenants[self.held[&lease]].latency_s;
+        let latency_s = latency_s * self.dice.random_range(0.5..1.5);
+        self.schedule(latency_s, Step::Release(lease));
+    }
+
+    fn load(&self, [_, input, output]: [f64; 3]) -> Load {
+        match self.scenario.has_dimensions {
+            true => Load::Map(
+                BTreeMap::from([(name("input"), input as u64), (name("output"), output as u64)])
+                    .into(),
+            ),
+            false => Load::Scalar(input as u64),
+        }
+    }
+
+    fn acquire(&mut self, tenant: usize) -> Command {
+        let tenant = &self.scenario.tenants[tenant];
+        let mut names = NAMES[..self.scenario.resources].iter().map(|name| resource(name));
+        Command::Acquire(Acquire {
+            request: self.request(),
+            resource: names.next().unwrap(),
+            load: self.load(tenant.usage.map(|units| units * tenant.estimate)),
+            priority: Priority::new(tenant.priority.into()).unwrap(),
+            wait_ms: WaitMs::new(caps::DURATION_MS_MAX).unwrap(),
+            ttl_ms: None,
+            metadata: Metadata::default(),
+            lane: LaneName::new(&tenant.name).ok(),
+            alternatives: names.collect(),
+        })
+    }
+
+    fn release(&mut self, lease: LeaseId) -> Command {
+        let (scenario, tenant) = (self.scenario, self.held.remove(&lease).unwrap());
+        let mut usage = scenario.tenants[tenant].usage;
+        // The scenarios without a seed reproduce exact numbers.
+        for units in usage.iter_mut().skip(1).filter(|_| scenario.seed > 0) {
+            *units = (*units * self.dice.random_range(0.5..1.5)).round();
+        }
+        if self.seconds() >= WARM_UP * WINDOW_S {
+            self.used[tenant].iter_mut().zip(usage).for_each(|(sum, units)| *sum += units);
+        }
+
+        let mut feedback = Feedback::default();
+        if scenario.shape == Shape::OpenPreset || scenario.overstated > 1 {
+            for (limit, quota) in LIMITS.iter().zip(scenario.quotas).take(scenario.limits()) {
+                feedback.observed.insert(name(limit), quota);
+                feedback
+                    .quotas
+                    .insert(name(limit), ProviderQuota { limit: Some(quota), reset_ms: None });
+            }
+        }
+        if scenario.has_pauses && self.dice.random_bool(0.001) {
+            (feedback.outcome, feedback.retry_after_ms) = (Some(WorkOutcome::Throttled), Some(500));
+        }
+        Command::Release(Release { lease, used: Some(self.load(usage)), feedback })
+    }
+}

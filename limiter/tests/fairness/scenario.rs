@@ -1,0 +1,274 @@
+//! Random resources with saturated lanes, in which one limit binds.
+
+use std::collections::BTreeMap;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use ratequeue_limiter::{
+    Algorithm, Cost, FeedbackSpec, Kind, LaneKey, LaneSpec, LeaseSpec, LimitDraft, LimitName,
+    QueueSpec, ResourceSpec, caps,
+};
+
+/// The limits, in the order of every array here.
+pub const LIMITS: [&str; 3] = ["rpm", "itpm", "otpm"];
+pub const WINDOW_S: f64 = 60.0;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shape {
+    /// Today's preset: adaptive buckets that hold a whole quota.
+    Preset,
+    /// The same without numbers, so that only the provider's headers limit it.
+    OpenPreset,
+    /// The preset of 0.2.0: buckets with small bursts.
+    PacedPreset,
+    Buckets,
+    Windows,
+}
+
+#[derive(Debug, Clone)]
+pub struct Tenant {
+    pub name: String,
+    pub weight: u64,
+    pub priority: u8,
+    /// The mean usage of a request, by limit.
+    pub usage: [f64; 3],
+    /// The tokens that it asks for, as a multiple of the mean.
+    pub estimate: f64,
+    pub latency_s: f64,
+    /// A limit and an amount.
+    pub ceiling: Option<(usize, u64)>,
+    pub reserve: Option<(usize, u64)>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    pub seed: u64,
+    pub shape: Shape,
+    /// If false, one limit `itpm` counts all tokens, and there is no `otpm`.
+    pub has_dimensions: bool,
+    pub binding: usize,
+    /// What the provider allows, by limit.
+    pub quotas: [u64; 3],
+    /// The configured quotas are this many times higher, and headers correct them.
+    pub overstated: u64,
+    pub tenants: Vec<Tenant>,
+    pub is_template: bool,
+    /// The resources, which every request names as a pool if there are two.
+    pub resources: usize,
+    pub has_late_grants: bool,
+    pub has_pauses: bool,
+}
+
+fn pick<T: Copy>(dice: &mut SmallRng, options: &[T]) -> T {
+    options[dice.random_range(0..options.len())]
+}
+
+impl Scenario {
+    /// A scenario whose tenants have nothing but a weight and a usage.
+    pub fn plain(shape: Shape, quotas: [u64; 2], binding: usize, tenants: &[(u64, f64)]) -> Self {
+        let tenant = |(nth, (weight, tokens)): (usize, &(u64, f64))| Tenant {
+            name: format!("t{nth}"),
+            weight: *weight,
+            priority: 5,
+            usage: [1.0, *tokens, 0.0],
+            estimate: 1.0,
+            latency_s: 1.0,
+            ceiling: None,
+            reserve: None,
+        };
+        Self {
+            seed: 0,
+            shape,
+            has_dimensions: false,
+            binding,
+            quotas: [quotas[0], quotas[1], 0],
+            overstated: 1,
+            tenants: tenants.iter().enumerate().map(tenant).collect(),
+            is_template: false,
+            resources: 1,
+            has_late_grants: false,
+            has_pauses: false,
+        }
+    }
+
+    pub fn random(seed: u64, shapes: &[Shape]) -> Self {
+        let dice = &mut SmallRng::seed_from_u64(seed);
+        let (shape, has_dimensions) = (pick(dice, shapes), dice.random_bool(0.3));
+        let mut scenario = Self::plain(shape, [0; 2], 0, &vec![(1, 0.0); dice.random_range(2..6)]);
+        (scenario.seed, scenario.has_dimensions) = (seed, has_dimensions);
+        scenario.binding = dice.random_range(0..scenario.limits());
+        for tenant in &mut scenario.tenants {
+            tenant.weight = pick(dice, &[1, 1, 2, 3, 5]);
+            tenant.usage[1] = pick(dice, &[40.0, 150.0, 400.0, 800.0]);
+            tenant.usage[2] = if has_dimensions { pick(dice, &[30.0, 100.0, 400.0]) } else { 0.0 };
+            tenant.estimate = pick(dice, &[1.0, 1.0, 0.6, 2.0, 4.0]);
+            tenant.latency_s = pick(dice, &[0.2, 0.5, 1.0]);
+        }
+        scenario.size_quotas(dice);
+        scenario.add_parts(dice);
+        scenario.widen_others(dice);
+        // A plain window frees a whole burst at once, and so can a part. All of it is granted before
+        // the first report, so no scheduler could correct the estimates.
+        for tenant in &mut scenario.tenants {
+            let has_part = tenant.ceiling.or(tenant.reserve).is_some();
+            if shape == Shape::Windows && tenant.ceiling.is_some() {
+                tenant.estimate = 1.0;
+            } else if shape == Shape::Windows || has_part {
+                tenant.estimate = tenant.estimate.max(1.0);
+            }
+        }
+
+        scenario.overstated = if shape == Shape::Preset { pick(dice, &[1, 1, 2]) } else { 1 };
+        scenario.is_template = dice.random_bool(0.25);
+        scenario.resources = if dice.random_bool(0.2) { 2 } else { 1 };
+        scenario.has_late_grants = dice.random_bool(0.3);
+        scenario.has_pauses = !scenario.is_adaptive() && dice.random_bool(0.3);
+        scenario
+    }
+
+    pub fn limits(&self) -> usize {
+        if self.has_dimensions { 3 } else { 2 }
+    }
+
+    pub fn is_adaptive(&self) -> bool {
+        matches!(self.shape, Shape::Preset | Shape::OpenPreset)
+    }
+
+    /// Makes the binding quota large enough for 25 requests of every tenant in its share.
+    fn size_quotas(&mut self, dice: &mut SmallRng) {
+        let weights: u64 = self.tenants.iter().map(|tenant| tenant.weight).sum();
+        let needed = |tenant: &Tenant| tenant.usage[self.binding] / tenant.weight as f64;
+        let largest = self.tenants.iter().map(needed).fold(0.0, f64::max);
+        self.quotas[self.binding] =
+            (largest * weights as f64 * dice.random_range(25.0..35.0)) as u64;
+    }
+
+    /// Adds ceilings and reserves of at least 25 requests and 15 loads, and at times a higher priority.
+    fn add_parts(&mut self, dice: &mut SmallRng) {
+        let (binding, limits) = (self.binding, self.limits());
+        let (quota, mut reservable) = (self.quotas[binding] as f64, 0.45);
+        for tenant in self.tenants.iter_mut().skip(1) {
+            let least = (15.0 * tenant.estimate).max(25.0) * tenant.usage[binding] / quota;
+            let part = |dice: &mut SmallRng, fraction: f64| {
+                let limit =
+                    if dice.random_bool(0.7) { binding } else { dice.random_range(0..limits) };
+                (limit, (fraction * quota / tenant.usage[binding] * tenant.usage[limit]) as u64)
+            };
+            let fraction = dice.random_range(0.05..0.5_f64).max(least);
+            match dice.random_range(0..4) {
+                0 => tenant.ceiling = Some(part(dice, fraction)),
+                1 if fraction <= reservable => {
+                    reservable -= fraction;
+                    tenant.reserve = Some(part(dice, fraction));
+                }
+                _ => {}
+            }
+        }
+        if dice.random_bool(0.15) {
+            self.tenants[0].priority = 0;
+        }
+    }
+
+    /// Gives the other limits more than the shares need, also beside an unused reserve.
+    fn widen_others(&mut self, dice: &mut SmallRng) {
+        let total = self.quotas[self.binding] as f64;
+        let binding = self.binding;
+        for limit in (0..self.limits()).filter(|limit| *limit != binding) {
+            let needs = [false, true].map(|is_generous| {
+                let shares = self.shares(total, is_generous).into_iter().zip(&self.tenants);
+                let needs = shares.map(|(share, tenant)| {
+                    let reserve =
+                        tenant.reserve.filter(|(of, _)| *of == limit).map_or(0, |it| it.1);
+                    (share / tenant.usage[binding] * tenant.usage[limit]).max(2.0 * reserve as f64)
+                });
+                needs.sum::<f64>()
+            });
+            let largest = self.tenants.iter().map(|tenant| tenant.usage[limit]).fold(0.0, f64::max);
+            let needed = needs[0].max(needs[1]).max(50.0 * largest);
+            self.quotas[limit] = (needed * pick(dice, &[1.5, 2.0, 10.0])) as u64;
+        }
+    }
+
+    /// The weighted max-min shares of `total` units of the binding limit, by water-filling.
+    ///
+    /// A reserve in another limit entitles a lane to at most that fraction of the binding one. Those
+    /// count in full if `is_generous`, and otherwise not at all.
+    pub fn shares(&self, total: f64, is_generous: bool) -> Vec<f64> {
+        let (binding, first) = (self.binding, self.tenants.iter().map(|it| it.priority).min());
+        let share = |tenant: &Tenant, level: f64| {
+            let in_binding = |(limit, amount): (usize, u64)| {
+                amount as f64 / tenant.usage[limit] * tenant.usage[binding]
+            };
+            let counts = |(limit, _): &(usize, u64)| *limit == binding || is_generous;
+            let floor = tenant.reserve.filter(counts).map_or(0.0, in_binding);
+            let weight = if Some(tenant.priority) == first { tenant.weight } else { 0 };
+            (level * weight as f64).max(floor).min(tenant.ceiling.map_or(f64::MAX, in_binding))
+        };
+        let shares = |level| self.tenants.iter().map(move |tenant| share(tenant, level));
+        let (mut low, mut high) = (0.0, total);
+        for _ in 0..50 {
+            let level = f64::midpoint(low, high);
+            *(if shares(level).sum::<f64>() > total { &mut high } else { &mut low }) = level;
+        }
+        shares(low).collect()
+    }
+
+    pub fn spec(&self) -> ResourceSpec {
+        let limits = (0..self.limits()).map(|limit| (name(LIMITS[limit]), self.limit(limit)));
+        let queue = QueueSpec {
+            max_wait_ms: caps::DURATION_MS_MAX,
+            max_waiting: 100_000,
+            ..QueueSpec::default()
+        };
+        let adaptive = self.is_adaptive();
+        let feedback = FeedbackSpec { max_pause_ms: 60_000, headroom_percent: 5, adaptive };
+        let lane = |tenant: &Tenant| {
+            let amounts = |part: Option<(usize, u64)>, times: u64| {
+                part.map(|(limit, amount)| (name(LIMITS[limit]), amount * times))
+                    .into_iter()
+                    .collect()
+            };
+            // A reserve is scaled to the pace, and a ceiling is not.
+            let (max, reserve) =
+                (amounts(tenant.ceiling, 1), amounts(tenant.reserve, self.overstated));
+            let lane = LaneSpec { weight: tenant.weight, max, reserve, max_waiting: None };
+            (LaneKey::new(&tenant.name).unwrap(), lane)
+        };
+        let lanes: BTreeMap<_, _> = self.tenants.iter().map(lane).collect();
+        let spec = ResourceSpec::new(limits.collect(), queue, LeaseSpec::default()).unwrap();
+        spec.with_feedback(feedback).unwrap().with_lanes(lanes).unwrap()
+    }
+
+    fn limit(&self, limit: usize) -> LimitDraft {
+        let quota = match self.shape {
+            Shape::OpenPreset => caps::OPEN_QUOTA,
+            _ => self.quotas[limit] * self.overstated,
+        };
+        let cost = match (limit, self.has_dimensions) {
+            (0, _) => Cost::One,
+            (_, false) => Cost::Load,
+            (_, true) => Cost::Dimension(name(["", "input", "output"][limit])),
+        };
+        let is_window = self.shape == Shape::Windows;
+        let is_preset = !is_window && self.shape != Shape::Buckets;
+        let burst = (quota / if limit == 0 { 60 } else { 25 }).max(1);
+        LimitDraft {
+            kind: Some(Kind::Rate),
+            algorithm: Some(if is_window {
+                Algorithm::SlidingWindow
+            } else {
+                Algorithm::TokenBucket
+            }),
+            quota: Some(quota),
+            window_ms: Some(60_000),
+            burst: (self.shape == Shape::PacedPreset).then_some(burst),
+            overdraft: (is_preset && limit > 0).then_some(true),
+            cost: Some(cost),
+            ..LimitDraft::default()
+        }
+    }
+}
+
+pub fn name(limit: &str) -> LimitName {
+    LimitName::new(limit).unwrap()
+}

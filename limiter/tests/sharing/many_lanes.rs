@@ -1,0 +1,157 @@
+//! Changes, resets and the upgrade to level 5 reach many lanes in bounded steps, and bind at once.
+
+use std::collections::BTreeMap;
+
+use ratequeue_limiter::{
+    Acquire, Algorithm, BeginPeriod, Command, EventKind, Extent, LEVEL_MAX, LEVEL_SHARING,
+    LaneName, LaneSpec, RecordKey, Refusal, Release, Reply, ResourceSpec, State, WaitMs, caps,
+};
+
+use super::{Group, rate, resource, spec, units};
+
+const LANES: u64 = 4_500;
+
+fn capped(max: u64) -> ResourceSpec {
+    let lane = LaneSpec { max: [(units(), max)].into(), ..LaneSpec::default() };
+    spec(rate(Algorithm::FixedWindow, 1 << 40, 0), &[("*", lane)])
+}
+
+impl Group {
+    fn begin_period(&self, number: i64) -> Command {
+        let calendar = self.state.periods().keys().next().unwrap().clone();
+        Command::BeginPeriod(BeginPeriod { calendar, number, remaining_ms: 60_000 })
+    }
+
+    /// Lanes with a ceiling of 10, each of which has used 6 and waits for 6 more.
+    fn crowded(level: u32) -> Self {
+        let mut group = Self::at_level(level, &capped(10));
+        group.apply(vec![group.begin_period(1)]);
+        let lanes =
+            (0..2 * LANES).map(|nth| Command::Acquire(group.wait(&format!("l{}", nth / 2), 6)));
+        let lanes = lanes.collect();
+        group.apply(lanes);
+        group
+    }
+
+    /// Applies an entry here and on a reloaded copy, which must agree. Returns the lanes that it
+    /// granted to, and the number of those that it changed.
+    fn step(&mut self, commands: Vec<Command>) -> (Vec<LaneName>, usize) {
+        let mut copy = State::from_records(self.state.to_records()).unwrap();
+        let generation = self.state.freeze(Extent::Full).unwrap().generation;
+        self.state.abandon();
+        let applied = self.apply(commands.clone());
+        assert_eq!(copy.apply(self.index, self.now, commands), applied);
+        assert_eq!(copy.digest(), self.state.digest());
+        self.state.check().unwrap();
+
+        let mut changed = Vec::new();
+        self.state.freeze(Extent::Since(generation)).unwrap();
+        while self.state.drain(512, &mut changed) {}
+        let grants = applied
+            .events
+            .into_iter()
+            .filter(|event| matches!(event.kind, EventKind::Granted { .. }));
+        let changed = changed.iter().filter(|(key, _)| matches!(key, RecordKey::Lane(_)));
+        (grants.filter_map(|event| event.lane).collect(), changed.count())
+    }
+
+    /// Applies commands and then ticks until no work is left over. Returns the grants by lane.
+    fn settle(&mut self, mut commands: Vec<Command>) -> BTreeMap<LaneName, u64> {
+        let mut granted = BTreeMap::new();
+        loop {
+            let (lanes, changed) = self.step(std::mem::take(&mut commands));
+            assert!(changed <= caps::WORK_PER_ENTRY_MAX, "an entry changes {changed} lanes");
+            lanes.into_iter().for_each(|lane| *granted.entry(lane).or_default() += 1);
+            if self.state.next_due().is_none_or(|due| due > self.now) {
+                return granted;
+            }
+        }
+    }
+
+    fn attempt_last(&mut self, load: u64) -> Command {
+        let last = self.wait(&format!("l{}", LANES - 1), load);
+        Command::Acquire(Acquire {
+            wait_ms: WaitMs::NONE,
+            priority: ratequeue_limiter::Priority::new(0).unwrap(),
+            ..last
+        })
+    }
+
+    fn used_of_last(&self) -> (u64, u64) {
+        let lane = LaneName::new(&format!("l{}", LANES - 1)).unwrap();
+        let ceiling =
+            &self.state.lane_limits(&resource("api"), &lane, self.now).unwrap().ceilings[0];
+        (ceiling.used, ceiling.remaining)
+    }
+}
+
+fn assert_one_each(granted: &BTreeMap<LaneName, u64>) {
+    assert_eq!((granted.len() as u64, granted.values().sum()), (LANES, LANES));
+}
+
+#[test]
+fn a_change_binds_a_lane_before_the_sweep_reaches_it() {
+    let mut group = Group::crowded(LEVEL_MAX);
+    let put = group.put("api", &capped(7));
+    group.step(vec![put]);
+    assert_eq!(group.used_of_last(), (6, 1));
+    let attempt = group.attempt_last(2);
+    assert!(matches!(group.decide(attempt), Err(Refusal::LimitExceeded(_))));
+
+    let put = group.put("api", &capped(12));
+    assert_one_each(&group.settle(vec![put]));
+    assert_eq!(group.used_of_last(), (12, 0));
+}
+
+#[test]
+fn a_lower_ceiling_stops_the_waiters_that_a_higher_one_had_admitted() {
+    let mut group = Group::crowded(LEVEL_MAX);
+    let pause = ratequeue_limiter::Pause {
+        request: group.request(),
+        resource: resource("api"),
+        for_ms: None,
+        reason: None,
+    };
+    let put = group.put("api", &capped(12));
+    assert!(group.settle(vec![Command::Pause(pause), put]).is_empty());
+    let resume = ratequeue_limiter::Resume { request: group.request(), resource: resource("api") };
+    let put = group.put("api", &capped(11));
+    assert!(group.settle(vec![put, Command::Resume(resume)]).is_empty());
+}
+
+#[test]
+fn a_reset_reaches_every_lane() {
+    let mut group = Group::crowded(LEVEL_MAX);
+    assert_one_each(&group.settle(vec![group.begin_period(2)]));
+    assert_eq!(group.used_of_last(), (6, 4));
+}
+
+#[test]
+fn lanes_keep_their_usage_through_the_upgrade() {
+    let mut group = Group::crowded(LEVEL_SHARING);
+    assert!(group.settle(vec![Command::RaiseLevel(LEVEL_MAX)]).is_empty());
+    assert_eq!(group.used_of_last(), (6, 4));
+
+    // A change during the upgrade visits every lane once.
+    let mut group = Group::crowded(LEVEL_SHARING);
+    let put = group.put("api", &capped(11));
+    assert!(group.step(vec![Command::RaiseLevel(LEVEL_MAX), put]).0.is_empty());
+    assert_eq!(group.used_of_last(), (6, 5));
+    assert_one_each(&group.settle(vec![group.begin_period(2)]));
+}
+
+#[test]
+fn a_lane_too_many_is_told_to_retry_at_the_reset() {
+    let mut group = Group::with(&capped(10));
+    group.apply(vec![group.begin_period(1)]);
+    for nth in 0..caps::LANES_PER_RESOURCE_MAX {
+        let acquire = Command::Acquire(group.wait(&format!("l{nth}"), 1));
+        let Ok(Reply::Acquired(view)) = group.decide(acquire) else { panic!("refused") };
+        group.decide(Command::Release(Release::new(view.id, None))).unwrap();
+    }
+    group.now = group.now.after_ms(15_000);
+    let acquire = Command::Acquire(group.wait("new", 1));
+    assert_eq!(group.decide(acquire.clone()), Err(Refusal::NoLaneSpace { retry_after_ms: 45_000 }));
+    group.apply(vec![group.begin_period(2)]);
+    assert!(group.decide(acquire).is_ok());
+}
