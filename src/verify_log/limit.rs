@@ -82,6 +82,18 @@ impl Count {
         Self { rule, max_cost, used: Used::of(rule), reserved: 0, is_exact: !limit.overdraft, most }
     }
 
+    /// Starts a count that its caller checks, and that accepts any refund.
+    pub fn without_bound(rule: Rule) -> Self {
+        let (used, most) = (Used::of(rule), Peak::default());
+        Self { rule, max_cost: 0, used, reserved: 0, is_exact: false, most }
+    }
+
+    /// The units in use, rounded up.
+    pub fn used_at(&mut self, now: LogTime) -> u64 {
+        self.pass(now);
+        self.used_units()
+    }
+
     /// The name of the rule in the API.
     pub fn rule(&self) -> &'static str {
         match self.rule {
@@ -162,9 +174,21 @@ impl Count {
         at: LogTime,
         is_checked: bool,
     ) -> Check {
-        self.add(Some(lease), units, at);
         // An overdraft needs a full bucket, so that nothing but the grant itself is in use.
-        let bound = self.rule.capacity().max(units.min(self.max_cost));
+        self.charge_with(units, (lease, units), index, at, is_checked)
+    }
+
+    /// Charges a committed grant that may overdraw a bucket up to `overdraft` units in all.
+    pub fn charge_with(
+        &mut self,
+        overdraft: u64,
+        (lease, units): (LeaseId, u64),
+        index: u64,
+        at: LogTime,
+        is_checked: bool,
+    ) -> Check {
+        self.add(Some(lease), units, at);
+        let bound = self.rule.capacity().max(overdraft.min(self.max_cost));
         let used = self.measure(index);
         // A free grant cannot cause a breach.
         if units == 0 || !is_checked || used <= bound {

@@ -3,12 +3,13 @@
 //! The decisions come from [`ratequeue_raft::Replay`], and are recounted by code that is
 //! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
 //! counted. The leases and blocks of that checkpoint are. An instance is recounted from the last
-//! change of its template on. The ceilings and reserves of lanes are not recounted, and neither is
-//! the pace of a window longer than a minute.
+//! change of its template on, and the ceilings and reserves of lanes from the last change of their
+//! resource. The pace of a window longer than a minute is not recounted.
 
 mod blocks;
 mod decision;
 mod fast;
+mod lanes;
 mod limit;
 mod meter;
 mod pace;
@@ -26,6 +27,7 @@ use serde::Serialize;
 
 use blocks::Blocks;
 pub use decision::{BlockDecision, Decision, DecisionKind, cost_name, path_name};
+use lanes::Lanes;
 use limit::{Check, Count, Held, Peak};
 use pace::Meters;
 
@@ -57,6 +59,7 @@ struct Ledger {
     spec: Arc<ResourceSpec>,
     limits: BTreeMap<String, Count>,
     meters: Meters,
+    lanes: Lanes,
     held: HashMap<LeaseId, Held>,
     blocks: Blocks,
     grants: u64,
@@ -75,7 +78,8 @@ pub struct Report {
     /// The limit.
     pub limit: String,
     /// `concurrency`, `sliding_window`, `fixed_window` or `token_bucket`. A metered limit has a
-    /// second report, `adaptive_window`.
+    /// second report, `adaptive_window`. `lane_max` and `lane_reserve` report the grants that came
+    /// closest to a ceiling, and to the reserve of another lane.
     pub rule: &'static str,
     /// The number of grants.
     pub grants: u64,
@@ -132,6 +136,7 @@ impl Verifier {
                 ledger.recount_reserved();
                 ledger.meters.change(&ledger.spec, state.now(), false, !ledger.held.is_empty());
                 ledger.meters.adopt_paces(&view.name, state);
+                ledger.lanes.change(&ledger.spec, state.now());
                 verifier.resources.insert(view.name, ledger);
             }
         }
@@ -158,7 +163,7 @@ impl Verifier {
             let is_checked = self.follow_template(decision, state) && is_checked;
             self.enter_periods(&decision.resource, state, false);
             let is_checked = is_checked && self.generation == state.last_generation();
-            self.meter(decision, is_checked);
+            self.recount_parts(decision, is_checked);
             self.take(decision, state, is_checked);
         }
         // The decisions of an entry with a reset may belong to either period, so they count in none.
@@ -212,16 +217,20 @@ impl Verifier {
             let period = limit.calendar().and_then(|calendar| state.periods().get(&calendar));
             if let (Some(period), Some(count)) = (period, ledger.limits.get_mut(name.as_str())) {
                 let is_left = leaves_new && period.generation > self.generation;
-                count.enter_period(if is_left { 0 } else { period.generation });
+                let generation = if is_left { 0 } else { period.generation };
+                count.enter_period(generation);
+                ledger.lanes.enter_period(name, generation);
             }
         }
     }
 
-    fn meter(&mut self, decision: &Decision, is_checked: bool) {
-        let broken = self
-            .resources
-            .get_mut(&decision.resource)
-            .map(|ledger| ledger.meters.take(decision, &ledger.held, &ledger.blocks, is_checked));
+    /// Recounts the metered limits and the lanes, while the leases are those before the decision.
+    fn recount_parts(&mut self, decision: &Decision, is_checked: bool) {
+        let broken = self.resources.get_mut(&decision.resource).map(|ledger| {
+            let mut broken = ledger.meters.take(decision, &ledger.held, &ledger.blocks, is_checked);
+            broken.extend(ledger.lanes.take(decision, &ledger.spec, &ledger.held, is_checked));
+            broken
+        });
         self.record_breaches(decision, broken);
     }
 
@@ -255,7 +264,7 @@ impl Verifier {
                 let broken = self
                     .resources
                     .get_mut(name)
-                    .map(|ledger| ledger.grant(*id, load.clone(), decision.index, at, is_checked));
+                    .map(|ledger| ledger.grant(*id, load.clone(), decision, is_checked));
                 self.record_breaches(decision, broken);
             }
             DecisionKind::Ended { id, refunded, debited, .. } => {
@@ -373,6 +382,7 @@ impl Ledger {
         Self {
             limits: limits.collect(),
             meters: Meters::default(),
+            lanes: Lanes::default(),
             spec,
             held: HashMap::new(),
             blocks: Blocks::default(),
@@ -434,6 +444,7 @@ impl Ledger {
         }
         self.spec = spec;
         self.meters.change(&self.spec, at, is_known, !self.held.is_empty());
+        self.lanes.change(&self.spec, at);
         self.recount_held();
         self.recount_reserved();
     }
@@ -442,15 +453,21 @@ impl Ledger {
         &mut self,
         id: LeaseId,
         load: Load,
-        index: u64,
-        at: LogTime,
+        decision: &Decision,
         is_checked: bool,
     ) -> Vec<(String, String)> {
+        let (index, at) = (decision.index, LogTime(decision.time_us));
+        let lane = self.spec.lanes.get(decision.lane.as_deref().unwrap_or("default"));
         let mut broken = Vec::new();
         for (name, limit) in &self.spec.limits {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
             let cost = load.cost(&limit.cost);
-            if let Check::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
+            // A reserve does not wait for the overdraft of another lane.
+            let is_reserved = lane.is_some_and(|lane| lane.reserve.contains_key(name));
+            let overdraft = if is_reserved { u64::MAX } else { cost };
+            if let Check::Breach(detail) =
+                count.charge_with(overdraft, (id, cost), index, at, is_checked)
+            {
                 broken.push((name.to_string(), detail));
             }
         }
@@ -549,7 +566,8 @@ impl Ledger {
         };
         let counts = self.limits.iter().flat_map(|(name, count)| {
             let meter = self.meters.most(name).map(|most| (name, "adaptive_window", most));
-            [(name, count.rule(), count.most())].into_iter().chain(meter)
+            let lanes = self.lanes.most(name).map(move |(rule, most)| (name, rule, most));
+            [(name, count.rule(), count.most())].into_iter().chain(meter).chain(lanes)
         });
         counts.map(report).collect()
     }

@@ -14,6 +14,7 @@ use ratequeue_storage::LogId;
 use super::*;
 
 mod fast;
+mod lanes;
 mod pace;
 
 const QUOTA: u64 = 20;

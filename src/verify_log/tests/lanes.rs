@@ -1,0 +1,97 @@
+//! The recount of lanes, against the limiter's random histories and against grants that break a bound.
+
+use ratequeue_limiter::{Applied, LaneKey, LaneName, LaneSpec};
+
+use super::*;
+
+#[path = "../../../limiter/tests/fairness/run.rs"]
+#[allow(clippy::wildcard_enum_match_arm, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+mod run;
+#[path = "../../../limiter/tests/fairness/scenario.rs"]
+#[allow(clippy::wildcard_enum_match_arm, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
+mod scenario;
+
+use scenario::{Scenario, Shape};
+
+const SHAPES: [Shape; 5] =
+    [Shape::Preset, Shape::OpenPreset, Shape::PacedPreset, Shape::Buckets, Shape::Windows];
+
+#[test]
+fn saturated_lanes_cause_no_breach() {
+    let mut closest: BTreeMap<&str, u64> = BTreeMap::new();
+    let seeds = std::env::var("RATEQUEUE_FAIRNESS_SEEDS").map_or(30, |text| text.parse().unwrap());
+    for seed in 1..=seeds {
+        let scenario = Scenario::random(seed, &SHAPES);
+        let mut verifier = Verifier::new("eu", &State::at_level(LEVEL_MAX));
+        run::run(&scenario, LEVEL_MAX, &mut |index, commands, applied, state| {
+            let (id, commands) = (LogId { term: 1, node: 1, index }, commands.to_vec());
+            let applied = Applied {
+                outcomes: applied.outcomes.clone(),
+                events: applied.events.clone(),
+                violations: Vec::new(),
+            };
+            verifier.observe(&Replayed { id, is_committed: true, commands, applied }, state);
+        });
+        assert_eq!(verifier.breaches().1.first(), None, "{scenario:?}");
+        for report in verifier.reports() {
+            let percent = closest.entry(report.rule).or_default();
+            *percent = (report.most * 100 / report.bound.max(1)).max(*percent);
+        }
+    }
+    // A recount that stayed far from its bounds would prove little.
+    assert!(closest["lane_max"] >= 99 && closest["lane_reserve"] >= 99, "{closest:?}");
+}
+
+impl Group {
+    /// Puts one limit, in which `capped` has a ceiling of 5 and `chat` a reserve of 8.
+    fn put_lanes(&mut self, rule: Rule, has_parts: bool) -> Command {
+        let Command::PutResource(mut put) = self.put(rules(QUOTA, 1_000)) else { panic!("no put") };
+        let name = LimitName::new("units").unwrap();
+        put.spec.limits = [(name.clone(), limit(rule))].into();
+        let capped = LaneSpec { max: [(name.clone(), 5)].into(), ..LaneSpec::default() };
+        let chat = LaneSpec { reserve: [(name, 8)].into(), ..LaneSpec::default() };
+        let lanes = [("capped", capped), ("chat", chat)].into_iter().filter(|_| has_parts);
+        put.spec.lanes = lanes.map(|(key, lane)| (LaneKey::new(key).unwrap(), lane)).collect();
+        Command::PutResource(put)
+    }
+
+    fn acquire_in(&mut self, lane: &str, load: u64) -> Command {
+        let Command::Acquire(acquire) = self.acquire(load) else { panic!("no acquire") };
+        Command::Acquire(Acquire { lane: LaneName::new(lane).ok(), ..acquire })
+    }
+}
+
+/// The limiter runs without the lane settings that the verifier has seen.
+#[test]
+fn a_grant_beyond_a_ceiling_or_into_a_reserve_is_a_breach() {
+    for rule in rules(QUOTA, 1_000) {
+        for (lane, allowed, detail) in
+            [("capped", 5, "its ceiling"), ("other", 12, "reserves of other lanes")]
+        {
+            let mut group = Group::new();
+            let put = group.put_lanes(rule, true);
+            group.apply(0, vec![put]);
+            let put = group.put_lanes(rule, false);
+            group.state.apply(group.index, LogTime(group.now), vec![put]);
+
+            let acquire = group.acquire_in(lane, allowed);
+            group.apply(5_000_000, vec![acquire]);
+            assert_eq!(group.audit.breaches().0, 0, "{rule:?}");
+            let acquire = group.acquire_in(lane, 1);
+            group.apply(0, vec![acquire]);
+            let (count, breaches) = group.audit.breaches();
+            assert!(count == 1 && breaches[0].detail.contains(detail), "{rule:?}: {breaches:?}");
+        }
+    }
+}
+
+#[test]
+fn a_reserve_beside_an_overdraft_is_no_breach() {
+    let mut group = Group::new();
+    let put =
+        group.put_lanes(Rule::TokenBucket { quota: QUOTA, window_ms: 1_000, burst: Some(5) }, true);
+    group.apply(0, vec![put]);
+    let acquires = vec![group.acquire_in("other", 10), group.acquire_in("chat", 2)];
+    group.apply(0, acquires);
+    assert_eq!((group.report("units").most, group.audit.breaches().0), (12, 0));
+}
