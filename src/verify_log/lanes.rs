@@ -314,6 +314,16 @@ impl Shares {
     }
 }
 
+/// The most that can be in use after an overdraft of `units`. It needs only the part of the burst that
+/// no lane has reserved.
+pub fn overdraft(spec: &ResourceSpec, name: &LimitName, units: u64) -> u64 {
+    let Some(rule) = spec.limits.get(name).map(|limit| limit.rule) else { return units };
+    let reserves = spec.lanes.values().filter_map(|lane| lane.reserve.get(name));
+    reserves
+        .map(|quota| scale(rule.capacity(), *quota, rule.quota()))
+        .fold(units, u64::saturating_add)
+}
+
 /// The rule with a lower quota, and its burst in proportion.
 fn part_of(whole: Rule, quota: u64) -> Rule {
     let quota = quota.min(whole.quota());

@@ -165,7 +165,8 @@ impl Count {
         self.reserved = units;
     }
 
-    /// Charges a committed grant.
+    /// Charges a committed grant in a limit without reserves.
+    #[cfg(test)]
     pub fn charge(
         &mut self,
         lease: LeaseId,

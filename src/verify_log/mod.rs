@@ -464,7 +464,8 @@ impl Ledger {
             let cost = load.cost(&limit.cost);
             // A reserve does not wait for the overdraft of another lane.
             let is_reserved = lane.is_some_and(|lane| lane.reserve.contains_key(name));
-            let overdraft = if is_reserved { u64::MAX } else { cost };
+            let overdraft =
+                if is_reserved { u64::MAX } else { lanes::overdraft(&self.spec, name, cost) };
             if let Check::Breach(detail) =
                 count.charge_with(overdraft, (id, cost), index, at, is_checked)
             {
@@ -545,7 +546,10 @@ impl Ledger {
         for (name, limit) in self.spec.limits.iter().filter(|(_, limit)| limit.rule.is_rate()) {
             let Some(count) = self.limits.get_mut(name.as_str()) else { continue };
             let cost = held.load.cost(&limit.cost);
-            if let Check::Breach(detail) = count.charge(id, cost, index, at, is_checked) {
+            let overdraft = lanes::overdraft(&self.spec, name, cost);
+            if let Check::Breach(detail) =
+                count.charge_with(overdraft, (id, cost), index, at, is_checked)
+            {
                 broken.push((name.to_string(), detail));
             }
         }
