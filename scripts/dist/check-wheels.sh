@@ -35,7 +35,7 @@ user+=("RATEQUEUE_URL=$url")
 
 "${user[@]}" /bin/sh -ec "$(grep '^ratequeue template create' "$root/README.md")"
 sed -n '/^```python$/,/^```$/{/^```/!p}' "$root/README.md" >readme.py
-grep -q ratequeue.wrap readme.py
+grep -q ratequeue.install readme.py
 "${user[@]}" python readme.py
 echo "ok      wheels: the examples of the README run"
 
