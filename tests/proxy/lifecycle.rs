@@ -5,7 +5,7 @@ use crate::harness::run;
 
 #[tokio::test]
 async fn rejects_invalid_flags_with_their_cause() {
-    let taken = Upstream::start().await;
+    let (taken, too_long) = (Upstream::start().await, "x".repeat(129));
     for (flag, value, code, words) in [
         ("--upstream", "127.0.0.1:1", 2, "--upstream"),
         ("--upstream", "http://user:hidden@127.0.0.1:1", 2, "without credentials"),
@@ -13,7 +13,7 @@ async fn rejects_invalid_flags_with_their_cause() {
         ("--provider", "nobody", 2, "anthropic"),
         ("--on-unavailable", "local=2", 2, "at most 1"),
         ("--wait", "5", 2, "a number and a unit"),
-        ("--lane", "a b", 2, "1 to 128"),
+        ("--lane", too_long.as_str(), 2, "128"),
         ("--allowed-origin", "app.example", 2, "https://app.example"),
         ("--allowed-origin", "https://app.example/chat", 2, "without a path"),
         ("--allowed-origin", "none,https://app.example", 2, "excludes"),

@@ -189,7 +189,13 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
         if "outage" in case:
             prepare(s.name)
             node.kill()
-        assert [result_of(send) for _ in range(case.get("times", 1))] == expect["results"]
+        results = []
+        for _ in range(case.get("times", 1)):
+            if results and integration is with_proxy and not {"outage", "read"} & case.keys():
+                # The proxy releases a stream's lease after its client has seen the end.
+                eventually("the last lease is released", lambda: s.stats()["held"] == 0, 10)
+            results.append(result_of(send))
+        assert results == expect["results"]
         if "charged" in expect:
             seconds = 10 + (PROXY_IDLE_MAX * 1.5 if integration is with_proxy and "read" in case else 0)
             eventually("the leases are released", lambda: s.stats()["held"] == 0, seconds)
