@@ -296,7 +296,7 @@ async fn an_error_in_a_cluster_file_names_its_location() {
         ),
         (good.clone() + "[globl]\n", vec!["line 8", "unknown field `globl`", "`global`"]),
         (good.replace("id = 2", "id = 1"), vec!["node id 1", "twice"]),
-        (good.replace("id = 2", "id = \"2\""), vec!["line 5", "invalid type", "u64"]),
+        (good.replace("id = 2", "id = \"b\""), vec!["line 5", "invalid type", "u64"]),
     ] {
         let file = cluster.tree().file("wrong.toml", &wrong);
         let file = file.to_str().unwrap();
