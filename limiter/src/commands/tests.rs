@@ -64,7 +64,7 @@ fn broken() -> (State, LeaseId) {
 
 #[test]
 fn asks_for_the_time_until_the_usage_has_left_its_window() {
-    for (window_s, interval_us) in [(60, 5_000_000), (86_400, 60_000_000)] {
+    for (window_s, quiet_s, interval_us) in [(60, 60, 5_000_000), (86_400, 90_000, 60_000_000)] {
         let mut state = State::at_level(LEVEL_MAX);
         let (kind, window_ms) = (Some(Kind::Rate), Some(window_s * 1000));
         let limit = LimitDraft { kind, window_ms, quota: Some(1), ..Default::default() };
@@ -76,7 +76,7 @@ fn asks_for_the_time_until_the_usage_has_left_its_window() {
         assert_eq!(state.clock_interval_us(), Some(5_000_000));
         apply(&mut state, 3, Command::Release(Release::new(held.id, None))).unwrap();
 
-        for (second, expected) in [(window_s, Some(interval_us)), (window_s * 16 / 15, None)] {
+        for (second, expected) in [(window_s / 2, Some(interval_us)), (quiet_s, None)] {
             apply(&mut state, second, Command::Tick).unwrap();
             let loaded = State::from_records(state.to_records()).unwrap();
             assert_eq!([state.clock_interval_us(), loaded.clock_interval_us()], [expected; 2]);

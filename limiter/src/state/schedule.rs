@@ -33,7 +33,8 @@ impl State {
     #[must_use]
     pub fn clock_interval_us(&self) -> Option<u64> {
         let (now, Quiet { short, long }) = (self.now(), self.indexes.quiet);
-        if self.leases_live() > 0 || now < short {
+        // What runs out within one interval needs no entry: a restart adds no more than that to it.
+        if self.leases_live() > 0 || now.after_us(caps::CLOCK_INTERVAL_US) < short {
             return Some(caps::CLOCK_INTERVAL_US);
         }
         (now < long || self.indexes.idle.first().is_some()).then_some(caps::CLOCK_INTERVAL_LONG_US)
