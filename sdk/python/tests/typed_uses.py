@@ -143,7 +143,7 @@ def mistakes(client: ratequeue.Client, own: rq.AsyncClient) -> None:
     ratequeue.acquire("r", laod=5)  # wrong
     ratequeue.acquire("r", on_unavailable="alow")  # wrong
     ratequeue.acquire("r", timeout=[5])  # wrong
-    ratequeue.acquire("r", lane=5)  # wrong
+    ratequeue.acquire("r", lane=[5])  # wrong
     client.resources.patch("r", {"lanes": {"a": {"wieght": 2}}})  # wrong
     ratequeue.acquire("r", metadata={"job": 5})  # wrong
     ratequeue.acquire("r", on_wait=lambda position: None)  # wrong
