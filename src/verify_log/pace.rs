@@ -55,7 +55,6 @@ impl Meters {
     }
 
     /// Applies a decision, given the leases and blocks before it. Returns the breaches by limit.
-    #[expect(clippy::too_many_lines, reason = "one arm for each decision")]
     pub fn take(
         &mut self,
         decision: &Decision,
@@ -117,13 +116,7 @@ impl Meters {
                 DecisionKind::Paced { limit, pace, cause } if limit == name => {
                     meter.announce(*pace, *cause == Some(PaceCause::ProviderLimit.as_str()), at);
                 }
-                DecisionKind::UsageSet { limit, .. }
-                    if limit == name && decision.lane.is_none() =>
-                {
-                    meter.restart(at);
-                }
                 DecisionKind::Granted { load: None, .. }
-                | DecisionKind::UsageSet { .. }
                 | DecisionKind::Block(_)
                 | DecisionKind::Paced { .. }
                 | DecisionKind::Queued { .. }

@@ -16,7 +16,6 @@ use super::*;
 mod fast;
 mod lanes;
 mod pace;
-mod usage;
 
 const QUOTA: u64 = 20;
 
@@ -126,14 +125,8 @@ impl Group {
     /// An entry with an event that the limiter did not make.
     fn granted(&mut self, kind: EventKind) {
         self.index += 1;
-        let events = vec![Event {
-            resource: api(),
-            standing: None,
-            kind,
-            lane: None,
-            pattern: None,
-            buckets: [].into(),
-        }];
+        let events =
+            vec![Event { resource: api(), standing: None, kind, lane: None, pattern: None }];
         self.observe(Vec::new(), ratequeue_limiter::Applied { events, ..Default::default() });
     }
 

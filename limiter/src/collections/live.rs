@@ -55,7 +55,7 @@ impl Leases {
 }
 
 pub(crate) static NONE: Leases = Leases {
-    queue: Queue { priorities: BTreeMap::new(), dimensions: BTreeMap::new(), duplicates: None },
+    queue: Queue { priorities: BTreeMap::new(), dimensions: BTreeMap::new() },
     deferred: BTreeSet::new(),
     held: BTreeSet::new(),
     timers: BTreeSet::new(),

@@ -234,14 +234,8 @@ mod tests {
 
     fn events(count: usize) -> JournalEntry {
         let resource = ResourceName::new("a").unwrap();
-        let event = Event {
-            resource,
-            standing: None,
-            kind: EventKind::Deleted,
-            lane: None,
-            pattern: None,
-            buckets: [].into(),
-        };
+        let event =
+            Event { resource, standing: None, kind: EventKind::Deleted, lane: None, pattern: None };
         JournalEntry::Events(vec![event; count])
     }
 

@@ -164,8 +164,7 @@ pub struct DeleteParams {
 
 /// Delete a template
 ///
-/// Its instances return to the enclosing template, with their leases, usage and pauses. Without one
-/// they are deleted too. Overrides remain.
+/// Deletes its instances too. Overrides remain as ordinary resources.
 #[utoipa::path(
     delete, path = "/v1/templates/{name}", tag = "templates",
     params(("name" = String, Path), DeleteParams,

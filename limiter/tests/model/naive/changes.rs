@@ -113,8 +113,7 @@ impl Model {
         let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
         let Some(id) = found else { return Answer::NoResource };
         let instances = self.instances(id);
-        let heir = self.heir_of(name);
-        if !force && heir.is_none() && instances.iter().any(|id| self.has_leases(*id)) {
+        if !force && instances.iter().any(|id| self.has_leases(*id)) {
             return Answer::TemplateInUse;
         }
 
@@ -126,14 +125,7 @@ impl Model {
             }
             None => self.resources[id].deleted = true,
         }
-        for &instance in &instances {
-            let Some(heir) = heir else {
-                self.resources[instance].deleted = true;
-                continue;
-            };
-            self.follow(instance, heir);
-            self.resources[instance].changed_in = self.entries;
-        }
+        instances.iter().for_each(|id| self.resources[*id].deleted = true);
         self.forget_calendars();
         self.settle(id);
         instances.into_iter().for_each(|id| self.visit(id));
