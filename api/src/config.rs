@@ -46,7 +46,8 @@ macro_rules! with_definition {
             /// Settings for feedback from the provider.
             #[serde(default, skip_serializing_if = "is_default", deserialize_with = "object::object")]
             pub feedback: FeedbackConfig,
-            /// Settings of up to 64 lanes by name. `*` applies to each other lane separately.
+            /// Settings of up to 64 lanes or prefixes. A prefix such as `pro:*` or `*` applies separately
+            /// to each lane without its own settings. The longest one wins.
             #[serde(
                 default,
                 skip_serializing_if = "BTreeMap::is_empty",

@@ -16,6 +16,7 @@ use crate::lease::{Lease, Released};
 use crate::lenient;
 use crate::resource::{LeaseTimes, Queue};
 use crate::series::ResourceSeries;
+use crate::usage::LaneLimits;
 use crate::watch::{LimitStats, Percentiles, QueueHead, Throughput};
 
 /// Declares a struct that adds optional fields to the JSON object of `$base`.
@@ -66,12 +67,16 @@ extends! {
         #[serde(skip_serializing_if = "Option::is_none")]
         pub granted_ago_ms: (Option<u64>),
         /// Waiting: the lease was granted and keeps its concurrency slots, but its grant was not
-        /// delivered in time, so it waits to be charged against the rate limits again.
+        /// delivered in time, so it waits to be charged against the rate limits again. A list shows
+        /// it as held.
         #[serde(skip_serializing_if = "is_default")]
         pub deferred: (bool),
         /// Waiting, in a list: the queue skips this lease while its client is disconnected.
         #[serde(skip_serializing_if = "is_default")]
         pub skipped: (bool),
+        /// Waiting or deferred, in a list: the causes of the wait, named like `violated` in an error.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub blocked_by: (Vec<String>),
         /// The lane, unless it is `default`.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub lane: (Option<String>),
@@ -100,6 +105,13 @@ extends! {
 extends! {
     /// The usage of one limit.
     LimitStatsDetail: LimitStats {
+        /// Units used in the last window, or held. Unlike `used`, it includes what has drained from a
+        /// token bucket, as far as this node has seen it. Absent before version 0.3.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub quota_used: (Option<u64>),
+        /// `quota_used` divided by the pace, or else by the quota.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub quota_utilization: (Option<f64>),
         /// Units that blocks of fast grants have reserved. They are neither `used` nor `remaining`.
         pub reserved: (u64),
         /// The quota is open: the adaptive resource treats it as unknown.
@@ -122,6 +134,16 @@ extends! {
         /// command that corrects the quota. Also present if the limit is too small for fast grants.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub warning: (Option<String>),
+    }
+}
+
+impl LimitStatsDetail {
+    /// Returns the units used in the last window, and the pace or else the quota. From a server
+    /// before version 0.3, it returns `used` and `capacity`.
+    #[must_use]
+    pub fn quota_use(&self) -> (u64, u64) {
+        let quota = self.pace.unwrap_or(self.quota);
+        self.quota_used.map_or((self.used, self.capacity), |used| (used, quota))
     }
 }
 
@@ -152,6 +174,15 @@ pub struct StatsDetail {
     /// The first waiter, or `null` if the queue is empty.
     #[serde(default)]
     pub head: Option<QueueHead>,
+    /// The lane of `head`, unless it is `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub head_lane: Option<String>,
+    /// `head` is a deferred lease, which goes before the queue.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub head_deferred: bool,
+    /// Late grants that wait to be charged again. They are included in `held`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deferred: u64,
     /// Rates over the last 10 s.
     pub throughput: ThroughputDetail,
     /// Waits of the leases granted in the last 10 s, in milliseconds, or `null` if there were none.
@@ -172,6 +203,9 @@ pub struct StatsDetail {
     /// The configured lanes and the busiest others. Absent if the resource uses no lanes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lanes: BTreeMap<String, LaneStats>,
+    /// The usage of the ceilings and reserves of those lanes that have any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub lane_limits: BTreeMap<String, LaneLimits>,
     /// Milliseconds until each fixed window resets, by limit name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resets_in_ms: BTreeMap<String, u64>,
@@ -191,6 +225,14 @@ extends! {
         pub load_reserved: (Vec<Option<u64>>),
         /// Total usage of the same leases. A lease that reported none counts with its load.
         pub load_used: (Vec<Option<u64>>),
+        /// For each limit, its `quota_utilization` at the end of each bucket, rounded up to
+        /// thousandths.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub quota_utilization: (BTreeMap<String, Vec<Option<f64>>>),
+        /// Waiters of the newest bucket that also wait for an earlier resource of their pool.
+        /// Subtract them from a sum of queue depths to count each request once, as `total` does.
+        #[serde(skip_serializing_if = "is_default")]
+        pub queue_duplicates: (u64),
         /// The pause that is active now, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub paused: (Option<Pause>),
@@ -258,7 +300,7 @@ pub struct ResourceDetail {
     /// Settings for feedback from the provider. Absent in responses of version 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feedback: Option<FeedbackSettings>,
-    /// Lane settings by lane name, if there are any.
+    /// Lane settings by lane name or prefix, if there are any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, crate::lane::LaneConfig>)]
     pub lanes: BTreeMap<String, LaneDetail>,
@@ -348,13 +390,15 @@ pub struct EventDetail {
     /// The load of the lease or acquire, summed over its dimensions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<u64>,
-    /// `released` and `expired`: the reported usage, summed over its dimensions.
+    /// `released` and `expired`: the reported usage, summed over its dimensions. `usage_set`: the
+    /// new usage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<u64>,
     /// The priority of the lease or acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// The lane of the lease or acquire, unless it is `default`.
+    /// The lane of the lease or acquire, unless it is `default`. `usage_set`: the lane whose ceiling
+    /// was set, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lane: Option<String>,
     /// `granted`: the fencing token.
@@ -373,7 +417,7 @@ pub struct EventDetail {
     /// `paused`: the pause that is now in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,
-    /// `paced`: the name of the limit.
+    /// `paced` and `usage_set`: the name of the limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
     /// `paced`: the new pace. Absent if the limit is back at its quota.
@@ -394,6 +438,9 @@ pub struct EventDetail {
     /// Waiting leases after the event. Absent once the resource is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_depth: Option<u64>,
+    /// Those among them that also wait for an earlier resource of their pool.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub queue_duplicates: u64,
     /// Held leases after the event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<u64>,

@@ -140,7 +140,8 @@ pub struct Problem {
     #[serde(default)]
     pub request_id: Option<String>,
     /// The exhausted limits, or `queue` if only earlier waiters block it. The ceiling of a
-    /// lane appears as `lane:` followed by the name of the limit.
+    /// lane appears as `lane:` followed by the name of the limit, a pause as `pause:` followed by its
+    /// cause, and a deferred lease that goes first as `queue:deferred`.
     #[serde(default)]
     pub violated: Option<Vec<String>>,
     /// The estimated delay before a retry can succeed, in milliseconds.

@@ -99,6 +99,8 @@ event_kinds! {
         UsageWarning => "usage_warning";
         /// The pace of a limit of an adaptive resource changed.
         Paced => "paced";
+        /// An administrator set the usage of a limit, or of a lane's ceiling.
+        UsageSet => "usage_set";
     }
 }
 

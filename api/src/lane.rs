@@ -26,7 +26,7 @@ pub struct LaneConfig {
     /// The most that the lane may use of each named limit.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "amounts")]
     pub max: BTreeMap<String, u64>,
-    /// The part of each named limit that other lanes cannot take. Not allowed for `*`.
+    /// The part of each named limit that other lanes cannot take. Not allowed for a prefix.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "amounts")]
     pub reserve: BTreeMap<String, u64>,
     /// Maximum number of waiting leases in this lane. Defaults to that of the resource.

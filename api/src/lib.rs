@@ -37,6 +37,7 @@ pub mod resource;
 mod secret;
 pub mod series;
 pub mod template;
+pub mod usage;
 pub mod watch;
 
 /// Compiles the examples of the manual.

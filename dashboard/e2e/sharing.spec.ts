@@ -19,7 +19,15 @@ test("lanes show their usage, and appear in the lease lists and events", async (
   for (let i = 0; i < 3; i++) await worker.acquire("llm", { lane: "batch", load: 100 });
 
   const cells = (lane: string) => page.locator(`[data-lane="${lane}"] td`);
-  await expect(cells("batch")).toHaveText(["batch at most slots 1", "1", "2", "1", "1", "100", "25%"]);
+  await expect(cells("batch")).toHaveText([
+    "batch at most slots 1slots: 1 of 1 used, 0 left",
+    "1",
+    "2",
+    "1",
+    "1",
+    "100",
+    "25%",
+  ]);
   await expect(cells("web")).toHaveText(["web", "3", "0", "1", "1", "300", "75%"]);
   await expect(page.getByTestId("blocks")).toContainText("lane has reached its maximum of slots");
   const tags = (list: string) => page.getByRole("region", { name: list }).locator(".tag");

@@ -49,9 +49,11 @@ pub use model::calendar::{BeginPeriod, Calendar, CalendarPeriod};
 pub use model::command::{
     Acquire, Call, Cancel, ChangeKey, ClaimName, Command, Condition, DeleteResource, Detach,
     Extend, FenceClaims, Keepalive, KeyChange, NO_CALL, PatchResource, Pause, PutClaimed,
-    PutResource, Reattach, Recharge, Release, Resume, UnclaimName,
+    PutResource, Reattach, Recharge, Release, Resume, SetUsage, UnclaimName,
 };
-pub use model::event::{Corrections, Event, EventKind, QueueCounts, Rejection};
+pub use model::event::{
+    BucketChange, Corrections, Event, EventKind, QueueCounts, Rejection, UsageChange,
+};
 pub use model::feedback::{
     Feedback, FeedbackSpec, PaceCause, PauseCause, PauseView, ProviderQuota, WorkOutcome,
 };

@@ -22,9 +22,9 @@ use goldenscript::ArgumentConsumer;
 use language::fast::{self, Holders, Reporting};
 use language::{Result, print};
 use ratequeue_limiter::{
-    Acquire, Adopt, Applied, Call, Cancel, Command, Detach, Extend, Keepalive, LEVEL_MAX,
-    LaneUsage, LeaseId, LogTime, Outcome, Reattach, Recharge, Release, Reply, RequestId,
-    ResourceName, ResourceView, SyncBlocks,
+    Acquire, Adopt, Applied, Call, Cancel, Command, Detach, End, Extend, Keepalive, LEVEL_MAX,
+    LaneUsage, LeaseId, LogTime, Outcome, Phase, Reattach, Recharge, Refusal, Release, Reply,
+    RequestId, ResourceName, ResourceView, SyncBlocks,
 };
 use twins::Twins;
 
@@ -33,7 +33,7 @@ const OUTCOMES_LISTED_MAX: usize = 12;
 /// Reports that `sync` applies before it fails.
 const REPORTS_MAX: usize = 5;
 /// So many scripts there are: one that is lost is missed.
-const SCRIPTS: usize = 306;
+const SCRIPTS: usize = 313;
 
 struct Script {
     twins: Twins,
@@ -319,6 +319,22 @@ impl Script {
                     state.lane_usage(&resource()?, 10).into_iter().map(line).collect();
                 if lines.is_empty() { "no lanes".to_owned() } else { lines.join("\n") }
             }
+            "parts" => {
+                let (name, lane) = (resource()?, language::sharing::lane(args)?);
+                let limits = state.lane_limits(&name, &lane.ok_or("which lane?")?, self.stamp);
+                limits.map_or("none".to_owned(), |limits| print::parts(&limits))
+            }
+            "blockers" => {
+                let (name, key) = (resource()?, &args.next_pos().ok_or("which lease?")?.value);
+                let lease = *self.keys.get(key).ok_or("no such lease")?;
+                let blocked = match state.lease(lease, self.stamp).map(|view| view.phase) {
+                    Some(Phase::Ended(End { refusal: Some(Refusal::WaitTimeout(by)), .. })) => {
+                        Some(by)
+                    }
+                    _ => state.blockers(&name, lease, self.stamp),
+                };
+                format!("{key}: {}", blocked.map_or("none".to_owned(), |by| print::blockers(&by)))
+            }
             "api_keys" => {
                 let keys: Vec<_> =
                     state.api_keys(None, 100).iter().map(language::api_key::show).collect();
@@ -411,6 +427,10 @@ fn on_resource(
         "resume" => {
             let resume = language::resume(args, serial)?;
             (format!("resume {}", resume.resource), Command::Resume(resume))
+        }
+        "set_usage" => {
+            let set = language::set_usage(args, serial)?;
+            (format!("set_usage {}", set.resource), Command::SetUsage(set))
         }
         "delete" => {
             let delete = language::delete(args, serial)?;

@@ -445,3 +445,21 @@ fn the_commands_and_records_of_fast_grants_keep_their_bytes() {
     }
     assert_eq!(lines, FAST, "\nthe format changed:\n{lines}");
 }
+
+#[test]
+fn setting_the_usage_and_the_causes_of_a_refusal_keep_their_bytes() {
+    use ratequeue_limiter::{Blocked, LEVEL_FAIRNESS, LaneName, PauseCause, SetUsage};
+
+    let set = Command::SetUsage(SetUsage {
+        request: request("k"),
+        resource: ResourceName::new("r").unwrap(),
+        lane: Some(LaneName::new("a").unwrap()),
+        used: [(LimitName::new("t").unwrap(), 7)].into(),
+    });
+    assert_eq!((set.level(), hex(&set).as_str()), (LEVEL_FAIRNESS, "18016b017201016101017407"));
+
+    let (violated, ceilings, pause) = (vec![None], Vec::new(), Some(PauseCause::Manual));
+    let blocked =
+        Blocked { violated, ceilings, pause, is_behind_deferred: true, retry_after_ms: 5 };
+    assert_eq!(hex(&blocked), "0100ffffffffffffffffff0102010003010005");
+}

@@ -10,7 +10,7 @@ use ratequeue_api::lane::LaneStats;
 
 use super::completions::resource_names;
 use super::output::{Failures, NONE, cell, json, notes, print, table};
-use super::resource::pace;
+use super::resource::{pace, usage};
 use super::{Server, duration, failed, resource, resource_name};
 use crate::exit::{Exit, Failed};
 
@@ -21,8 +21,9 @@ const RESOURCES_MAX: usize = 1_000;
 
 /// Show holders, queues and usage of resources
 ///
-/// Prints one row per limit. Rates and wait times cover the last 10 s, as seen by the connected
-/// node. Lanes, pauses, paces, fast grants, provider 429s and calendar resets are listed below the
+/// Prints one row per limit. USED covers the limit's last window, and REMAINING is what can be
+/// granted now. Rates and wait times cover the last 10 s, as seen by the connected node.
+/// Lanes, pauses, paces, fast grants, provider 429s and calendar resets are listed below the
 /// table. The quota `open` is one that an adaptive resource learns from its provider.
 #[derive(Debug, Args)]
 pub struct Stats {
@@ -98,7 +99,7 @@ fn rows(all: &BTreeMap<&str, StatsDetail>) -> String {
     let all_notes = all
         .iter()
         .flat_map(|(name, stats)| notes_of(stats).map(move |note| format!("{name}: {note}")));
-    table(&TITLES, &rows.collect::<Vec<_>>()) + &lanes(all) + &notes(all_notes)
+    table(&TITLES, &rows.collect::<Vec<_>>()) + &lanes(all) + &lane_limits(all) + &notes(all_notes)
 }
 
 const LANE_TITLES: [&str; 8] =
@@ -121,11 +122,29 @@ fn lanes(all: &BTreeMap<&str, StatsDetail>) -> String {
     if rows.is_empty() { String::new() } else { format!("\n{}", table(&LANE_TITLES, &rows)) }
 }
 
+/// Formats one row per ceiling and reserve after a blank line, or nothing if there are none.
+fn lane_limits(all: &BTreeMap<&str, StatsDetail>) -> String {
+    let mut rows = Vec::new();
+    for (name, stats) in all {
+        let parts = stats.lane_limits.iter().flat_map(|(lane, it)| usage::lane_rows(lane, it));
+        rows.extend(parts.map(|row| [vec![(*name).to_owned()], row].concat()));
+    }
+    let titles = [&["RESOURCE"][..], &usage::LANE_TITLES].concat();
+    if rows.is_empty() { String::new() } else { format!("\n{}", table(&titles, &rows)) }
+}
+
+/// Explains a token bucket whose REMAINING is far from its quota because of a small burst.
+fn burst_note((name, limit): (&String, &LimitStatsDetail)) -> Option<String> {
+    let is_small = limit.capacity < limit.pace.unwrap_or(limit.quota) && !limit.open;
+    is_small.then(|| format!("{name} grants at most its burst of {} at once", limit.capacity))
+}
+
 /// Describes conditions that have no column, because most resources never have them.
 fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
     [
         stats.paused.as_ref().map(|pause| format!("paused {}", resource::describe_pause(pause))),
+        (stats.deferred > 0).then(|| format!("late grants that wait: {}", stats.deferred)),
         resource::describe_blocks(stats),
         (stats.throughput.fast_per_s > 0.0)
             .then(|| format!("{:.1} fast grants/s", stats.throughput.fast_per_s)),
@@ -134,6 +153,7 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     ]
     .into_iter()
     .flatten()
+    .chain(stats.limits.iter().filter_map(burst_note))
     .chain(pace::notes(stats).into_iter().map(|(label, text)| format!("{label}: {text}")))
     .chain(
         stats
@@ -163,7 +183,7 @@ fn row(
         oldest,
         limit.clone(),
         pace::quota_cell(usage),
-        usage.used.to_string(),
+        usage.quota_use().0.to_string(),
         pace::remaining_cell(usage),
         format!("{:.1}", rates.granted_per_s),
         format!("{:.1}", rates.released_per_s),

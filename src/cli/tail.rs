@@ -123,7 +123,10 @@ fn line(event: &EventDetail) -> String {
         append(describe_pause(pause));
     }
     if let Some(limit) = &event.limit {
-        append(pace::describe(limit, event.pace, event.cause.as_deref()));
+        append(match event.used {
+            Some(_) => format!("of {limit}"),
+            None => pace::describe(limit, event.pace, event.cause.as_deref()),
+        });
     }
     if let Some(version) = event.version {
         append(format!("version {version}"));

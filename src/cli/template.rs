@@ -98,6 +98,8 @@ pub struct List {
 }
 
 /// Delete templates and their instances
+///
+/// Instances that a template with a shorter prefix matches return to it, and keep their usage.
 #[derive(Debug, Args)]
 pub struct Delete {
     /// Template names

@@ -247,6 +247,7 @@ fn describe(decision: &Decision) -> String {
         }
         DecisionKind::Paused { remaining_ms: None, cause } => write!(line, "paused ({cause})"),
         DecisionKind::UsageWarning => write!(line, "usage warning"),
+        DecisionKind::UsageSet { limit, used } => write!(line, "usage of {limit} set to {used}"),
         DecisionKind::Resumed => write!(line, "resumed"),
         DecisionKind::Paced { limit, pace: Some(pace), cause } => {
             write!(line, "pace of {limit} is {pace} ({})", cause.unwrap_or_default())

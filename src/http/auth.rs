@@ -70,6 +70,8 @@ pub const ROUTES: &[(&str, &str, Needs)] = &[
     ("DELETE", "/v1/resources/{name}", Needs::Named(Action::Resources)),
     ("POST", "/v1/resources/{name}/pause", Needs::Named(Action::Resources)),
     ("POST", "/v1/resources/{name}/resume", Needs::Named(Action::Resources)),
+    ("GET", "/v1/resources/{name}/usage", Needs::Named(Action::Read)),
+    ("POST", "/v1/resources/{name}/usage", Needs::Named(Action::Resources)),
     ("GET", "/v1/resources/{name}/leases", Needs::Named(Action::Read)),
     ("GET", "/v1/resources/{name}/stats", Needs::Named(Action::Read)),
     ("GET", "/v1/templates", Needs::Filtered(Action::Read)),

@@ -13,10 +13,10 @@ use ratequeue_api::{
     ResourceDetail, ResourceUpdate,
 };
 use ratequeue_limiter::{
-    Action, Cost, Feedback, FeedbackPatch, FeedbackSpec, Grants, InvalidResource, LeasePatch,
-    LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName, LimitPatch, Load, NamePattern, Patch,
-    Phase, ProviderQuota, QueuePatch, QueueSpec, Released, ResourcePatch, ResourceSpec,
-    ResourceView, ZoneName,
+    Action, Blocked, Cost, Feedback, FeedbackPatch, FeedbackSpec, Grants, InvalidResource,
+    LeasePatch, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName, LimitPatch, Load,
+    NamePattern, Patch, Phase, ProviderQuota, QueuePatch, QueueSpec, Released, ResourcePatch,
+    ResourceSpec, ResourceView, ZoneName,
 };
 use ratequeue_raft::calendar;
 use serde::Deserialize;
@@ -279,8 +279,26 @@ pub fn amounts(amounts: &[(LimitName, u64)]) -> BTreeMap<String, u64> {
     amounts.iter().map(|(name, n)| (name.to_string(), *n)).collect()
 }
 
-pub fn violated(limit: &Option<LimitName>) -> String {
-    limit.as_ref().map_or_else(|| "queue".to_owned(), ToString::to_string)
+/// Parses the limit names of a usage that is to be set.
+pub fn used_by_limit(used: &BTreeMap<String, u64>) -> Result<BTreeMap<LimitName, u64>, Failure> {
+    let entry = |(name, units): (&String, &u64)| {
+        let bad = |bad| Failure::bad_request(format!("used.{name}: {bad}."));
+        Ok((existing_name(name).map_err(bad)?, *units))
+    };
+    used.iter().map(entry).collect()
+}
+
+/// Names the causes of a wait. The name of a limit has no colon, and is never `queue`.
+pub fn violated(blocked: &Blocked) -> Vec<String> {
+    let pause = blocked.pause.map(|cause| format!("pause:{}", cause.as_str()));
+    let limits = blocked.violated.iter().flatten().map(ToString::to_string);
+    let ceilings = blocked.ceilings.iter().map(lanes::ceiling);
+    let mut causes: Vec<String> = pause.into_iter().chain(limits).chain(ceilings).collect();
+    if causes.is_empty() {
+        causes.push("queue".to_owned());
+    }
+    causes.extend(blocked.is_behind_deferred.then(|| "queue:deferred".to_owned()));
+    causes
 }
 
 pub fn lease_state(state: LeaseState) -> WireState {

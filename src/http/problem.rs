@@ -3,7 +3,9 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ratequeue_api::{ErrorCode, Problem};
-use ratequeue_limiter::{Blocked, ClaimView, LeaseState, OutOfBounds, Refusal, ResourceName};
+use ratequeue_limiter::{
+    Blocked, ClaimView, LeaseState, OutOfBounds, PauseCause, Refusal, ResourceName,
+};
 use ratequeue_raft::{ChangeError, Group, SubmitError};
 
 use super::convert;
@@ -113,11 +115,16 @@ impl Failure {
     }
 
     fn blocked(code: ErrorCode, what: &str, blocked: &Blocked) -> Self {
-        let ceilings = blocked.ceilings.iter().map(convert::lanes::ceiling);
-        let violated: Vec<String> =
-            blocked.violated.iter().map(convert::violated).chain(ceilings).collect();
+        let violated = convert::violated(blocked);
+        let why = match blocked.pause {
+            Some(PauseCause::Manual) => " The resource is paused.",
+            Some(PauseCause::Throttled) => " The resource is paused after a 429 from the provider.",
+            None if !blocked.ceilings.is_empty() => " Its lane has reached its max.",
+            None if blocked.is_behind_deferred => " A late grant waits to be charged again first.",
+            None => "",
+        };
         let detail = format!(
-            "{what} Blocked by: {}. Retry in about {} ms.",
+            "{what}{why} Blocked by: {}. Retry in about {} ms.",
             violated.join(", "),
             blocked.retry_after_ms
         );

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    Action, Command, Extend, LeaseId, LeaseView, Load, Phase, Release, Released, Reply,
-    ResourceName,
+    Action, Blocked, Command, Extend, LaneName, LeaseId, LeaseView, Load, Phase, Release, Released,
+    Reply, ResourceName,
 };
 use ratequeue_raft::Group;
 use tokio::time::Instant;
@@ -25,6 +25,9 @@ use crate::node::slow_reads::PIECE;
 
 /// Interval between two reads of another client's lease during a long poll.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Maximum number of leases that are examined for one page of a lane's leases.
+const EXAMINED_MAX: usize = 10_000;
 
 /// One release of a request.
 #[derive(Debug)]
@@ -64,6 +67,8 @@ pub struct LeaseQuery {
     pub resource: ResourceName,
     /// If set, only leases in this state.
     pub state: Option<ListState>,
+    /// If set, only leases in this lane.
+    pub lane: Option<LaneName>,
     pub from: LeaseCursor,
     /// The page size.
     pub max: usize,
@@ -77,6 +82,8 @@ pub struct ListedLease {
     pub stage_ms: u64,
     /// The queue skips this waiter while its client is disconnected.
     pub is_skipped: bool,
+    /// The causes of the wait of a queued or deferred lease.
+    pub blockers: Option<Blocked>,
 }
 
 /// A page of leases, held ones first.
@@ -353,12 +360,19 @@ async fn poll_own(
 
 /// Reads a page of a resource's leases in chunks. Returns `None` if the resource does not exist.
 fn page(group: &Group, query: &LeaseQuery) -> Option<LeasePage> {
-    let LeaseQuery { resource, state: only, from, max } = query;
+    let LeaseQuery { resource, state: only, lane, from, max } = query;
+    let is_listed = |lease: &ListedLease| {
+        let own = lease.view.lane.as_ref();
+        lane.as_ref().is_none_or(|lane| own.map_or(lane.is_default(), |own| own == lane))
+    };
     let mut leases: Vec<ListedLease> = Vec::new();
-    let mut at = *from;
+    let (mut at, mut examined) = (*from, 0);
     // An extra lease shows that another page follows.
     while leases.len() <= *max {
-        let len = PIECE.min(max + 1 - leases.len());
+        if examined >= EXAMINED_MAX {
+            return Some(LeasePage { leases, next: Some(at) });
+        }
+        let len = if lane.is_some() { PIECE } else { PIECE.min(max + 1 - leases.len()) };
         let chunk: Vec<ListedLease> = group.read_now(|state, now| {
             let views = match at {
                 LeaseCursor::Held(after) => state.held(resource, after, len, now),
@@ -367,6 +381,7 @@ fn page(group: &Group, query: &LeaseQuery) -> Option<LeasePage> {
             let listed = views?.into_iter().map(|view| ListedLease {
                 stage_ms: state.stage_ms(view.id, now).unwrap_or_default(),
                 is_skipped: state.is_skipped(view.id),
+                blockers: state.blockers(resource, view.id, now),
                 view,
             });
             Some(listed.collect())
@@ -376,7 +391,8 @@ fn page(group: &Group, query: &LeaseQuery) -> Option<LeasePage> {
             (None, LeaseCursor::Held(_)) if only.is_none() => LeaseCursor::Waiting(None),
             (None, LeaseCursor::Held(_) | LeaseCursor::Waiting(_)) => break,
         };
-        leases.extend(chunk);
+        examined += chunk.len();
+        leases.extend(chunk.into_iter().filter(is_listed));
     }
 
     let more = leases.len() > *max;

@@ -23,6 +23,7 @@ mod router;
 mod stats;
 mod templates;
 mod unnamed;
+mod usage;
 mod wait;
 pub mod warnings;
 
@@ -44,6 +45,7 @@ pub use peers::{ApiHandler, peer_handler};
 pub use router::Attempt;
 pub use stats::{ResourceStatus, SeriesQuery, SeriesReport};
 pub use templates::template_view;
+pub use usage::UsageReport;
 
 use crate::node::Node;
 use crate::node::peer_calls::ApiCall;

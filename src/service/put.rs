@@ -144,7 +144,8 @@ impl PutResourceFlow<'_> {
         let (home, fresh) = match known.filter(|home| self.may_go_to(home)) {
             Some(home) => (home, false),
             None if self.context.is_relayed => return self.retained_or_wrong_region().await,
-            None if self.must_exist() => {
+            // An instance has no reservation, so its group decides the condition.
+            None if self.must_exist() && self.member.locate(self.name()).is_none() => {
                 return Err(Refusal::VersionConflict { version: None }.into());
             }
             None => match self.claim_anew().await? {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ratequeue_limiter::{
-    Action, Command, DeleteResource, Refusal, Reply, ResourceName, ResourceView,
+    Action, Command, DeleteResource, Refusal, Reply, ResourceName, ResourceSpec, ResourceView,
 };
 use ratequeue_raft::{Applied, Group, SubmitError};
 
@@ -40,7 +40,17 @@ impl Service {
         self.keep_resource_in_region(name, router.by_resource(name, read).await)
     }
 
-    /// Patches, pauses or resumes a resource. `placement` is the one that the client expects.
+    /// Reads the definition that applies to a name, if a group of this node has it. It is meant for
+    /// warnings, so an unavailable group has none.
+    pub async fn local_spec(&self, name: &ResourceName) -> Option<Arc<ResourceSpec>> {
+        let member = self.node.member()?;
+        let group = member.group_of(&member.locate(name)?.placement)?;
+        group.read_barrier().await.ok()?;
+        Some(group.read(|state| state.resource(name).or_else(|| state.template_of(name)))?.spec)
+    }
+
+    /// Patches, pauses or resumes a resource, or sets its usage. `placement` is the one that the
+    /// client expects.
     ///
     /// # Errors
     /// The resource does not exist, has another placement, or would become invalid.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ratequeue_api::detail::{ResourceSeriesDetail, SeriesDetail};
 use ratequeue_api::lane::LaneStats;
 use ratequeue_limiter::{
-    LaneName, LaneUsage, QueueHead, ResourceName, ResourceSpec, ResourceUsage,
+    LaneLimits, LaneName, LaneUsage, QueueHead, ResourceName, ResourceSpec, ResourceUsage,
 };
 use ratequeue_raft::Group;
 
@@ -31,6 +31,8 @@ pub struct ResourceStatus {
     pub head: Option<QueueHead>,
     pub recent: Recent,
     pub lanes: BTreeMap<String, LaneStats>,
+    /// The ceilings and reserves of those lanes that have any.
+    pub lane_limits: Vec<(LaneName, LaneLimits)>,
 }
 
 /// A query for time series.
@@ -102,11 +104,14 @@ impl Service {
                     (state.resource(name)?.spec, state.lane_usage(name, BUSIEST_LANES));
                 Some((state.usage(name, now)?, state.queue_head(name, now), spec, lanes))
             });
-            let (usage, head, spec, lanes) =
+            let (mut usage, head, spec, lanes) =
                 current.ok_or_else(|| ServiceError::resource_not_found(name))?;
             let recent = self.node.stats.recent(group.name(), name);
-            let lanes = lane_stats(&spec, lanes, &recent.lanes);
-            Ok((ResourceStatus { usage, spec, head, recent, lanes }, None))
+            self.node.stats.complete(group.name(), name, &mut usage.limits);
+            let lanes = listed_lanes(&spec, lanes, &recent.lanes);
+            let lane_limits = lane_limits(&group, name, &lanes);
+            let lanes = lanes.into_iter().map(|lane| lane_stats(&lane, &recent.lanes)).collect();
+            Ok((ResourceStatus { usage, spec, head, recent, lanes, lane_limits }, None))
         };
         self.keep_resource_in_region(name, router.by_resource(name, read).await)
     }
@@ -142,37 +147,52 @@ impl Service {
     }
 }
 
-/// Combines the lanes in use with the recent grants. Lanes whose leases have all ended fill the
-/// places that are left.
-fn lane_stats(
+/// Chooses the lanes to list: those with settings or leases, then those with recent grants, and then
+/// idle ones whose ceilings the group still counts.
+fn listed_lanes(
     spec: &ResourceSpec,
     mut lanes: Vec<LaneUsage>,
     recent: &BTreeMap<LaneName, Grants>,
-) -> BTreeMap<String, LaneStats> {
+) -> Vec<LaneUsage> {
     let is_configured = |lane: &LaneUsage| spec.lanes.contains_key(lane.name.as_str());
-    lanes.retain(|lane| is_configured(lane) || lane.queue_depth + lane.held > 0);
+    let is_idle = |lane: &mut LaneUsage| !is_configured(lane) && lane.queue_depth + lane.held == 0;
+    let mut capped: Vec<_> = lanes.extract_if(.., is_idle).collect();
+    capped.retain(|lane| !spec.lane(&lane.name).max.is_empty() && !recent.contains_key(&lane.name));
     let free = BUSIEST_LANES.saturating_sub(lanes.iter().filter(|l| !is_configured(l)).count());
     let mut idle: Vec<_> = recent.iter().collect();
     idle.retain(|(name, _)| lanes.iter().all(|lane| lane.name != **name));
     idle.sort_by_key(|(_, grants)| Reverse(grants.load));
-    lanes.extend(idle.into_iter().take(free).map(|(name, _)| LaneUsage {
+    let idle = idle.into_iter().map(|(name, _)| LaneUsage {
         name: name.clone(),
         weight: spec.lane(name).weight,
         queue_depth: 0,
         held: 0,
-    }));
+    });
+    lanes.extend(idle.chain(capped).take(free));
     if spec.lanes.is_empty() && lanes.iter().all(|lane| lane.name.is_default()) {
-        return BTreeMap::new();
+        return Vec::new();
     }
+    lanes
+}
 
-    let stats = |lane: LaneUsage| {
-        let grants = recent.get(&lane.name).copied().unwrap_or_default();
-        let mut stats = LaneStats::default();
-        (stats.weight, stats.queue_depth, stats.held) = (lane.weight, lane.queue_depth, lane.held);
-        (stats.granted, stats.granted_load) = (grants.count, grants.load);
-        (lane.name.to_string(), stats)
-    };
-    lanes.into_iter().map(stats).collect()
+fn lane_stats(lane: &LaneUsage, recent: &BTreeMap<LaneName, Grants>) -> (String, LaneStats) {
+    let grants = recent.get(&lane.name).copied().unwrap_or_default();
+    let mut stats = LaneStats::default();
+    (stats.weight, stats.queue_depth, stats.held) = (lane.weight, lane.queue_depth, lane.held);
+    (stats.granted, stats.granted_load) = (grants.count, grants.load);
+    (lane.name.to_string(), stats)
+}
+
+fn lane_limits(
+    group: &Group,
+    name: &ResourceName,
+    lanes: &[LaneUsage],
+) -> Vec<(LaneName, LaneLimits)> {
+    group.read_now(|state, now| {
+        let all = lanes.iter().map(|lane| &lane.name);
+        let all = all.filter_map(|lane| Some((lane.clone(), state.lane_limits(name, lane, now)?)));
+        all.filter(|(_, limits)| *limits != LaneLimits::default()).collect()
+    })
 }
 
 fn cluster_sources(member: &Member) -> ClusterSources<'_> {

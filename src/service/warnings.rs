@@ -1,7 +1,8 @@
 //! Warnings about requests that are accepted but probably mistaken.
 
 use ratequeue_limiter::{
-    Cost, Grants, LimitName, Load, Patch, ResourcePatch, ResourceSpec, ResourceView, Rule, caps,
+    Cost, Grants, LaneKey, LaneSpec, LimitName, Load, Patch, ResourcePatch, ResourceSpec,
+    ResourceView, Rule, caps,
 };
 
 /// The warning for a release or extend whose newer fields were dropped.
@@ -97,6 +98,39 @@ fn misleading_costs(spec: &ResourceSpec) -> Vec<String> {
         ))
     });
     warnings.collect()
+}
+
+/// Warns about each lane or prefix that a change has given settings of its own, if it thereby loses
+/// some of those that applied to it `before`.
+pub fn lost_lane_settings(before: Option<&ResourceSpec>, spec: &ResourceSpec) -> Vec<String> {
+    let Some(before) = before else { return Vec::new() };
+    let added = spec.lanes.iter().filter(|(key, _)| !before.lanes.contains_key(*key));
+    let warnings = added.filter_map(|(key, own)| {
+        let covers =
+            |outer: &&LaneKey| outer.prefix().is_some_and(|it| key.as_str().starts_with(it));
+        let outer = before.lanes.keys().filter(covers).max_by_key(|outer| outer.as_str().len())?;
+        let lost = missing_from(own, spec.lanes.get(outer)?);
+        (!lost.is_empty()).then(|| {
+            format!(
+                "Lane \"{key}\" now has its own settings, so it loses these of \"{outer}\": {}. To \
+                 keep them, set them for the lane too.",
+                lost.join(", ")
+            )
+        })
+    });
+    warnings.collect()
+}
+
+/// Lists the settings of `outer` that `own` leaves at their defaults.
+fn missing_from(own: &LaneSpec, outer: &LaneSpec) -> Vec<String> {
+    let default = LaneSpec::default().weight;
+    let weight = (own.weight == default && outer.weight != default).then_some(outer.weight);
+    let ceilings = outer.max.iter().filter(|(limit, _)| !own.max.contains_key(*limit));
+    let max_waiting = outer.max_waiting.filter(|_| own.max_waiting.is_none());
+    (weight.map(|weight| format!("weight={weight}")).into_iter())
+        .chain(ceilings.map(|(limit, units)| format!("max.{limit}={units}")))
+        .chain(max_waiting.map(|max| format!("max_waiting={max}")))
+        .collect()
 }
 
 /// Warns about each lane reserve of an open quota. It scales with the pace, to nothing.

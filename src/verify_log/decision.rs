@@ -153,6 +153,13 @@ pub enum DecisionKind {
         /// The reason why it is below the quota.
         cause: Option<&'static str>,
     },
+    /// An administrator set the usage of a limit, or of a lane's ceiling in it.
+    UsageSet {
+        /// The limit.
+        limit: String,
+        /// The new usage.
+        used: u64,
+    },
     /// A block of fast grants changed.
     #[serde(untagged)]
     Block(BlockDecision),
@@ -298,6 +305,9 @@ impl DecisionKind {
             }
             EventKind::UsageWarning => Self::UsageWarning,
             EventKind::Resumed => Self::Resumed,
+            EventKind::UsageSet { limit, used } => {
+                Self::UsageSet { limit: limit.to_string(), used: *used }
+            }
             EventKind::Paced { limit, pace, cause } => {
                 let cause = cause.map(|cause| cause.as_str());
                 Self::Paced { limit: limit.to_string(), pace: *pace, cause }

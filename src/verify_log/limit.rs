@@ -146,6 +146,16 @@ impl Count {
         self.is_exact = false;
     }
 
+    /// Starts the count of a rate limit again, with `units` in use.
+    pub fn restart(&mut self, units: u64, at: LogTime) {
+        match &mut self.used {
+            Used::Fixed { sum, .. } => *sum = 0,
+            Used::Window { .. } | Used::Bucket { .. } => self.used = Used::of(self.rule),
+            Used::Held(_) => return,
+        }
+        self.add(None, units, at);
+    }
+
     /// Moves a fixed window to a period, which resets it unless it is the one being counted.
     pub fn enter_period(&mut self, current: u64) {
         if matches!(self.used, Used::Fixed { generation, .. } if generation != current) {

@@ -85,6 +85,13 @@ impl Meter {
         }
     }
 
+    /// Starts the recount again, after the usage has been set.
+    pub fn restart(&mut self, at: LogTime) {
+        self.charges.clear();
+        (self.admitted, self.accepted) = (0, 0);
+        self.start_after(at);
+    }
+
     /// A time that lies in a later segment of the limiter's window than `at`.
     fn next_segment(&self, at: LogTime) -> LogTime {
         at.after_us(self.window_us().div_ceil(caps::SEGMENTS_PER_WINDOW))

@@ -4,7 +4,7 @@
 //! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
 //! counted. The leases and blocks of that checkpoint are. An instance is recounted from the last
 //! change of its template on, and the ceilings and reserves of lanes from the last change of their
-//! resource. The pace of a window longer than a minute is not recounted.
+//! resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a window longer than a minute is not recounted.
 
 mod blocks;
 mod decision;
@@ -234,6 +234,7 @@ impl Verifier {
         self.record_breaches(decision, broken);
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each decision")]
     fn take(&mut self, decision: &Decision, state: &State, is_checked: bool) {
         let (name, at) = (&decision.resource, LogTime(decision.time_us));
         match &decision.kind {
@@ -296,6 +297,11 @@ impl Verifier {
             }
             DecisionKind::Paused { remaining_ms, .. } => self.pause(name, *remaining_ms, at),
             DecisionKind::Resumed => self.pause(name, Some(0), at),
+            DecisionKind::UsageSet { limit, used } => {
+                if let Some(ledger) = self.resources.get_mut(name) {
+                    ledger.set_usage(limit, decision.lane.is_none().then_some(*used), at);
+                }
+            }
             DecisionKind::Queued { .. }
             | DecisionKind::Refused { .. }
             | DecisionKind::UsageWarning
@@ -396,6 +402,14 @@ impl Ledger {
     fn pause(&mut self, remaining_ms: Option<u64>, at: LogTime) {
         // The remaining time is rounded up, so its last millisecond is not checked.
         self.paused_until = at.after_ms(remaining_ms.unwrap_or(u64::MAX).saturating_sub(1));
+    }
+
+    /// Restarts the count of a limit at `used`, unless only a lane was set, and those of the lanes.
+    fn set_usage(&mut self, limit: &str, used: Option<u64>, at: LogTime) {
+        if let (Some(count), Some(used)) = (self.limits.get_mut(limit), used) {
+            count.restart(used, at);
+        }
+        self.lanes.change(&self.spec, at);
     }
 
     /// Counts the leases that are held before the first entry.

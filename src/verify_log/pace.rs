@@ -55,6 +55,7 @@ impl Meters {
     }
 
     /// Applies a decision, given the leases and blocks before it. Returns the breaches by limit.
+    #[expect(clippy::too_many_lines, reason = "one arm for each decision")]
     pub fn take(
         &mut self,
         decision: &Decision,
@@ -116,7 +117,13 @@ impl Meters {
                 DecisionKind::Paced { limit, pace, cause } if limit == name => {
                     meter.announce(*pace, *cause == Some(PaceCause::ProviderLimit.as_str()), at);
                 }
+                DecisionKind::UsageSet { limit, .. }
+                    if limit == name && decision.lane.is_none() =>
+                {
+                    meter.restart(at);
+                }
                 DecisionKind::Granted { load: None, .. }
+                | DecisionKind::UsageSet { .. }
                 | DecisionKind::Block(_)
                 | DecisionKind::Paced { .. }
                 | DecisionKind::Queued { .. }

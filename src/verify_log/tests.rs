@@ -16,6 +16,7 @@ use super::*;
 mod fast;
 mod lanes;
 mod pace;
+mod usage;
 
 const QUOTA: u64 = 20;
 
@@ -125,8 +126,14 @@ impl Group {
     /// An entry with an event that the limiter did not make.
     fn granted(&mut self, kind: EventKind) {
         self.index += 1;
-        let events =
-            vec![Event { resource: api(), standing: None, kind, lane: None, pattern: None }];
+        let events = vec![Event {
+            resource: api(),
+            standing: None,
+            kind,
+            lane: None,
+            pattern: None,
+            buckets: [].into(),
+        }];
         self.observe(Vec::new(), ratequeue_limiter::Applied { events, ..Default::default() });
     }
 

@@ -70,6 +70,7 @@ async fn the_openapi_document_has_every_route_and_error_code() {
         ("/v1/resources/{name}/acquire", &["post"]),
         ("/v1/resources/{name}/leases", &["get"]),
         ("/v1/resources/{name}/stats", &["get"]),
+        ("/v1/resources/{name}/usage", &["get", "post"]),
         ("/v1/leases/{id}", &["get"]),
         ("/v1/leases/{id}/release", &["post"]),
         ("/v1/leases/{id}/extend", &["post"]),

@@ -35,13 +35,13 @@ async fn utilization_is_relative_to_the_pace() {
     let client = &node.client;
     put(client, "r", 90_000, true).await;
     let fields: Vec<String> = tpm(client, "r").await.as_object().unwrap().keys().cloned().collect();
-    assert_eq!(fields.len(), 6, "an idle limit has only the fields of 0.2.0: {fields:?}");
+    assert_eq!(fields.len(), 8, "an idle limit has no field about feedback: {fields:?}");
 
     let mut stats = observe(client, "r", 15_000, 30_000, 30_000).await;
     assert!(stats.as_object_mut().unwrap().remove("warning").is_some());
     let expected = json!({"quota": 90_000, "capacity": 30_000, "used": 15_000, "reserved": 0,
         "remaining": 15_000, "utilization": 0.5, "pace": 30_000, "pace_cause": "provider_limit",
-        "provider_limit": 30_000});
+        "provider_limit": 30_000, "quota_used": 15_000, "quota_utilization": 0.5});
     assert_eq!(stats, expected);
 
     eventually("the series follows the pace", async || {

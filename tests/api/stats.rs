@@ -18,8 +18,10 @@ async fn stats_show_the_queue_and_the_usage_of_each_limit() {
     let expected = json!({
         "queue_depth": 0, "queue_load": 0, "oldest_wait_ms": 0, "held": 0,
         "limits": {
-            "tpm": {"quota": 10, "capacity": 10, "used": 0, "reserved": 0, "remaining": 10, "utilization": 0.0},
-            "slots": {"quota": 8, "capacity": 8, "used": 0, "reserved": 0, "remaining": 8, "utilization": 0.0}
+            "tpm": {"quota": 10, "capacity": 10, "used": 0, "reserved": 0, "remaining": 10, "utilization": 0.0,
+                "quota_used": 0, "quota_utilization": 0.0},
+            "slots": {"quota": 8, "capacity": 8, "used": 0, "reserved": 0, "remaining": 8, "utilization": 0.0,
+                "quota_used": 0, "quota_utilization": 0.0}
         },
         "head": null,
         "skipped": 0,
@@ -39,8 +41,10 @@ async fn stats_show_the_queue_and_the_usage_of_each_limit() {
     // Of the queue the 3 was granted. A millionth of a unit has come back since, and does not show.
     let stats = client.stats("r").await;
     assert_eq!([&stats["queue_depth"], &stats["queue_load"], &stats["held"]], [1, 4, 2]);
-    let tpm = json!({"quota": 10, "capacity": 10, "used": 9, "reserved": 0, "remaining": 1, "utilization": 0.9});
-    let slots = json!({"quota": 8, "capacity": 8, "used": 5, "reserved": 0, "remaining": 3, "utilization": 0.625});
+    let tpm = json!({"quota": 10, "capacity": 10, "used": 9, "reserved": 0, "remaining": 1, "utilization": 0.9,
+        "quota_used": 9, "quota_utilization": 0.9});
+    let slots = json!({"quota": 8, "capacity": 8, "used": 5, "reserved": 0, "remaining": 3, "utilization": 0.625,
+        "quota_used": 5, "quota_utilization": 0.625});
     assert_eq!(stats["limits"], json!({"tpm": tpm, "slots": slots}));
     client.get("/v1/resources/unknown/stats").await.problem(404, "resource-not-found");
 }

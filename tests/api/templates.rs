@@ -232,3 +232,35 @@ async fn patching_a_matching_name_makes_it_an_override() {
     }
     assert_eq!(client.get(USERS).await.body["limits"]["tpm"]["quota"], 10);
 }
+
+#[tokio::test]
+async fn deleting_an_inner_template_returns_its_instances_to_the_outer_one() {
+    let node = node_with_users(rate(10, HOUR_MS)).await;
+    let client = &node.client;
+    client.put("/v1/templates/pro", template("user:pro:*", rate(100, HOUR_MS))).await.is(201);
+    let lease = client.granted("user:pro:1", json!({"load": 7})).await;
+    client.post("/v1/resources/user:pro:1/pause", json!({})).await.is(200);
+
+    client.delete("/v1/templates/pro").await.is(204);
+    assert_eq!(client.get("/v1/resources/user:pro:1").await.is(200).str("template"), "users");
+    let stats = client.stats("user:pro:1").await;
+    assert_eq!(stats["limits"]["tpm"]["remaining"], 3);
+    assert_eq!(stats["paused"]["cause"], "manual");
+    client.release(&lease.id()).await.is(200);
+}
+
+#[tokio::test]
+async fn an_instance_is_put_with_its_version() {
+    let node = node_with_users(rate(10, HOUR_MS)).await;
+    let client = &node.client;
+    client.granted("user:1", json!({"load": 4})).await;
+    let put = async |name: &str, tag: &str| {
+        let (path, body) = (format!("/v1/resources/{name}"), json!({"limits": rate(50, HOUR_MS)}));
+        client.call(Method::PUT, &path, &[("if-match", tag)], Some(body)).await
+    };
+
+    put("user:1", "\"2\"").await.problem(412, "version-conflict").says(&["version 1"]);
+    put("user:unused", "*").await.problem(412, "version-conflict");
+    assert_eq!(put("user:1", "\"1\"").await.is(201).body.get("template"), None);
+    assert_eq!(client.stats("user:1").await["limits"]["tpm"]["remaining"], 46);
+}

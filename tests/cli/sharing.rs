@@ -276,3 +276,59 @@ async fn a_pool_exports_the_granting_resource_to_the_command() {
     client.release(&lease).await.is(200);
     assert_eq!(ended(&waiting.wait_with_output().await.unwrap(), 0), "s\n");
 }
+
+#[tokio::test]
+async fn lane_prefixes_work_in_flags_settings_and_files() {
+    let node = Node::start().await;
+    let client = &node.client;
+    cli(client, "resource create r --rate 100/1h --lane *,max.rate=1 --lane pro:*,max.rate=2")
+        .await;
+    cli(client, "resource set r lanes.pro:v1.2:*.max.rate=3").await;
+    let file = "resources:\n  r:\n    limits:\n      rate: {kind: rate, quota: 100, window: 1h, cost: one}\n    \
+        lanes:\n      '*': {max: {rate: 1}}\n      pro:*: {max: {rate: 2}}\n      \
+        pro:v1.2:*: {max: {rate: 3}}\n";
+    assert_eq!(apply(client, file).await, "r: unchanged\n");
+
+    for (lane, max) in [("free", 1), ("pro:a", 2), ("pro:b", 2), ("pro:v1.2:c", 3)] {
+        for _ in 0..max {
+            client.granted("r", json!({"lane": lane})).await;
+        }
+        fails(client, &format!("acquire r --lane {lane} --wait 0s -- true"), 75, &["lane:rate"])
+            .await;
+    }
+    has(&cli(client, "resource get r").await, &["pro:a 1 rate=2 ", "pro:v1.2:c 1 rate=3 "]);
+    has(&cli(client, "stats r").await, &["r pro:b max.rate 2 2 0\n"]);
+    let weighted = against(client, &["resource", "set", "r", "lanes.pro:a.weight=3"]).await;
+    said(&weighted, 0, &["loses", "max.rate=2"]);
+}
+
+#[tokio::test]
+async fn usage_is_shown_and_set() {
+    let node = node_with_file().await;
+    let client = &node.client;
+    let set = cli(client, "resource set-usage shared tpm=45k --lane acme").await;
+    has(&set, &["tpm 90000 0 90000 -\n", "acme max.tpm 45000 45000 0\n"]);
+    cli(client, "resource set-usage shared rpd=10 tpm=500").await;
+    let chat = cli(client, "resource usage shared --lane chat").await;
+    has(&chat, &["rpd 1000 10 990 ", "chat reserve.tpm 20000 0 20000\n"]);
+    has(&cli(client, "resource usage user:new --lane a").await, &["slots 2 0 2", "no max"]);
+
+    fails(client, "resource set-usage shared tpm", 2, &["LIMIT=N"]).await;
+    fails(client, "resource set-usage shared tpm=1 tpm=2", 2, &["more than once"]).await;
+    fails(client, "resource set-usage shared rpm=1", 1, &["rpm is not a limit"]).await;
+}
+
+#[tokio::test]
+async fn stats_lead_with_the_use_of_a_buckets_quota() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let bucket = json!({"kind": "rate", "algorithm": "token_bucket", "quota": 90_000,
+        "window_ms": 60_000, "burst": 600});
+    client.create("r", json!({"tpm": bucket})).await;
+    client.granted("r", json!({"load": 500})).await;
+    let stats = eventually("the bucket has refilled", || async {
+        Some(cli(client, "stats r").await).filter(|stats| stats.contains(" tpm 90000 500 600 "))
+    })
+    .await;
+    has(&stats, &["r: tpm grants at most its burst of 600 at once"]);
+}

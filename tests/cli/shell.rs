@@ -18,6 +18,8 @@ async fn every_command_has_help() {
         vec!["resource", "set"],
         vec!["resource", "pause"],
         vec!["resource", "resume"],
+        vec!["resource", "usage"],
+        vec!["resource", "set-usage"],
         vec!["resource", "delete"],
         vec!["template", "create"],
         vec!["template", "set"],

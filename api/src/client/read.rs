@@ -47,12 +47,26 @@ impl Client {
         limit: u64,
         cursor: Option<&str>,
     ) -> Result<List<T>, ClientError> {
+        self.leases_matching(resource, state, None, limit, cursor).await
+    }
+
+    /// Like [`Client::leases_as`], restricted to one lane. A page that has a `next_cursor` may then
+    /// be short or empty.
+    pub async fn leases_matching<T: DeserializeOwned>(
+        &self,
+        resource: &str,
+        state: Option<LeaseState>,
+        lane: Option<&str>,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<T>, ClientError> {
         let state = match state {
             Some(LeaseState::Held) => "&state=held",
             Some(LeaseState::Waiting) => "&state=waiting",
             Some(_) | None => "",
         };
-        let query = format!("/leases?limit={limit}{state}{}", param("cursor", cursor));
+        let (lane, cursor) = (param("lane", lane), param("cursor", cursor));
+        let query = format!("/leases?limit={limit}{state}{lane}{cursor}");
         self.get(&resource_path(resource, &query)).await
     }
 

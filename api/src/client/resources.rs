@@ -16,6 +16,7 @@ use crate::error::ErrorCode;
 use crate::feedback::PauseRequest;
 use crate::path;
 use crate::resource::List;
+use crate::usage::{Usage, UsageUpdate};
 
 pub(super) fn resource_path(name: &str, suffix: &str) -> String {
     format!("/v1/resources/{}{suffix}", path::segment(name))
@@ -65,6 +66,25 @@ impl Client {
     /// Ends a pause.
     pub async fn resume(&self, name: &str) -> Result<ResourceDetail, ClientError> {
         self.call(Method::POST, &resource_path(name, "/resume"), Some(&Map::new())).await
+    }
+
+    /// Returns the usage of a resource's limits, and of the ceilings and reserves of `lane`. It also
+    /// works for a lane or an instance that is not in use.
+    pub async fn usage(&self, name: &str, lane: Option<&str>) -> Result<Usage, ClientError> {
+        let query = lane.map(|lane| format!("?lane={}", path::segment(lane))).unwrap_or_default();
+        self.get(&resource_path(name, &format!("/usage{query}"))).await
+    }
+
+    /// Replaces the usage of rate limits, or of the ceilings of `lane`, and returns the result.
+    pub async fn set_usage(
+        &self,
+        name: &str,
+        lane: Option<&str>,
+        used: impl IntoIterator<Item = (impl Into<String>, u64)>,
+    ) -> Result<Usage, ClientError> {
+        let used = used.into_iter().map(|(limit, units)| (limit.into(), units)).collect();
+        let update = UsageUpdate { used, lane: lane.map(str::to_owned) };
+        self.call(Method::POST, &resource_path(name, "/usage"), Some(&update)).await
     }
 
     /// Returns a resource, or `None` if it does not exist.

@@ -15,6 +15,7 @@ export type Grants = Schemas["Grants"];
 export type Limit = Schemas["Limit"];
 export type Lane = With<Schemas["Lane"], { weight: number; max_waiting?: number }>;
 export type LaneStats = Schemas["LaneStats"];
+export type LaneLimits = Schemas["LaneLimits"];
 export type Pause = Schemas["Pause"];
 export type Feedback = Partial<Schemas["FeedbackSettings"]>;
 export type Resource = With<

@@ -3,12 +3,15 @@
 // paints.
 
 import type { Head, LogEvent, Pause, Resource, Series, StatsRange } from "../api/types.ts";
+import { fullnessSeries } from "../words/usage.ts";
 import { clock } from "./clock.ts";
 import { LastMinute } from "./recent.ts";
 import { Ring } from "./ring.ts";
 
 export class Row {
   depth: number | null = null;
+  /** The waiters that also wait for an earlier resource of their pool. */
+  duplicates = 0;
   held: number | null = null;
   utilization: { name: string; ratio: number } | null = null;
   /** The head of the queue at the last poll of this resource. */
@@ -28,6 +31,11 @@ export class Row {
     public spec: Resource | null,
   ) {
     this.lower = name.toLowerCase();
+  }
+
+  /** The waiters that a total counts here, so that it counts each request once. */
+  get requests(): number {
+    return Math.max(0, (this.depth ?? 0) - this.duplicates);
   }
 
   /** Created lazily, because most resources are idle. */
@@ -183,6 +191,7 @@ export class Board {
     if (!row) return null;
     // The events of one resource arrive in log order.
     row.depth = event.queue_depth ?? row.depth;
+    row.duplicates = event.queue_duplicates ?? 0;
     row.held = event.held ?? row.held;
     row.atMs = event.at_ms;
     if (event.kind === "paused" || event.kind === "resumed") row.paused = event.paused ?? null;
@@ -240,6 +249,7 @@ function takeSeries(row: Row, series: Series, endMs: number, endSecond: number, 
   const depth = lastKnown(series.queue_depth);
   if (endMs >= row.atMs || row.depth === null) {
     row.depth = depth ?? row.depth;
+    row.duplicates = series.queue_duplicates ?? 0;
     row.held = lastKnown(series.held) ?? row.held;
   }
   row.paused = series.paused ?? null;
@@ -248,7 +258,7 @@ function takeSeries(row: Row, series: Series, endMs: number, endSecond: number, 
   row.recent.timeouts.fill(endSecond, series.timed_out);
   row.recent.throttled.fill(endSecond, series.throttled);
   if (first) row.ring.fill(endSecond, series.queue_depth, series.granted);
-  if (series.utilization) row.utilization = fullestOf(series.utilization) ?? row.utilization;
+  row.utilization = fullestOf(fullnessSeries(series)) ?? row.utilization;
 }
 
 function fullestOf(utilization: Record<string, (number | null)[]>): Row["utilization"] {

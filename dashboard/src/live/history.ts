@@ -50,11 +50,13 @@ export function join(old: History, fresh: History, length: number): History | nu
   const series = { ...fresh.series };
   for (const name of COLUMNS)
     series[name] = joinColumn(old.series[name] ?? [], fresh.series[name] ?? [], length);
-  series.utilization = {};
-  for (const [name, column] of Object.entries(fresh.series.utilization ?? {})) {
-    // A newly added limit has no history.
-    const before = old.series.utilization?.[name] ?? old.series.queue_depth.map(() => null);
-    series.utilization[name] = joinColumn(before, column, length);
+  for (const field of ["utilization", "quota_utilization"] as const) {
+    const limits = Object.entries(fresh.series[field] ?? {}).map(([name, column]) => {
+      // A newly added limit has no history.
+      const before = old.series[field]?.[name] ?? old.series.queue_depth.map(() => null);
+      return [name, joinColumn(before, column, length)];
+    });
+    if (limits.length > 0) series[field] = Object.fromEntries(limits);
   }
   return { ...fresh, series };
 }

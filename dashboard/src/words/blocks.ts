@@ -17,6 +17,10 @@ export function plain(sentence: Sentence): string {
 
 /** `violated` names a lane's ceiling by this prefix and the name of the limit. */
 const CEILING = "lane:";
+/** `blocked_by` names a pause by this prefix and its cause. */
+const PAUSE = "pause:";
+/** The cause of a wait behind a late grant. */
+const DEFERRED = "queue:deferred";
 
 function limitOf(violated: string): string {
   return violated.startsWith(CEILING) ? violated.slice(CEILING.length) : violated;
@@ -52,7 +56,8 @@ function rateSentence(name: string, head: Head, stats: LimitStats, most: number)
   if (stats.remaining < most - stats.used - (stats.reserved ?? 0)) {
     return [code(name), " is at its pace", `${said}, ${count(stats.remaining)} free now`];
   }
-  return [code(name), " is full", said];
+  const isBurst = most < (stats.pace ?? stats.quota);
+  return [isBurst ? "The burst of " : "", code(name), " is full", said];
 }
 
 function concurrencySentence(name: string, head: Head, stats: LimitStats, most: number): Sentence {
@@ -65,6 +70,7 @@ function when(head: Head, limits: Record<string, Limit>, inBlocks: boolean): str
   const waitsForRelease = head.violated.some((name) => limits[limitOf(name)]?.kind === "concurrency");
   const alone = head.violated.length === 1;
   if (head.fits_at_release || waitsForRelease) {
+    if (head.violated.some((name) => limits[limitOf(name)]?.period)) return "; it waits for the reset";
     if (inBlocks && !waitsForRelease) return "; it waits for nodes to return their blocks";
     if (!alone) return "; it fits once enough is released and the rate limits allow it";
     const need = head.needs[head.violated[0] ?? ""] ?? 1;
@@ -119,6 +125,28 @@ export function blocking(
   return sentences;
 }
 
+function ceilingsOf(lease: Lease): string[] {
+  return (lease.blocked_by ?? []).filter((cause) => cause.startsWith(CEILING));
+}
+
+/** The most lanes that are named for being at their ceilings. */
+const CAPPED_LANES_MAX = 3;
+
+/** Names the lanes whose first waiter is held back by a ceiling, apart from that of the head. */
+export function cappedLanes(queue: Lease[], head: Head | null | undefined): Sentence[] {
+  const firsts = new Map<string, Lease>();
+  for (const lease of queue) {
+    const lane = lease.lane ?? "default";
+    if (!firsts.has(lane)) firsts.set(lane, lease);
+  }
+  const capped = [...firsts].filter(([, lease]) => lease.id !== head?.id && ceilingsOf(lease).length > 0);
+  const sentences = capped.slice(0, CAPPED_LANES_MAX).map(([lane, lease]): Sentence => {
+    return ["Lane ", code(lane), " has reached its maximum of ", ...names(ceilingsOf(lease).map(limitOf))];
+  });
+  const more = capped.length - sentences.length;
+  return more > 0 ? [...sentences, [`The same holds for ${plural(more, "more lane")}`]] : sentences;
+}
+
 /** A pause with its cause and its end. `passed`: milliseconds since it was read. */
 export function pauseWords(pause: Pause, passed: number): string {
   const cause = pause.cause === "throttled" ? " after a 429 from the provider" : "";
@@ -128,13 +156,14 @@ export function pauseWords(pause: Pause, passed: number): string {
 }
 
 /** Problems that the limits alone do not show. */
-export function alerts({ recent, skipped }: ResourceStats): string[] {
+export function alerts({ recent, skipped, deferred }: ResourceStats): string[] {
   const lines = [
     recent?.throttled && `The provider rejected ${plural(recent.throttled, "request")} in the last 10 s.`,
     recent?.timed_out && `${plural(recent.timed_out, "request")} timed out in the queue in the last 10 s.`,
     recent?.usage_warnings &&
       `${plural(recent.usage_warnings, "request")} in the last 10 s named only dimensions that no limit counts. Check their spelling.`,
     skipped && `${plural(skipped, "disconnected waiter")} still in the queue.`,
+    deferred && `${plural(deferred, "late grant")} must be charged again before delivery.`,
   ];
   return lines.filter((line) => typeof line === "string");
 }
@@ -169,11 +198,29 @@ export function behindHead(depth: number, last: string, hasLanes = false): strin
   return last ? `${said}; the last gets its turn in ${last}.` : `${said}.`;
 }
 
-/** Explains why a lease waits at its position. `queue` is the loaded part of the queue, in order. */
+/** Explains why a held lease has not been delivered. */
+export function whyDeferred(lease: Lease): Sentence {
+  const causes = lease.blocked_by ?? [];
+  if (causes.some((cause) => cause.startsWith(PAUSE))) return ["late grant: waits for the pause to end"];
+  const limits = causes.filter((cause) => cause !== "queue" && cause !== DEFERRED);
+  return limits.length > 0
+    ? ["late grant: waits for ", ...names(limits)]
+    : ["late grant: waits for its turn"];
+}
+
+/** Explains why a lease waits. `queue` is the loaded part of the queue, in order. */
 export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | undefined): Sentence {
-  const position = lease.position ?? queue.indexOf(lease) + 1;
+  const causes = lease.blocked_by ?? [];
+  if (causes.some((cause) => cause.startsWith(PAUSE))) return ["waits for the pause to end"];
+  if (lease.id !== head?.id && ceilingsOf(lease).length > 0)
+    return ["waits for ", ...names(ceilingsOf(lease))];
+  return causes.includes(DEFERRED) ? ["behind a late grant"] : position(lease, queue, head);
+}
+
+function position(lease: Lease, queue: Lease[], head: Head | null | undefined): Sentence {
+  const nth = lease.position ?? queue.indexOf(lease) + 1;
   const hasLanes = queue.some((other) => other.lane !== lease.lane);
-  if ((position <= 1 && !hasLanes) || lease.id === head?.id) {
+  if ((nth <= 1 && !hasLanes) || lease.id === head?.id) {
     if (!head) return ["first in the queue"];
     return head.violated.length
       ? ["first: waits for ", ...names(head.violated)]
@@ -184,13 +231,12 @@ export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | und
     const own = queue.slice(0, queue.indexOf(lease)).filter((other) => other.lane === lease.lane).length;
     return own === 0 ? ["first in its lane"] : [`behind ${count(own)} in its lane`];
   }
-  const ahead = queue.slice(0, position - 1);
+  const ahead = queue.slice(0, nth - 1);
   const higher = ahead.filter((other) => (other.priority ?? 5) < (lease.priority ?? 5)).length;
-  if (higher === 0)
-    return position === 2 ? ["next after the first"] : [`behind ${count(position - 1)} earlier`];
+  if (higher === 0) return nth === 2 ? ["next after the first"] : [`behind ${count(nth - 1)} earlier`];
 
   // Only when the queue is known up to this lease.
-  const earlier = position - 1 - higher;
+  const earlier = nth - 1 - higher;
   const said = `behind ${count(higher)} of a higher priority`;
   return earlier > 0 ? [`${said}, ${count(earlier)} earlier`] : [said];
 }

@@ -50,6 +50,8 @@ export function decisionWords(event: LogEvent): string {
       return event.paused ? pauseWords(event.paused, 0) : "";
     case "paced":
       return pacedEventWords(event);
+    case "usage_set":
+      return [...weighs, `${event.limit} set to ${count(event.used)} used`].join(", ");
     case "throttled":
       return "the provider rejected the request";
     case "usage_warning":

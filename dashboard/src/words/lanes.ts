@@ -1,16 +1,18 @@
 // The rows of the lane table: the settings of each lane joined with its recent usage.
 
-import type { Lane, LaneStats, Resource, ResourceStats } from "../api/types.ts";
+import type { Lane, LaneLimits, LaneStats, Resource, ResourceStats } from "../api/types.ts";
 import { count, load } from "./format.ts";
 
 /** The settings under this name apply to each lane that has none of its own. */
-export const OTHER_LANES = "*";
+const OTHER_LANES = "*";
 
 export interface LaneRow {
   name: string;
   weight: number;
   settings: string;
   usage: LaneStats | undefined;
+  /** The usage of its ceilings and reserves. */
+  limits: string;
   /** The lane's part of the load granted to the listed lanes. Null if there was none. */
   share: number | null;
 }
@@ -25,20 +27,46 @@ export function laneWords(lane: Lane | undefined): string {
   return parts.filter(Boolean).join("; ");
 }
 
+/** `tpm: 900 of 1,000 used, 100 left; reserved rpm: 2 of 10 used, 8 left`. */
+export function laneLimitWords(limits: LaneLimits | undefined): string {
+  const kinds = [["", limits?.max] as const, ["reserved ", limits?.reserve] as const];
+  const parts = kinds.flatMap(([kind, all]) =>
+    Object.entries(all ?? {}).map(([name, { quota, capacity, used, remaining }]) => {
+      const most = `${capacity === quota ? "" : "a burst of "}${count(capacity)}`;
+      return `${kind}${name}: ${count(used)} of ${most} used, ${count(remaining)} left`;
+    }),
+  );
+  return parts.join("; ");
+}
+
+/** Returns the text before the `*` of settings that apply to many lanes, and null for a lane. */
+export function prefixOf(name: string): string | null {
+  return name.endsWith("*") ? name.slice(0, -1) : null;
+}
+
+/** Returns the settings of a lane: its own, or else those of its longest prefix. */
+function settingsOf(configured: Map<string, Lane>, name: string): Lane | undefined {
+  let lane = configured.get(name);
+  for (let end = name.length; !lane && end >= 0; end--) lane = configured.get(`${name.slice(0, end)}*`);
+  return lane;
+}
+
 /** Returns the lanes by name, so that rows keep their places, with `*` last. */
 export function laneRows(resource: Resource, stats: ResourceStats | undefined): LaneRow[] {
   // Maps, because clients choose lane names, and `constructor` is a valid one.
   const configured = new Map(Object.entries(resource.lanes ?? {}));
   const used = new Map(Object.entries(stats?.lanes ?? {}));
+  const limits = new Map(Object.entries(stats?.lane_limits ?? {}));
   const total = [...used.values()].reduce((sum, lane) => sum + lane.granted_load, 0);
   const names = [...new Set([...configured.keys(), ...used.keys()])];
   names.sort((a, b) => Number(a === OTHER_LANES) - Number(b === OTHER_LANES) || a.localeCompare(b, "en"));
 
   return names.map((name) => {
-    const lane = configured.get(name) ?? configured.get(OTHER_LANES);
+    const lane = settingsOf(configured, name);
     const usage = used.get(name);
     const share = usage && total > 0 ? usage.granted_load / total : null;
-    return { name, weight: lane?.weight ?? 1, settings: laneWords(lane), usage, share };
+    const [weight, settings] = [lane?.weight ?? 1, laneWords(lane)];
+    return { name, weight, settings, usage, limits: laneLimitWords(limits.get(name)), share };
   });
 }
 

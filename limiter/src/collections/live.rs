@@ -55,7 +55,7 @@ impl Leases {
 }
 
 pub(crate) static NONE: Leases = Leases {
-    queue: Queue { priorities: BTreeMap::new(), dimensions: BTreeMap::new() },
+    queue: Queue { priorities: BTreeMap::new(), dimensions: BTreeMap::new(), duplicates: None },
     deferred: BTreeSet::new(),
     held: BTreeSet::new(),
     timers: BTreeSet::new(),

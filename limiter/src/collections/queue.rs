@@ -5,7 +5,7 @@
 //! the totals ahead of a waiter, and finds the k-th waiter. Removed slots stay in slot until they
 //! make up half of the queue, which is then compacted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::ids::LeaseSeq;
 use crate::model::name::LimitName;
@@ -19,6 +19,15 @@ pub(crate) struct Queue {
     pub(crate) priorities: BTreeMap<u8, PriorityQueue>,
     /// The same waiters, weighted by each dimension that a limit counts. Used for wait estimates.
     pub(crate) dimensions: BTreeMap<LimitName, Queue>,
+    /// `None` until a pool's waiter joins that also waits for an earlier resource.
+    pub(crate) duplicates: Option<Box<Duplicates>>,
+}
+
+/// The waiters that also wait for an earlier resource of their pool.
+#[derive(Debug, Default)]
+pub(crate) struct Duplicates {
+    waiting: BTreeSet<LeaseSeq>,
+    skipped: BTreeSet<LeaseSeq>,
 }
 
 /// A count of leases and the sum of their loads.
@@ -187,8 +196,27 @@ impl Queue {
         queue.push(Slot { seq, load, status: Status::Waiting });
     }
 
+    /// Notes that a waiter, which is not skipped, also waits for an earlier resource of its pool.
+    pub fn mark_duplicate(&mut self, seq: LeaseSeq) {
+        self.duplicates.get_or_insert_default().waiting.insert(seq);
+    }
+
+    /// Undoes [`Queue::mark_duplicate`], if it applies.
+    pub fn unmark_duplicate(&mut self, seq: LeaseSeq) {
+        if let Some(duplicates) = &mut self.duplicates {
+            duplicates.waiting.remove(&seq);
+            duplicates.skipped.remove(&seq);
+        }
+    }
+
+    /// The number of marked waiters that are not skipped.
+    pub fn duplicates(&self) -> u64 {
+        self.duplicates.as_ref().map_or(0, |duplicates| duplicates.waiting.len() as u64)
+    }
+
     /// Removes a waiter. Returns false if it was not queued.
     pub fn remove(&mut self, priority: u8, seq: LeaseSeq) -> bool {
+        self.unmark_duplicate(seq);
         self.dimensions.values_mut().for_each(|queue| _ = queue.remove(priority, seq));
         let Some(queue) = self.priorities.get_mut(&priority) else { return false };
         let removed = queue.set_status(seq, Status::Removed);
@@ -200,12 +228,18 @@ impl Queue {
 
     /// Skips a waiter from now on. It keeps its position.
     pub fn skip(&mut self, priority: u8, seq: LeaseSeq) {
+        if let Some(Duplicates { waiting, skipped }) = self.duplicates.as_deref_mut() {
+            skipped.extend(waiting.take(&seq));
+        }
         self.dimensions.values_mut().for_each(|queue| queue.skip(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Skipped));
     }
 
     /// Stops skipping a waiter.
     pub fn unskip(&mut self, priority: u8, seq: LeaseSeq) {
+        if let Some(Duplicates { waiting, skipped }) = self.duplicates.as_deref_mut() {
+            waiting.extend(skipped.take(&seq));
+        }
         self.dimensions.values_mut().for_each(|queue| queue.unskip(priority, seq));
         self.priorities.get_mut(&priority).map(|queue| queue.set_status(seq, Status::Waiting));
     }

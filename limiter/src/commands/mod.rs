@@ -14,6 +14,7 @@ pub(crate) mod template;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tick;
+pub(crate) mod usage;
 pub(crate) mod waiter;
 pub(crate) mod write_off;
 
@@ -57,6 +58,7 @@ impl State {
             violations: Vec::new(),
             advance_on_exit: false,
             surplus: [].into(),
+            buckets: Vec::new(),
         };
         self.run_due_work(&mut entry);
         let outcomes: Vec<_> = commands
@@ -113,6 +115,7 @@ impl State {
             Command::BeginPeriod(begin) => Ok(self.begin_period(entry, &begin)),
             Command::SyncBlocks(sync) => self.sync_blocks(entry, sync),
             Command::Adopt(adopt) => self.adopt(entry, adopt),
+            Command::SetUsage(set) => self.set_usage(entry, &set),
         }
     }
 }

@@ -118,15 +118,19 @@ impl State {
     }
 
     /// Frees the name at once. Advancing then rejects the waiters and drops the held leases. An
-    /// override keeps its leases, and becomes an instance again.
+    /// override keeps its leases, and becomes an instance again. So do the instances of a template
+    /// that another one encloses.
     pub(crate) fn delete(&mut self, entry: &mut Entry, delete: DeleteResource) -> Outcome {
         let body = hash_of(&delete);
         self.once(entry, delete.request, body, |state, entry| {
             let id = state.resolve(entry, &delete.resource)?.ok_or(Refusal::ResourceNotFound)?;
             state.check_condition(Some(id), delete.condition)?;
+            let mut periods = Periods::new();
             if let Some(pattern) = state.records.resource(id)?.pattern() {
                 state.check_template_changes()?;
-                if !delete.force && state.is_in_use(pattern) {
+                if state.heir_of(pattern).is_some() {
+                    periods = state.periods_under(pattern);
+                } else if !delete.force && state.is_in_use(pattern) {
                     return Err(Refusal::TemplateInUse);
                 }
             }
@@ -135,7 +139,7 @@ impl State {
                 if !state.revert_to_template(entry, id)? {
                     state.mark_deleted(id)?;
                     entry.emit(state.records.resource(id)?, EventKind::Deleted);
-                    state.publish_template(entry, id, Periods::new())?;
+                    state.publish_template(entry, id, periods)?;
                 }
                 Ok(Reply::Deleted)
             })
@@ -194,7 +198,7 @@ impl State {
         found.is_some_and(|resource| resource.instance().is_none())
     }
 
-    fn resource_reply(&self, id: ResourceId) -> Result<Arc<ResourceView>, Refusal> {
+    pub(super) fn resource_reply(&self, id: ResourceId) -> Result<Arc<ResourceView>, Refusal> {
         Ok(Arc::new(self.records.resource(id)?.view(self.now())))
     }
 }

@@ -10,7 +10,7 @@ use crate::model::name::NamePattern;
 use crate::model::outcome::Refusal;
 use crate::model::spec::InvalidResource;
 use crate::state::calendar::Periods;
-use crate::state::resource::Role;
+use crate::state::resource::{Resource, Role};
 use crate::state::store::records::RecordKey;
 use crate::state::templates::{TemplateChange, eviction_time};
 use crate::state::violation::InvariantViolation;
@@ -71,6 +71,13 @@ impl State {
         template.map(|template| self.periods_of(&template.spec)).unwrap_or_default()
     }
 
+    /// The template that takes over the instances when the one with this `match` is deleted.
+    pub(crate) fn heir_of(&self, pattern: &NamePattern) -> Option<&Resource> {
+        let (last, _) = pattern.prefix().char_indices().next_back()?;
+        self.template_for(pattern.prefix().get(..last)?)
+            .filter(|_| self.level().returns_instances())
+    }
+
     /// Records the present state of a template for its instances to follow. `periods` are those
     /// from [`State::periods_under`] before it changed.
     pub(crate) fn publish_template(
@@ -87,6 +94,8 @@ impl State {
         }
         drop(names);
 
+        let heir = self.heir_of(pattern).filter(|_| template.deleted);
+        let template = heir.unwrap_or(template);
         periods.extend(self.periods_of(&template.spec));
         let change = TemplateChange {
             template: template.name.clone(),
@@ -98,6 +107,7 @@ impl State {
             periods,
             sweeps_all: false,
             swept: None,
+            heir: heir.and_then(|heir| heir.pattern().cloned()),
         };
         let meta = self.records.changes.edit(RecordKey::Meta, &mut self.records.meta);
         meta.template_changes += 1;

@@ -78,6 +78,8 @@ impl State {
             let Some(charge) = limit.charge_in(&holding.charges) else { continue };
             let refunded = limit.refund(charge, charge.amount, lease.origin(), entry.now);
             limit.list(refunded, &mut ending.corrections.refunded);
+            let age_us = entry.now.since_us(lease.origin().at);
+            entry.buckets.extend(limit.bucket_refund(charge, charge.amount, age_us));
         }
         let id = lease.resource;
         self.correct_lane(entry.now, id, seq, |_| Some(Correction::Undelivered));

@@ -61,6 +61,7 @@ impl State {
         }
         let first = others.remove(0);
         let first_name = self.records.resource(first)?.name.clone();
+        self.records.resource_mut(first)?.live.queue.unmark_duplicate(seq);
         self.leave_lane(id, seq);
         self.touch(id);
 

@@ -20,7 +20,7 @@ use crate::caps;
 use crate::collections::index;
 use crate::model::block::GrantPath;
 use crate::model::command::Acquire;
-use crate::model::event::{Corrections, EventKind, Rejection};
+use crate::model::event::{Corrections, EventKind, Rejection, UsageChange};
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::numbers::TtlMs;
 use crate::model::outcome::{LeaseState, Refusal};
@@ -227,6 +227,7 @@ impl State {
             if let Some(gate) = &mut limit.counter.gate {
                 gate.space_out_if_saturated(cost, lease.arrived, entry.now);
             }
+            entry.buckets.extend(limit.bucket_change(UsageChange::Charged(cost)));
             limit.charge(cost, entry.now)
         });
         let charges = charges.collect();

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::caps;
 use crate::lease::access::Legacy;
 use crate::lease::lane_accounts::Correction;
-use crate::model::event::{Corrections, EventKind};
+use crate::model::event::{Corrections, EventKind, UsageChange};
 use crate::model::ids::LeaseSeq;
 use crate::model::lease_id::LeaseId;
 use crate::model::load::Load;
@@ -141,6 +141,9 @@ impl State {
             if actual > counted && limit.spec.true_up != TrueUp::None {
                 let debited = limit.debit(actual - counted, entry.now);
                 limit.list(debited, &mut corrections.debited);
+                if debited > 0 {
+                    entry.buckets.extend(limit.bucket_change(UsageChange::Charged(debited)));
+                }
                 of_lane.push((limit.counter.id, Correction::Debit(debited)));
                 if report == Report::Running {
                     usage.counted.insert(limit.counter.id, actual);
@@ -150,6 +153,10 @@ impl State {
                     limit.refund_unused(charge, charged - actual, lease.origin(), entry.now);
                 entry.surplus.extend((surplus > 0).then_some((charge.id, surplus)));
                 limit.list(refunded, &mut corrections.refunded);
+                if limit.spec.true_up == TrueUp::Both {
+                    let age_us = entry.now.since_us(lease.origin().at);
+                    entry.buckets.extend(limit.bucket_refund(charge, charged - actual, age_us));
+                }
                 of_lane.push((charge.id, Correction::Unused(charged - actual)));
             }
         }

@@ -293,6 +293,12 @@ impl Gate {
         self.mirror.iter_mut().for_each(|mirror| mirror.clear(now));
     }
 
+    /// Replaces the usage of the mirror and of the meters, which ends any debit.
+    pub(super) fn set_used(&mut self, used: u64, now: LogTime) {
+        self.clear_mirror(now);
+        self.tallies(now).for_each(|tally| tally.usage.set(tally.rule, used, now));
+    }
+
     /// Drops a mirror that allows all that `usage` does. Returns true if the gate is then of no use.
     pub(super) fn tidy(&mut self, usage: &Usage, now: LogTime) -> bool {
         if self.meters.is_some() {

@@ -9,6 +9,7 @@ pub(crate) mod gate;
 mod observe;
 pub(crate) mod pace;
 pub(crate) mod part;
+mod set;
 pub(crate) mod throttle;
 mod usage;
 mod window;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::limit::gate::{Gate, Origin};
 pub(crate) use crate::limit::usage::{Fit, HeldCost, Usage};
 use crate::limit::usage::{bucket_rates, window_rates};
+use crate::model::event::{BucketChange, UsageChange};
 use crate::model::level::Level;
 use crate::model::load::Load;
 use crate::model::name::LimitName;
@@ -33,7 +35,7 @@ use crate::model::time::LogTime;
 pub(crate) struct Counter {
     /// Unique within a resource. A limit that is removed and added again gets a new id.
     pub id: u32,
-    /// Incremented when the marks of earlier charges become invalid.
+    /// Increases when the marks of earlier charges become invalid.
     pub epoch: u32,
     pub usage: Usage,
     /// Only the counter of a resource can have one, which stores it separately.
@@ -255,6 +257,20 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
         }
     }
 
+    /// Describes a change to observers, if the limit is a token bucket without meters.
+    pub fn bucket_change(&self, change: UsageChange) -> Option<BucketChange> {
+        let is_reported = self.is_bucket() && !self.gate().is_some_and(Gate::is_metered);
+        let window_ms = self.spec.rule.window_ms().filter(|_| is_reported)?;
+        let (limit, cost) = (self.name.clone(), self.spec.cost.clone());
+        Some(BucketChange { limit, window_ms, cost, change })
+    }
+
+    /// Like [`Limit::bucket_change`], for the unused units of a charge that can still be refunded.
+    pub fn bucket_refund(&self, charge: &Charge, units: u64, age_us: u64) -> Option<BucketChange> {
+        let change = self.bucket_change(UsageChange::Unused { units, age_ms: age_us / 1000 });
+        change.filter(|_| charge.epoch == self.counter.epoch)
+    }
+
     pub fn view(&self, now: LogTime) -> LimitUsage {
         let (rule, usage, gate) = (self.spec.rule, &self.counter.usage, self.gate());
         let (own, available) = (usage.used(rule, now), self.available(now));
@@ -269,6 +285,10 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             None => usage.next_unit_in_us(rule, now),
         };
         let pace_cause = gate.and_then(Gate::cause);
+        // A debit from an unknown quota is no measure of usage.
+        let shown = accepted.unwrap_or(if gate.is_some_and(Gate::is_unknown) { own } else { used });
+        // The backlog of a larger burst can be older than the window.
+        let is_within_window = accepted.is_some() || rule.capacity() <= rule.quota();
 
         LimitUsage {
             name: self.name.clone(),
@@ -276,8 +296,8 @@ impl<C: Deref<Target = Counter>> Limit<'_, C> {
             quota: rule.quota(),
             window_ms: rule.window_ms(),
             cost: self.spec.cost.clone(),
-            // A debit from an unknown quota is no measure of usage.
-            used: accepted.unwrap_or(if gate.is_some_and(Gate::is_unknown) { own } else { used }),
+            used: shown,
+            quota_used: if is_within_window { shown } else { 0 },
             reserved: self.reserved,
             remaining: available.saturating_sub(self.reserved),
             next_in_ms: next_us.map(|us| us.div_ceil(1000)),

@@ -100,11 +100,19 @@ impl Part {
         }
         match (&mut self.counter.usage, held) {
             (Usage::Concurrency(count), Some(held)) => *count = held,
-            (Usage::Fixed(fixed), _) if self.whole_epoch != whole.epoch => fixed.generation = 0,
+            (Usage::Fixed(fixed), _) if whole.is_converted_since(self.whole_epoch) => {
+                fixed.generation = 0
+            }
             _ => {}
         }
         whole.period().into_iter().for_each(|period| self.counter.enter_period(period));
         (self.kind, self.rule, self.whole_epoch) = (kind, spec.rule, whole.epoch);
+    }
+
+    /// Replaces the usage, and drops the bank.
+    pub fn set_used(&mut self, used: u64, now: LogTime) {
+        self.counter.set_used(self.rule, used, now);
+        self.banked_us = 0;
     }
 
     /// Returns true if the part is a bucket that holds less than its quota.

@@ -1,5 +1,6 @@
 //! The commands of the log. Reads are methods of [`crate::State`] and never enter it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::de::{Error, SeqAccess};
@@ -12,11 +13,12 @@ use crate::model::calendar::BeginPeriod;
 use crate::model::feedback::Feedback;
 use crate::model::lease_id::LeaseId;
 use crate::model::level::{
-    LEVEL_CALLERS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS, LEVEL_SHARING,
+    LEVEL_CALLERS, LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_FIRST, LEVEL_KEYS,
+    LEVEL_SHARING,
 };
 use crate::model::load::Load;
 use crate::model::name::{
-    LaneKey, LaneName, NamePattern, Placement, RequestId, ResourceName, level_of_escapes,
+    LaneKey, LaneName, LimitName, NamePattern, Placement, RequestId, ResourceName, level_of_escapes,
 };
 use crate::model::numbers::{Bounds, Metadata, OutOfBounds, Priority, TtlMs, WaitMs};
 use crate::model::patch::{Patch, ResourcePatch};
@@ -74,6 +76,8 @@ pub enum Command {
     SyncBlocks(SyncBlocks),
     /// Turns an unsettled permit into a lease.
     Adopt(Adopt),
+    /// Replaces the usage of limits, or of a lane's ceilings.
+    SetUsage(SetUsage),
 }
 
 impl Command {
@@ -101,6 +105,7 @@ impl Command {
             }
             Self::Pause(pause) => pause.validate(),
             Self::SyncBlocks(sync) => sync.validate(),
+            Self::SetUsage(set) => set.validate(),
             Self::Resume(_)
             | Self::Adopt(_)
             | Self::BeginPeriod(_)
@@ -138,6 +143,7 @@ impl Command {
             Self::Claim(claim) => claim.extension_level(),
             Self::BeginPeriod(_) => LEVEL_SHARING,
             Self::SyncBlocks(_) | Self::Adopt(_) => LEVEL_FAST,
+            Self::SetUsage(_) => LEVEL_FAIRNESS,
             Self::Keepalive(_)
             | Self::Tick
             | Self::Unclaim(_)
@@ -167,6 +173,7 @@ impl Command {
                 Patch::Keep | Patch::Reset => LEVEL_FIRST,
             },
             Self::Acquire(acquire) | Self::Call(Call { acquire, .. }) => acquire.level_of_names(),
+            Self::SetUsage(set) => level_of_names(set.lane.iter().map(LaneName::as_str)),
             Self::Claim(claim) => level_of_names(claim.pattern.iter().map(NamePattern::as_str)),
             Self::SyncBlocks(sync) => {
                 let opens = level_of_names(sync.opens.iter().map(|open| open.resource.as_str()));
@@ -211,6 +218,7 @@ impl Command {
             Self::Fence(fence) => Some(&fence.resource),
             Self::Pause(pause) => Some(&pause.resource),
             Self::Resume(resume) => Some(&resume.resource),
+            Self::SetUsage(set) => Some(&set.resource),
             Self::Release(_)
             | Self::SyncBlocks(_)
             | Self::Adopt(_)
@@ -446,6 +454,30 @@ pub struct Resume {
     pub request: RequestId,
     /// The resource.
     pub resource: ResourceName,
+}
+
+/// Replaces the usage of rate limits, or of a lane's ceilings, as if exactly these units had been
+/// granted now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetUsage {
+    /// The idempotency key.
+    pub request: RequestId,
+    /// The resource.
+    pub resource: ResourceName,
+    /// The lane whose ceilings are set; `None` sets the limits themselves.
+    pub lane: Option<LaneName>,
+    /// The units by limit.
+    pub used: BTreeMap<LimitName, u64>,
+}
+
+impl SetUsage {
+    fn validate(&self) -> Result<(), OutOfBounds> {
+        let max = caps::LIMITS_PER_RESOURCE_MAX;
+        if !(1..=max).contains(&self.used.len()) {
+            return Err(OutOfBounds(format!("used must name 1 to {max} limits")));
+        }
+        Ok(())
+    }
 }
 
 /// Cancels waiting leases and lapses unclaimed grants. Other leases are left unchanged.

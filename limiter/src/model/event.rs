@@ -5,6 +5,7 @@ use crate::model::feedback::{PaceCause, PauseView, WorkOutcome};
 use crate::model::lease_id::LeaseId;
 use crate::model::name::{LaneName, LimitName, NamePattern, ResourceName};
 use crate::model::outcome::{LeaseState, Refusal};
+use crate::model::spec::Cost;
 
 /// An effect of an applied entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +20,38 @@ pub struct Event {
     pub pattern: Option<NamePattern>,
     /// The details.
     pub kind: EventKind,
+    /// Its effect on the token buckets that do not count their last window themselves.
+    pub buckets: Box<[BucketChange]>,
+}
+
+/// A change in the usage of a token bucket. A bucket forgets what has drained, so an observer sums
+/// these to learn the usage of the last window.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BucketChange {
+    /// The limit.
+    pub limit: LimitName,
+    /// Its window.
+    pub window_ms: u64,
+    /// The part of a load that it counts.
+    pub cost: Cost,
+    /// The change.
+    pub change: UsageChange,
+}
+
+/// A change in the units that a limit has admitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UsageChange {
+    /// Units were charged or debited.
+    Charged(u64),
+    /// Units of an earlier charge were not used, whether or not they had drained.
+    Unused {
+        /// The units.
+        units: u64,
+        /// The age of the charge.
+        age_ms: u64,
+    },
+    /// An administrator replaced the usage.
+    Set(u64),
 }
 
 /// The numbers of waiting and held leases of a resource.
@@ -26,6 +59,8 @@ pub struct Event {
 pub struct QueueCounts {
     /// Leases in its queue.
     pub queue_depth: u64,
+    /// See [`crate::ResourceUsage::queue_duplicates`].
+    pub queue_duplicates: u64,
     /// Leases held.
     pub held: u64,
 }
@@ -156,6 +191,14 @@ pub enum EventKind {
         pace: Option<u64>,
         /// The reason why it is below the quota.
         cause: Option<PaceCause>,
+    },
+    /// An administrator set the usage of a limit. If the event has a lane, which may be `default`, it
+    /// is the usage of that lane's ceiling.
+    UsageSet {
+        /// The limit.
+        limit: LimitName,
+        /// The units in use now.
+        used: u64,
     },
 }
 

@@ -10,7 +10,7 @@
 //! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work budget per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
-//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix |
+//! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template |
 
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub const LEVEL_PACE: u32 = 5;
 pub const LEVEL_ESCAPES: u32 = 5;
 /// Adds the cap on blocks, and refunds of their write-offs.
 pub const LEVEL_BLOCK_CAP: u32 = 5;
-/// Adds lanes that share the limit that binds, and lane settings by prefix.
+/// Adds lanes that share the limit that binds, lane settings by prefix, and setting usage.
 pub const LEVEL_FAIRNESS: u32 = 5;
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u32 = LEVEL_PACE;
@@ -101,6 +101,10 @@ rules! {
     isolates_lanes since 5;
     /// A keepalive advances a resource once for all its consecutive leases.
     groups_keepalives since 5;
+    /// A refusal also names the pause and the deferred lease that block its request.
+    names_all_causes since 5;
+    /// Deleting a template returns its instances to the enclosing one, if any.
+    returns_instances since 5;
 }
 
 /// The record of the feature level. Absent until the level is first raised.

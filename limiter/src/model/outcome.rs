@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::caps;
 use crate::model::api_key::ApiKey;
-use crate::model::feedback::{PaceCause, PauseView};
+use crate::model::feedback::{PaceCause, PauseCause, PauseView};
 use crate::model::lease_id::LeaseId;
-use crate::model::level::{LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
+use crate::model::level::{LEVEL_FAIRNESS, LEVEL_FAST, LEVEL_FEEDBACK, LEVEL_SHARING};
 use crate::model::load::Load;
 use crate::model::name::{LaneName, LimitName, NamePattern, Placement, ResourceName};
 use crate::model::numbers::{Metadata, OutOfBounds};
@@ -30,7 +30,7 @@ pub enum Reply {
         /// The resource after the change.
         resource: Arc<ResourceView>,
     },
-    /// A resource was patched, paused or resumed.
+    /// A resource was patched, paused or resumed, or its usage was set.
     Patched(Arc<ResourceView>),
     /// A resource was deleted.
     Deleted,
@@ -233,8 +233,16 @@ pub struct Blocked {
     pub retry_after_ms: u64,
     /// The limits whose ceiling for the request's lane is exhausted. `violated` may then be empty.
     pub ceilings: Vec<LimitName>,
+    /// The cause of the active pause, if any. A refusal has it from level 5.
+    pub pause: Option<PauseCause>,
+    /// True if a deferred lease goes first. A refusal has it from level 5.
+    pub is_behind_deferred: bool,
 }
-stored!(Blocked: [violated] retry_after_ms [] { 1: ceilings since LEVEL_SHARING });
+stored!(Blocked: [violated] retry_after_ms [] {
+    1: ceilings since LEVEL_SHARING,
+    2: pause since LEVEL_FAIRNESS,
+    3: is_behind_deferred since LEVEL_FAIRNESS,
+});
 
 /// The state of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -479,6 +487,9 @@ pub struct LimitUsage {
     pub cost: Cost,
     /// In use now, rounded up. For a metered limit, the usage of the last window.
     pub used: u64,
+    /// The usage of the last window. For a token bucket without meters this is only a lower bound:
+    /// see [`crate::BucketChange`].
+    pub quota_used: u64,
     /// Reserved by blocks.
     pub reserved: u64,
     /// Neither in use nor reserved now, rounded down.
@@ -495,6 +506,14 @@ pub struct LimitUsage {
     pub provider_limit: Option<u64>,
     /// The part of `used` that comes from observations, and that a resume would clear.
     pub debited: u64,
+}
+
+impl LimitUsage {
+    /// The units per window that the limit admits now: its pace, or else its quota.
+    #[must_use]
+    pub fn paced_quota(&self) -> u64 {
+        self.pace.unwrap_or(self.quota)
+    }
 }
 
 /// The usage of one lane's ceilings and reserves, each in the order of their limits.
@@ -547,10 +566,13 @@ pub struct LiveLeases {
 }
 
 /// The usage of a resource.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResourceUsage {
     /// Leases in the queue.
     pub queue_depth: u64,
+    /// Those among them that also wait for an earlier resource of their pool. A sum over resources
+    /// subtracts them, to count each request once.
+    pub queue_duplicates: u64,
     /// Their total load.
     pub queue_load: u64,
     /// The age of the oldest waiter; 0 for an empty queue.

@@ -136,6 +136,7 @@ impl State {
     fn check_queue(&self, resource: &Resource, leases: &[LeaseSeq]) -> Result<(), Broken> {
         let mine = leases.iter().filter_map(|seq| Some((*seq, self.records.leases.get(*seq)?)));
         let (mut waiting, mut held, mut load, mut skipped) = (0u64, 0usize, 0u128, 0usize);
+        let mut duplicates = 0;
         for (seq, lease) in mine {
             match &lease.stage {
                 LeaseStage::Waiting { .. } if lease.client.presence == Presence::Skipped => {
@@ -143,6 +144,7 @@ impl State {
                 }
                 LeaseStage::Waiting { .. } => {
                     waiting += 1;
+                    duplicates += u64::from(lease.resource_name != resource.name);
                     load += u128::from(lease.load.total());
                     let here = resource.live.queue.at_or_after(lease.priority, seq)
                         == Some((lease.priority, seq));
@@ -165,6 +167,9 @@ impl State {
             format!("{}: the queue sums {total:?}", resource.name)
         })?;
 
+        ensure(resource.live.queue.duplicates() == duplicates, || {
+            format!("{}: the queue should have {duplicates} duplicates", resource.name)
+        })?;
         ensure(resource.live.queue.skipped() == skipped, || {
             format!("{}: the queue should skip {skipped} waiters", resource.name)
         })?;

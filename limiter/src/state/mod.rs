@@ -34,7 +34,7 @@ pub(crate) mod violation;
 use std::collections::BTreeMap;
 
 use crate::collections::shared::Shared;
-use crate::model::event::{Event, EventKind, QueueCounts};
+use crate::model::event::{BucketChange, Event, EventKind, QueueCounts};
 use crate::model::level::{LEVEL_FIRST, Level};
 use crate::model::name::LaneName;
 use crate::model::spec::ResourceSpec;
@@ -82,6 +82,8 @@ pub(crate) struct Entry {
     pub advance_on_exit: bool,
     /// Unused units of the current release that exceeded their bucket's backlog, by counter id.
     pub surplus: BTreeMap<u32, u64>,
+    /// Changes to token buckets, which go with the next event.
+    pub buckets: Vec<BucketChange>,
 }
 
 impl Entry {
@@ -94,11 +96,14 @@ impl Entry {
     pub fn emit_in(&mut self, resource: &Resource, lane: Option<&LaneName>, kind: EventKind) {
         let standing = (!resource.deleted).then(|| QueueCounts {
             queue_depth: resource.live.queue.total().count,
+            queue_duplicates: resource.live.queue.duplicates(),
             held: u64::try_from(resource.live.held.len()).unwrap_or(u64::MAX),
         });
         let pattern = resource.instance().map(|instance| instance.pattern.clone());
         let (resource, lane) = (resource.name.clone(), lane.cloned());
-        self.events.push(Event { resource, standing, lane, pattern, kind });
+        // The vector keeps its allocation for the next event.
+        let buckets = self.buckets.drain(..).collect();
+        self.events.push(Event { resource, standing, lane, pattern, kind, buckets });
     }
 
     /// Records an invariant violation that no command can report.

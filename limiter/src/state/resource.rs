@@ -263,6 +263,9 @@ impl Resource {
     pub fn push_waiter(&mut self, seq: LeaseSeq, lease: &LeaseRecord) {
         let queue = &mut self.live.queue;
         queue.push(lease.priority, seq, lease.load.total());
+        if lease.pool().is_some() && lease.resource_name != self.record.name {
+            queue.mark_duplicate(seq);
+        }
         for (name, units) in lease.load_in(&self.record.spec).dimensions() {
             if self.record.spec.counts(name.as_str()) {
                 queue.dimensions.entry(name.clone()).or_default().push(lease.priority, seq, units);

@@ -17,6 +17,8 @@
 //! claim NAME PLACEMENT [after=N]      unclaim NAME NUMBER [token=N]      fence NAME NUMBER
 //! put and patch: [lane.LANE=SETTINGS|null]      acquire: [lane=LANE] [or=NAME/NAME]
 //! put '*TEMPLATE' and claim '*TEMPLATE': match=PATTERN      delete '*TEMPLATE' [force=true]
+//! set_usage NAME used=LIMIT.N/LIMIT.N [lane=LANE] [id=REQUEST]      parts NAME lane=LANE: its ceilings and reserves
+//! blockers NAME KEY: the reasons why a lease waits, or timed out
 //! period PERIOD NUMBER left=T [zone=ZONE]: the leader reports the period of a calendar
 //! ```
 //! `SETTINGS` is `weight.3/max.tpm.10/reserve.tpm.5/max_waiting.2`. A calendar window is
@@ -40,7 +42,7 @@ use ratequeue_limiter::{
     FeedbackPatch, FeedbackSpec, FenceClaims, Kind, LeasePatch, LeaseSpec, LimitDraft, LimitName,
     LimitPatch, Load, LogTime, Metadata, Patch, PatchResource, Pause, Placement, ProviderQuota,
     PutClaimed, PutResource, QueuePatch, QueueSpec, RequestId, ResourceName, ResourcePatch,
-    ResourceSpec, Resume, TrueUp, TtlMs, UnclaimName, WorkOutcome,
+    ResourceSpec, Resume, SetUsage, TrueUp, TtlMs, UnclaimName, WorkOutcome,
 };
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
@@ -437,4 +439,15 @@ pub fn pause(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Pause> {
 /// A resume.
 pub fn resume(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<Resume> {
     Ok(Resume { resource: resource(args)?, request: request(args, serial)? })
+}
+
+/// A correction of the usage.
+pub fn set_usage(args: &mut ArgumentConsumer<'_>, serial: u64) -> Result<SetUsage> {
+    let Some(Load::Map(units)) = used(args)? else { return Err("used names limits".into()) };
+    Ok(SetUsage {
+        resource: resource(args)?,
+        request: request(args, serial)?,
+        lane: sharing::lane(args)?,
+        used: (*units).clone(),
+    })
 }

@@ -6,8 +6,8 @@ use std::fmt::Display;
 
 use ratequeue_limiter::{
     BlockEvent, Blocked, ClaimView, Cost, Event, EventKind, FeedbackSpec, GrantPath, Grants,
-    LaneAmounts, LeaseId, LeaseView, LimitName, Load, Outcome, PaceCause, PauseView, Phase,
-    Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule, TrueUp, Units, caps,
+    LaneAmounts, LaneLimits, LeaseId, LeaseView, LimitName, Load, Outcome, PaceCause, PauseView,
+    Phase, Placement, Refusal, Reply, ResourceUsage, ResourceView, Rule, TrueUp, Units, caps,
 };
 
 /// More events than this are counted rather than listed.
@@ -67,6 +67,25 @@ fn blocked(blocked: &Blocked) -> String {
         .chain(blocked.ceilings.iter().map(|name| format!("lane:{name}")))
         .collect();
     format!("{}, retry after {}", names.join(" "), ms(blocked.retry_after_ms))
+}
+
+/// All the reasons why a request is blocked.
+pub fn blockers(blocked: &Blocked) -> String {
+    let pause = blocked.pause.map(|cause| format!("pause:{}", cause.as_str()));
+    let limits = blocked.violated.iter().flatten().map(ToString::to_string);
+    let ceilings = blocked.ceilings.iter().map(|name| format!("lane:{name}"));
+    let deferred = blocked.is_behind_deferred.then(|| "a deferred lease".to_owned());
+    let all: Vec<_> = pause.into_iter().chain(limits).chain(ceilings).chain(deferred).collect();
+    if all.is_empty() { "its turn".to_owned() } else { all.join(", ") }
+}
+
+/// The usage of a lane's ceilings and reserves.
+pub fn parts(LaneLimits { ceilings, reserves }: &LaneLimits) -> String {
+    let kinds = [("max", ceilings), ("reserve", reserves)].into_iter();
+    let parts = kinds.flat_map(|(kind, parts)| {
+        parts.iter().map(move |it| format!("{kind} {} {}/{}", it.name, it.used, it.capacity))
+    });
+    parts.collect::<Vec<_>>().join("; ")
 }
 
 pub fn refusal(refusal: &Refusal) -> String {
@@ -414,6 +433,9 @@ impl Labels {
             EventKind::UsageWarning => format!("{name}: usage warning"),
             EventKind::Withdrawn { lease } => format!("{name}: {} withdrawn", self.of(*lease)),
             EventKind::Resumed => format!("{name}: resumed"),
+            EventKind::UsageSet { limit, used } => {
+                format!("{name}: usage of {limit} set to {used}")
+            }
             EventKind::Block(event) => format!("{name}: {}", self.block_event(event)),
         }
     }
@@ -468,6 +490,7 @@ impl Labels {
                 EventKind::Paused(_) => "paused",
                 EventKind::UsageWarning => "usage warning",
                 EventKind::Resumed => "resumed",
+                EventKind::UsageSet { .. } => "usage set",
                 EventKind::Paced { .. } => "paced",
                 EventKind::Withdrawn { .. } => "withdrawn",
                 EventKind::Block(_) => "block changed",

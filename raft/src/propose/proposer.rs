@@ -346,6 +346,7 @@ fn required_space(command: &Command) -> DiskPressure {
         | Command::Recharge(_)
         | Command::Pause(_)
         | Command::Resume(_)
+        | Command::SetUsage(_)
         | Command::BeginPeriod(_)
         | Command::ChangeKey(_)
         | Command::RaiseLevel(_) => DiskPressure::Low,

@@ -234,8 +234,14 @@ mod tests {
 
     fn events(count: usize) -> JournalEntry {
         let resource = ResourceName::new("a").unwrap();
-        let event =
-            Event { resource, standing: None, kind: EventKind::Deleted, lane: None, pattern: None };
+        let event = Event {
+            resource,
+            standing: None,
+            kind: EventKind::Deleted,
+            lane: None,
+            pattern: None,
+            buckets: [].into(),
+        };
         JournalEntry::Events(vec![event; count])
     }
 

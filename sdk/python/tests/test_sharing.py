@@ -192,3 +192,27 @@ def test_the_fallback_covers_pools_lanes_and_calendar_limits():
         assert rejected.value.retry_after > 28 * 86_400
         with client.acquire(["b", "a"], on_unavailable="allow") as lease:
             assert lease.resource == "b"
+
+
+def test_the_usage_of_a_lane_is_read_and_set(client, make):
+    name = make(limits=HOURLY, lanes={"pro:*": {"max": {"calls": 2}}})
+    with client.acquire(name, lane="pro:a+b"), client.acquire(name, lane="other"):
+        assert [lease["lane"] for lease in client.leases(name, lane="pro:a+b")] == ["pro:a+b"]
+    assert client.resources.usage(name, lane="pro:a+b")["lane"]["max"]["calls"]["remaining"] == 1
+
+    assert client.resources.set_usage(name, {"calls": 2}, lane="pro:a+b")["lane"]["max"]["calls"]["remaining"] == 0
+    with pytest.raises(ratequeue.WaitTimeout, match="lane has reached its max"):
+        client.acquire(name, lane="pro:a+b", timeout=0.05).open()
+    assert client.resources.set_usage(name, {"calls": 7})["limits"]["calls"]["quota_used"] == 7
+    for used, message in (({"calls": -1}, "calls"), (3, "units by limit"), ({"tpm": 1}, "not a limit")):
+        with pytest.raises(ratequeue.ConfigurationError, match=message):
+            client.resources.set_usage(name, used)
+
+
+def test_a_timeout_names_the_pause(client, make):
+    name = make()
+    client.resources.pause(name)
+    with pytest.raises(ratequeue.WaitTimeout, match="is paused") as timeout:
+        client.acquire(name, timeout=0.05).open()
+    assert timeout.value.violated == ("pause:manual",)
+    assert "longer timeout" not in str(timeout.value)

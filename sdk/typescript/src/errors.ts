@@ -32,7 +32,7 @@ export class Blocked extends RateQueueError {
   override name = "Blocked";
   /** Estimated time until a retry can succeed. */
   readonly retryAfterMs: number | undefined;
-  /** The exhausted limits (`lane:NAME` for a lane's ceiling), or `queue` if only other waiters are ahead. */
+  /** The exhausted limits (`lane:NAME` for a lane's ceiling), `pause:CAUSE`, or `queue` for other waiters. */
   readonly violated: readonly string[];
 
   constructor(message: string, details: ErrorDetails = {}) {

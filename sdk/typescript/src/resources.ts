@@ -3,8 +3,8 @@ import { ifMatch, listPath, pages, put, withHeaders } from "./management.js";
 import { objectOf } from "./replies.js";
 import type { ResourceCache } from "./resource-cache.js";
 import type { Call, Reply } from "./transport.js";
-import type { Duration, LeaseView, Patch, Resource, ResourceView, Stats } from "./types.js";
-import { checkDuration, checkOptions, invalid } from "./validate.js";
+import type { Duration, Id, LeaseView, Patch, Resource, ResourceView, Stats, Usage } from "./types.js";
+import { checkDuration, checkInteger, checkLane, checkOptions, invalid, isObject } from "./validate.js";
 
 /** Management of resources. Definitions have the JSON shape of the HTTP API. */
 export class Resources {
@@ -62,16 +62,43 @@ export class Resources {
     return objectOf(await this.#cluster.call(resourceCall("GET", name, "/stats"))) as Stats;
   }
 
+  /** Returns the usage of the limits, and of a lane's `max` and `reserve`, also if it is not in use. */
+  async usage(name: string, options: { lane?: Id } = {}): Promise<Usage> {
+    const lane = laneOf(options);
+    const query = lane === undefined ? "" : `?lane=${encodeURIComponent(lane)}`;
+    return this.#usage(resourceCall("GET", name, `/usage${query}`));
+  }
+
+  /** Replaces the usage of rate limits, or of the ceilings of a lane. */
+  async setUsage(
+    name: string,
+    used: Record<string, number>,
+    options: { lane?: Id } = {},
+  ): Promise<Usage> {
+    if (!isObject(used)) throw invalid("used", used, "units by limit name, such as { tpm: 0 }");
+    for (const [limit, units] of Object.entries(used)) checkInteger(`used.${limit}`, units);
+    return this.#usage(resourceCall("POST", name, "/usage", { used, lane: laneOf(options) }));
+  }
+
   /** Iterates over the resources in name order: all, those with a `prefix`, or the instances of a `template`. */
   list(filters: { prefix?: string; template?: string } = {}): AsyncGenerator<ResourceView> {
     checkOptions(filters, ["prefix", "template"]);
     return pages(this.#cluster, { method: "GET", path: listPath("/v1/resources", filters), subject: "list" });
   }
 
-  /** Iterates over the held leases and then the queue of a resource. */
-  async *leases(name: string, state?: "held" | "waiting"): AsyncGenerator<LeaseView> {
+  /** Iterates over the held leases and then the queue of a resource, or of one of its lanes. */
+  async *leases(
+    name: string,
+    state?: "held" | "waiting",
+    options: { lane?: Id } = {},
+  ): AsyncGenerator<LeaseView> {
     if (![undefined, "held", "waiting"].includes(state)) throw invalid("state", state, "held or waiting");
-    yield* pages<LeaseView>(this.#cluster, resourceCall("GET", name, listPath("/leases", { state })));
+    const path = listPath("/leases", { state, lane: laneOf(options) });
+    yield* pages<LeaseView>(this.#cluster, resourceCall("GET", name, path));
+  }
+
+  async #usage(call: Call): Promise<Usage> {
+    return objectOf(await this.#cluster.call(call)) as unknown as Usage;
   }
 
   async #view(name: string, call: Call, headers: Record<string, string> = {}): Promise<ResourceView> {
@@ -83,4 +110,9 @@ export class Resources {
     this.#cache.store(name, view);
     return structuredClone(view) as unknown as ResourceView;
   }
+}
+
+function laneOf(options: { lane?: Id }): string | undefined {
+  checkOptions(options, ["lane"]);
+  return options.lane === undefined ? undefined : checkLane(options.lane);
 }

@@ -39,7 +39,10 @@ export class Templates {
     return this.#view(templateCall("GET", name));
   }
 
-  /** Deletes a template and its instances. Without `force`, throws `Conflict` if one has a lease. */
+  /**
+   * Deletes a template. Its instances return to an enclosing template, or else are deleted too, which
+   * without `force` throws `Conflict` if one has a lease.
+   */
   async delete(name: string, options: { force?: boolean } = {}): Promise<void> {
     checkOptions(options, ["force"]);
     await this.#cluster.call(templateCall("DELETE", name, options.force ? "?force=true" : ""));

@@ -132,7 +132,7 @@ export interface Resource {
     /** Gives each rate limit a pace that follows the provider, up to its quota. Default: false. */
     adaptive?: boolean;
   };
-  /** Settings by lane name. `*` applies to each other lane. */
+  /** Settings by lane name. A prefix such as `pro:*` or `*` applies to each other lane that has it. */
   lanes?: Record<string, Lane>;
 }
 
@@ -181,6 +181,10 @@ export interface Stats {
       quota: number;
       capacity: number;
       used: number;
+      /** The units used in the last window. Unlike `used`, it includes what has drained from a bucket. */
+      quota_used?: number;
+      /** `quota_used` divided by the pace, or else by the quota. */
+      quota_utilization?: number;
       /** The units that nodes have reserved for fast grants. `remaining` excludes them. */
       reserved?: number;
       remaining: number;
@@ -209,10 +213,25 @@ export interface Stats {
     string,
     { weight: number; queue_depth: number; held: number; granted: number; granted_load: number }
   >;
+  /** The usage of the ceilings and reserves of those lanes. */
+  lane_limits?: Record<string, LaneLimits>;
+  /** The number of late grants that wait to be charged again. */
+  deferred?: number;
   /** The time until each calendar limit resets. */
   resets_in_ms?: Record<string, number>;
   paused?: Paused;
   [field: string]: unknown;
+}
+
+/** The usage of a lane's ceilings and reserves, by limit name. */
+export type LaneLimits = Record<
+  "max" | "reserve",
+  Record<string, { quota: number; capacity: number; used: number; remaining: number }>
+>;
+
+export interface Usage extends Pick<Stats, "limits" | "resets_in_ms"> {
+  /** Present if the request names a lane. */
+  lane?: LaneLimits;
 }
 
 export interface LeaseView {
@@ -229,6 +248,8 @@ export interface LeaseView {
   position?: number;
   /** The grant was delivered late, and waits to be charged against the rate limits again. */
   deferred?: boolean;
+  /** In a list: the causes of the wait, named like `violated` of an error. */
+  blocked_by?: string[];
   retry_after_ms?: number;
   load?: Load;
   priority?: number;

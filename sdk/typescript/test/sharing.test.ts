@@ -50,6 +50,24 @@ describe("lanes", () => {
     assert.ok(order.indexOf("quiet") < 2, order.join());
   });
 
+  test("the usage of a lane is read and set", async (t) => {
+    const { rq } = connect(t, url);
+    await rq.resources.put("plans", { ...MONTHLY, lanes: { "pro:*": { max: { calls: 1 } } } });
+    const lane = "pro:a+b";
+    await rq.acquire("plans", { lane }, async () => {
+      const listed = async (lane: string) =>
+        (await rq.resources.leases("plans", "held", { lane }).next()).value;
+      assert.deepEqual([(await listed(lane))?.lane, await listed("other")], [lane, undefined]);
+    });
+    assert.equal((await rq.resources.usage("plans", { lane })).lane?.max.calls?.remaining, 0);
+    await assert.rejects(rq.acquire("plans", { lane, timeoutMs: 50 }), /lane has reached its max/);
+
+    const reset = await rq.resources.setUsage("plans", { calls: 0 }, { lane });
+    assert.equal(reset.lane?.max.calls?.remaining, 1);
+    assert.equal((await rq.resources.setUsage("plans", { calls: 2 })).limits.calls?.quota_used, 2);
+    await assert.rejects(rq.resources.setUsage("plans", { calls: -1 }), api.ConfigurationError);
+  });
+
   test("with ignoreHeaders, a header cannot escape a lane's ceiling", async (t) => {
     const { rq } = connect(t, url);
     await rq.resources.put("pinned", { ...TOKENS, lanes: { own: { max: { rpm: 1 } } } });

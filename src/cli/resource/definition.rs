@@ -64,8 +64,8 @@ pub struct Definition {
     concurrency: Option<u64>,
     /// Settings of a lane, such as batch,weight=2,max.tpm=45000 (repeatable)
     ///
-    /// KEY is weight, max_waiting, max.LIMIT or reserve.LIMIT. The lane `*` applies to each lane
-    /// without settings of its own.
+    /// KEY is weight, max_waiting, max.LIMIT or reserve.LIMIT. A NAME that ends in `*`, such as
+    /// `pro:*` or `*`, applies to each lane with that prefix that has no closer settings.
     #[arg(long, value_parser = parse_lane, value_name = "NAME,KEY=N,...")]
     lane: Vec<(String, LaneConfig)>,
     /// Pace rate limits by the provider's headers and 429s, never above their quotas [default: on

@@ -63,7 +63,10 @@ fn limits(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     let rows = resource.limits.iter().map(|(name, limit)| {
         let usage = stats.limits.get(name);
         let mut row = limit_cells(resource, name, limit).to_vec();
-        row.extend([cell(usage.map(|usage| usage.used)), cell(usage.map(pace::remaining_cell))]);
+        row.extend([
+            cell(usage.map(|usage| usage.quota_use().0)),
+            cell(usage.map(pace::remaining_cell)),
+        ]);
         row
     });
     table(&[&LIMIT_TITLES[..], &["USED", "REMAINING"]].concat(), &rows.collect::<Vec<_>>())

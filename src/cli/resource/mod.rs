@@ -16,6 +16,7 @@ mod presets;
 mod set;
 pub mod settings;
 mod shorthand;
+pub mod usage;
 pub mod view;
 
 use clap::Subcommand;
@@ -38,6 +39,8 @@ pub enum Resource {
     List(list::List),
     Pause(pause::Pause),
     Resume(pause::Resume),
+    Usage(usage::Usage),
+    SetUsage(usage::SetUsage),
     Delete(delete::Delete),
 }
 
@@ -51,6 +54,8 @@ impl Resource {
             Self::List(list) => list.run().await,
             Self::Pause(pause) => pause.run().await,
             Self::Resume(resume) => resume.run().await,
+            Self::Usage(usage) => usage.run().await,
+            Self::SetUsage(set) => set.run().await,
             Self::Delete(delete) => delete.run().await,
         }
     }

@@ -20,6 +20,7 @@ Examples:
   ratequeue resource set openai/gpt-4o slots.kind=concurrency slots.quota=20
   ratequeue resource set openai/gpt-4o slots=null
   ratequeue resource set openai/gpt-4o lanes.chat.weight=4 lanes.batch.max.tpm=45000
+  ratequeue resource set openai/gpt-4o 'lanes.pro:*.max.tpm=20000'
   ratequeue resource set openai/gpt-4o --grants fast
   ratequeue resource set gemini rpd.period=day rpd.time_zone=America/Los_Angeles";
 

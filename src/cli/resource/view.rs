@@ -82,7 +82,10 @@ pub fn lanes(
 
     let default = LaneDetail::default();
     let rows = names.into_iter().map(|name| {
-        let lane = settings.get(name).or_else(|| settings.get("*")).unwrap_or(&default);
+        let covers = |key: &str| key.strip_suffix('*').is_some_and(|it| name.starts_with(it));
+        let by_prefix =
+            settings.iter().filter(|(key, _)| covers(key)).max_by_key(|(key, _)| key.len());
+        let lane = settings.get(name).or(by_prefix.map(|(_, lane)| lane)).unwrap_or(&default);
         let (weight, max_waiting) = (lane.weight.max(1).to_string(), cell(lane.max_waiting));
         let mut row =
             vec![name.clone(), weight, pairs(&lane.max), pairs(&lane.reserve), max_waiting];

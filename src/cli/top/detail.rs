@@ -6,20 +6,25 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::Stylize;
 use ratatui::text::Line;
 use ratatui::widgets::{Paragraph, Row, Table, Wrap};
-use ratequeue_api::{Lease, Load};
+use ratequeue_api::detail::LimitStatsDetail;
+use ratequeue_api::{LeaseDetail as Lease, Load};
 
-use super::explain::{blockers, rule};
+use super::explain::{blockers, rule, waits_for};
 use super::format::{bar, compact, count, duration, percent, rate};
+use super::lanes;
 use super::parts::{split_line, status, trend, viewpoint};
 use super::poll::Detail;
 use super::state::{DetailState, State};
-use crate::cli::output::{NONE, cell, pairs};
+use crate::cli::DEFAULT_LANE;
+use crate::cli::output::{NONE, cell, pairs, printable};
 use crate::cli::resource::pace;
 
 /// Minimum height of the explanation, so that the tables below it rarely move.
 const EXPLANATION_HEIGHT_MIN: usize = 2;
 const LEASE_WIDTH: u16 = 10;
 const BAR_WIDTH: u16 = 10;
+/// The width from which the lists of leases have space for both lanes and metadata.
+const WIDE: u16 = 130;
 
 pub fn draw(state: &State, open: &DetailState, frame: &mut Frame<'_>) {
     let heights = [Length(1), Length(1), Length(1), Fill(1), Length(1)];
@@ -46,9 +51,14 @@ pub fn draw(state: &State, open: &DetailState, frame: &mut Frame<'_>) {
     let (explanation, explanation_height) = explanation(detail, body.width);
     let length = |lines: usize| Length(u16::try_from(lines).unwrap_or(u16::MAX));
     let heights = [length(limits_height), length(explanation_height), Fill(1)];
-    let [top, middle, bottom] = Layout::vertical(heights).spacing(1).areas(body);
+    let [top, middle, mut bottom] = Layout::vertical(heights).spacing(1).areas(body);
     frame.render_widget(limits, top);
     frame.render_widget(explanation, middle);
+    if let Some((table, height)) = lanes::table(&detail.stats, usize::from(bottom.height / 3)) {
+        let [area, rest] = Layout::vertical([length(height), Fill(1)]).spacing(1).areas(bottom);
+        frame.render_widget(table, area);
+        bottom = rest;
+    }
     leases(detail, open.scroll, frame, bottom);
 }
 
@@ -58,29 +68,36 @@ fn totals(detail: &Detail, granted: Option<u32>) -> String {
         (stats.queue_depth > 0).then(|| format!(" (oldest {})", duration(stats.oldest_wait_ms)));
     let (waiting, held) = (count(stats.queue_depth), count(stats.held));
     let granted = cell(granted.map(rate));
-    format!("{waiting} waiting{}   {held} held   {granted} granted", oldest.unwrap_or_default())
+    let deferred = (stats.deferred > 0).then(|| format!(" ({} deferred)", count(stats.deferred)));
+    let (oldest, deferred) = (oldest.unwrap_or_default(), deferred.unwrap_or_default());
+    format!("{waiting} waiting{oldest}   {held} held{deferred}   {granted} granted")
+}
+
+fn fullness(usage: &LimitStatsDetail) -> f64 {
+    usage.quota_utilization.unwrap_or(usage.utilization)
 }
 
 /// Returns a table of the `most` fullest limits, and its height.
 fn limits(detail: &Detail, most: usize) -> (Table<'_>, usize) {
     let mut limits: Vec<_> = detail.stats.limits.iter().collect();
     let hidden = limits.len().saturating_sub(most);
-    limits.sort_by(|(_, a), (_, b)| b.utilization.total_cmp(&a.utilization));
+    limits.sort_by(|(_, a), (_, b)| fullness(b).total_cmp(&fullness(a)));
     limits.truncate(most);
     limits.sort_by_key(|(name, _)| *name);
 
     let rows = limits.into_iter().map(|(name, usage)| {
         let rule = cell(detail.resource.limits.get(name).map(|limit| rule(limit, usage.open)));
+        let (used, quota) = usage.quota_use();
         if pace::is_unknown(usage) {
-            return Row::new([name.as_str().into(), rule.into(), right(compact(usage.used))]);
+            return Row::new([name.as_str().into(), rule.into(), right(compact(used))]);
         }
-        let bar = Line::from(bar(usage.used, usage.capacity, usize::from(BAR_WIDTH)));
+        let bar = Line::from(bar(used, quota, usize::from(BAR_WIDTH)));
         Row::new([
             Line::from(name.as_str()),
             Line::from(rule),
-            right(format!("{} of {}", compact(usage.used), compact(usage.capacity))),
-            right(percent(usage.utilization)),
-            if usage.used >= usage.capacity { bar.yellow() } else { bar.cyan() },
+            right(format!("{} of {}", compact(used), compact(quota))),
+            right(percent(fullness(usage))),
+            if used >= quota { bar.yellow() } else { bar.cyan() },
         ])
     });
     let more = (hidden > 0).then(|| Row::new([format!("+{hidden} more")]).dim());
@@ -110,59 +127,53 @@ fn explanation(detail: &Detail, width: u16) -> (Paragraph<'static>, usize) {
 
 /// Draws the queue and the holders side by side.
 fn leases(detail: &Detail, scroll: usize, frame: &mut Frame<'_>, area: Rect) {
-    let [left, right_half] = Layout::horizontal([Fill(1), Fill(1)]).spacing(2).areas(area);
-    let queue = LeaseTable {
-        columns: &[
-            ("POS", Length(5)),
-            ("WAITER", Length(LEASE_WIDTH)),
-            ("LOAD", Length(6)),
-            ("PRIO", Length(4)),
-            ("METADATA", Fill(1)),
-        ],
-        cells: |lease| {
-            vec![
-                cell(lease.position.map(compact)),
-                short_id(lease),
-                load(lease),
-                cell(lease.priority),
-                metadata(lease),
-            ]
-        },
-        empty: "No waiters",
+    // Without lanes, the explanation of the first waiter holds for all.
+    let has_lanes = !detail.stats.lanes.is_empty();
+    let widths = if has_lanes { [Fill(5), Fill(3)] } else { [Fill(1), Fill(1)] };
+    let [left, right_half] = Layout::horizontal(widths).spacing(2).areas(area);
+    let (queue, holders): (&[Column], &[Column]) = if has_lanes {
+        (&[LANE, WAITER, LOAD, PRIORITY, WAITS_FOR], &[LANE, HOLDER, LOAD])
+    } else {
+        (&[POSITION, WAITER, LOAD, PRIORITY, METADATA], &[HOLDER, LOAD, EXPIRY, METADATA])
     };
-    let holders = LeaseTable {
-        columns: &[
-            ("HOLDER", Length(LEASE_WIDTH)),
-            ("LOAD", Length(6)),
-            ("EXPIRES IN", Length(11)),
-            ("METADATA", Fill(1)),
-        ],
-        cells: |lease| {
-            vec![
-                short_id(lease),
-                load(lease),
-                cell(lease.expires_in_ms.map(duration)),
-                metadata(lease),
-            ]
-        },
-        empty: "No holders",
+    let more: (&[Column], &[Column]) = match has_lanes && area.width >= WIDE {
+        true => (&[METADATA], &[EXPIRY, METADATA]),
+        false => (&[], &[]),
     };
+    let queue = LeaseTable { columns: [queue, more.0].concat(), empty: "No waiters" };
+    let holders = LeaseTable { columns: [holders, more.1].concat(), empty: "No holders" };
     queue.draw(&detail.waiting.items, detail.stats.queue_depth, scroll, frame, left);
     holders.draw(&detail.held.items, detail.stats.held, scroll, frame, right_half);
 }
 
+/// The title, the width and the cell of a column of leases.
+type Column = (&'static str, Constraint, fn(&Lease) -> String);
+
+const POSITION: Column = ("POS", Length(5), |lease| cell(lease.position.map(compact)));
+const WAITER: Column = ("WAITER", Length(LEASE_WIDTH), short_id);
+const HOLDER: Column = ("HOLDER", Length(LEASE_WIDTH), short_id);
+const LANE: Column =
+    ("LANE", Fill(1), |lease| printable(lease.lane.as_deref().unwrap_or(DEFAULT_LANE)));
+const LOAD: Column = ("LOAD", Length(6), load);
+const PRIORITY: Column = ("PRIO", Length(4), |lease| cell(lease.priority));
+const WAITS_FOR: Column = ("WAITS FOR", Fill(1), |lease| waits_for(&lease.blocked_by));
+const EXPIRY: Column = ("EXPIRES IN", Length(11), |lease| cell(lease.expires_in_ms.map(duration)));
+const METADATA: Column = ("METADATA", Fill(1), metadata);
+
 struct LeaseTable {
-    columns: &'static [(&'static str, Constraint)],
-    cells: fn(&Lease) -> Vec<String>,
+    columns: Vec<Column>,
     empty: &'static str,
 }
 
 impl LeaseTable {
     /// Draws the fetched `leases`, followed by the number of the `total` that were not fetched.
     fn draw(&self, leases: &[Lease], total: u64, scroll: usize, frame: &mut Frame<'_>, area: Rect) {
-        let rows = leases.iter().skip(scroll).map(|lease| Row::new((self.cells)(lease)));
-        let header = Row::new(self.columns.iter().map(|(title, _)| *title)).underlined();
-        let table = Table::new(rows, self.columns.iter().map(|(_, width)| *width));
+        let rows = leases
+            .iter()
+            .skip(scroll)
+            .map(|lease| Row::new(self.columns.iter().map(|(_, _, cell)| cell(lease))));
+        let header = Row::new(self.columns.iter().map(|(title, ..)| *title)).underlined();
+        let table = Table::new(rows, self.columns.iter().map(|(_, width, _)| *width));
         frame.render_widget(table.header(header), area);
 
         let more = total.saturating_sub(u64::try_from(leases.len()).unwrap_or(u64::MAX));
@@ -194,5 +205,5 @@ fn load(lease: &Lease) -> String {
 }
 
 fn metadata(lease: &Lease) -> String {
-    crate::cli::output::printable(&pairs(lease.metadata.iter().flatten()))
+    printable(&pairs(lease.metadata.iter().flatten()))
 }

@@ -6,10 +6,14 @@ use ratequeue_api::detail::{LimitDetail, StatsDetail};
 use ratequeue_api::watch::QueueHead;
 
 use super::format::{count, duration};
-use crate::cli::output::printable;
+use crate::cli::DEFAULT_LANE;
+use crate::cli::output::{NONE, printable};
 use crate::cli::resource::{describe_blocks, describe_pause, pace};
 
 type Limits = BTreeMap<String, LimitDetail>;
+
+/// Precedes the name of a limit where a lane's ceiling in it is meant.
+const CEILING: &str = "lane:";
 
 /// Describes a limit: `90,000 per minute, burst 30,000`, `20 concurrent`, `open, per day`.
 pub fn rule(limit: &LimitDetail, is_open: bool) -> String {
@@ -37,6 +41,9 @@ pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
         (None, None) => vec![idle(stats)],
         (None, Some(head)) => full_limits(head, stats, limits),
     };
+    if stats.head_deferred && stats.paused.is_none() {
+        sentences.push("The next grant is a late one that waits to be charged again".to_owned());
+    }
     sentences.extend(pace::notes(stats).into_iter().map(|(label, text)| {
         let (first, rest) = label.split_at(1);
         format!("{}{rest}: {text}", first.to_uppercase())
@@ -49,12 +56,42 @@ pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
     sentences
 }
 
+/// Names the main cause of a listed lease's wait: a pause, a ceiling, a deferred lease, the limits,
+/// or else its turn.
+pub fn waits_for(blocked_by: &[String]) -> String {
+    let named = |prefix| -> Vec<&str> {
+        blocked_by.iter().filter_map(|cause| cause.strip_prefix(prefix)).collect()
+    };
+    let ceilings = named(CEILING);
+    match blocked_by {
+        [] => NONE.to_owned(),
+        _ if !named("pause:").is_empty() => "the pause".to_owned(),
+        _ if !ceilings.is_empty() => printable(&format!("max {}", ceilings.join(", "))),
+        _ if !named("queue:deferred").is_empty() => "a late grant".to_owned(),
+        [only] if only == "queue" => "its turn".to_owned(),
+        limits => printable(&limits.join(", ")),
+    }
+}
+
+/// Explains that the lane of the first waiter has reached its ceiling in a limit.
+fn full_ceiling(limit: &str, stats: &StatsDetail) -> String {
+    let lane = stats.head_lane.as_deref().unwrap_or(DEFAULT_LANE);
+    let Some(max) = stats.lane_limits.get(lane).and_then(|limits| limits.max.get(limit)) else {
+        return printable(&format!("The next waiter's lane is at its max of {limit}"));
+    };
+    let (used, capacity) = (count(max.used), count(max.capacity));
+    printable(&format!("Lane {lane} is at its max of {limit}: {used} of {capacity} used"))
+}
+
 /// Returns a sentence for each limit that blocks the first waiter. The last says when that ends.
 fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<String> {
     let is_concurrency =
         |name: &String| limits.get(name).is_some_and(|limit| limit.kind == "concurrency");
     let needs = |name: &String| head.needs.get(name).copied().unwrap_or_default();
     let sentence = |name: &String| {
+        if let Some(limit) = name.strip_prefix(CEILING) {
+            return full_ceiling(limit, stats);
+        }
         let usage = stats.limits.get(name).filter(|usage| !pace::is_unknown(usage));
         let Some(usage) = usage else { return format!("{name} is full") };
         let verb = if is_concurrency(name) { "held" } else { "used" };
@@ -73,14 +110,20 @@ fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<St
                 "{name} is at its pace: {used} of {capacity} {verb}, {free} free now{details}"
             );
         }
-        format!("{name} is full: {used} of {capacity} {verb}{details}")
+        let burst = if usage.capacity < usage.quota_use().1 { "The burst of " } else { "" };
+        format!("{burst}{name} is full: {used} of {capacity} {verb}{details}")
     };
 
     let mut sentences: Vec<String> = head.violated.iter().map(sentence).collect();
     let Some(last) = sentences.last_mut() else {
         return vec!["Not blocked: the next waiter is about to be granted".to_owned()];
     };
-    if head.fits_at_release || head.violated.iter().any(is_concurrency) {
+    // A calendar window waits for its reset, and not for a release.
+    let reset_ms =
+        |name: &String| stats.resets_in_ms.get(name.strip_prefix(CEILING).unwrap_or(name));
+    if let Some(ms) = head.violated.iter().filter_map(reset_ms).max() {
+        last.push_str(&format!("; resets in {}", duration(*ms)));
+    } else if head.fits_at_release || head.violated.iter().any(is_concurrency) {
         last.push_str(match head.violated.as_slice() {
             [one] if needs(one) <= 1 => "; next grant on the next release",
             [_] => "; next grant once enough is released",

@@ -7,6 +7,7 @@ mod detail;
 mod draw;
 mod explain;
 mod format;
+mod lanes;
 mod overview;
 mod parts;
 mod poll;

@@ -6,7 +6,7 @@ use futures::stream::{self, BoxStream, Stream, StreamExt};
 use ratequeue_api::client::{Client, ClientError};
 use ratequeue_api::cluster::{ClusterView, NodeStanding};
 use ratequeue_api::detail::{SeriesDetail, StatsDetail};
-use ratequeue_api::{Lease, LeaseState, List, ResourceDetail};
+use ratequeue_api::{LeaseDetail, LeaseState, List, ResourceDetail};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,8 +52,8 @@ pub struct Inventory {
 pub struct Detail {
     pub resource: ResourceDetail,
     pub stats: StatsDetail,
-    pub waiting: List<Lease>,
-    pub held: List<Lease>,
+    pub waiting: List<LeaseDetail>,
+    pub held: List<LeaseDetail>,
 }
 
 /// The result of a poll.
@@ -89,7 +89,7 @@ impl Source {
 
     async fn detail(&self, name: &str) -> Result<Option<Detail>, ClientError> {
         let Some(resource) = self.client.resource_as(name).await? else { return Ok(None) };
-        let leases = |state| self.client.leases(name, Some(state), LEASES_MAX, None);
+        let leases = |state| self.client.leases_as(name, Some(state), LEASES_MAX, None);
         let (stats, waiting, held) = tokio::try_join!(
             self.client.stats_as(name),
             leases(LeaseState::Waiting),

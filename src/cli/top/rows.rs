@@ -29,8 +29,10 @@ pub struct Row {
     /// Rejections and timeouts, in tenths per second.
     #[serde(rename = "rejected_per_s", serialize_with = "per_second")]
     pub rejected: Option<u32>,
-    /// Utilization of the fullest limit.
+    /// Utilization of the fullest limit's capacity.
     pub utilization: Option<f64>,
+    /// The highest usage of a last window, as a fraction of its quota.
+    pub quota_utilization: Option<f64>,
     /// The highest per-second 99th percentile of the wait, in milliseconds.
     pub wait_p99_ms: Option<u32>,
     /// Provider 429s reported, in tenths per second.
@@ -53,10 +55,11 @@ fn per_second<S: Serializer>(tenths: &Option<u32>, s: S) -> Result<S::Ok, S::Err
 impl Row {
     pub fn new(series: &ResourceSeriesDetail, end_ms: u64) -> Self {
         let newest = |row: &[Option<u32>]| row.iter().rev().copied().flatten().next();
-        let newest_used = series
-            .utilization
-            .values()
-            .filter_map(|row| row.iter().rev().copied().flatten().next());
+        let fullest = |limits: &BTreeMap<String, Vec<Option<f64>>>| {
+            let newest = limits.values().filter_map(|row| row.iter().rev().find_map(|it| *it));
+            newest.max_by(f64::total_cmp)
+        };
+        let utilization = fullest(&series.utilization);
         let waits = series.wait_p99_ms.iter().rev().take(RATE_S);
 
         Self {
@@ -64,7 +67,8 @@ impl Row {
             held: newest(&series.held),
             granted: tenths_per_second(&series.granted),
             rejected: tenths_per_second(&series.rejected),
-            utilization: newest_used.max_by(f64::total_cmp),
+            utilization,
+            quota_utilization: fullest(&series.quota_utilization).or(utilization),
             wait_p99_ms: waits.copied().flatten().max(),
             throttled: tenths_per_second(&series.throttled),
             paused: series.paused.clone(),
@@ -169,7 +173,9 @@ impl Column {
             Self::Granted => b.granted.cmp(&a.granted),
             Self::Rejected => b.rejected.cmp(&a.rejected),
             Self::Throttled => b.throttled.cmp(&a.throttled),
-            Self::Used => b.utilization.unwrap_or(-1.0).total_cmp(&a.utilization.unwrap_or(-1.0)),
+            Self::Used => {
+                b.quota_utilization.unwrap_or(-1.0).total_cmp(&a.quota_utilization.unwrap_or(-1.0))
+            }
             Self::Wait => b.wait_p99_ms.cmp(&a.wait_p99_ms),
         }
     }
@@ -183,7 +189,7 @@ impl Column {
             Self::Held => row.held.map(|n| compact(u64::from(n))),
             Self::Granted => row.granted.map(rate),
             Self::Rejected => row.rejected.map(rate),
-            Self::Used => row.utilization.map(percent),
+            Self::Used => row.quota_utilization.map(percent),
             Self::Wait => row.wait_p99_ms.map(|ms| duration(u64::from(ms))),
         };
         text.unwrap_or_else(|| NONE.to_owned())

@@ -315,3 +315,54 @@ fn shows_a_pause_its_cause_and_provider_429s() {
         ["Paused for 12s (provider returned 429)", "Provider 429s in the last 10 s: 30"]
     );
 }
+
+#[test]
+fn the_detail_view_shows_lanes_and_the_cause_of_each_wait() {
+    let mut state = near();
+    let detail = state.open.as_mut().unwrap().detail.as_mut().unwrap();
+    let lane = |waiting| json!({"weight": 2, "queue_depth": waiting, "held": 0, "granted": 4, "granted_load": 9});
+    detail.stats.lanes =
+        serde_json::from_value(json!({"chat": lane(2), "trial": lane(1)})).unwrap();
+    let max = json!({"tpm": {"quota": 3000, "capacity": 3000, "used": 2900, "remaining": 100}});
+    let limits = json!({"trial": {"max": max, "reserve": {}}});
+    detail.stats.lane_limits = serde_json::from_value(limits).unwrap();
+    detail.stats.head.as_mut().unwrap().violated = vec!["lane:tpm".to_owned()];
+    detail.stats.head_lane = Some("trial".to_owned());
+    let waiters = [("trial", "lane:tpm"), ("chat", "tpm"), ("chat", "queue")];
+    for (lease, (lane, cause)) in detail.waiting.items.iter_mut().zip(waiters) {
+        (lease.lane, lease.blocked_by) = (Some(lane.to_owned()), vec![cause.to_owned()]);
+    }
+
+    let words = |line: &String| line.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert_eq!(
+        lines(&state)[7..18].iter().map(words).filter(|line| !line.is_empty()).collect::<Vec<_>>(),
+        [
+            "Lane trial is at its max of tpm: 2,900 of 3,000 used; next grant in 4.1 s",
+            "LANE WEIGHT WAITING HELD IN 10 S USED",
+            "chat 2 2 0 4",
+            "trial 2 1 0 4 max tpm 2,900 of 3,000",
+            "LANE WAITER LOAD PRIO WAITS FOR LANE HOLDER LOAD",
+            "trial …001zemyqa 2,000 5 max tpm default …000zemyqa 2,000",
+            "chat …002zemyqa 2,000 5 tpm",
+            "chat …003zemyqa 2,000 5 its turn",
+        ]
+    );
+    for (columns, lines) in [(1, 1), (30, 12), (64, 14), (140, 60)] {
+        drawn(&state, true, columns, lines);
+    }
+}
+
+#[test]
+fn both_views_lead_with_the_use_of_the_quota() {
+    let mut bucket = series(0, 0, 3, 0.0);
+    bucket["quota_utilization"] = json!({"tpm": vec![0.4; 60]});
+    let row = lines(&State::new(overview(json!({"r": bucket}))))[5].clone();
+    assert!(row.contains(" 40% "), "{row}");
+
+    let mut state = near();
+    let stats = &mut state.open.as_mut().unwrap().detail.as_mut().unwrap().stats;
+    let tpm = stats.limits.get_mut("tpm").unwrap();
+    (tpm.capacity, tpm.used, tpm.quota_used, tpm.quota_utilization) =
+        (3_600, 0, Some(36_000), Some(0.4));
+    assert!(lines(&state)[5].contains("36,000 of 90,000   40% "), "{}", lines(&state)[5]);
+}

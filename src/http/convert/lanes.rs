@@ -3,16 +3,26 @@
 use std::collections::BTreeMap;
 
 use ratequeue_api::lane::{AmountsUpdate, LaneConfig, LaneDetail, LaneUpdate, LanesUpdate};
-use ratequeue_limiter::{LaneAmounts, LaneKey, LaneName, LanePatch, LaneSpec, LimitName, Patch};
+use ratequeue_api::usage;
+use ratequeue_limiter::{
+    LaneAmounts, LaneKey, LaneLimits, LaneName, LanePatch, LaneSpec, LimitName, LimitUsage, Patch,
+};
 
 use super::{existing_name, patch, saturating_u32, try_patch};
 use crate::http::problem::Failure;
 
+/// Precedes the name of a limit where a lane's ceiling in it is meant.
+pub const CEILING: &str = "lane:";
+
 /// Parses the lane of an acquire. The default lane is `None`.
 pub fn name(lane: Option<&str>) -> Result<Option<LaneName>, Failure> {
+    Ok(named(lane)?.filter(|lane| !lane.is_default()))
+}
+
+/// Parses an optional lane, which may be the default one.
+pub fn named(lane: Option<&str>) -> Result<Option<LaneName>, Failure> {
     let lane = lane.map(LaneName::new).transpose();
-    let lane = lane.map_err(|bad| Failure::bad_request(format!("lane: {bad}.")))?;
-    Ok(lane.filter(|lane| !lane.is_default()))
+    lane.map_err(|bad| Failure::bad_request(format!("lane: {bad}.")))
 }
 
 fn key(lane: &str) -> Result<LaneKey, Failure> {
@@ -78,7 +88,20 @@ pub fn details(lanes: &BTreeMap<LaneKey, LaneSpec>) -> BTreeMap<String, LaneDeta
     lanes.iter().map(|(name, spec)| (name.to_string(), detail(spec))).collect()
 }
 
+pub fn limits(LaneLimits { ceilings, reserves }: &LaneLimits) -> usage::LaneLimits {
+    let entry = |part: &LimitUsage| {
+        let mut limit = usage::LaneLimit::default();
+        (limit.quota, limit.capacity) = (part.quota, part.capacity);
+        (limit.used, limit.remaining) = (part.used, part.remaining);
+        (part.name.to_string(), limit)
+    };
+    let mut limits = usage::LaneLimits::default();
+    limits.max = ceilings.iter().map(entry).collect();
+    limits.reserve = reserves.iter().map(entry).collect();
+    limits
+}
+
 /// Names an exhausted ceiling in `violated`.
 pub fn ceiling(limit: &LimitName) -> String {
-    format!("lane:{limit}")
+    format!("{CEILING}{limit}")
 }

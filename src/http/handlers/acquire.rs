@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::respond;
 use crate::http::convert;
+use crate::http::convert::lanes::CEILING;
 use crate::http::extract::{BufferedRequest, RequestKey, ResourcePath};
 use crate::http::problem::Failure;
 use crate::http::response::json_response;
@@ -155,21 +156,25 @@ fn acquire_response(mut acquired: Acquired, group: &str) -> Response {
     if status == StatusCode::ACCEPTED {
         let location = HeaderValue::try_from(format!("/v1/leases/{}", lease.id));
         headers.extend(location.ok().map(|location| (header::LOCATION, location)));
-    } else if let Some(limits) = &limits {
-        rate_limit_headers(headers, limits);
+    } else if let Some((limits, lane)) = &limits {
+        rate_limit_headers(headers, limits, &lane.ceilings);
     }
     response
 }
 
-/// Adds the IETF `RateLimit-Policy` and `RateLimit` headers.
-fn rate_limit_headers(headers: &mut HeaderMap, limits: &[LimitUsage]) {
-    let capacity = BYTES_PER_LIMIT * limits.len();
+/// Adds the IETF `RateLimit-Policy` and `RateLimit` headers. Each ceiling of the lane is a policy of its
+/// own, and also bounds what remains of its limit.
+fn rate_limit_headers(headers: &mut HeaderMap, limits: &[LimitUsage], ceilings: &[LimitUsage]) {
+    let capacity = BYTES_PER_LIMIT * (limits.len() + ceilings.len());
     let (mut policy, mut left) = (String::with_capacity(capacity), String::with_capacity(capacity));
-    for (nth, limit) in limits.iter().enumerate() {
+    let all = limits.iter().map(|it| ("", it)).chain(ceilings.iter().map(|it| (CEILING, it)));
+    for (nth, (kind, limit)) in all.enumerate() {
         let (comma, name) = (if nth == 0 { "" } else { ", " }, &limit.name);
+        let ceiling = ceilings.iter().find(|it| it.name == *name && it.remaining < limit.remaining);
+        let LimitUsage { remaining, next_in_ms, .. } = *ceiling.unwrap_or(limit);
         // Writing to a string cannot fail.
-        let _ = write!(policy, "{comma}\"{name}\";q={}", limit.quota.min(HEADER_INTEGER_MAX));
-        let _ = write!(left, "{comma}\"{name}\";r={}", limit.remaining.min(HEADER_INTEGER_MAX));
+        let _ = write!(policy, "{comma}\"{kind}{name}\";q={}", limit.quota.min(HEADER_INTEGER_MAX));
+        let _ = write!(left, "{comma}\"{kind}{name}\";r={}", remaining.min(HEADER_INTEGER_MAX));
         let _ = match limit.window_ms {
             Some(ms) => write!(policy, ";w={}", ms.div_ceil(1000)),
             None => write!(policy, ";qu=\"concurrent-requests\""),
@@ -178,7 +183,7 @@ fn rate_limit_headers(headers: &mut HeaderMap, limits: &[LimitUsage]) {
         if limit.cost != Cost::One {
             let _ = write!(policy, ";ratequeue-unit=\"{}\"", convert::cost_name(&limit.cost));
         }
-        if let Some(ms) = limit.next_in_ms {
+        if let Some(ms) = next_in_ms {
             let _ = write!(left, ";t={}", ms.div_ceil(1000).min(HEADER_INTEGER_MAX));
         }
     }

@@ -143,6 +143,8 @@ pub enum ListState {
 pub struct ListParams {
     /// Lists only leases in this state. By default, held leases are followed by waiting ones.
     state: Option<ListState>,
+    /// Lists only leases in this lane. A page that has a `next_cursor` may then be short or empty.
+    lane: Option<String>,
     /// Page size. Defaults to 100.
     limit: Option<u64>,
     /// The `next_cursor` of the previous page.
@@ -204,7 +206,8 @@ pub async fn list(
         ListState::Held => service::ListState::Held,
     });
 
-    let query = LeaseQuery { resource, state, from, max };
+    let lane = convert::lanes::named(params.lane.as_deref())?;
+    let query = LeaseQuery { resource, state, lane, from, max };
     let routed = service.list_leases(&query, &request.into_context(), page_response).await?;
     Ok(respond(routed, |response, _| response))
 }
@@ -217,9 +220,12 @@ fn page_response(page: LeasePage, group: &str) -> Response {
 fn listed_lease(listed: &ListedLease, group: &str) -> LeaseDetail {
     let mut lease = convert::lease(&listed.view, group, true);
     lease.skipped = listed.is_skipped;
+    lease.blocked_by = listed.blockers.as_ref().map(convert::violated).unwrap_or_default();
     match listed.view.phase {
         Phase::Waiting(_) => lease.waited_ms = Some(listed.stage_ms),
-        Phase::Held(_) => lease.held_ms = Some(listed.stage_ms),
+        Phase::Held(_) => {
+            (lease.held_ms, lease.deferred) = (Some(listed.stage_ms), listed.blockers.is_some());
+        }
         Phase::Ended(_) => {}
     }
     lease

@@ -10,6 +10,7 @@ pub mod leases;
 pub mod resources;
 pub mod stats;
 pub mod templates;
+pub mod usage;
 
 use axum::response::Response;
 use ratequeue_raft::Group;

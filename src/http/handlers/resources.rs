@@ -101,12 +101,17 @@ pub async fn put_with(
     render: Render,
 ) -> Result<Response, Failure> {
     let (context, placement) = (request.into_context(), body.placement.as_deref());
+    let before = match body.lanes.len() {
+        0 | 1 => None,
+        _ => service.local_spec(&put.resource).await,
+    };
     let change =
         |condition| service.put(PutResource { condition, ..put.clone() }, placement, &context);
     Ok(respond_in(first_match(precondition, change).await?, |put, group| {
         let without_cost = body.limits.iter().filter(|(_, limit)| limit.cost.is_none());
-        let warnings =
-            warnings::of_definition(&put.resource.spec, without_cost.map(|(name, _)| name));
+        let spec = &put.resource.spec;
+        let mut warnings = warnings::of_definition(spec, without_cost.map(|(name, _)| name));
+        warnings.extend(warnings::lost_lane_settings(before.as_deref(), spec));
         let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
         (status, render(&put.resource, group, warnings)).into_response()
     }))
@@ -154,6 +159,10 @@ pub async fn patch_with(
     let patch = PatchResource { request: key, resource, patch, condition: Condition::Any };
 
     let (context, placement) = (request.into_context(), body.placement.as_deref());
+    let before = match body.lanes {
+        Some(Some(_)) => service.local_spec(&patch.resource).await,
+        Some(None) | None => None,
+    };
     let change = |condition| {
         let command = Command::PatchResource(PatchResource { condition, ..patch.clone() });
         service.change(&patch.resource, command, placement, &context)
@@ -167,6 +176,7 @@ pub async fn patch_with(
         });
         let mut warnings = warnings::of_definition(&view.spec, without_cost);
         warnings.extend(warnings::unscaled_bursts(&view.spec, &patch.patch));
+        warnings.extend(warnings::lost_lane_settings(before.as_deref(), &view.spec));
         render(&view, group, warnings)
     }))
 }

@@ -1,5 +1,7 @@
 //! Handlers for statistics, health checks and metrics.
 
+use std::collections::BTreeMap;
+
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -46,9 +48,9 @@ pub async fn stats(
 }
 
 fn stats_response(name: &core::ResourceName, status: ResourceStatus, group: &str) -> Response {
-    let ResourceStatus { usage, spec, head, recent, lanes } = status;
-    let limits = usage.limits.iter();
-    let limits = limits.map(|limit| (limit.name.to_string(), wire_limit(name, limit, &spec)));
+    let ResourceStatus { usage, spec, head, recent, lanes, lane_limits } = status;
+    let lane_limits = lane_limits.iter();
+    let lane_limits = lane_limits.map(|(lane, it)| (lane.to_string(), convert::lanes::limits(it)));
 
     let mut stats = StatsDetail::default();
     stats.queue_depth = usage.queue_depth;
@@ -56,17 +58,35 @@ fn stats_response(name: &core::ResourceName, status: ResourceStatus, group: &str
     stats.oldest_wait_ms = usage.oldest_wait_ms;
     stats.held = usage.held;
     stats.blocks = usage.blocks;
-    stats.limits = limits.collect();
-    stats.head = head.map(|head| wire_head(&head, group));
+    stats.deferred = usage.deferred;
+    stats.limits = wire_limits(name, &usage.limits, &spec);
+    if let Some(head) = head {
+        stats.head = Some(wire_head(&head, group));
+        stats.head_lane = head.lane.map(|lane| lane.to_string());
+        stats.head_deferred = head.is_deferred;
+    }
     stats.throughput = recent.throughput;
     stats.wait_ms = recent.wait_ms;
     stats.paused = usage.paused.as_ref().map(wire_pause);
     stats.skipped = usage.skipped;
     stats.recent = recent.counts;
     stats.lanes = lanes;
-    let reset = |limit: &core::LimitUsage| Some((limit.name.to_string(), limit.resets_in_ms?));
-    stats.resets_in_ms = usage.limits.iter().filter_map(reset).collect();
+    stats.lane_limits = lane_limits.collect();
+    stats.resets_in_ms = resets_in_ms(&usage.limits);
     json_response(&stats)
+}
+
+pub(super) fn resets_in_ms(limits: &[core::LimitUsage]) -> BTreeMap<String, u64> {
+    limits.iter().filter_map(|limit| Some((limit.name.to_string(), limit.resets_in_ms?))).collect()
+}
+
+pub(super) fn wire_limits(
+    resource: &core::ResourceName,
+    limits: &[core::LimitUsage],
+    spec: &core::ResourceSpec,
+) -> BTreeMap<String, LimitStatsDetail> {
+    let limits = limits.iter();
+    limits.map(|limit| (limit.name.to_string(), wire_limit(resource, limit, spec))).collect()
 }
 
 fn wire_limit(
@@ -81,6 +101,8 @@ fn wire_limit(
         remaining: limit.remaining,
         utilization: ratio(limit.used, limit.capacity),
     });
+    stats.quota_used = Some(limit.quota_used);
+    stats.quota_utilization = Some(ratio(limit.quota_used, limit.paced_quota()));
     let is_rate = limit.window_ms.is_some() || limit.resets_in_ms.is_some();
     stats.open = spec.feedback.adaptive && is_rate && limit.quota >= core::caps::OPEN_QUOTA;
     (stats.reserved, stats.debited) = (limit.reserved, limit.debited);

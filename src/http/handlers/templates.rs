@@ -164,7 +164,8 @@ pub struct DeleteParams {
 
 /// Delete a template
 ///
-/// Deletes its instances too. Overrides remain as ordinary resources.
+/// Its instances return to the enclosing template, with their leases, usage and pauses. Without one
+/// they are deleted too. Overrides remain.
 #[utoipa::path(
     delete, path = "/v1/templates/{name}", tag = "templates",
     params(("name" = String, Path), DeleteParams,

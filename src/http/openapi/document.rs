@@ -18,6 +18,8 @@ const OPERATION_IDS: &[(&str, &str, &str)] = &[
     ("delete", "/v1/resources/{name}", "deleteResource"),
     ("post", "/v1/resources/{name}/pause", "pauseResource"),
     ("post", "/v1/resources/{name}/resume", "resumeResource"),
+    ("get", "/v1/resources/{name}/usage", "getUsage"),
+    ("post", "/v1/resources/{name}/usage", "setUsage"),
     ("post", "/v1/resources/{name}/acquire", "acquireLease"),
     ("get", "/v1/resources/{name}/leases", "listLeases"),
     ("get", "/v1/resources/{name}/stats", "getResourceStats"),

@@ -11,7 +11,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::handlers::{
-    acquire, batch, cluster, dashboard, events, keys, leases, resources, stats, templates,
+    acquire, batch, cluster, dashboard, events, keys, leases, resources, stats, templates, usage,
 };
 use crate::service::Service;
 
@@ -43,6 +43,7 @@ pub fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(resources::get, resources::put, resources::patch, resources::delete))
         .routes(routes!(resources::pause))
         .routes(routes!(resources::resume))
+        .routes(routes!(usage::get, usage::set))
         .routes(routes!(templates::list))
         .routes(routes!(templates::get, templates::put, templates::patch, templates::delete))
         .routes(routes!(acquire::acquire))

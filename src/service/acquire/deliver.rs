@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ratequeue_limiter::{Load, Phase, State};
+use ratequeue_limiter::{LaneName, Load, Phase, State};
 use ratequeue_raft::SubmitError;
 
 use super::pending::{PendingItem, PendingLease, SEND_DELAY_MAX};
@@ -91,8 +91,10 @@ impl Service {
         // Only a map can cause a warning.
         let (with_limits, is_map) = (item.with_limits && is_held, matches!(load, Load::Map(_)));
         let read = |state: &State, now| {
-            let usage = with_limits.then(|| state.usage(resource, now)).flatten();
-            (usage.map(|usage| usage.limits), is_map.then(|| state.resource(resource)).flatten())
+            let default = LaneName::DEFAULT;
+            let lane = lease.lane.as_ref().unwrap_or(&default);
+            let limits = with_limits.then(|| state.limits_and_lane(resource, lane, now)).flatten();
+            (limits, is_map.then(|| state.resource(resource)).flatten())
         };
         let (limits, view) =
             if with_limits || is_map { group.read_now(read) } else { (None, None) };

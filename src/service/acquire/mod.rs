@@ -26,7 +26,7 @@ use std::slice;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ratequeue_limiter::{Acquire, LeaseView, LimitUsage};
+use ratequeue_limiter::{Acquire, LaneLimits, LeaseView, LimitUsage};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -55,7 +55,8 @@ pub struct AcquireItem {
 #[derive(Debug)]
 pub struct Acquired {
     pub lease: LeaseView,
-    pub limits: Option<Vec<LimitUsage>>,
+    /// The usage of the resource's limits, and of the lane's parts of them.
+    pub limits: Option<(Vec<LimitUsage>, LaneLimits)>,
     pub warnings: Vec<String>,
 }
 

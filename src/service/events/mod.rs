@@ -14,7 +14,7 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{Stream, StreamExt};
 use ratequeue_api::event::{EventKind, EventType, EventsGap, EventsLagged, EventsReady};
-use ratequeue_limiter::{Action, LEVEL_FEEDBACK, ResourceName};
+use ratequeue_limiter::{Action, LEVEL_FEEDBACK, LEVEL_PACE, ResourceName};
 use ratequeue_raft::EventsError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Duration, Instant, timeout_at};
@@ -108,6 +108,9 @@ impl Service {
         if filter.kinds.is_empty() && member.global.level() < LEVEL_FEEDBACK {
             // The asking node may be too old to decode the newer kinds.
             filter.kinds = original_kinds();
+        } else if filter.kinds.is_empty() && member.global.level() < LEVEL_PACE {
+            filter.kinds =
+                EventType::ALL.iter().copied().filter(|kind| *kind < EventType::Paced).collect();
         }
 
         // A page that is not full means that the journal is exhausted, so that the reader may rest.

@@ -111,6 +111,7 @@ fn public_kind(kind: &EventKind) -> Option<EventType> {
         EventKind::Reported { outcome: WorkOutcome::Throttled, .. } => EventType::Throttled,
         EventKind::UsageWarning => EventType::UsageWarning,
         EventKind::Paced { .. } => EventType::Paced,
+        EventKind::UsageSet { .. } => EventType::UsageSet,
         EventKind::Reported { .. }
         | EventKind::Refunded { .. }
         | EventKind::Debited { .. }
@@ -153,6 +154,7 @@ fn describe(mut detail: EventDetail, event: &Event) -> EventDetail {
     }
     detail.lane = event.lane.as_ref().map(ToString::to_string);
     detail.queue_depth = event.standing.map(|counts| counts.queue_depth);
+    detail.queue_duplicates = event.standing.map_or(0, |counts| counts.queue_duplicates);
     detail.held = event.standing.map(|counts| counts.held);
 
     let kind = &event.kind;
@@ -185,6 +187,8 @@ fn describe(mut detail: EventDetail, event: &Event) -> EventDetail {
     } else if let EventKind::Paced { limit, pace, cause } = kind {
         (detail.limit, detail.pace) = (Some(limit.to_string()), *pace);
         detail.cause = cause.map(|cause| cause.as_str().to_owned());
+    } else if let EventKind::UsageSet { limit, used } = kind {
+        (detail.limit, detail.used) = (Some(limit.to_string()), Some(*used));
     }
     detail
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ratequeue_limiter::{
-    Grants, LaneUsage, LiveLeases, NamePattern, PauseCause, ResourceName, ResourceSpec,
+    Grants, LaneLimits, LaneUsage, LiveLeases, NamePattern, PauseCause, ResourceName, ResourceSpec,
     ResourceUsage,
 };
 use ratequeue_raft::Group;
@@ -89,7 +89,7 @@ fn expose_group(out: &mut Exposition, stats: &Stats, group: &Group, others: &mut
         out.count(&table::LEFT_OUT, &[group.name()], live.resources);
         others.live.get_or_insert_default().add_all(&live);
     }
-    expose_listed(out, group, &names, &counted, is_leader);
+    expose_listed(out, stats, group, &names, &counted, is_leader);
 }
 
 /// Adds the counters of the templates, and on a leader their numbers of instances. Returns empty
@@ -128,6 +128,7 @@ fn expose_templates(
 
 fn expose_listed(
     out: &mut Exposition,
+    stats: &Stats,
     group: &Group,
     names: &BTreeSet<ResourceName>,
     counted: &BTreeMap<ResourceName, Tally>,
@@ -147,13 +148,15 @@ fn expose_listed(
 
         for (name, usage) in chunk.iter().zip(usages) {
             // The resource may have been deleted in the meantime.
-            let Some((usage, spec, lanes)) = usage else { continue };
+            let Some((mut usage, spec, lanes)) = usage else { continue };
             if is_leader {
+                stats.complete(group.name(), name, &mut usage.limits);
                 expose_usage(out, name.as_str(), &usage);
                 expose_blocks(out, name.as_str(), &spec, &usage);
             }
             if let Some(lanes) = lanes {
                 expose_lane_usage(out, name.as_str(), &usage, &lanes);
+                expose_lane_limits(out, group, name, &lanes);
             }
             if let Some(tally) = counted.get(*name) {
                 expose_tally(out, name.as_str(), tally);
@@ -187,6 +190,31 @@ fn expose_lane_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage, la
     }
     out.count(&table::LANE_QUEUE_DEPTH, &[name, OTHER], waiting);
     out.count(&table::LANE_HELD, &[name, OTHER], held);
+}
+
+/// Adds the usage of the ceilings and reserves of these lanes.
+fn expose_lane_limits(
+    out: &mut Exposition,
+    group: &Group,
+    name: &ResourceName,
+    lanes: &[LaneUsage],
+) {
+    let all: Vec<_> = group.read_now(|state, now| {
+        lanes.iter().map(|lane| state.lane_limits(name, &lane.name, now)).collect()
+    });
+    for (lane, limits) in lanes.iter().zip(all) {
+        let LaneLimits { ceilings, reserves } = limits.unwrap_or_default();
+        for (parts, used, remaining) in [
+            (ceilings, &table::LANE_MAX_USED, &table::LANE_MAX_REMAINING),
+            (reserves, &table::LANE_RESERVE_USED, &table::LANE_RESERVE_REMAINING),
+        ] {
+            for part in parts {
+                let labels = [name.as_str(), lane.name.as_str(), part.name.as_str()];
+                out.count(used, &labels, part.used);
+                out.count(remaining, &labels, part.remaining);
+            }
+        }
+    }
 }
 
 /// Fills the list with resources in name order, adds instances to their templates, and sums the
@@ -277,6 +305,7 @@ fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
     out.set(&table::OLDEST_WAIT, &[name], ratio(usage.oldest_wait_ms, 1_000));
     out.count(&table::HELD, &[name], usage.held);
     out.count(&table::QUEUE_SKIPPED, &[name], usage.skipped);
+    out.count(&table::DEFERRED, &[name], usage.deferred);
     for cause in [PauseCause::Manual, PauseCause::Throttled] {
         let is_paused = usage.paused.as_ref().is_some_and(|pause| pause.cause == cause);
         out.count(&table::PAUSED, &[name, cause.as_str()], u64::from(is_paused));
@@ -293,6 +322,7 @@ fn expose_usage(out: &mut Exposition, name: &str, usage: &ResourceUsage) {
         }
         out.count(&table::REMAINING, &labels, limit.remaining);
         out.set(&table::UTILIZATION, &labels, ratio(limit.used, limit.capacity));
+        out.set(&table::QUOTA_UTILIZATION, &labels, ratio(limit.quota_used, limit.paced_quota()));
     }
 }
 

@@ -58,6 +58,8 @@ table! {
         "1 while the resource is paused for this cause: manual or throttled. Leader only.";
     QUEUE_SKIPPED: Gauge "ratequeue_queue_skipped", "leases", ["resource"],
         "Waiters that are skipped while their clients are disconnected; not part of the queue depth. Leader only.";
+    DEFERRED: Gauge "ratequeue_deferred", "leases", ["resource"],
+        "Late grants that wait to be charged again; part of the held leases. Leader only.";
     QUEUE_DEPTH: Gauge "ratequeue_queue_depth", "leases", ["resource"],
         "Waiting leases. Leader only.";
     QUEUE_LOAD: Gauge "ratequeue_queue_load", "units", ["resource"],
@@ -76,6 +78,8 @@ table! {
         "Free units of the limit, rounded down. Leader only.";
     UTILIZATION: Gauge "ratequeue_utilization_ratio", "ratio", ["resource", "limit"],
         "Fraction of the limit's capacity in use, relative to its pace if it has one; above 1 while it is in debt. Leader only.";
+    QUOTA_UTILIZATION: Gauge "ratequeue_quota_utilization_ratio", "ratio", ["resource", "limit"],
+        "Usage of the last window as a fraction of the pace or quota, also for a token bucket. Leader only.";
 
     LANE_GRANTED: Counter "ratequeue_lane_granted_total", "leases", ["resource", "lane"],
         "Leases granted in each lane that has settings. The other lanes are summed as (other).";
@@ -85,6 +89,14 @@ table! {
         "Waiting leases of the lane. Leader only.";
     LANE_HELD: Gauge "ratequeue_lane_held", "leases", ["resource", "lane"],
         "Held leases of the lane. Leader only.";
+    LANE_MAX_USED: Gauge "ratequeue_lane_max_used", "units", ["resource", "lane", "limit"],
+        "Units in use of the ceiling of a lane with its own settings. Leader only.";
+    LANE_MAX_REMAINING: Gauge "ratequeue_lane_max_remaining", "units", ["resource", "lane", "limit"],
+        "Free units of the same ceiling. Leader only.";
+    LANE_RESERVE_USED: Gauge "ratequeue_lane_reserve_used", "units", ["resource", "lane", "limit"],
+        "Units in use of the lane's reserve. Leader only.";
+    LANE_RESERVE_REMAINING: Gauge "ratequeue_lane_reserve_remaining", "units", ["resource", "lane", "limit"],
+        "Free units of the same reserve. Leader only.";
     INSTANCES: Gauge "ratequeue_template_instances", "resources", ["template"],
         "Instances of the template. Other metrics sum them, with its match as the resource label. Leader only.";
 

@@ -3,12 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ratequeue_limiter::{Corrections, NamePattern, ResourceName, ResourceUsage};
+use ratequeue_limiter::{
+    BucketChange, Corrections, LimitUsage, NamePattern, ResourceName, ResourceUsage,
+};
 
 use super::activity::{Activity, Counts, RECENT_S, Tally};
 use super::lanes::GrantedIn;
 use super::pinned::Pinned;
 use super::series::Series;
+use super::windows::Windows;
 use crate::telemetry::fast::FastCounts;
 
 /// Maximum number of tracked resources per group. At this size the less busy half is evicted.
@@ -116,6 +119,22 @@ impl Activities {
         }
     }
 
+    /// Counts the changes to the token buckets of a tracked resource.
+    pub(super) fn count_buckets(&mut self, name: &ResourceName, all: &[BucketChange], now_ms: u64) {
+        if !all.is_empty()
+            && let Some(activity) = self.by_resource.get_mut(name)
+        {
+            all.iter().for_each(|change| activity.windows.add(change, now_ms));
+        }
+    }
+
+    /// Adds what has drained from token buckets to their `quota_used`.
+    pub(super) fn complete(&self, name: &ResourceName, limits: &mut [LimitUsage], now_ms: u64) {
+        if let Some(activity) = self.by_resource.get(name) {
+            activity.windows.complete(limits, now_ms);
+        }
+    }
+
     /// Counts the grants and misses of this node's holder of a resource.
     pub(super) fn count_holder(&mut self, name: &ResourceName, counts: FastCounts) {
         let activity = self.by_resource.get_mut(name);
@@ -146,10 +165,14 @@ impl Activities {
         if let Some(pattern) = template.filter(|_| self.templates.len() < LISTED_MAX) {
             self.templates.entry(pattern.clone()).or_default();
         }
-        match self.by_resource.get(name) {
+        let mut windows = Windows::default();
+        match self.by_resource.get_mut(name) {
             Some(activity) if activity.template.as_ref() == template => return,
-            // It has become an override, or an instance of another template.
-            Some(_) => self.remove(name),
+            // It has become an override, or an instance of another template, and keeps its usage.
+            Some(activity) => {
+                windows = std::mem::take(&mut activity.windows);
+                self.remove(name);
+            }
             None => {}
         }
         if let Some(cut) = self.cut(RESOURCES_MAX, RESOURCES_MAX / 2, second, |_| true) {
@@ -159,7 +182,7 @@ impl Activities {
         }
         let listed = template.is_none() && self.listed < LISTED_MAX;
         let mut activity = Activity::new(listed, self.pinned.contains(name));
-        activity.template = template.cloned();
+        (activity.template, activity.windows) = (template.cloned(), windows);
         self.listed += usize::from(activity.listed);
         self.by_resource.insert(name.clone(), activity);
         if self.series.len() < SERIES_MAX {
@@ -191,22 +214,12 @@ impl Activities {
 
     /// Adds a finished second to the total series.
     pub(super) fn sample_total(&mut self, second: u64) {
-        let newest = self.series.values().filter_map(|series| series.fine.buckets.back());
-        let (queue_depth, held) = newest.fold((0, 0), |(depth, held), bucket| {
-            (depth + u64::from(bucket.queue_depth), held + u64::from(bucket.held))
-        });
-        let (queue_load, oldest_wait_ms, skipped, paused, limits) = (0, 0, 0, None, Vec::new());
-        let usage = ResourceUsage {
-            blocks: 0,
-            deferred: 0,
-            queue_depth,
-            queue_load,
-            oldest_wait_ms,
-            held,
-            skipped,
-            paused,
-            limits,
-        };
+        let mut usage = ResourceUsage::default();
+        for series in self.series.values() {
+            let Some(bucket) = series.fine.buckets.back() else { continue };
+            usage.queue_depth += u64::from(bucket.queue_depth).saturating_sub(series.duplicates);
+            usage.held += u64::from(bucket.held);
+        }
         self.total_series.add(second, &usage, self.total.of_second(second));
     }
 

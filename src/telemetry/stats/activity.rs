@@ -9,6 +9,7 @@ use ratequeue_limiter::{GrantPath, LaneName, NamePattern};
 use super::corrected::Corrected;
 use super::histogram::Histogram;
 use super::lanes::{ByLane, GrantedIn, Grants};
+use super::windows::Windows;
 use crate::telemetry::fast::FastCounts;
 
 /// The window for rates and percentiles, in seconds.
@@ -115,6 +116,7 @@ pub(super) struct Activity {
     pub(super) pinned: bool,
     /// The `match` of the template under which the metrics count an instance that is not pinned.
     pub(super) template: Option<NamePattern>,
+    pub(super) windows: Windows,
     /// The last [`RECENT_S`] seconds, keyed by seconds since the start.
     seconds: VecDeque<(u64, Second)>,
 }
@@ -207,6 +209,7 @@ impl Activity {
     pub(super) fn prune(&mut self, second: u64) -> bool {
         self.prune_before(second);
         self.seconds.shrink_to_fit();
+        self.windows.prune(second * 1_000);
         !self.seconds.is_empty()
     }
 

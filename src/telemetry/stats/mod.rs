@@ -9,6 +9,7 @@ mod lanes;
 mod pinned;
 mod ranges;
 pub mod series;
+mod windows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use ratequeue_limiter::{
-    BlockEvent, Corrections, Event, EventKind, LeaseState, NamePattern, ResourceName, ResourceSpec,
-    WorkOutcome,
+    BlockEvent, Corrections, Event, EventKind, LeaseState, LimitUsage, NamePattern, ResourceName,
+    ResourceSpec, WorkOutcome,
 };
 use ratequeue_raft::{
     AtomicHistogram, EntrySource, EventBatch, EventsError, Group, HistogramCounts, JournalEntry,
@@ -168,10 +169,14 @@ impl Stats {
         for chunk in names.chunks(CHUNK) {
             let usages: Vec<_> = group
                 .read_now(|state, now| chunk.iter().map(|name| state.usage(name, now)).collect());
+            let now_ms = self.ms_of(Instant::now());
             self.of(group.name(), |activities| {
                 for (name, usage) in chunk.iter().zip(usages) {
                     match usage {
-                        Some(usage) => activities.sample(name, second, &usage),
+                        Some(mut usage) => {
+                            activities.complete(name, &mut usage.limits, now_ms);
+                            activities.sample(name, second, &usage);
+                        }
                         None => activities.remove(name),
                     }
                 }
@@ -188,6 +193,11 @@ impl Stats {
     /// Returns the second that contains an instant, or 0 for one before the start.
     fn second_of(&self, at: Instant) -> u64 {
         at.saturating_duration_since(self.start).as_secs()
+    }
+
+    /// Returns the milliseconds from the start to an instant.
+    fn ms_of(&self, at: Instant) -> u64 {
+        u64::try_from(at.saturating_duration_since(self.start).as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Runs `act` on the activities of a group.
@@ -216,10 +226,11 @@ impl Stats {
 
         // An event that arrives after its second was sampled counts in the next one.
         let second = self.second_of(batch.at).max(self.sampled.load(Ordering::Relaxed));
-        let specs = specs_of_lanes(group, events);
+        let (specs, at_ms) = (specs_of_lanes(group, events), self.ms_of(batch.at));
         self.of(group.name(), |activities| {
             for event in events.iter().filter(|event| !event.resource.is_template()) {
                 self.count(activities, event, second, is_counted);
+                activities.count_buckets(&event.resource, &event.buckets, at_ms);
                 if let EventKind::Granted { load, .. } = event.kind {
                     let named =
                         |lane| GrantedIn::Named(lane, specs.get(&event.resource).map(Arc::as_ref));
@@ -296,6 +307,7 @@ impl Stats {
             | EventKind::Deferred { .. }
             | EventKind::Recharged { .. }
             | EventKind::Withdrawn { .. }
+            | EventKind::UsageSet { .. }
             | EventKind::Paused(_) => {}
             // An idle holder renews its block, and a late settle was counted at its adoption.
             EventKind::Block(_)
@@ -330,6 +342,13 @@ impl Stats {
         self.of(group, |activities| {
             activities.get(name).map(|activity| activity.recent(second)).unwrap_or_default()
         })
+    }
+
+    /// Completes the `quota_used` of a resource's limits with what this node has seen drain from their
+    /// token buckets.
+    pub fn complete(&self, group: &str, name: &ResourceName, limits: &mut [LimitUsage]) {
+        let now_ms = self.ms_of(Instant::now());
+        self.of(group, |activities| activities.complete(name, limits, now_ms));
     }
 
     /// Returns how often events were missed, through overload or a snapshot.

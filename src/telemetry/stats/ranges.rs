@@ -8,7 +8,7 @@ use ratequeue_api::series::ResourceSeries;
 use ratequeue_limiter::{NamePattern, ResourceName};
 
 use super::Stats;
-use super::series::{Bucket, COARSE_STEP_S, Series, Track};
+use super::series::{Bucket, COARSE_STEP_S, Fill, Series, Track};
 
 /// Selects resources and a time range.
 #[derive(Debug, Clone)]
@@ -57,7 +57,9 @@ impl SortBy {
             Self::Held => newest.map_or(0, |bucket| u64::from(bucket.held)),
             Self::Granted => last.by_ref().map(|bucket| u64::from(bucket.granted)).sum(),
             Self::Rejected => last.by_ref().map(|bucket| u64::from(bucket.rejected)).sum(),
-            Self::Utilization => utilization.copied().max().map_or(0, u64::from),
+            Self::Utilization => {
+                utilization.map(|fill| fill.of_capacity).max().map_or(0, u64::from)
+            }
             Self::Name => 0,
         }
     }
@@ -119,10 +121,12 @@ fn render(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeriesDetail
     let column = |of: fn(&Bucket) -> Option<u32>| -> Vec<Option<u32>> {
         last(query.buckets, newer, track.buckets.iter().map(of))
     };
-    let rows = track.utilization.iter().map(|(limit, row)| {
-        let parts = row.iter().map(|permille| Some(f64::from(*permille) / 1_000.0));
-        (limit.to_string(), last(query.buckets, newer, parts))
-    });
+    let rows = |of: fn(&Fill) -> u16| {
+        track.utilization.iter().map(move |(limit, row)| {
+            let parts = row.iter().map(|fill| Some(f64::from(of(fill)) / 1_000.0));
+            (limit.to_string(), last(query.buckets, newer, parts))
+        })
+    };
 
     let mut detail = ResourceSeriesDetail::from(ResourceSeries {
         group: None,
@@ -134,9 +138,11 @@ fn render(query: &RangeQuery, series: &Series, end: u64) -> ResourceSeriesDetail
         expired: column(|bucket| Some(bucket.expired)),
         wait_p50_ms: column(Bucket::wait_p50_ms),
         wait_p99_ms: column(Bucket::wait_p99_ms),
-        utilization: rows.collect(),
+        utilization: rows(|fill| fill.of_capacity).collect(),
     });
     let widened = |row: Vec<Option<u32>>| row.into_iter().map(|n| n.map(u64::from)).collect();
+    detail.quota_utilization = rows(|fill| fill.of_quota).collect();
+    detail.queue_duplicates = series.duplicates;
     detail.timed_out = column(|bucket| Some(bucket.timed_out));
     detail.throttled = column(|bucket| Some(bucket.throttled));
     detail.usage_warnings = column(|bucket| Some(bucket.usage_warnings));
@@ -174,17 +180,7 @@ mod tests {
 
     #[test]
     fn buckets_after_the_end_of_the_range_are_omitted() {
-        let usage = |held| ResourceUsage {
-            queue_depth: 0,
-            queue_load: 0,
-            oldest_wait_ms: 0,
-            held,
-            skipped: 0,
-            blocks: 0,
-            deferred: 0,
-            paused: None,
-            limits: Vec::new(),
-        };
+        let usage = |held| ResourceUsage { held, ..Default::default() };
         let mut series = Series::default();
         (0..20).for_each(|second| series.add(second, &usage(second), None));
 

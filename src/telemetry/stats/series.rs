@@ -72,9 +72,16 @@ pub struct Track {
     pub buckets: VecDeque<Bucket>,
     /// The end of the newest bucket, in seconds since the start.
     pub end: u64,
-    /// For each limit, its utilization per bucket in thousandths. A limit that was added later has
+    /// For each limit, its utilization per bucket. A limit that was added later has
     /// a shorter row.
-    pub utilization: Vec<(LimitName, VecDeque<u16>)>,
+    pub utilization: Vec<(LimitName, VecDeque<Fill>)>,
+}
+
+/// The utilization of a limit, in thousandths.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fill {
+    pub of_capacity: u16,
+    pub of_quota: u16,
 }
 
 impl Track {
@@ -90,15 +97,18 @@ impl Track {
         self.utilization.retain(|(name, _)| usage.limits.iter().any(|limit| limit.name == *name));
         for limit in &usage.limits {
             let known = self.utilization.iter_mut().find(|(name, _)| *name == limit.name);
-            let permille = thousandths(limit.used, limit.capacity);
+            let fill = Fill {
+                of_capacity: thousandths(limit.used, limit.capacity),
+                of_quota: thousandths(limit.quota_used, limit.paced_quota()),
+            };
             match known {
                 Some((_, row)) => {
                     if row.len() >= max {
                         row.pop_front();
                     }
-                    row.push_back(permille);
+                    row.push_back(fill);
                 }
-                None => self.utilization.push((limit.name.clone(), [permille].into())),
+                None => self.utilization.push((limit.name.clone(), [fill].into())),
             }
         }
     }
@@ -115,6 +125,8 @@ fn thousandths(part: u64, whole: u64) -> u16 {
 pub struct Series {
     pub fine: Track,
     pub coarse: Track,
+    /// The newest number of waiters that also wait for an earlier resource of their pool.
+    pub duplicates: u64,
     /// The activity since the last coarse bucket.
     since_coarse: Second,
 }
@@ -122,6 +134,7 @@ pub struct Series {
 impl Series {
     /// Adds a finished second, with the usage at its end and the activity within it.
     pub(super) fn add(&mut self, second: u64, usage: &ResourceUsage, happened: Option<&Second>) {
+        self.duplicates = usage.queue_duplicates;
         let quiet = Second::default();
         let happened = happened.unwrap_or(&quiet);
         self.fine.push(FINE_S, second, Bucket::new(usage, happened), usage);
@@ -153,23 +166,14 @@ mod tests {
             capacity: 10,
             window_ms: None,
             used,
+            quota_used: 2 * used,
             reserved: 0,
             remaining: 10 - used,
             next_in_ms: None,
             resets_in_ms: None,
             cost: Cost::Load,
         };
-        ResourceUsage {
-            queue_depth: depth,
-            queue_load: 0,
-            oldest_wait_ms: 0,
-            held: 1,
-            skipped: 0,
-            blocks: 0,
-            deferred: 0,
-            paused: None,
-            limits: vec![limit],
-        }
+        ResourceUsage { queue_depth: depth, held: 1, limits: vec![limit], ..Default::default() }
     }
 
     #[test]
@@ -188,7 +192,10 @@ mod tests {
         assert_eq!((fine.granted, coarse.granted), (2, 20));
         assert_eq!((fine.queue_depth, coarse.queue_depth), (21_699, 21_699));
         assert_eq!((fine.wait_p50_ms(), coarse.wait_p50_ms()), (Some(9), Some(4)));
-        assert_eq!(series.fine.utilization[0].1.back(), Some(&400));
+        assert_eq!(
+            series.fine.utilization[0].1.back(),
+            Some(&Fill { of_capacity: 400, of_quota: 800 })
+        );
         assert_eq!(series.fine.utilization[0].1.len() as u64, FINE_S);
     }
 

@@ -15,7 +15,7 @@ export function Totals({ overview, region }: { overview: Overview; region: strin
   for (const row of overview.board.rows.values()) {
     if (region && row.placement !== region) continue;
     resources += 1;
-    waiting += row.depth ?? 0;
+    waiting += row.requests;
     held += row.held ?? 0;
     granted += row.rate(second) ?? 0;
   }

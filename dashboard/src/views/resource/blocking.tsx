@@ -4,7 +4,7 @@ import type { Resource, ResourceStats } from "../../api/types.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Words } from "../../ui/parts.tsx";
-import { alerts, behindHead, blocking, idle, pauseWords, turn } from "../../words/blocks.ts";
+import { alerts, behindHead, blocking, cappedLanes, idle, pauseWords, turn } from "../../words/blocks.ts";
 import { compact, duration } from "../../words/format.ts";
 
 interface Props {
@@ -30,7 +30,10 @@ export function Blocking({ model, resource }: Props) {
     ? { ...head, fits_in_ms: head.fits_in_ms == null ? null : Math.max(0, head.fits_in_ms - passed) }
     : head;
   const stats = { ...snapshot.stats, head: later ?? null };
-  const sentences = blocking(stats, resource.limits, resource.lanes);
+  const sentences = [
+    ...blocking(stats, resource.limits, resource.lanes),
+    ...cappedLanes(snapshot.waiting.items, head),
+  ];
   const hasLanes = Object.values(stats.lanes ?? {}).filter((lane) => lane.queue_depth > 0).length > 1;
   const last = snapshot.waiting.next_cursor ? undefined : snapshot.waiting.items.at(-1);
   return (

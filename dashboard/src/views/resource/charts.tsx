@@ -6,6 +6,7 @@ import { Chart, type Line } from "../../ui/chart.tsx";
 import type { ColorName } from "../../ui/palette.ts";
 import { Problem, Segments } from "../../ui/parts.tsx";
 import { clockTime, compact, duration, percent, rate } from "../../words/format.ts";
+import { fullnessSeries } from "../../words/usage.ts";
 
 /** A line needs a few points. */
 const LEAST_BUCKETS = 30;
@@ -45,7 +46,7 @@ function figures(history: History): Figures {
   const folded = (column: Column, how: Fold) => bins(column.slice(-length), size, start, how);
   const line = (label: string, color: ColorName, values: Column): Line => ({ label, color, values });
 
-  const limits = Object.entries(series.utilization ?? {}).sort(([a], [b]) => (a < b ? -1 : 1));
+  const limits = Object.entries(fullnessSeries(series)).sort(([a], [b]) => (a < b ? -1 : 1));
   return {
     times: binEnds(length, size, start, stepMs),
     depth: [

@@ -3,7 +3,8 @@ import type { Lease } from "../../api/types.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Confirm } from "../../ui/dialog.tsx";
-import { Empty } from "../../ui/parts.tsx";
+import { Empty, Words } from "../../ui/parts.tsx";
+import { whyDeferred } from "../../words/blocks.ts";
 import { age, clockTime, count, duration, load } from "../../words/format.ts";
 import { LeaseCell } from "./lease-cell.tsx";
 import { type Column, LeaseTable, More } from "./lease-table.tsx";
@@ -43,7 +44,8 @@ export function Holders({ model }: { model: ResourceModel }) {
           cells={(lease) => (
             <>
               <LeaseCell lease={lease}>
-                {lease.fast ? "fast grant" : `waited ${duration(lease.waited_ms)}`}
+                {lease.deferred && <Words of={whyDeferred(lease)} />}
+                {!lease.deferred && (lease.fast ? "fast grant" : `waited ${duration(lease.waited_ms)}`)}
               </LeaseCell>
               <td class="right num" data-label="Load">
                 {load(lease.load)}

@@ -3,7 +3,7 @@
 import type { Resource, ResourceStats } from "../../api/types.ts";
 import { Figure, Meter } from "../../ui/parts.tsx";
 import { compact } from "../../words/format.ts";
-import { type LaneRow, laneRows, OTHER_LANES } from "../../words/lanes.ts";
+import { type LaneRow, laneRows, prefixOf } from "../../words/lanes.ts";
 
 function Usage({ row: { usage, share } }: { row: LaneRow }) {
   if (!usage) return <td colSpan={5} />;
@@ -16,6 +16,22 @@ function Usage({ row: { usage, share } }: { row: LaneRow }) {
       <td class="bar">
         <Meter ratio={share} neutral />
       </td>
+    </>
+  );
+}
+
+function Name({ of }: { of: string }) {
+  const prefix = prefixOf(of);
+  if (prefix === null) return <b>{of}</b>;
+  return (
+    <>
+      Each other lane
+      {prefix && (
+        <>
+          {" "}
+          that starts with <b>{prefix}</b>
+        </>
+      )}
     </>
   );
 }
@@ -50,8 +66,8 @@ export function LaneList({ resource, stats }: { resource: Resource; stats?: Reso
             {rows.map((row) => (
               <tr key={row.name} data-lane={row.name}>
                 <td class="main break">
-                  {row.name === OTHER_LANES ? "Each other lane" : <b>{row.name}</b>}{" "}
-                  <span class="muted">{row.settings}</span>
+                  <Name of={row.name} /> <span class="muted">{row.settings}</span>
+                  {row.limits && <p class="why">{row.limits}</p>}
                 </td>
                 <Figure label="Weight" text={String(row.weight)} />
                 {stats && <Usage row={row} />}

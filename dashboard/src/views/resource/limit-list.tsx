@@ -2,41 +2,46 @@ import type { Limit, LimitStats, Resource } from "../../api/types.ts";
 import type { Snapshot } from "../../live/resource.ts";
 import { tick } from "../../live/ticker.ts";
 import { Meter, Words } from "../../ui/parts.tsx";
-import { capacity, pieces } from "../../words/blocks.ts";
+import { pieces } from "../../words/blocks.ts";
 import { count, duration, moment } from "../../words/format.ts";
 import { fastWords } from "../../words/grants.ts";
 import { costWords, isOpen, limitWords, queueWords } from "../../words/limits.ts";
 import { debitWords, isUnknown, paceWords } from "../../words/pace.ts";
+import { burstWords, quotaUse } from "../../words/usage.ts";
 
 function Usage({ limit, open, now }: { limit: Limit; open: boolean; now: LimitStats | undefined }) {
+  const { used, most } = now ? quotaUse(now, limit) : { used: undefined, most: limit.quota };
   if (now ? isUnknown(now) : open) {
     return (
       <div class="limit-use">
         <span>
-          <b class="num">{count(now?.used)}</b> used
+          <b class="num">{count(used)}</b> used
         </span>
       </div>
     );
   }
-  const most = now ? capacity(now, limit) : (limit.burst ?? limit.quota);
   const reserved = now?.reserved ?? 0;
   return (
     <div class="limit-use">
       <span>
-        <b class="num">{count(now?.used)}</b> of {count(most)} {limit.kind === "rate" ? "used" : "held"}
+        <b class="num">{count(used)}</b> of {count(most)} {limit.kind === "rate" ? "used" : "held"}
         {reserved > 0 && (
           <>
             , <b class="num">{count(reserved)}</b> reserved
           </>
         )}
       </span>
-      <Meter ratio={now ? now.used / Math.max(1, most) : null} extra={reserved / Math.max(1, most)} />
+      <Meter
+        ratio={used === undefined ? null : used / Math.max(1, most)}
+        extra={reserved / Math.max(1, most)}
+      />
     </div>
   );
 }
 
-function ProviderNotes({ limit, now }: { limit: Limit; now: LimitStats }) {
-  const notes = [paceWords(limit, now), debitWords(now)].filter(Boolean).join(" ");
+function Notes({ limit, now }: { limit: Limit; now: LimitStats }) {
+  const burst = isUnknown(now) ? "" : burstWords(limit, now);
+  const notes = [burst, paceWords(limit, now), debitWords(now)].filter(Boolean).join(" ");
   return (
     <>
       {notes && <p class="why">{notes}</p>}
@@ -80,7 +85,7 @@ export function LimitList({ resource, snapshot }: { resource: Resource; snapshot
                 </span>
               </div>
               {snapshot !== undefined && <Usage limit={limit} open={isOpen(limit, adaptive)} now={now} />}
-              {now && <ProviderNotes limit={limit} now={now} />}
+              {now && <Notes limit={limit} now={now} />}
               {snapshot && resetsIn != null && <NextReset at={snapshot.readAt + resetsIn} />}
             </li>
           );

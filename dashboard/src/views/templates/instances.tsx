@@ -9,6 +9,7 @@ import { Pager } from "../../ui/pager.tsx";
 import { Empty, Figure, Meter, Problem } from "../../ui/parts.tsx";
 import { compact, count } from "../../words/format.ts";
 import { NAME } from "../../words/shapes.ts";
+import { fullness } from "../../words/usage.ts";
 
 /** Each row costs a request, because the time series cover only the busiest resources. */
 const PAGE = 15;
@@ -31,7 +32,7 @@ async function readPage(prefix: string, cursor: string | undefined, signal: Abor
 
 function InstanceRow({ resource, stats, template }: Instance & { template: string }) {
   const limits = Object.entries(stats?.limits ?? {});
-  const [name, fullest] = limits.sort(([, a], [, b]) => b.utilization - a.utilization)[0] ?? [];
+  const [name, fullest] = limits.sort(([, a], [, b]) => fullness(b) - fullness(a))[0] ?? [];
   return (
     <tr data-instance={resource.name}>
       <td class="main break">
@@ -47,7 +48,7 @@ function InstanceRow({ resource, stats, template }: Instance & { template: strin
       <Figure label="Waiting" warm={Boolean(stats?.queue_depth)} text={compact(stats?.queue_depth)} />
       <Figure label="Held" text={compact(stats?.held)} />
       <td class="bar">
-        <Meter ratio={fullest?.utilization ?? null} label={name ?? ""} />
+        <Meter ratio={fullest ? fullness(fullest) : null} label={name ?? ""} />
       </td>
     </tr>
   );

@@ -17,8 +17,23 @@ use crate::state::lease::LeaseRecord;
 use crate::state::resource::{Resource, ResourceRef};
 
 impl State {
-    /// The reasons why a request cannot be granted now.
+    /// The reasons why a request cannot be granted now, in the form that a refusal may have at the
+    /// group's level.
     pub(crate) fn blocked(
+        &self,
+        resource: ResourceRef<'_>,
+        request: Request<'_>,
+        now: LogTime,
+    ) -> Blocked {
+        let mut blocked = self.obstacles(resource, request, now);
+        if !self.level().names_all_causes() {
+            (blocked.pause, blocked.is_behind_deferred) = (None, false);
+        }
+        Blocked { retry_after_ms: self.estimate_ms(resource, request, now), ..blocked }
+    }
+
+    /// The reasons why a request cannot be granted now, without an estimate.
+    pub(crate) fn obstacles(
         &self,
         resource: ResourceRef<'_>,
         request: Request<'_>,
@@ -29,7 +44,15 @@ impl State {
         if violated.is_empty() && ceilings.is_empty() {
             violated.push(None);
         }
-        Blocked { violated, ceilings, retry_after_ms: self.estimate_ms(resource, request, now) }
+        let own_deferred = self.lane_in(resource, request).and_then(|lane| lane.deferred.first());
+        let mut deferred = resource.first_deferred().into_iter().chain(own_deferred.copied());
+        Blocked {
+            violated,
+            ceilings,
+            pause: resource.paused(now).map(|pause| pause.cause),
+            is_behind_deferred: deferred.any(|seq| seq != request.seq),
+            retry_after_ms: 0,
+        }
     }
 
     /// The limits and the ceilings that a request does not fit now.

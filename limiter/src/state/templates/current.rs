@@ -15,7 +15,7 @@ impl TemplateChange {
     /// Returns true if the change is to the instance's template, or creates one that takes it over.
     fn concerns(&self, name: &ResourceName, instance: &Instance) -> bool {
         let (own, changed) = (instance.pattern.as_str().len(), self.pattern.as_str().len());
-        (changed == own || (changed > own && self.spec.is_some()))
+        (changed == own || (changed > own && self.spec.is_some() && self.heir.is_none()))
             && name.as_str().starts_with(self.pattern.prefix())
     }
 
@@ -23,7 +23,8 @@ impl TemplateChange {
     pub(crate) fn label(&self, number: u64, record: &mut ResourceRecord) {
         (record.version, record.effective_index) = (self.version, self.index);
         if let Some(instance) = record.instance_mut() {
-            (instance.template, instance.pattern) = (self.template.clone(), self.pattern.clone());
+            let pattern = self.heir.as_ref().unwrap_or(&self.pattern);
+            (instance.template, instance.pattern) = (self.template.clone(), pattern.clone());
             instance.followed = number;
         }
     }

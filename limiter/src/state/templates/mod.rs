@@ -21,8 +21,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::caps;
+use crate::model::level::LEVEL_FAIRNESS;
 use crate::model::name::{NamePattern, ResourceName};
 use crate::model::spec::ResourceSpec;
+use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::calendar::Periods;
 
@@ -45,11 +47,11 @@ pub(crate) fn eviction_time(interval: u64) -> LogTime {
 }
 
 /// The creation, change or deletion of a template.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TemplateChange {
     pub(crate) template: ResourceName,
     pub(crate) pattern: NamePattern,
-    /// `None` for a deletion.
+    /// `None` for a deletion without an heir.
     pub(crate) spec: Option<Arc<ResourceSpec>>,
     pub(crate) version: u64,
     pub(crate) index: u64,
@@ -60,4 +62,10 @@ pub struct TemplateChange {
     pub(crate) sweeps_all: bool,
     /// The last name of the present pass.
     pub(crate) swept: Option<ResourceName>,
+    /// For a deletion: the `match` of the enclosing template, to which the instances return.
+    /// `template`, `spec` and `version` are then those of that template.
+    pub(crate) heir: Option<NamePattern>,
 }
+stored!(TemplateChange: [template, pattern, spec] version [index, at, periods, sweeps_all, swept] {
+    1: heir since LEVEL_FAIRNESS,
+});

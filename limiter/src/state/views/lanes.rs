@@ -3,14 +3,17 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
+use crate::collections::live;
 use crate::limit::part::PartKind;
 use crate::limit::{Limit, part};
+use crate::model::ids::ResourceId;
 use crate::model::lane::LaneUsage;
 use crate::model::name::{LaneName, ResourceName};
 use crate::model::outcome::{LaneLimits, LimitUsage};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lanes::{Lane, parts};
+use crate::state::resource::ResourceRecord;
 
 impl State {
     /// The configured lanes of a resource, then up to `busiest` others by their number of leases.
@@ -49,15 +52,53 @@ impl State {
         lane: &LaneName,
         at: LogTime,
     ) -> Option<LaneLimits> {
-        let (in_use, record) = match self.find_current(name) {
-            Some((id, record)) => (self.lane(id, lane), record),
-            None => (None, self.template_for(name.as_str()).map(|it| Cow::Borrowed(&*it.record))?),
-        };
-        let mut record = record.into_owned();
+        let (id, record) = self.find_or_template(name)?;
+        Some(self.parts_usage(id, &record, lane, at.max(self.now())))
+    }
+
+    /// The usage of a resource's limits, and of one lane's parts of them, like
+    /// [`State::lane_limits`].
+    #[must_use]
+    pub fn limits_and_lane(
+        &self,
+        name: &ResourceName,
+        lane: &LaneName,
+        at: LogTime,
+    ) -> Option<(Vec<LimitUsage>, LaneLimits)> {
+        let ((id, record), at) = (self.find_or_template(name)?, at.max(self.now()));
+        let limits = record.limits_with(id.map_or(&live::NONE, |id| self.live(id)));
+        let limits = limits.map(|limit| limit.view(at)).collect();
+        Some((limits, self.parts_usage(id, &record, lane, at)))
+    }
+
+    /// The id and the record of a resource. An instance that is not in use has no id, and the record
+    /// of its template.
+    fn find_or_template(
+        &self,
+        name: &ResourceName,
+    ) -> Option<(Option<ResourceId>, Cow<'_, ResourceRecord>)> {
+        if let Some((id, record)) = self.find_current(name) {
+            return Some((Some(id), record));
+        }
+        let mut record = (*self.template_for(name.as_str())?.record).clone();
         record.enter_periods(&record.missed_periods(self.periods()));
-        let at = at.max(self.now());
-        let unused = || parts::convert(&[], &record, record.spec.lane(lane), |_| None, at);
-        let parts = in_use.map_or_else(unused, |lane| lane.parts_under(&record, None, at));
+        Some((None, Cow::Owned(record)))
+    }
+
+    fn parts_usage(
+        &self,
+        id: Option<ResourceId>,
+        record: &ResourceRecord,
+        lane: &LaneName,
+        at: LogTime,
+    ) -> LaneLimits {
+        let settings = record.spec.lane(lane);
+        if settings.max.is_empty() && settings.reserve.is_empty() {
+            return LaneLimits::default();
+        }
+        let unused = || parts::convert(&[], record, settings, |_| None, at);
+        let in_use = id.and_then(|id| self.lane(id, lane));
+        let parts = in_use.map_or_else(unused, |lane| lane.parts_under(record, None, at));
 
         let of_kind = |kind| -> Vec<LimitUsage> {
             let views = parts.iter().filter(|part| part.kind == kind).filter_map(|part| {
@@ -70,9 +111,6 @@ impl State {
             });
             views.collect()
         };
-        Some(LaneLimits {
-            ceilings: of_kind(PartKind::Ceiling),
-            reserves: of_kind(PartKind::Reserve),
-        })
+        LaneLimits { ceilings: of_kind(PartKind::Ceiling), reserves: of_kind(PartKind::Reserve) }
     }
 }

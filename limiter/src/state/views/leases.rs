@@ -4,8 +4,10 @@ use crate::caps;
 use crate::model::api_key::{ApiKey, KeyId};
 use crate::model::ids::{LeaseSeq, ResourceId};
 use crate::model::lease_id::LeaseId;
-use crate::model::name::{RequestId, ResourceName};
-use crate::model::outcome::{End, Grant, LeaseState, LeaseView, Phase, QueuePosition, Refusal};
+use crate::model::name::{LimitName, RequestId, ResourceName};
+use crate::model::outcome::{
+    Blocked, End, Grant, LeaseState, LeaseView, Phase, QueuePosition, Refusal,
+};
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::estimate::late_after_ms;
@@ -82,6 +84,27 @@ impl State {
     #[must_use]
     pub fn is_waiting(&self, id: LeaseId) -> bool {
         self.lease_record(id).is_some_and(|lease| lease.is_waiting() || lease.is_deferred())
+    }
+
+    /// The reasons why a queued or deferred lease waits for one of its resources at log time `at`,
+    /// without an estimate. `None` for any other lease. O(log n + limits).
+    #[must_use]
+    pub fn blockers(&self, name: &ResourceName, id: LeaseId, at: LogTime) -> Option<Blocked> {
+        let lease = self.lease_record(id).filter(|it| it.is_waiting() || it.is_deferred())?;
+        let place = self.find_resource(name)?;
+        let resource = self.records.resources.get(place)?.with_id(place);
+        let load = lease.load_in(&resource.spec);
+        let request = lease.request_with(id.number(), &load);
+        let mut blocked = self.obstacles(resource, request, at.max(self.now()));
+        if lease.is_deferred() {
+            // It holds its slots already.
+            let is_rate = |name: &LimitName| {
+                resource.spec.limits.get(name).is_some_and(|limit| limit.rule.is_rate())
+            };
+            blocked.violated.retain(|name| name.as_ref().is_some_and(is_rate));
+            blocked.ceilings.retain(is_rate);
+        }
+        Some(blocked)
     }
 
     /// Returns true if the queue skips this waiter because its client is away. O(log n).

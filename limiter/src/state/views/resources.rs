@@ -174,6 +174,7 @@ impl State {
 
         Some(ResourceUsage {
             queue_depth: total.count,
+            queue_duplicates: live.queue.duplicates(),
             queue_load: u64::try_from(total.load).unwrap_or(u64::MAX),
             oldest_wait_ms: oldest.map_or(0, |arrived| at.since_us(arrived) / 1000),
             held: u64::try_from(live.held.len()).unwrap_or(u64::MAX),

@@ -113,7 +113,8 @@ impl Model {
         let found = self.find(name).filter(|id| !self.resources[*id].is_evicted);
         let Some(id) = found else { return Answer::NoResource };
         let instances = self.instances(id);
-        if !force && instances.iter().any(|id| self.has_leases(*id)) {
+        let heir = self.heir_of(name);
+        if !force && heir.is_none() && instances.iter().any(|id| self.has_leases(*id)) {
             return Answer::TemplateInUse;
         }
 
@@ -125,7 +126,14 @@ impl Model {
             }
             None => self.resources[id].deleted = true,
         }
-        instances.iter().for_each(|id| self.resources[*id].deleted = true);
+        for &instance in &instances {
+            let Some(heir) = heir else {
+                self.resources[instance].deleted = true;
+                continue;
+            };
+            self.follow(instance, heir);
+            self.resources[instance].changed_in = self.entries;
+        }
         self.forget_calendars();
         self.settle(id);
         instances.into_iter().for_each(|id| self.visit(id));

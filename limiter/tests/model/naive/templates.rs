@@ -10,6 +10,13 @@ impl Model {
         matching.filter_map(|(template, _)| self.find(template)).next()
     }
 
+    /// From level 5, the template that takes over the instances of a deleted one.
+    pub(super) fn heir_of(&self, template: &str) -> Option<usize> {
+        let (_, inner) = TEMPLATES.iter().find(|(name, _)| *name == template && self.level > 4)?;
+        let outer = TEMPLATES.iter().rev().filter(|(_, it)| it != inner && inner.starts_with(it));
+        outer.filter_map(|(name, _)| self.find(name)).next()
+    }
+
     /// The instances of a template, in name order.
     pub(super) fn instances(&self, template: usize) -> Vec<usize> {
         let ids = NAMES.iter().filter_map(|name| self.find(name));

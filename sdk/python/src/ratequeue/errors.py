@@ -44,7 +44,7 @@ class _Blocked(RateQueueError):
         self.retry_after = retry_after
         """Estimated seconds until a retry can succeed, or None."""
         self.violated = tuple(violated)
-        """The exhausted limits (``lane:NAME`` for a lane's ceiling), or ``queue`` if only earlier waiters block it."""
+        """The exhausted limits (``lane:NAME`` for a lane's ceiling), ``pause:CAUSE``, or ``queue`` for earlier waiters."""
 
 
 class Rejected(_Blocked):

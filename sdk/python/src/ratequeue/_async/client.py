@@ -78,6 +78,20 @@ class Resources:
         """Ends a pause, resets the pace and the debits from ``observed``, and returns the resource. Raises :class:`NotFound`."""
         return await self._client._read(admin.resume(name))
 
+    async def usage(self, name: str, *, lane: Optional[Id] = None) -> dict[str, Any]:
+        """Returns the usage of each of the ``limits``. With a lane, ``["lane"]`` has that of its ``max`` and ``reserve``.
+
+        Also works for a lane or an instance that is not in use. Needs RateQueue 0.3.0. Raises :class:`NotFound`.
+        """
+        return await self._client._read(admin.usage(name, lane))
+
+    async def set_usage(self, name: str, used: Mapping[str, int], *, lane: Optional[Id] = None) -> dict[str, Any]:
+        """Replaces the usage of rate limits, or of the ceilings of ``lane``, and returns the new :meth:`usage`.
+
+        Needs RateQueue 0.3.0. Raises :class:`NotFound` and :class:`ConfigurationError`.
+        """
+        return await self._client._read(admin.set_usage(name, used, lane))
+
     def list(self, *, prefix: Optional[str] = None, template: Optional[str] = None) -> AsyncIterator[Resource]:
         """Iterates over the resources in name order, fetching pages as needed.
 
@@ -121,7 +135,7 @@ class Templates:
         return await self._view(admin.TEMPLATES.patch(name, changes, if_version))
 
     async def delete(self, name: str, *, force: bool = False) -> None:
-        """Deletes a template and its instances.
+        """Deletes a template and its instances, unless an enclosing template takes them over.
 
         Raises :class:`NotFound`, and without ``force`` :class:`Conflict` if an instance has a lease.
         """
@@ -271,14 +285,14 @@ class AsyncClient:
         return await runner.run(self._core.limits(check_name(resource)))
 
     def leases(
-        self, resource: str, state: Optional[Literal["held", "waiting"]] = None
+        self, resource: str, state: Optional[Literal["held", "waiting"]] = None, *, lane: Optional[Id] = None
     ) -> AsyncIterator[dict[str, Any]]:
-        """Iterates over the held leases of a resource and then its queue, or only over those in ``state``.
+        """Iterates over the held leases of a resource and then its queue, or only over those in ``state`` and ``lane``.
 
         Each has ``id``, ``state``, ``load``, ``priority``, ... They come from the node that responds, and may be stale. Raises
         :class:`NotFound`.
         """
-        return self._pages(functools.partial(admin.leases, resource, state))
+        return self._pages(functools.partial(admin.leases, resource, state, lane=lane))
 
     async def aclose(self) -> None:
         """Waits briefly for pending releases, and closes the connections (with asyncio, those of the running loop).

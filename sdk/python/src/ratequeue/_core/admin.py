@@ -9,7 +9,8 @@ from urllib.parse import quote, urlencode
 
 from ..errors import ConfigurationError
 from .durations import Duration
-from .wire import FEATURE_NOT_ENABLED, Request, check_name, milliseconds, new_key
+from .names import Id
+from .wire import FEATURE_NOT_ENABLED, Request, check_amount, check_lane, check_name, milliseconds, new_key
 
 PAGE_SIZE = 1000
 
@@ -77,14 +78,29 @@ def resume(name: str) -> Request:
     return RESOURCES.write("POST", name, {}, {}, "/resume")
 
 
+def usage(name: str, lane: Optional[Id]) -> Request:
+    query = "" if lane is None else "?" + urlencode({"lane": check_lane(lane)}, quote_via=quote)
+    return RESOURCES.get(name, "/usage" + query)
+
+
+def set_usage(name: str, used: Mapping[str, int], lane: Optional[Id]) -> Request:
+    if not isinstance(used, Mapping):
+        raise ConfigurationError(f"used is {used!r}: expected units by limit name, such as {{'tpm': 0}}")
+    body: dict[str, Any] = {"used": {limit: check_amount(f"used[{limit!r}]", units) for limit, units in used.items()}}
+    if lane is not None:
+        body["lane"] = check_lane(lane)
+    return RESOURCES.write("POST", name, body, {}, "/usage")
+
+
 def stats(name: str) -> Request:
     return RESOURCES.get(name, "/stats")
 
 
-def leases(name: str, state: Optional[str], cursor: Optional[str]) -> Request:
+def leases(name: str, state: Optional[str], cursor: Optional[str], lane: Optional[Id] = None) -> Request:
     if state not in (None, "held", "waiting"):
         raise ConfigurationError(f"state is {state!r}: expected 'held' or 'waiting', or None for both")
-    return RESOURCES.get(name, "/leases" + _page_query(cursor, state=state))
+    lane_name = None if lane is None else check_lane(lane)
+    return RESOURCES.get(name, "/leases" + _page_query(cursor, state=state, lane=lane_name))
 
 
 def _if_match(version: Optional[int]) -> dict[str, str]:

@@ -91,7 +91,7 @@ class FeedbackSettings(TypedDict, total=False):
 
 
 class LaneSettings(TypedDict, total=False):
-    """The settings of one lane, or under the name ``"*"`` of each other lane."""
+    """The settings of one lane, or under a prefix such as ``"pro:*"`` or ``"*"`` of each other lane that has it."""
 
     weight: int
     """Share of the granted load while lanes compete: 1 (default) to 1,000."""

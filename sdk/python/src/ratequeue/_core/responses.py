@@ -157,6 +157,12 @@ _DETAILS = {
     "paused": "The resource is paused and timeout is 0. Set a timeout to wait, or try again after retry_after.",
     "wait-timeout": "The lease was not granted in time. Use a longer timeout, or raise the resource's queue.max_wait_ms.",
 }
+# Replaces the advice to wait longer, by the start of an entry of ``violated``.
+_TIMEOUT_CAUSES = {
+    "pause:manual": "The resource is paused. Resume it with client.resources.resume.",
+    "pause:throttled": "The resource is paused after a 429 from the provider. Try again after retry_after.",
+    "lane:": "Its lane has reached its max. Try again after retry_after, or raise the lane's max.",
+}
 _BLOCKED = {"limit-exceeded": Rejected, "paused": Paused, "queue-full": QueueFull, "wait-timeout": WaitTimeout}
 _BY_CODE: dict[str, type[RateQueueError]] = {
     "load-exceeds-capacity": LoadTooLarge,
@@ -186,7 +192,7 @@ def error(response: Response) -> RateQueueError:
     code: str = problem["code"]
     prefix = f"{problem['resource']}: " if problem.get("resource") else ""
     violated = tuple(problem.get("violated") or ())
-    text = f"{prefix}{_DETAILS.get(code) or problem.get('detail') or problem.get('title') or code}"
+    text = f"{prefix}{_detail(code, violated) or problem.get('detail') or problem.get('title') or code}"
     if violated and code != "paused":
         text = f"{text} Blocked by: {', '.join(violated)}."
 
@@ -203,6 +209,13 @@ def error(response: Response) -> RateQueueError:
     if code in _BLOCKED or status == 429:
         return _BLOCKED.get(code, Rejected)(message, retry_after=retry_after, violated=violated, **common)
     return _BY_CODE.get(code, AuthError if status in (401, 403) else ConfigurationError)(message, **common)
+
+
+def _detail(code: str, violated: tuple[str, ...]) -> Optional[str]:
+    for start, cause in _TIMEOUT_CAUSES.items():
+        if code == "wait-timeout" and any(name.startswith(start) for name in violated):
+            return f"The lease was not granted in time. {cause}"
+    return _DETAILS.get(code)
 
 
 def is_problem(response: Response) -> bool:

@@ -1,0 +1,84 @@
+//! Reads and sets the usage of a resource's limits and of its lanes.
+
+use std::sync::Arc;
+
+use ratequeue_limiter::{
+    Command, LaneLimits, LaneName, LimitUsage, ResourceName, ResourceSpec, SetUsage,
+};
+use ratequeue_raft::Group;
+
+use super::error::ServiceError;
+use super::router::{Attempt, RequestKind, Router};
+use super::{Decided, RequestContext, Routed, Service};
+
+/// The usage of a resource's limits, and of the lane that was asked for.
+#[derive(Debug)]
+pub struct UsageReport {
+    pub limits: Vec<LimitUsage>,
+    pub spec: Arc<ResourceSpec>,
+    pub lane: Option<LaneLimits>,
+}
+
+impl Service {
+    /// Reads the usage linearizably. A lane or an instance that is not in use has none.
+    ///
+    /// # Errors
+    /// The resource does not exist, and no template matches its name.
+    pub async fn usage(
+        &self,
+        name: &ResourceName,
+        lane: Option<&LaneName>,
+        context: &RequestContext,
+    ) -> Attempt<UsageReport> {
+        let router = Router::new(&self.node, context, RequestKind::Read)?;
+        let read = async |group: Group| {
+            group.read_barrier().await?;
+            let mut report = read_usage(&group, name, lane)?;
+            self.node.stats.complete(group.name(), name, &mut report.limits);
+            Ok((report, None))
+        };
+        self.keep_resource_in_region(name, router.by_resource(name, read).await)
+    }
+
+    /// Sets the usage, and reads the result.
+    ///
+    /// # Errors
+    /// The resource does not exist, or has no such rate limit or ceiling.
+    pub async fn set_usage(
+        &self,
+        set: &SetUsage,
+        context: &RequestContext,
+    ) -> Attempt<UsageReport> {
+        let (name, command) = (&set.resource, Command::SetUsage(set.clone()));
+        let Decided { group, index, contact, .. } =
+            match self.change(name, command, None, context).await? {
+                Routed::Local(decided) => decided,
+                Routed::Relayed(reply) => return Ok(Routed::Relayed(reply)),
+            };
+        let applied = group.wait_applied(index.unwrap_or_default()).await;
+        applied.map_err(|error| ServiceError::from(error).after_effect())?;
+
+        let mut value = read_usage(&group, name, set.lane.as_ref())?;
+        for limit in &mut value.limits {
+            // The statistics may still have the window from before the command.
+            if set.lane.is_some() || !set.used.contains_key(&limit.name) {
+                self.node.stats.complete(group.name(), name, std::slice::from_mut(limit));
+            }
+        }
+        Ok(Routed::Local(Decided { value, group, index, contact }))
+    }
+}
+
+fn read_usage(
+    group: &Group,
+    name: &ResourceName,
+    lane: Option<&LaneName>,
+) -> Result<UsageReport, ServiceError> {
+    let report = group.read_now(|state, now| {
+        let spec = state.resource(name).or_else(|| state.template_of(name))?.spec;
+        let (limits, parts) =
+            state.limits_and_lane(name, lane.unwrap_or(&LaneName::DEFAULT), now)?;
+        Some(UsageReport { limits, spec, lane: lane.map(|_| parts) })
+    });
+    report.ok_or_else(|| ServiceError::resource_not_found(name))
+}

@@ -1,0 +1,109 @@
+//! The causes of a wait, in errors, lists and statistics.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::harness::{Client, NodeInside, concurrency, eventually, rate};
+
+async fn blocked_by(client: &Client, state: &str) -> Vec<Value> {
+    client.leases("r", state).await.iter().map(|lease| lease["blocked_by"].clone()).collect()
+}
+
+#[tokio::test]
+async fn a_timeout_and_a_waiter_name_the_pause() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.create("r", concurrency(1)).await;
+    let held = client.granted("r", json!({})).await;
+    let time_out = async || client.acquire("r", json!({"wait_ms": 20})).await;
+
+    let release = format!("/v1/leases/{}/release", held.id());
+    client.post(&release, json!({"outcome": "throttled", "retry_after_ms": 60_000})).await.is(200);
+    let throttled = time_out().await;
+    throttled.problem(429, "wait-timeout").says(&["429 from the provider"]);
+    assert_eq!(throttled.body["violated"], json!(["pause:throttled"]));
+
+    client.post("/v1/resources/r/pause", json!({})).await.is(200);
+    let manual = time_out().await;
+    assert_eq!(manual.says(&["is paused"]).body["violated"], json!(["pause:manual"]));
+    client.waiting("r", json!({})).await;
+    assert_eq!(blocked_by(client, "waiting").await, [json!(["pause:manual"])]);
+}
+
+#[tokio::test]
+async fn each_listed_waiter_has_its_own_cause() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let resource =
+        json!({"limits": rate(100, 3_600_000), "lanes": {"trial": {"max": {"tpm": 10}}}});
+    client.put("/v1/resources/r", resource).await.is(201);
+    client.granted("r", json!({"lane": "trial", "load": 10})).await;
+    for (lane, load) in [("trial", 1), ("chat", 95), ("chat", 1)] {
+        client.waiting("r", json!({"lane": lane, "load": load})).await;
+    }
+    let causes = [json!(["lane:tpm"]), json!(["tpm"]), json!(["queue"])];
+    assert_eq!(blocked_by(client, "waiting").await, causes);
+    assert_eq!(blocked_by(client, "held").await, [Value::Null]);
+    assert_eq!(client.stats("r").await["head_lane"], "chat");
+
+    let capped = client.acquire("r", json!({"lane": "trial", "wait_ms": 20})).await;
+    capped.problem(429, "wait-timeout").says(&["lane has reached its max", "lane:tpm"]);
+}
+
+#[tokio::test]
+async fn a_deferred_lease_is_counted_and_named() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    client.create("r", rate(100, 1_000)).await;
+    let retry = async || {
+        client
+            .keyed("/v1/resources/r/acquire", "late", json!({"wait_ms": 60_000, "hold_ms": 0}))
+            .await
+    };
+    retry().await.is(200);
+    // The grant becomes late, and the pause keeps it from being charged again.
+    client.post("/v1/resources/r/pause", json!({})).await.is(200);
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    assert_eq!(retry().await.is(202).body["deferred"], true);
+
+    let stats = client.stats("r").await;
+    assert_eq!((&stats["deferred"], &stats["head_deferred"]), (&json!(1), &json!(true)));
+    assert_eq!(client.leases("r", "held").await[0]["deferred"], true);
+    assert_eq!(blocked_by(client, "held").await, [json!(["pause:manual"])]);
+    client.waiting("r", json!({})).await;
+    assert_eq!(blocked_by(client, "waiting").await, [json!(["pause:manual", "queue:deferred"])]);
+}
+
+#[tokio::test]
+async fn the_total_counts_the_request_of_a_pool_once() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    for name in ["a", "b", "c"] {
+        client.create(name, concurrency(1)).await;
+        client.granted(name, json!({})).await;
+    }
+    let pool = json!({"any_of": ["a", "b", "c"], "wait_ms": 60_000, "hold_ms": 0});
+    client.post("/v1/acquire", pool).await.is(202);
+    client.waiting("c", json!({})).await;
+
+    let sampled = async |of_a: Value| {
+        let newest = |series: &Value| series["queue_depth"].as_array()?.last().cloned();
+        eventually("the queues are sampled", || async {
+            let stats = client.get("/v1/stats?range=1m").await.body;
+            let depth = |name: &str| newest(&stats["resources"][name]).unwrap_or_default();
+            (depth("a") == of_a && depth("c") == 2 && newest(&stats["total"])? == 2)
+                .then_some(stats)
+        })
+        .await
+    };
+    assert_eq!(sampled(json!(1)).await["resources"]["b"]["queue_duplicates"], 1);
+
+    // The next resource of the pool takes the place of the first.
+    client.delete("/v1/resources/a").await.is(204);
+    eventually("the request counts in b", || async {
+        let stats = sampled(Value::Null).await;
+        stats["resources"]["b"].get("queue_duplicates").is_none().then_some(())
+    })
+    .await;
+}

@@ -1,0 +1,268 @@
+//! Reading and setting the usage of limits and lanes.
+
+use std::time::Duration;
+
+use ratequeue_api::client::{self, EventsRequest, StreamMessage};
+use serde_json::{Value, json};
+
+use super::metrics::{sample, samples};
+use crate::harness::{Client, NodeInside, eventually};
+
+const USAGE: &str = "/v1/resources/r/usage";
+
+fn monthly() -> Value {
+    json!({
+        "limits": {
+            "month": {"kind": "rate", "quota": 1_000_000, "period": "month"},
+            "slots": {"kind": "concurrency", "quota": 100},
+        },
+        "lanes": {
+            "*": {"max": {"month": 1_000}},
+            "pro:*": {"weight": 4, "max": {"month": 5_000}, "max_waiting": 9},
+            "vip": {"max": {"month": 600_000}, "reserve": {"month": 500_000}},
+        },
+    })
+}
+
+async fn node_with_tenants() -> NodeInside {
+    let node = NodeInside::start().await;
+    node.client.put("/v1/resources/r", monthly()).await.is(201);
+    node
+}
+
+/// Acquires a load in a lane, and releases it with a report.
+async fn spend(client: &Client, lane: &str, load: u64, report: Value) {
+    let lease = client.granted("r", json!({"lane": lane, "load": load})).await;
+    client.post(&format!("/v1/leases/{}/release", lease.id()), report).await.is(200);
+}
+
+fn part(quota: u64, used: u64) -> Value {
+    json!({"month": {"quota": quota, "capacity": quota, "used": used, "remaining": quota - used}})
+}
+
+#[tokio::test]
+async fn a_token_bucket_reports_the_usage_of_its_last_window() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let bucket = |cost, quota, burst| {
+        json!({"kind": "rate", "algorithm": "token_bucket", "window_ms": 60_000, "cost": cost,
+            "quota": quota, "burst": burst})
+    };
+    let limits = json!({"rpm": bucket("one", 500, 8), "itpm": bucket("input", 600_000, 5_000)});
+    client.create("r", limits).await;
+    let mut leases = Vec::new();
+    for _ in 0..5 {
+        leases.push(client.granted("r", json!({"load": {"input": 1_000, "output": 7}})).await);
+    }
+    let drained = async || {
+        let limits = client.stats("r").await["limits"].clone();
+        (limits["rpm"]["used"] == 0 && limits["itpm"]["used"] == 0).then_some(limits)
+    };
+    eventually("the buckets have refilled", drained).await;
+    for (lease, input) in leases.iter().zip([400, 1_600, 400]) {
+        let release = format!("/v1/leases/{}/release", lease.id());
+        client.post(&release, json!({"used": {"input": input}})).await.is(200);
+    }
+
+    let limits = eventually("the reports are counted", || async {
+        drained().await.filter(|limits| limits["itpm"]["quota_used"] == 4_400)
+    })
+    .await;
+    let rpm = json!({"quota": 500, "capacity": 8, "used": 0, "remaining": 8, "utilization": 0.0,
+        "reserved": 0, "quota_used": 5, "quota_utilization": 0.01});
+    assert_eq!(limits["rpm"], rpm);
+    let metrics = client.get("/metrics").await.text;
+    assert_eq!(sample(&metrics, "ratequeue_quota_utilization_ratio", &["limit=\"rpm\""]), 0.01);
+    eventually("the series has it", || async {
+        let series = client.get("/v1/stats?range=1m").await.body["resources"]["r"].clone();
+        (*series["quota_utilization"]["rpm"].as_array()?.last()? == 0.01).then_some(())
+    })
+    .await;
+
+    let set = client.post(USAGE, json!({"used": {"rpm": 2}})).await;
+    assert_eq!(set.is(200).body["limits"]["rpm"]["quota_used"], 2);
+    eventually("the window starts again", || async {
+        drained().await.filter(|limits| limits["rpm"]["quota_used"] == 2)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_ceilings_and_reserves_of_any_lane_can_be_read() {
+    let node = node_with_tenants().await;
+    let client = &node.client;
+    spend(client, "pro:a+b", 700, json!({"used": 300})).await;
+    spend(client, "vip", 50, json!({})).await;
+
+    for (lane, max, reserve) in [
+        ("pro%3Aa%2Bb", part(5_000, 300), json!({})),
+        ("vip", part(600_000, 50), part(500_000, 50)),
+        ("pro:unused", part(5_000, 0), json!({})),
+        ("default", part(1_000, 0), json!({})),
+    ] {
+        let usage = client.get(&format!("{USAGE}?lane={lane}")).await;
+        assert_eq!(usage.is(200).body["lane"], json!({"max": max, "reserve": reserve}), "{lane}");
+        assert_eq!(usage.body["limits"]["month"]["used"], 350);
+        assert!(usage.body["resets_in_ms"]["month"].is_u64());
+    }
+    assert_eq!(client.get(USAGE).await.is(200).body.get("lane"), None);
+    client.get(&format!("{USAGE}?lane=pro:*")).await.problem(400, "bad-request").says(&["lane"]);
+
+    assert_eq!(client.stats("r").await["lane_limits"]["pro:a+b"]["max"], part(5_000, 300));
+    let metrics = client.get("/metrics").await.text;
+    assert_eq!(samples(&metrics, "ratequeue_lane_max_used").len(), 1, "only configured lanes");
+    assert_eq!(sample(&metrics, "ratequeue_lane_max_remaining", &["lane=\"vip\""]), 599_950.0);
+    assert_eq!(sample(&metrics, "ratequeue_lane_reserve_used", &["lane=\"vip\""]), 50.0);
+}
+
+#[tokio::test]
+async fn slow_an_idle_lane_stays_in_the_stats_while_its_ceiling_is_used() {
+    let node = node_with_tenants().await;
+    spend(&node.client, "acme", 700, json!({})).await;
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    let stats = node.client.stats("r").await;
+    assert_eq!(stats["lanes"]["acme"]["granted"], 0);
+    assert_eq!(stats["lane_limits"]["acme"]["max"], part(1_000, 700));
+}
+
+#[tokio::test]
+async fn the_rate_limit_header_has_the_ceiling_of_the_lane() {
+    let node = node_with_tenants().await;
+    let lease = node.client.granted("r", json!({"lane": "acme", "load": 1_000})).await;
+    let items = |name| -> Vec<String> {
+        let items = lease.header(name).unwrap().split(", ");
+        items.map(|item| item.split(';').take(2).collect::<Vec<_>>().join(";")).collect()
+    };
+    assert_eq!(items("ratelimit"), ["\"month\";r=0", "\"slots\";r=99", "\"lane:month\";r=0"]);
+    let policies = ["\"month\";q=1000000", "\"slots\";q=100", "\"lane:month\";q=1000"];
+    assert_eq!(items("ratelimit-policy"), policies);
+}
+
+#[tokio::test]
+async fn leases_are_listed_by_lane() {
+    let node = node_with_tenants().await;
+    let client = &node.client;
+    for lane in ["a", "default", "a", "b"] {
+        client.granted("r", json!({"lane": lane, "load": 500})).await;
+    }
+    client.waiting("r", json!({"lane": "a"})).await;
+
+    let (mut states, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let page =
+            client.get(&format!("/v1/resources/r/leases?lane=a&limit=2&cursor={cursor}")).await;
+        for lease in page.is(200).body["items"].as_array().unwrap() {
+            assert_eq!(lease["lane"], "a");
+            states.push(lease["state"].clone());
+        }
+        let Some(next) = page.body["next_cursor"].as_str() else { break };
+        cursor = next.to_owned();
+    }
+    assert_eq!(states, ["held", "held", "waiting"]);
+    let default = client.get("/v1/resources/r/leases?lane=default").await;
+    assert_eq!(default.body["items"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn an_unused_instance_has_usage_but_is_not_created() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let mut template = monthly();
+    template["match"] = json!("t:*");
+    client.put("/v1/templates/t", template).await.is(201);
+
+    let usage = client.get("/v1/resources/t:1/usage?lane=a").await;
+    assert_eq!(usage.is(200).body["limits"]["month"]["remaining"], 1_000_000);
+    assert_eq!(usage.body["lane"]["max"], part(1_000, 0));
+    for path in ["t:1", "t:1/stats", "u:1/usage"] {
+        client.get(&format!("/v1/resources/{path}")).await.problem(404, "resource-not-found");
+    }
+    client.post("/v1/resources/t:1/usage", json!({"used": {"month": 5}})).await.is(200);
+    assert_eq!(client.stats("t:1").await["limits"]["month"]["used"], 5);
+}
+
+#[tokio::test]
+async fn an_administrator_undoes_a_report_that_spent_the_month() {
+    for report in [json!({"used": 2_000_000}), json!({"observed": {"month": {"remaining": 0}}})] {
+        let node = node_with_tenants().await;
+        let client = &node.client;
+        spend(client, "acme", 10, report).await;
+        let waiter = client.waiting("r", json!({"lane": "vip", "load": 100})).await;
+
+        let set = async || client.keyed(USAGE, "fix", json!({"used": {"month": 10}})).await;
+        assert_eq!(set().await.is(200).body["limits"]["month"]["used"], 110);
+        assert_eq!(client.lease(&waiter.id()).await.str("state"), "held");
+        assert_eq!(set().await.is(200).body["limits"]["month"]["used"], 110, "it applies once");
+
+        let lane = client.post(USAGE, json!({"lane": "acme", "used": {"month": 10}})).await;
+        assert_eq!(lane.is(200).body["lane"]["max"], part(1_000, 10));
+        client.granted("r", json!({"lane": "acme", "load": 990})).await;
+        client.acquire("r", json!({"lane": "acme"})).await.problem(429, "limit-exceeded");
+    }
+}
+
+#[tokio::test]
+async fn setting_the_usage_is_an_event() {
+    let node = node_with_tenants().await;
+    let admin = client::Client::new(&node.url(), None, Duration::from_secs(10)).unwrap();
+    let mut events = admin.events(&EventsRequest::default());
+    events.next_detail().await.unwrap();
+
+    for lane in [None, Some("default")] {
+        admin.set_usage("r", lane, [("month", 12)]).await.unwrap();
+        let StreamMessage::Event(event) = events.next_detail().await.unwrap() else {
+            panic!("expected an event")
+        };
+        assert_eq!((event.kind.as_str(), event.lane.as_deref()), ("usage_set", lane));
+        assert_eq!((event.limit.as_deref(), event.used), (Some("month"), Some(12)));
+    }
+    let usage = admin.usage("r", Some("default")).await.unwrap();
+    assert_eq!(usage.lane.unwrap().max["month"].remaining, 988);
+}
+
+#[tokio::test]
+async fn an_invalid_usage_names_its_cause_and_changes_nothing() {
+    let node = node_with_tenants().await;
+    let client = &node.client;
+    client.patch("/v1/resources/r", json!({"lanes": {"free": {"max_waiting": 1}}})).await.is(200);
+    for (body, cause) in [
+        (json!({}), "used"),
+        (json!({"used": {}}), "1 to 16 limits"),
+        (json!({"used": {"month": -1}}), "used.month"),
+        (json!({"used": {"month": 1_000_001}}), "at most 1000000"),
+        (json!({"used": {"month": 1, "tpm": 1}}), "tpm is not a limit"),
+        (json!({"used": {"month": 1, "slots": 0}}), "concurrency"),
+        (json!({"used": {"month": 1}, "lane": "free"}), "no max for the lane free"),
+        (json!({"used": {"month": 1}, "lane": "*"}), "lane"),
+    ] {
+        client.post(USAGE, body).await.problem(400, "bad-request").says(&[cause]);
+    }
+    assert_eq!(client.stats("r").await["limits"]["month"]["used"], 0);
+    client.post(USAGE, json!({"used": {"month": 1_000_000}})).await.is(200);
+}
+
+#[tokio::test]
+async fn a_lane_that_gets_its_own_settings_is_warned_of_those_that_it_loses() {
+    let node = node_with_tenants().await;
+    let client = &node.client;
+    let patch = async |lanes: Value| {
+        let patched = client.patch("/v1/resources/r", json!({"lanes": lanes})).await;
+        patched.is(200).body["warnings"][0].as_str().unwrap_or_default().to_owned()
+    };
+    for (lanes, lost) in [
+        (json!({"acme": {"weight": 3}}), "\"*\": max.month=1000."),
+        (json!({"pro:x": {"max": {"month": 1}}}), "\"pro:*\": weight=4, max_waiting=9."),
+        (json!({"team:*": {"weight": 2}}), "\"*\": max.month=1000."),
+    ] {
+        let warning = patch(lanes).await;
+        assert!(warning.contains(lost), "{warning}");
+    }
+    assert_eq!(patch(json!({"acme": {"weight": 5}})).await, "", "it has lost them before");
+    assert_eq!(patch(json!({"whole": {"weight": 3, "max": {"month": 9}}})).await, "");
+
+    let mut put = monthly();
+    put["lanes"]["new"] = json!({"weight": 2});
+    let replaced = client.put("/v1/resources/r", put.clone()).await;
+    assert!(replaced.body["warnings"][0].as_str().unwrap().starts_with("Lane \"new\""));
+    assert_eq!(client.put("/v1/resources/r", put).await.body.get("warnings"), None);
+}
