@@ -1,4 +1,4 @@
-//! What reserves and the number of lanes cost.
+//! Measures the cost of reserves and of many lanes.
 //!
 //! `cargo bench -p ratequeue-limiter --bench lanes`. Each figure compares two sizes in turn, in one
 //! run, and is the median of the turns. It exits with 1 if a ratio misses its target.

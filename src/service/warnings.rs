@@ -31,8 +31,7 @@ pub fn of_definition<'a>(
     without_cost: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
     let never_fast = spec.limits.keys().filter_map(|name| never_fast(spec, name)).collect();
-    [missing_cost(spec, without_cost), misleading_costs(spec), open_reserves(spec), never_fast]
-        .concat()
+    [missing_cost(spec, without_cost), misleading_costs(spec), never_fast].concat()
 }
 
 /// Explains why a limit keeps a resource with fast grants from making any.
@@ -131,20 +130,6 @@ fn missing_from(own: &LaneSpec, outer: &LaneSpec) -> Vec<String> {
         .chain(ceilings.map(|(limit, units)| format!("max.{limit}={units}")))
         .chain(max_waiting.map(|max| format!("max_waiting={max}")))
         .collect()
-}
-
-/// Warns about each lane reserve of an open quota. It scales with the pace, to nothing.
-fn open_reserves(spec: &ResourceSpec) -> Vec<String> {
-    let is_open = |name| {
-        spec.feedback.adaptive
-            && spec.limits.get(name).is_some_and(|limit| limit.rule.quota() >= caps::OPEN_QUOTA)
-    };
-    let reserves =
-        spec.lanes.iter().flat_map(|(lane, it)| it.reserve.keys().map(move |name| (lane, name)));
-    let warning = |(lane, name)| {
-        format!("The reserve of lane \"{lane}\" has no effect until limit \"{name}\" has a quota.")
-    };
-    reserves.filter(|(_, name)| is_open(*name)).map(warning).collect()
 }
 
 /// Warns about each of these limits, which were defined without a `cost`, if it is charged the load

@@ -175,22 +175,8 @@ impl Count {
         self.reserved = units;
     }
 
-    /// Charges a committed grant in a limit without reserves.
-    #[cfg(test)]
-    pub fn charge(
-        &mut self,
-        lease: LeaseId,
-        units: u64,
-        index: u64,
-        at: LogTime,
-        is_checked: bool,
-    ) -> Check {
-        // An overdraft needs a full bucket, so that nothing but the grant itself is in use.
-        self.charge_with(units, (lease, units), index, at, is_checked)
-    }
-
     /// Charges a committed grant that may overdraw a bucket up to `overdraft` units in all.
-    pub fn charge_with(
+    pub fn charge(
         &mut self,
         overdraft: u64,
         (lease, units): (LeaseId, u64),

@@ -481,7 +481,7 @@ impl Ledger {
             let overdraft =
                 if is_reserved { u64::MAX } else { lanes::overdraft(&self.spec, name, cost) };
             if let Check::Breach(detail) =
-                count.charge_with(overdraft, (id, cost), index, at, is_checked)
+                count.charge(overdraft, (id, cost), index, at, is_checked)
             {
                 broken.push((name.to_string(), detail));
             }
@@ -562,7 +562,7 @@ impl Ledger {
             let cost = held.load.cost(&limit.cost);
             let overdraft = lanes::overdraft(&self.spec, name, cost);
             if let Check::Breach(detail) =
-                count.charge_with(overdraft, (id, cost), index, at, is_checked)
+                count.charge(overdraft, (id, cost), index, at, is_checked)
             {
                 broken.push((name.to_string(), detail));
             }

@@ -127,14 +127,3 @@ async fn a_paced_event_reports_each_change() {
         assert_eq!(names, [Some("r"), Some("tpm"), cause]);
     }
 }
-
-#[tokio::test]
-async fn warns_about_a_reserve_of_an_open_quota() {
-    let node = NodeInside::start().await;
-    for (name, quota, warnings) in [("open", OPEN_QUOTA, 1), ("known", 90_000, 0)] {
-        put(&node.client, name, quota, true).await;
-        let lanes = json!({"lanes": {"chat": {"reserve": {"tpm": 100}}}});
-        let response = node.client.patch(&format!("/v1/resources/{name}"), lanes).await;
-        assert_eq!(response.is(200).text.matches("has no effect").count(), warnings);
-    }
-}

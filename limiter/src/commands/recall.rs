@@ -37,7 +37,7 @@ impl State {
                 | Refusal::QueueFull(blocked)
                 | Refusal::LaneQueueFull { blocked, .. },
             ) => Some(blocked),
-            // Another member of a pool may have only its blocks in the way.
+            // Another member of a pool may be held up only by its blocks.
             Err(Refusal::Paused { .. }) => None,
             Ok(_) | Err(_) => return outcome,
         };
@@ -81,7 +81,7 @@ impl State {
             let close_ms = caps::BLOCK_RECALL_RETRY_MS;
             return Ok(Some(beside_ms.map_or(close_ms, |ms| ms.clamp(1, close_ms))));
         }
-        // If the blocks are still in the way by then, that retry recalls them.
+        // If the request still does not fit beside the blocks, that retry recalls them.
         let is_prolonged = beside_ms.is_none_or(|ms| ms > alone_ms + caps::BLOCK_RECALL_RETRY_MS);
         let has_ceilings = resource.spec.lanes.values().any(|lane| !lane.max.is_empty());
         Ok((is_prolonged && !has_ceilings).then_some(alone_ms))

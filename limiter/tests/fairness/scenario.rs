@@ -47,7 +47,7 @@ pub struct Scenario {
     /// If false, one limit `itpm` counts all tokens, and there is no `otpm`.
     pub has_dimensions: bool,
     pub binding: usize,
-    /// What the provider allows, by limit.
+    /// The provider's quotas, by limit.
     pub quotas: [u64; 3],
     /// The configured quotas are this many times higher, and headers correct them.
     pub overstated: u64,

@@ -1,4 +1,4 @@
-//! What one lane does must not stop the others. Each test also shows the fault at level 4.
+//! No lane can stop the others. Each test also shows the fault at level 4.
 
 use ratequeue_limiter::{
     Acquire, Algorithm, Applied, Command, Cost, EventKind, LEVEL_MAX, LEVEL_SHARING, LaneName,

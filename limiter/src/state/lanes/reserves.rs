@@ -103,7 +103,7 @@ impl State {
         Some(reserves)
     }
 
-    /// Builds the sums anew, after loading, a change or a reset.
+    /// Rebuilds the sums, after loading, a change or a reset.
     pub(crate) fn index_reserves(&mut self, id: ResourceId) -> Option<()> {
         let reserves = self.sum_reserves(self.records.resources.get(id)?.with_id(id));
         let names = reserves.iter().flat_map(|reserves| &reserves.lanes);
@@ -113,7 +113,7 @@ impl State {
         Some(())
     }
 
-    /// Builds the sums anew if a pace has changed, or the limits that are contended. Returns `Some`
+    /// Rebuilds the sums if a pace has changed, or the limits that are contended. Returns `Some`
     /// in that case.
     pub(crate) fn follow_paces(&mut self, id: ResourceId) -> Option<()> {
         let resource = self.records.resources.get(id)?;

@@ -40,7 +40,7 @@ class ThreadRunner(Runner):
         self._permits = {url: _permits(self._connections_max) for url in core.settings.urls}
         self._timers = Timers()
         self._idle: list[queue.SimpleQueue[Optional[MakeFlow]]] = []
-        """The inboxes of the threads that linger. Whoever removes one must put a flow or None into it."""
+        """The inboxes of idle threads. Code that removes one must put a flow or None into it."""
         self._is_joining = False
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Timer:
