@@ -11,10 +11,11 @@ import anthropic
 import bedrock
 import openai
 import pytest
+import requests
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from test_wrap import CHAT, ONE_CALL, chat, close, done, drain
+from test_wrap import CHAT, ONE_CALL, PATH, chat, close, done, drain
 
 import ratequeue
 from ratequeue._wrap import signing
@@ -124,6 +125,19 @@ def test_a_request_is_signed_after_its_wait(kind, how, setup, monkeypatch):
         send(kind, how, s, lane=pause)
     assert signed_at(s) > began[0]
     assert s.charged() == ONE_CALL
+
+
+def test_a_signature_goes_only_to_its_own_request(setup, monkeypatch):
+    monkeypatch.setattr(signing, "STALE_AFTER", 0)
+    s, other = setup(script=[bedrock.REPLIES["invoke_model"]]), setup()
+
+    def count_tokens(_):
+        requests.post(other.url + PATH, json=CHAT, headers={"authorization": "own"})
+        return {"input": 1}
+
+    with closing(bedrock.boto3_client(s.url)) as client, s.install(load=count_tokens), other.install():
+        bedrock.call(client, "invoke_model", "m")
+    assert other.account.counts()["last"]["headers"]["authorization"] == "own"
 
 
 @pytest.mark.parametrize("waits", [True, False])

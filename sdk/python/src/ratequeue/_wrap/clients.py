@@ -127,7 +127,7 @@ def wrap_pool(
         copies = {name: each.copy for name, each in clients.items()}
 
         def copy_member(member: Member, changes: Mapping[str, Any]) -> Any:
-            return _keep_azure_urls(copies[member.name](**deployments.changes_for(member, changes)), member.client)
+            return _keep_azure_urls(deployments.copy_for(member, copies[member.name], changes), member.client)
 
         # The pool is the first member's client, so that assigning an attribute such as api_key has its effect there.
         front = deployments.first

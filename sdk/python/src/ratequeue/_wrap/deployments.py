@@ -7,7 +7,7 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Optional
+from typing import Any, Callable, Optional
 
 from .._core.durations import seconds
 from .._core.flows import Core
@@ -128,9 +128,14 @@ class Deployments:
                 options.params = isolation.fields(options.params, "parameter", member.name, self.isolate)
         return options
 
-    def changes_for(self, member: Member, changes: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Returns the arguments of the pool's ``with_options`` for one member."""
-        return isolation.settings(changes, member.name, self.isolate) if self._is_foreign(member) else changes
+    def copy_for(self, member: Member, make_copy: Callable[..., Any], changes: Mapping[str, Any]) -> Any:
+        """Copies one member's client with the arguments of the pool's ``with_options``."""
+        if not self._is_foreign(member):
+            return make_copy(**changes)
+        client = make_copy(**isolation.settings(changes, member.name, self.isolate))
+        if changes.get("http_client") is not None:
+            isolation.screen_http_client(client._client, member.name, self.isolate)
+        return client
 
     def _is_foreign(self, member: Member) -> bool:
         own, first = member.client.base_url, self.first.base_url

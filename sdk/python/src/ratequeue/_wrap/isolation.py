@@ -1,7 +1,7 @@
 """Keeps the credentials that were given to a pool from its deployments at other origins.
 
 Headers, query parameters and settings that are given to the pool itself are meant for its first client. No list can name every
-credential, so ``isolate`` lets only known headers and parameters through. Without it all pass, and a likely credential is logged.
+credential, so ``isolate`` lets only known ones through. Without it all pass, and a likely credential is logged.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 from .._core.log import warn_once
 from .._providers.profiles import data
 
-_ACCOUNT_SETTINGS = re.compile("organization|project|provider|workload_identity|data_residency|aws_.*|.*base_url")
+_SHARED_SETTINGS = re.compile("timeout|max_retries|api_version|http_client|middleware|open_telemetry|on_.*")
 _NESTED = {
     "default_headers": "header",
     "set_default_headers": "header",
@@ -46,12 +46,24 @@ def settings(changes: Mapping[str, Any], resource: str, isolate: bool) -> dict[s
             # Replacing the defaults would also remove the deployment's own credentials.
             target = name.removeprefix("set_") if isolate else name
             kept[target] = fields(value, _NESTED[name], resource, isolate)
-        elif value is None or not (_is_credential(name) or _ACCOUNT_SETTINGS.fullmatch(name)):
+        elif value is None or _SHARED_SETTINGS.fullmatch(name):
             kept[name] = value
         elif not isolate:
             _warn("setting", name, resource)
             kept[name] = value
     return kept
+
+
+def screen_http_client(http: Any, resource: str, isolate: bool) -> None:
+    """Applies the same rule to the defaults of a member's own copy of an httpx client. Its transport is shared."""
+    http.headers = fields(http.headers, "header", resource, isolate)
+    params = fields(http.params, "parameter", resource, isolate)
+    http.params = [(name, value) for name, value in http.params.multi_items() if name in params]
+    for name in ("auth", "cookies"):
+        if isolate:
+            setattr(http, name, None)
+        elif getattr(http, name):
+            _warn("setting", name, resource)
 
 
 def _is_credential(name: str) -> bool:

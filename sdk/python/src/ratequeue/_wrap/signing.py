@@ -14,7 +14,8 @@ from typing import Any, Callable, Optional
 STALE_AFTER = 1.0
 """Seconds of waiting after which credentials count as old."""
 _SIGN = "ratequeue_sign"
-_botocore: ContextVar[Optional[Callable[[], Any]]] = ContextVar("ratequeue_signer", default=None)
+_botocore: ContextVar[Any] = ContextVar("ratequeue_botocore", default=None)
+"""The request that botocore is sending."""
 
 
 def _has_signature(request: Any) -> bool:
@@ -59,7 +60,7 @@ def hook_send(send: Any) -> Any:
     """Returns the replacement of botocore's ``URLLib3Session.send``, below which only headers are passed on."""
 
     def sending(session: Any, request: Any) -> Any:
-        token = _botocore.set(getattr(request, _SIGN, None))
+        token = _botocore.set(request)
         try:
             return send(session, request)
         finally:
@@ -70,5 +71,6 @@ def hook_send(send: Any) -> Any:
 
 def fresh_headers(headers: Any) -> Any:
     """Returns the headers of the request that urllib3 is sending, signed again if it is botocore's."""
-    create_request = _botocore.get()
-    return headers if create_request is None else create_request().headers
+    request = _botocore.get()
+    # A function for load or lane may send a request of its own meanwhile.
+    return getattr(request, _SIGN)().headers if hasattr(request, _SIGN) and headers is request.headers else headers
