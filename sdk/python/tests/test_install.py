@@ -204,6 +204,14 @@ def test_a_wrapped_client_takes_one_lease_per_resource_and_its_settings_win(make
     assert (s.charged(), other.charged()) == ({name: 2 * n for name, n in ONE_CALL.items()}, ONE_CALL)
 
 
+def test_an_upload_does_not_suppress_the_warning_for_a_prompt_without_a_model(setup, caplog):
+    s = setup()
+    with s.install(provider="openai"):
+        for path in ("/v1/files", PATH) * 2:
+            POSTS["httpx"](s.url + path, {})
+    assert [each.partition(" has no model")[0] for each in caplog.messages] == ["a request", "a prompt"]
+
+
 def test_a_pool_takes_no_second_lease(setup):
     s = setup()
     s.client.resources.put(s.name, SLOT)

@@ -5,6 +5,8 @@ import json
 import logging
 from concurrent.futures import ThreadPoolExecutor
 
+import anthropic
+import httpx2
 import openai
 import pytest
 from test_wrap import CHAT, SDKS, chat, close, done
@@ -75,6 +77,33 @@ def test_no_call_fails_with_one_broken_deployment_of_three(name, fault, setup, s
     asyncio.run(run())
     assert sum(requests(*healthy)) == 26
     assert sum(f"{broken.name} keeps failing" in each for each in warnings(caplog)) == 1
+
+
+@pytest.mark.parametrize("name", ["openai", "openai-async"])
+def test_a_backlog_skips_a_deployment_that_went_down_while_it_waited(name, setup, skip_time):
+    broken, healthy = setup(script=[BROKEN] * 20), setup()
+    for each in (broken, healthy):
+        each.client.resources.patch(each.name, SLOT)
+        each.client.resources.pause(each.name)
+
+    async def run():
+        pool = pooled(broken, healthy, make=SDKS[name].make)
+        with ThreadPoolExecutor(10) as threads:
+            start = asyncio.ensure_future if "async" in name else asyncio.wrap_future
+            calls = [
+                start(chat(pool, False) if "async" in name else threads.submit(chat, pool, False)) for _ in range(10)
+            ]
+            await asyncio.to_thread(eventually, "all wait", lambda: broken.stats()["queue_depth"] == 10)
+            broken.client.resources.resume(broken.name)
+            await asyncio.to_thread(eventually, "all moved on", lambda: broken.stats()["queue_depth"] == 0)
+            healthy.client.resources.resume(healthy.name)
+            assert all(response.usage for response in await asyncio.gather(*calls))
+        await close(pool)
+
+    asyncio.run(run())
+    # A slot is freed just before its failure is recorded, so a third request may get through.
+    assert requests(broken, healthy) in ([2, 10], [3, 10])
+    assert broken.charged()["output"] == 0
 
 
 def test_probes_back_off_to_a_minute_and_run_one_at_a_time():
@@ -179,6 +208,41 @@ def test_credentials_stay_with_their_origin(isolate, host, setup, caplog):
     expected = ["api_key", "Helicone-Auth", "subscription-key", "Ocp-Apim-Subscription-Key", "sig"]
     assert named == (expected if is_foreign and not isolate else [])
     assert "only-" not in "".join(warnings(caplog))
+
+
+@pytest.mark.parametrize("isolate", [True, False])
+def test_the_credentials_of_an_http_client_stay_with_their_origin(isolate, setup, caplog):
+    first, second = setup(script=[BROKEN]), setup()
+    second.url = second.url.replace("127.0.0.1", "localhost")
+    headers = {"Helicone-Auth": "only-1", "traceparent": "00-1"}
+    with (
+        httpx2.Client(headers=headers, params={"sig": "only-2"}, cookies={"a": "only-3"}, auth=("a", "b")) as http,
+        pooled(first, second, isolate=isolate) as pool,
+    ):
+        chat(pool.with_options(http_client=http), False)
+    own, other = (each.account.counts()["last"] for each in (first, second))
+    assert [json.dumps(each).count("only-") for each in (own, other)] == [3, 0 if isolate else 3]
+    assert other["headers"]["authorization"] == ("Bearer mock" if isolate else own["headers"]["authorization"])
+    assert other["headers"]["traceparent"] == "00-1"
+    named = [each.split("'")[1] for each in warnings(caplog) if "isolate=True" in each]
+    assert named == ([] if isolate else ["helicone-auth", "sig", "auth", "cookies"])
+
+
+@pytest.mark.parametrize("name", ["config", "profile", "workspace_id", "a_later_setting"])
+def test_only_known_settings_reach_another_origin(name, setup):
+    received = []
+
+    class Recording(anthropic.Anthropic):
+        def copy(self, **changes):
+            if "timeout" in changes:
+                received.append(changes)
+            return super().copy(http_client=changes.get("http_client"))
+
+    first, second = setup(), setup()
+    second.url = second.url.replace("127.0.0.1", "localhost")
+    with pooled(first, second, make=lambda url: Recording(api_key="mock", base_url=url), isolate=True) as pool:
+        pool.with_options(timeout=9, **{name: "only"})
+    assert received == [{"timeout": 9, name: "only"}, {"timeout": 9}]
 
 
 def test_an_assigned_key_applies_to_the_first_deployment(setup):

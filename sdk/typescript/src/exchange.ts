@@ -65,6 +65,11 @@ export class Exchange {
     return result;
   }
 
+  /** Releases the lease without sending the request. */
+  skip(): Promise<void> {
+    return this.#end("unsent");
+  }
+
   /** True if the response has paused the resource. */
   get isThrottled(): boolean {
     return this.#attempt.outcome === "throttled";

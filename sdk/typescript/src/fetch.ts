@@ -2,6 +2,7 @@
 
 import { addressed, type Deployment, membersOf } from "./deployments.js";
 import {
+  AuthError,
   Blocked,
   ConfigurationError,
   LoadTooLarge,
@@ -121,7 +122,8 @@ export function limitedFetch(
     }
     const model = needsModel ? endpoint.model(body) : undefined;
     if (needsModel && !model) {
-      const message = `a request has no model for ${templates.join(", ")}, so it is not limited.`;
+      // Two warnings, so that a file upload does not suppress the one for a prompt.
+      const message = `a ${endpoint.kind ? "prompt" : "request"} has no model for ${templates.join(", ")}, so it is not limited.`;
       if (method === "POST") context.cluster.warnOnce(message);
       return send(input, init);
     }
@@ -146,7 +148,10 @@ export function limitedFetch(
     let choices: Choice[] = [];
 
     const reject = (error: unknown) => {
-      const isMissing = error instanceof NotFound || routes.some(({ resource }) => !isResourceName(resource));
+      // A key gets 403 outside its scope, whether or not the resource exists.
+      const isForbidden = error instanceof AuthError && error.status === 403;
+      const isMissing =
+        error instanceof NotFound || isForbidden || routes.some(({ resource }) => !isResourceName(resource));
       if (model?.optional && isMissing) {
         const message = `a request's model has no resource ${templates.join(", ")}, so it is not limited`;
         context.cluster.warnOnce(`${message}: ${messageOf(error)}`, message);

@@ -144,7 +144,7 @@ async function choose(context: Context, { choices, options, mayProbe }: PoolJob,
   const preferred = choices.filter(({ health, isProbe }) => !isAnyUp || isProbe || !health.isDown);
   let winner: Choice | undefined;
   try {
-    const granted = await acquireNamed(context, preferred, options);
+    const granted = await acquireUp(context, preferred, options);
     winner = granted.choice;
     return granted;
   } catch (error) {
@@ -155,6 +155,17 @@ async function choose(context: Context, { choices, options, mayProbe }: PoolJob,
     });
   } finally {
     for (const each of preferred) if (each.isProbe && each !== winner) each.health.cancelProbe();
+  }
+}
+
+/** Acquires any of the choices. The grant of one that has gone down during the wait is given up for the others. */
+async function acquireUp(context: Context, choices: Choice[], options: AcquireOptions) {
+  for (let up = choices; ; ) {
+    const granted = await acquireNamed(context, up, options);
+    const { choice } = granted;
+    up = up.filter(({ health }) => !health.isDown);
+    if (up.includes(choice) || choice.isProbe || up.length === 0) return granted;
+    await exchangeOf(context, choice.route, granted, options).skip();
   }
 }
 

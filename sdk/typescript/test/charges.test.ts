@@ -328,6 +328,22 @@ describe("models", { concurrency: 4 }, () => {
     assert.equal(await status("/v1/chat/completions", "unknown"), 500);
     assert.equal((await usedWhenIdle(rq, "optional/known")).calls, 1);
   });
+
+  test("an optional model may be outside the scope of a valid key", async (t) => {
+    const node = await startNode("--auth=on");
+    const admin = await until(() => /rq_\w+_[\w-]+(?=\s)/.exec(node.output())?.[0]);
+    const created = await fetch(`${node.url}/v1/keys`, {
+      ...post({ name: "chat", scopes: [{ action: "acquire", resources: ["scoped/chat"] }] }),
+      headers: { ...JSON_TYPE, authorization: `Bearer ${admin}` },
+    });
+    const { key } = (await created.json()) as { key: string };
+    const base = await serve(t, (_, response) => response.writeHead(200, JSON_TYPE).end("{}"));
+    const status = async (apiKey: string, path: string) =>
+      (await connect(t, node.url, { apiKey }).rq.fetch("scoped/{model}")(base + path, post(chat))).status;
+    assert.equal(await status(key, "/models/chat/completions"), 200);
+    assert.equal(await status(key, "/v1/chat/completions"), 500);
+    assert.equal(await status("rq_wrong", "/models/chat/completions"), 500);
+  });
 });
 
 describe("rejections and headers", { concurrency: 4 }, () => {

@@ -5,7 +5,7 @@ import { type TestContext, test } from "node:test";
 import OpenAI, { type ClientOptions } from "openai-current";
 import { Health } from "../src/health.js";
 import type { Deployment, FetchOptions, Limit } from "../src/index.js";
-import { connect, ONE_SLOT, startNode, startProvider, usedWhenIdle } from "./harness.js";
+import { connect, ONE_SLOT, startNode, startProvider, until, usedWhenIdle } from "./harness.js";
 import { chat } from "./sdks.js";
 
 const [{ url }, account] = await Promise.all([startNode(), startProvider()]);
@@ -76,6 +76,24 @@ for (const [name, fault] of Object.entries(FAULTS)) {
     assert.equal(warnings.filter((each) => each.includes(`one-${name}-0 keeps failing`)).length, 1);
   });
 }
+
+test("a backlog skips a deployment that went down while it waited", async (t) => {
+  stopClock(t);
+  const { rq, call, requests } = await deployments(t, "backlog", Array(20).fill(FAULTS[500]), []);
+  await rq.resources.patch("backlog-0", ONE_SLOT);
+  for (const name of ["backlog-0", "backlog-1"]) await rq.resources.pause(name);
+  const waiting = (count: number) =>
+    until(async () => (await rq.resources.stats("backlog-0")).queue_depth === count);
+  const calls = Array.from({ length: 10 }, () => call());
+  await waiting(10);
+  await rq.resources.resume("backlog-0");
+  await waiting(0);
+  await rq.resources.resume("backlog-1");
+  await Promise.all(calls);
+  // A slot is freed just before its failure is recorded, so a third request may get through.
+  assert.match(`${await requests()}`, /^[23],10$/);
+  await usedWhenIdle(rq, "backlog-0");
+});
 
 test("probes back off to a minute, and run one at a time", () => {
   const health = new Health();

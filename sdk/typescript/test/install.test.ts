@@ -98,6 +98,18 @@ test("a wrapper around the global fetch survives, and nothing is limited twice",
   assert.deepEqual([await leases(), wrapper.mock.callCount()], [[1], 1]);
 });
 
+test("an upload does not suppress the warning for a prompt without a model", async (t) => {
+  const { rq, warnings } = connect(t, url);
+  const base = (await account("no-model")).url;
+  using _ = rq.install({ [base]: "p/{model}" }, openai);
+  for (const path of ["files", "chat/completions", "files", "chat/completions"])
+    await (await fetch(`${base}/v1/${path}`, { method: "POST", body: "{}" })).json();
+  assert.deepEqual(
+    warnings.map((each) => /a \w+(?= has no model)/.exec(each)?.[0]),
+    ["a request", "a prompt"],
+  );
+});
+
 test("requests to the cluster are never limited", async (t) => {
   const { rq } = connect(t, url);
   using _ = rq.install({ [url]: "missing" });

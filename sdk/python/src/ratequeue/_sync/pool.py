@@ -112,8 +112,7 @@ class Router:
             context.handed.reset(token)
             if handed:
                 handed.clear()
-                lease.feedback(outcome="failed", used=lease._state.request.nothing_used, defer=True)
-                lease.release()
+                _release_unused(lease)
         candidate.health.record_success()
         return result, None
 
@@ -128,7 +127,7 @@ def _acquire(
     """Acquires a deployment that is up. As a ``last_resort``, when none of those grants, takes a free one that is down."""
     chosen, winner = preferred(untried, client._core.clock()), None
     try:
-        winner, lease = _acquire_named(client, chosen, settings)
+        winner, lease = _acquire_up(client, chosen, settings)
     except _NOT_GRANTED as error:
         others = [each for each in untried if each not in chosen]
         if not (others and last_resort):
@@ -142,6 +141,23 @@ def _acquire(
             if each.is_probe and each is not winner:
                 each.health.cancel_probe()
     return winner, lease
+
+
+def _acquire_up(
+    client: Client, candidates: Sequence[Candidate], settings: Mapping[str, Any]
+) -> tuple[Candidate, Lease]:
+    """Acquires any of the candidates. The grant of one that has gone down during the wait is given up for the others."""
+    while True:
+        winner, lease = _acquire_named(client, candidates, settings)
+        candidates = [each for each in candidates if not each.health.is_down]
+        if winner in candidates or winner.is_probe or not candidates:
+            return winner, lease
+        _release_unused(lease)
+
+
+def _release_unused(lease: Lease) -> None:
+    lease.feedback(outcome="failed", used=lease._state.request.nothing_used, defer=True)
+    lease.release()
 
 
 def _acquire_named(

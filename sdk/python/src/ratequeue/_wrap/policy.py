@@ -129,7 +129,9 @@ class Policy:
         resource = self._resource
         if MODEL in resource and not _has_model(request, resource):
             if method == "POST":
-                warn_once(("no model", resource), "a request has no model for %r, so it is not limited", resource)
+                # Two warnings, so that a file upload does not suppress the one for a prompt.
+                kind = "prompt" if request.has_prompt else "request"
+                warn_once((kind, resource), "a %s has no model for %r, so it is not limited", kind, resource)
             return None
         load = None if self._load is None else _limited.load_of(self._load, (original,), {})
         options = _limited.options_of({**self._options, **context.current.get()}, (original,), {})
