@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -248,6 +250,23 @@ def test_an_earlier_success_does_not_delay_the_fallback():
     assert played.now < 1003.1
 
 
+@pytest.mark.parametrize("reading", range(12))
+def test_a_thread_that_stalls_before_it_sends_keeps_its_timeout(reading):
+    """Another thread may hold the interpreter lock for seconds, between any two readings of the clock."""
+
+    def play(send):
+        return answer(send, HELD) if send.timeout > 0.08 else NoResponse(send.url, "timed out", False, True)
+
+    played, readings = Played(play, "allow"), itertools.count()
+
+    def clock():
+        played.now += 4 * (next(readings) == reading)
+        return played.now
+
+    played.core.clock = clock
+    assert not played.open().degraded
+
+
 def test_an_outage_is_logged_once_for_all_waiters(caplog):
     async def run():
         async with AsyncClient("http://127.0.0.1:1", on_unavailable="allow", retry_timeout=0.3) as client:
@@ -260,3 +279,21 @@ def test_an_outage_is_logged_once_for_all_waiters(caplog):
 
     assert all(asyncio.run(run()))
     assert caplog.text.count("continuing without a limit") == 1
+
+
+def test_a_busy_executor_is_not_an_outage(ratequeue_node, make):
+    name, is_done = make(), threading.Event()
+
+    async def run():
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        busy = loop.run_in_executor(None, is_done.wait)
+        try:
+            url = ratequeue_node.url.replace("127.0.0.1", "localhost")
+            async with AsyncClient(url, on_unavailable="allow") as client, client.acquire(name) as lease:
+                assert not lease.degraded
+        finally:
+            is_done.set()
+            await busy
+
+    asyncio.run(run())

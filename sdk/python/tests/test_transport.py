@@ -246,17 +246,38 @@ def test_tries_the_next_address_while_one_hangs(loop, ratequeue_node, make, monk
     name, port = make(), int(ratequeue_node.url.rpartition(":")[2])
 
     async def run(hanging):
-        async def resolve(self, host, given_port, **_):
-            addresses = [hanging, ("127.0.0.1", port)] if host == "localhost" else [(host, given_port)]
-            return [(socket.AF_INET, 0, 0, "", address) for address in addresses]
-
-        monkeypatch.setattr(type(asyncio.get_running_loop()), "getaddrinfo", resolve)
+        found = [(socket.AF_INET, 0, 0, "", address) for address in (hanging, ("127.0.0.1", port))]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
         async with AsyncClient(f"http://localhost:{port}") as client:
             assert (await client.stats(name))["held"] == 0
 
     # A listener whose accept queue is full ignores further connections.
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
         RUN[loop](run(full.getsockname()))
+
+
+@pytest.mark.parametrize("loop", RUN)
+def test_connections_share_a_lookup_unless_it_hangs_or_has_failed(loop, ratequeue_node, make, monkeypatch):
+    name, look_up, lookups, is_done = make(), socket.getaddrinfo, [], threading.Event()
+
+    def resolve(host, port, **options):
+        lookups.append(host)
+        if len(lookups) == 1:
+            raise socket.gaierror("no such host")
+        if len(lookups) == 2:
+            is_done.wait()
+        return look_up("127.0.0.1", port, **options)
+
+    async def run():
+        async with AsyncClient(ratequeue_node.url.replace("127.0.0.1", "localhost")) as client:
+            return await asyncio.gather(*(client.stats(name) for _ in range(30)))
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    try:
+        assert [stats["held"] for stats in RUN[loop](run())] == [0] * 30
+    finally:
+        is_done.set()
+    assert 3 <= len(lookups) < 60
 
 
 def test_works_without_httptools(ratequeue_node, make, client):

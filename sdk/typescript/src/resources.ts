@@ -70,11 +70,7 @@ export class Resources {
   }
 
   /** Replaces the usage of rate limits, or of the ceilings of a lane. */
-  async setUsage(
-    name: string,
-    used: Record<string, number>,
-    options: { lane?: Id } = {},
-  ): Promise<Usage> {
+  async setUsage(name: string, used: Record<string, number>, options: { lane?: Id } = {}): Promise<Usage> {
     if (!isObject(used)) throw invalid("used", used, "units by limit name, such as { tpm: 0 }");
     for (const [limit, units] of Object.entries(used)) checkInteger(`used.${limit}`, units);
     return this.#usage(resourceCall("POST", name, "/usage", { used, lane: laneOf(options) }));

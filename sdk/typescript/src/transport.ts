@@ -6,7 +6,9 @@
 import { Buffer } from "node:buffer";
 import * as http from "node:http";
 import * as https from "node:https";
+import { isIP } from "node:net";
 import { VERSION } from "./data.generated.js";
+import { watchLookup } from "./lookup.js";
 import type { Settings } from "./settings.js";
 import { countdown, now, onAbort, type Signal } from "./time.js";
 
@@ -69,6 +71,7 @@ class Pool {
   readonly client: typeof http | typeof https;
   readonly agent: http.Agent;
   readonly host: string;
+  readonly needsLookup: boolean;
   readonly port: string;
   readonly prefix: string;
   readonly waiting = new Set<() => void>();
@@ -82,6 +85,7 @@ class Pool {
     this.client = protocol === "https:" ? https : http;
     this.agent = new this.client.Agent({ keepAlive: true, timeout: IDLE_MS, maxSockets: free });
     this.host = hostname.replace(/^\[(.*)\]$/, "$1");
+    this.needsLookup = isIP(this.host) === 0;
     this.port = port;
     this.prefix = pathname.replace(/\/$/, "");
   }
@@ -144,7 +148,8 @@ export class Transport {
         resolve(result);
         if ("failure" in result) request.destroy();
       };
-      const cancel = countdown(timeoutMs, () =>
+      const timer = pool.needsLookup && !request.reusedSocket ? watchLookup(request) : countdown;
+      const cancel = timer(timeoutMs, () =>
         finish(
           request.socket?.connecting
             ? { failure: "connect", reason: "timed out" }

@@ -1,12 +1,16 @@
 /** A client's own overload is not an outage: many waiters, few sockets and a blocked event loop. */
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { closeSync, openSync } from "node:fs";
+import { open } from "node:fs/promises";
+import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { LeaseLost, type RateQueue, Unavailable, WaitTimeout } from "../src/index.js";
 import { LongPolls } from "../src/polls.js";
-import { connect, ONE_SLOT, serve, startNode, until } from "./harness.js";
+import { connect, ONE_SLOT, scratch, serve, startNode, until } from "./harness.js";
 
 const { url } = await startNode();
 const QUEUED = { ...ONE_SLOT, queue: { max_wait_ms: 600_000 } };
@@ -232,11 +236,29 @@ test("a blocked event loop is not an outage", async (t) => {
   assert.deepEqual(warnings, []);
 });
 
+test("a host name lookup that waits for a busy thread pool is not an outage", async (t) => {
+  await connect(t, url).rq.resources.put("named", ONE_SLOT);
+  const { rq } = connect(t, url.replace("127.0.0.1", "localhost"), {
+    onUnavailable: "allow",
+    retryTimeoutMs: 1000,
+  });
+  // Each reader of a pipe occupies a thread until the pipe has a writer.
+  const pipe = join(scratch, "pipe");
+  execFileSync("mkfifo", [pipe]);
+  const readers = Array.from({ length: Number(process.env.UV_THREADPOOL_SIZE ?? 4) }, () => open(pipe, "r"));
+  const degraded = rq.acquire("named", (lease) => lease.degraded);
+  await sleep(2000);
+  const writer = openSync(pipe, "w");
+  for (const reader of await Promise.all(readers)) await reader.close();
+  closeSync(writer);
+  assert.equal(await degraded, false);
+});
+
 test("queues share the long polls, and each gives them to its oldest waiters", () => {
   const polls = new LongPolls(100);
-  const join = (queue: string, count: number) =>
+  const enter = (queue: string, count: number) =>
     Array.from({ length: count }, (_, n) => polls.join(queue, `${1000 + n}`));
-  const [many, others] = [join("many", 1000), join("other", 50)];
+  const [many, others] = [enter("many", 1000), enter("other", 50)];
   assert.equal(many.filter((waiter) => polls.claim(waiter)).length, 75);
   assert.equal(others.filter((waiter) => polls.claim(waiter)).length, 13);
   for (const waiter of many.slice(0, 75)) polls.claim(waiter);

@@ -137,13 +137,18 @@ class Core:
         self.nodes = Nodes(self.settings.urls)
 
     def send(
-        self, request: Request, budget: Optional[float] = None, until: float = float("inf"), attempts: int = 2
+        self,
+        request: Request,
+        budget: Optional[float] = None,
+        until: float = float("inf"),
+        attempts: int = 2,
+        began: Optional[float] = None,
     ) -> Flow[Response]:
         """Sends a request with retries, and once more if it was denied and the API key file has changed."""
         budget = self.settings.retry_timeout if budget is None else budget
         key = self.settings.api_key.value
         try:
-            response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts)
+            response = yield from retry.send(self.nodes, request, budget, self.clock, until, attempts, began)
         except RateQueueError as denied:
             if denied.status not in (401, 403) or not self.settings.api_key.replaced(key):
                 raise
@@ -311,7 +316,7 @@ class Core:
             now = self.clock()
             # The process may have been busy until after the deadline, and the node still needs time to respond.
             until = min(max(deadline, now + LAST_POLL), now + hold_ms / 1000 + budget)
-            response = yield from self.send(request.http(hold_ms), budget, until)
+            response = yield from self.send(request.http(hold_ms), budget, until, began=now)
         except Unavailable as error:
             attempt.outcome_unknown = attempt.outcome_unknown or not error.no_effect
             # A queue position is an effect, even if the last attempts had none.

@@ -67,13 +67,15 @@ def send(
     clock: Callable[[], float],
     until: float = float("inf"),
     attempts: int = 2,
+    began: Optional[float] = None,
 ) -> Flow[Response]:
     """Sends a request to one node after another, until one completes it.
 
-    ``budget`` is in seconds and excludes the long poll. ``until`` is an absolute deadline. Raises the error in the response,
-    :class:`PollInterrupted`, or :class:`Unavailable` when time runs out.
+    ``budget`` is in seconds and excludes the long poll. ``until`` is an absolute deadline, and ``began`` the time at which
+    the caller computed it. Raises the error in the response, :class:`PollInterrupted`, or :class:`Unavailable` when time runs
+    out.
     """
-    began = clock()
+    began = due = clock() if began is None else began
     deadline = min(began + request.hold + budget, until)
     left = budget
     delays = backoff()
@@ -86,18 +88,19 @@ def send(
     no_effect, connected = True, False
     delay_left = DELAY_MAX
 
-    def allow_for_delay(expected_end: float) -> None:
+    def allow_for_delay(expected: float) -> float:
+        """Extends the deadlines if the present is later than expected, and returns the present."""
         nonlocal deadline, until, delay_left
-        late = min(clock() - expected_end, delay_left)
-        if late > DELAY_MIN:
+        now = clock()
+        if (late := min(now - expected, delay_left)) > DELAY_MIN:
             deadline, until, delay_left = deadline + late, until + late, delay_left - late
+        return now
 
     while True:
         url = nodes.first(request.subject)
         untried.discard(url)
-        timeout = min(attempt_timeout(left, request.hold, attempts), until - clock())
-
-        sent = clock()
+        sent = allow_for_delay(due)
+        timeout = min(attempt_timeout(left, request.hold, attempts), until - sent)
         try:
             reply = yield Send(url, request, max(timeout, ATTEMPT_TIMEOUT_MIN))
         except GeneratorExit:
@@ -136,10 +139,10 @@ def send(
         if last is None or not too_short:
             last = failure
 
-        allow_for_delay(sent + max(timeout, ATTEMPT_TIMEOUT_MIN))
+        ended = allow_for_delay(sent + max(timeout, ATTEMPT_TIMEOUT_MIN))
         # The budget runs from the first failure, and long polls do not count against it.
-        deadline = min(deadline, clock() + left)
-        left = deadline - clock()
+        deadline = min(deadline, ended + left)
+        left = deadline - ended
         requested = failure.retry_after or 0.0
         if left - requested <= ATTEMPT_TIMEOUT_MIN:
             raise _exhausted(nodes, request, last, reported or last, clock() - began, no_effect, connected)
@@ -148,10 +151,9 @@ def send(
         at_once = failure.no_effect and untried and failure.code != responses.OVERLOADED
         delay = 0.0 if at_once else min(requested + next(delays), left - ATTEMPT_TIMEOUT_MIN)
         left -= delay
+        due = ended + delay
         if delay:
-            wake_at = clock() + delay
             yield Sleep(delay)
-            allow_for_delay(wake_at)
 
 
 def _exhausted(

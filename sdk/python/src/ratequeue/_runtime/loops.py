@@ -23,6 +23,7 @@ from .batch import Batcher
 from .http1 import Endpoint
 from .pool import ConnectionPool
 from .proxied import AsyncProxiedConnection
+from .resolver import Resolver
 from .runner import Runner, Timer
 from .shared import after_fork
 from .streams import Countdown, StreamConnection
@@ -40,7 +41,8 @@ class AsyncioRunner(Runner):
         super().__init__(core)
         # The runner must not keep its loop alive.
         self._loop = weakref.ref(loop)
-        make = functools.partial(_connection, core.settings, self._endpoints)
+        resolvers = {url: Resolver(endpoint.host, endpoint.port) for url, endpoint in self._endpoints.items()}
+        make = functools.partial(_connection, core.settings, self._endpoints, resolvers)
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
         self._permits = {url: _Permits(self._connections_max) for url in core.settings.urls}
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -200,8 +202,12 @@ class AsyncioRunner(Runner):
                 await old.aclose()
 
 
-def _connection(settings: Settings, endpoints: dict[str, Endpoint], url: str) -> transport.AsyncConnection:
-    return StreamConnection(endpoints[url]) if transport.is_direct(settings) else AsyncProxiedConnection(settings)
+def _connection(
+    settings: Settings, endpoints: dict[str, Endpoint], resolvers: dict[str, Resolver], url: str
+) -> transport.AsyncConnection:
+    if transport.is_direct(settings):
+        return StreamConnection(endpoints[url], resolvers[url])
+    return AsyncProxiedConnection(settings)
 
 
 class _Permits:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
-import itertools
 import socket
 from typing import Any, Callable, Optional
 
@@ -13,6 +11,7 @@ from .._core.effects import Send
 from .._core.wire import NoResponse, Response
 from . import transport
 from .http1 import Endpoint, ProtocolError, ResponseReader
+from .resolver import Address, Resolver
 
 READ_BYTES = 16 << 10
 NEXT_ADDRESS_AFTER = 0.25
@@ -118,8 +117,9 @@ class _Stream(asyncio.BufferedProtocol):
 
 
 class StreamConnection:
-    def __init__(self, endpoint: Endpoint) -> None:
+    def __init__(self, endpoint: Endpoint, resolver: Resolver) -> None:
         self._endpoint = endpoint
+        self._resolver = resolver
         self._stream: Optional[_Stream] = None
 
     async def handle_request(self, send: Send, sent: float) -> Response | NoResponse:
@@ -169,7 +169,7 @@ class StreamConnection:
     async def _open(self) -> _Stream:
         endpoint = self._endpoint
         context = transport.tls_context(endpoint.settings) if endpoint.is_tls else None
-        sock = await _connect_any(await _addresses(endpoint))
+        sock = await _connect_any(await self._resolver.addresses())
         try:
             _, self._stream = await asyncio.get_running_loop().create_connection(
                 _Stream, sock=sock, ssl=context, server_hostname=endpoint.host if context else None
@@ -180,24 +180,6 @@ class StreamConnection:
             sock.close()
             raise
         return self._stream
-
-
-Address = tuple[int, Any]
-"""An address family and a socket address."""
-
-
-async def _addresses(endpoint: Endpoint) -> list[Address]:
-    """Resolves a host, and returns its addresses with the families alternating."""
-    for family in (socket.AF_INET, socket.AF_INET6):
-        # A lookup would wait for a thread of the loop's executor, which the application may keep busy.
-        with contextlib.suppress(OSError):
-            socket.inet_pton(family, endpoint.host)
-            return [(family, (endpoint.host, endpoint.port))]
-    found = await asyncio.get_running_loop().getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
-    by_family: dict[int, list[Address]] = {}
-    for family, _, _, _, address in found:
-        by_family.setdefault(family, []).append((family, address))
-    return [address for rank in itertools.zip_longest(*by_family.values()) for address in rank if address]
 
 
 async def _connect_any(addresses: list[Address]) -> socket.socket:
