@@ -401,15 +401,16 @@ class LeaseRenewer(Generic[E]):
         self._stopped = state.grant.degraded
 
     def start(self, delay_min: float = 0.0) -> None:
-        """Schedules the next renewal, no sooner than ``delay_min``, and the expiry at the current deadline."""
+        """Schedules the next renewal, no sooner than ``delay_min``, or the expiry if that comes first."""
         self._cancel()
         if self._stopped:
             return
         left = self._left()
-        self._timers = [self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry)]
-        if left > 0:
-            delay = max(left * RENEW_AFTER, RENEW_DELAY_MIN, delay_min)
-            self._timers.append(self._state.runner.call_later(delay, self._on_renewal_due))
+        delay = max(left * RENEW_AFTER, RENEW_DELAY_MIN, delay_min)
+        if delay < left:
+            self._timers = [self._state.runner.call_later(delay, self._on_renewal_due)]
+        else:
+            self._timers = [self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry)]
 
     def stop(self) -> None:
         self._stopped = True
@@ -448,6 +449,8 @@ class LeaseRenewer(Generic[E]):
             self._timers.append(self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry))
 
     def _on_renewal_due(self) -> None:
+        # Most leases end before their first renewal, so the expiry gets its timer only now.
+        self._on_expiry()
         if self._stopped:
             return
         try:

@@ -103,7 +103,9 @@ async def _exchange(policy: Policy, attempt: Attempt, lease: Lease, transport: A
             response = await _installed(transport, request.url).handle_async_request(request)
         if attempt.has_waited and sign is None:
             signing.allow_retry(request, response)
-        reader = await attempts.receive(client, attempt, lease, response.status_code, response.headers)
+        # httpx scans all headers for each lookup, and a profile makes dozens.
+        headers = dict(response.headers.items())
+        reader = await attempts.receive(client, attempt, lease, response.status_code, headers)
         if not response.is_closed:
             stream = httpx_like.subclass(_LeasedStream, httpx_like.library(request).AsyncByteStream)
             leased = stream(response.stream, httpx_like.Tee(response, reader), attempt, lease)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 from collections.abc import Sequence
@@ -47,7 +48,7 @@ class Settings:
     tracer: Any
     proxy: Optional[str] = field(default=None, repr=False)
 
-    @property
+    @functools.cached_property
     def uses_tls(self) -> bool:
         return any(url.startswith("https:") for url in self.urls)
 

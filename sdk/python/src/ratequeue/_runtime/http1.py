@@ -19,6 +19,11 @@ from ..errors import ConfigurationError
 
 HEAD_BYTES_MAX = 100 << 10
 RESPONSE_BYTES_MAX = 64 << 20
+_HEADERS = {
+    name.encode(): name
+    for name in ("content-encoding", "content-length", "ratequeue-leader", "retry-after", "transfer-encoding")
+}
+"""The response headers that the client reads. Others are not decoded."""
 _UNSAFE_IN_PATH = re.compile(r"[^!-~]")
 
 
@@ -127,8 +132,8 @@ class ResponseReader:
         self.is_reusable = False
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        if not self._status:
-            self._headers[name.decode("latin-1").lower()] = value.decode("latin-1").rstrip()
+        if not self._status and (known := _HEADERS.get(name.lower())):
+            self._headers[known] = value.decode("latin-1").rstrip()
 
     def on_headers_complete(self) -> None:
         if not self._is_complete:

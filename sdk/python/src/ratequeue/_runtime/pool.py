@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from typing import Callable, Generic, TypeVar
 
 C = TypeVar("C")
@@ -17,7 +17,7 @@ class ConnectionPool(Generic[C]):
         self._make = make
         self._clock = clock
         self._idle_max = idle_max
-        self._idle: dict[str, deque[tuple[C, float]]] = {}
+        self._idle: dict[str, deque[tuple[C, float]]] = defaultdict(deque)
         self._closed = False
 
     def take(self, url: str) -> C:
@@ -31,7 +31,7 @@ class ConnectionPool(Generic[C]):
             return [connection]
 
         now = self._clock()
-        self._idle.setdefault(url, deque()).append((connection, now))
+        self._idle[url].append((connection, now))
         evicted = []
         for idle in self._idle.values():
             while idle and (len(idle) > self._idle_max or idle[0][1] < now - IDLE_FOR):

@@ -42,7 +42,8 @@ class Resolver:
                 return [(family, (self._host, self._port))]
         if self._lookup is None or self._lookup.done() or time.monotonic() > self._began + SHARED_FOR:
             self._lookup, self._began = self._start(), time.monotonic()
-        return list(await asyncio.wrap_future(self._lookup))
+        found = await asyncio.wrap_future(self._lookup)
+        return found.copy()
 
     def _start(self) -> Future[list[Address]]:
         lookup: Future[list[Address]] = Future()
