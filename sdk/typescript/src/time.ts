@@ -35,16 +35,17 @@ export function after(ms: number, callback: () => void, detached = false): () =>
  *
  * It expires after a number of short timers, each started by the one before. If the application
  * computes for 5 s during a request with a timeout of 2 s, that costs one step of 250 ms, and the
- * loop still reads the response.
+ * loop still reads the response. The timers let the process exit, which the request's socket does
+ * not, because Node.js starts and cancels such timers more quickly.
  */
 export function countdown(ms: number, callback: () => void): () => void {
   let steps = Math.max(STEPS.min, Math.floor(ms / STEPS.ms));
   const stepMs = Math.ceil(ms / steps);
   const step = () => {
-    if (--steps > 0) timer = setTimeout(step, stepMs);
+    if (--steps > 0) timer = setTimeout(step, stepMs).unref();
     else callback();
   };
-  let timer = setTimeout(step, stepMs);
+  let timer = setTimeout(step, stepMs).unref();
   return () => clearTimeout(timer);
 }
 
