@@ -171,6 +171,27 @@ fn saturated(algorithm: Algorithm, adaptive: bool, has_reserves: bool) -> Group 
     group
 }
 
+/// The same, but another limit binds, which the lanes do not reserve.
+fn saturated_elsewhere(algorithm: Algorithm, has_reserves: bool) -> Group {
+    let limit = |quota| LimitDraft {
+        kind: Some(Kind::Rate),
+        algorithm: Some(algorithm),
+        quota: Some(quota),
+        window_ms: Some(60_000),
+        ..LimitDraft::default()
+    };
+    let mut group = saturated(algorithm, false, has_reserves);
+    let reserve = has_reserves.then(|| (units(), QUOTA / 32)).into_iter().collect();
+    let settings = LaneSpec { reserve, ..LaneSpec::default() };
+    let lanes = (0..64).map(|nth| (LaneKey::new(lane(nth).as_str()).unwrap(), settings.clone()));
+    let limits = [(units(), limit(4 * QUOTA)), (LimitName::new("other").unwrap(), limit(QUOTA))];
+    let queue = QueueSpec { max_wait_ms: caps::DURATION_MS_MAX, ..QueueSpec::default() };
+    let spec = ResourceSpec::new(limits.into(), queue, LeaseSpec::default()).unwrap();
+    group.put(spec.with_lanes(lanes.collect()).unwrap());
+    group.window();
+    group
+}
+
 fn monthly(ceiling: u64) -> ResourceSpec {
     let (algorithm, period) = (Some(Algorithm::FixedWindow), Some(CalendarPeriod::Month));
     let limit = LimitDraft { algorithm, period, quota: Some(1 << 40), ..LimitDraft::default() };
@@ -227,6 +248,12 @@ fn main() -> ExitCode {
         let mut groups = [false, true].map(|reserves| saturated(algorithm, adaptive, reserves));
         let pairs: Vec<_> = (0..TURNS).map(|_| groups.each_mut().map(Group::window)).collect();
         is_met &= report(&format!("a decision with 0 and 64 reserves, {name}"), &pairs, 3.0);
+    }
+
+    for algorithm in [Algorithm::SlidingWindow, Algorithm::TokenBucket] {
+        let mut groups = [false, true].map(|reserves| saturated_elsewhere(algorithm, reserves));
+        let pairs: Vec<_> = (0..TURNS).map(|_| groups.each_mut().map(Group::window)).collect();
+        is_met &= report(&format!("the same while another {algorithm:?} binds"), &pairs, 3.0);
     }
 
     let turns: Vec<_> = (0..5).map(|_| [2_000, 200_000].map(longest_with)).collect();

@@ -459,7 +459,8 @@ fn setting_the_usage_and_the_causes_of_a_refusal_keep_their_bytes() {
     assert_eq!((set.level(), hex(&set).as_str()), (LEVEL_FAIRNESS, "18016b017201016101017407"));
 
     let (violated, ceilings, pause) = (vec![None], Vec::new(), Some(PauseCause::Manual));
+    let (is_behind_deferred, is_reserved) = (true, true);
     let blocked =
-        Blocked { violated, ceilings, pause, is_behind_deferred: true, retry_after_ms: 5 };
-    assert_eq!(hex(&blocked), "0100ffffffffffffffffff0102010003010005");
+        Blocked { violated, ceilings, pause, is_behind_deferred, is_reserved, retry_after_ms: 5 };
+    assert_eq!(hex(&blocked), "0100ffffffffffffffffff01020100030104010005");
 }

@@ -1,6 +1,7 @@
 //! The lanes of one resource that have a reserve, and what their reserves withhold from the others.
 
 use std::collections::BTreeSet;
+use std::collections::btree_set::Range;
 
 use crate::limit::withheld::Withheld;
 use crate::model::ids::LeaseSeq;
@@ -59,13 +60,12 @@ impl Reserves {
         }
     }
 
-    /// The earliest head among the lanes that reserve the same limits, for each such set. What
-    /// blocks it would block the later ones too, unless they overtook it with a smaller load.
-    pub fn first_heads(&self) -> impl Iterator<Item = &ReservedHead> {
-        std::iter::successors(self.heads.first(), |head| {
-            let next =
-                ReservedHead { limits: head.limits + 1, at: LogTime(0), seq: LeaseSeq::FIRST };
-            self.heads.range(next..).next()
-        })
+    /// The heads of the lanes that reserve the same limits, earliest first, for each such set.
+    pub fn heads(&self) -> impl Iterator<Item = Range<'_, ReservedHead>> {
+        let start = |limits| ReservedHead { limits, at: LogTime(0), seq: LeaseSeq::FIRST };
+        let firsts = std::iter::successors(self.heads.first(), move |first| {
+            self.heads.range(start(first.limits + 1)..).next()
+        });
+        firsts.map(move |first| self.heads.range(*first..start(first.limits + 1)))
     }
 }

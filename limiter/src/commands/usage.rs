@@ -24,6 +24,12 @@ impl State {
     pub(crate) fn set_usage(&mut self, entry: &mut Entry, set: &SetUsage) -> Outcome {
         let body = hash_of(&("set usage", set));
         self.once(entry, set.request.clone(), body, |state, entry| {
+            // A rejected command must not leave a new instance behind.
+            if state.resolve(entry, &set.resource)?.is_none()
+                && let Some(template) = state.template_for(set.resource.as_str())
+            {
+                check(&template.spec, set)?;
+            }
             let id = state.resolve_or_instantiate(entry, &set.resource)?;
             state.with_resource(entry, id, Legacy::Advances, |state, entry| {
                 check(&state.records.resource(id)?.spec, set)?;

@@ -11,7 +11,7 @@ use crate::model::spec::Rule;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::lanes::parts::PartSizes;
-use crate::state::lanes::standing::UsageRatio;
+use crate::state::lanes::standing::{Measure, UsageRatio};
 use crate::state::lanes::{LaneClock, LaneRecord};
 use crate::state::lease::{LeaseRecord, Share};
 use crate::state::resource::Resource;
@@ -258,7 +258,8 @@ impl State {
             binding.note_grant(&load, resource.limits());
         });
 
-        let paid = head.map(|head| head.ratio).filter(|ratio| *ratio != UsageRatio::FULL);
+        let paid = head.map(|head| (head.measure, head.ratio));
+        let paid = paid.filter(|paid| *paid != (Measure::Report, UsageRatio::FULL));
         if earns_no_credit || paid.is_some() || !ceilings.is_empty() || !reserves.is_empty() {
             let EditLease { lease, changes, .. } = self.records.lease_mut(seq)?;
             changes.edit(seq.key(), lease).edit_share(|share| {

@@ -153,7 +153,7 @@ impl State {
         let standing = Standing {
             epoch: clock.epoch,
             listing: lane.listing,
-            ratio: lane.standing.as_ref().and_then(|standing| standing.ratio),
+            averages: lane.standing.as_ref().map(|it| it.averages).unwrap_or_default(),
             parts: lane.parts_under(resource, held, now),
             banked_at: now,
             ..Standing::default()

@@ -8,7 +8,7 @@ use crate::model::spec::Cost;
 use crate::state::State;
 use crate::state::lanes::binding::Binding;
 use crate::state::lanes::parts::PartSizes;
-use crate::state::lanes::standing::{PricedHead, UsageRatio};
+use crate::state::lanes::standing::{Averages, Measure, PricedHead, UsageRatio};
 use crate::state::lease::ReportedUsage;
 use crate::state::resource::ResourceRecord;
 
@@ -92,27 +92,63 @@ impl State {
         is_final: bool,
     ) -> Option<()> {
         self.records.resources.get(id)?.fairness()?;
+        let now = self.now();
         let mut lane = self.edit_lane(id, seq)?;
         let (lease, resource) = (lane.lease, lane.resource);
         let price = |usage: &ReportedUsage, or_load: bool| {
             resource.price(|cost| {
-                usage.of(cost).unwrap_or(if or_load { lease.load.cost(cost) } else { 0 })
+                let load = lease.load.cost(cost);
+                let units = usage.of(cost).unwrap_or(if or_load { load } else { 0 });
+                if resource.keeps_unused(cost) { units.max(load) } else { units }
             })
         };
-        let estimated = resource.price_of(&lease.load);
-        let ratio = lease.share.as_ref().and_then(|share| share.paid).unwrap_or(UsageRatio::FULL);
-        let known = before.total.map_or(0, |_| price(before, false));
-        let (paid, used) = (ratio.of(estimated).max(known), price(after, is_final));
-        lane.settle(paid, if is_final { used } else { used.max(paid) }, estimated);
-        if is_final {
-            UsageRatio::learn(&mut lane.record.standing.as_mut()?.ratio, used, estimated);
-            let fairness = self.records.edit_resource(id).ok()?.fairness_mut()?;
-            UsageRatio::learn(&mut fairness.ratio, used, estimated);
-            let load = self.records.leases.get(seq)?.load.clone();
-            self.edit_binding(id, |binding, resource| {
-                binding.note_report(&load, |cost| after.of(cost), resource.limits());
-            });
+        let (estimated, used) = (resource.price_of(&lease.load), price(after, is_final));
+        let hold = (is_final && lease.is_held() && resource.measures_holds())
+            .then(|| UsageRatio::of_hold(now.since_us(lease.origin().at)));
+        let paid = lease.share.as_ref().and_then(|share| share.paid);
+        let (paid_in, ratio) = paid.unwrap_or((Measure::Report, UsageRatio::FULL));
+
+        let (measure, paid) = (resource.measure(), ratio.of(estimated));
+        match (paid_in, measure, hold) {
+            (Measure::Report, Measure::Report, _) => {
+                let paid = paid.max(before.total.map_or(0, |_| price(before, false)));
+                lane.settle(paid, if is_final { used } else { used.max(paid) }, estimated);
+            }
+            (Measure::Hold, Measure::Hold, Some(hold)) => {
+                lane.settle(paid, hold.of(estimated), estimated);
+            }
+            // A price in one measure cannot be corrected in the other.
+            (Measure::Report | Measure::Hold, ..) => {}
         }
+        if !is_final {
+            return Some(());
+        }
+
+        // A request that was rejected or never sent says nothing about the next ones.
+        if after.total != Some(0) {
+            let report =
+                (measure == Measure::Report).then(|| UsageRatio::of_report(used, estimated));
+            self.learn(id, seq, [(Measure::Report, report), (Measure::Hold, hold)]);
+        }
+        let load = self.records.leases.get(seq)?.load.clone();
+        self.edit_binding(id, |binding, resource| {
+            binding.note_report(&load, |cost| after.of(cost), resource.limits());
+        })
+    }
+
+    /// Adds the ratios of a lease to the averages of its lane and of its resource.
+    fn learn(
+        &mut self,
+        id: ResourceId,
+        seq: LeaseSeq,
+        ratios: [(Measure, Option<UsageRatio>); 2],
+    ) -> Option<()> {
+        let ratios = ratios.into_iter().filter_map(|(measure, ratio)| Some((measure, ratio?)));
+        let all = &mut self.records.edit_resource(id).ok()?.fairness_mut()?.averages;
+        let before = *all;
+        ratios.clone().for_each(|(measure, ratio)| all.learn(measure, ratio, Averages::default()));
+        let own = &mut self.edit_lane(id, seq)?.record.standing.as_mut()?.averages;
+        ratios.for_each(|(measure, ratio)| own.learn(measure, ratio, before));
         Some(())
     }
 

@@ -227,7 +227,8 @@ impl State {
             let lease = self.records.leases.get(seq)?;
             let head =
                 resource.priced(lane, lease.request_with(seq, &lease.load_in(&resource.spec)))?;
-            Some(PricedHead { ratio: lane.standing.as_ref()?.ratio(resource.fairness()?), ..head })
+            let ratio = lane.standing.as_ref()?.ratio(head.measure, resource.fairness()?);
+            Some(PricedHead { ratio, ..head })
         });
 
         let Some(lane) = self.records.lanes.get_mut(id) else { return Ok(()) };

@@ -237,11 +237,15 @@ pub struct Blocked {
     pub pause: Option<PauseCause>,
     /// True if a deferred lease goes first. A refusal has it from level 5.
     pub is_behind_deferred: bool,
+    /// True if an exhausted limit has enough space, but other lanes reserve it. A refusal has it from
+    /// level 5.
+    pub is_reserved: bool,
 }
 stored!(Blocked: [violated] retry_after_ms [] {
     1: ceilings since LEVEL_SHARING,
     2: pause since LEVEL_FAIRNESS,
     3: is_behind_deferred since LEVEL_FAIRNESS,
+    4: is_reserved since LEVEL_FAIRNESS,
 });
 
 /// The state of a lease.
@@ -521,7 +525,7 @@ impl LimitUsage {
 pub struct LaneLimits {
     /// One for each `max` of its settings.
     pub ceilings: Vec<LimitUsage>,
-    /// One for each `reserve`.
+    /// One for each `reserve`, scaled to the pace.
     pub reserves: Vec<LimitUsage>,
 }
 

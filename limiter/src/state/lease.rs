@@ -22,7 +22,7 @@ use crate::model::spec::ResourceSpec;
 use crate::model::stored::stored;
 use crate::model::time::LogTime;
 use crate::state::admission::Request;
-use crate::state::lanes::standing::UsageRatio;
+use crate::state::lanes::standing::{Measure, UsageRatio};
 use crate::state::stored::lease::{StoredEnd, StoredLease};
 
 /// A lease in any stage. Its stored form is in `state/stored/`.
@@ -64,8 +64,8 @@ pub(crate) struct Share {
     pub earns_no_credit: bool,
     /// `Some` while a pool's lease waits.
     pub pool: Option<Box<Pool>>,
-    /// The part of its price that its lane has paid; `None` for all of it.
-    pub paid: Option<UsageRatio>,
+    /// The prediction for which its lane has paid; `None` for a report of the whole load.
+    pub paid: Option<(Measure, UsageRatio)>,
 }
 stored!(Share: [] lane [ceilings, reserves, earns_no_credit, pool] { 1: paid since LEVEL_FAIRNESS });
 

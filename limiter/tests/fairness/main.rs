@@ -130,6 +130,18 @@ fn a_lane_gets_its_whole_ceiling_despite_refunds_and_rivals() {
     }
 }
 
+/// The estimates in flight fill the ceiling, and meanwhile the rival takes what the window frees.
+#[test]
+fn large_estimates_cost_a_lane_part_of_its_ceiling_in_a_window() {
+    for (estimate, least) in [(1.0, 0.95), (2.0, 0.85), (5.0, 0.65)] {
+        let mut scenario = Scenario::plain(Shape::Windows, [5_000, 60_000], 1, &[(1, 500.0); 2]);
+        (scenario.tenants[0].estimate, scenario.tenants[0].ceiling) = (estimate, Some((1, 15_000)));
+        let used = usage(&scenario, LEVEL_MAX);
+        let (own, all) = (used[0][1] / 15_000.0, (used[0][1] + used[1][1]) / 60_000.0);
+        assert!((least..1.05).contains(&own) && all > 0.9, "{estimate} times: {own}, {all}");
+    }
+}
+
 #[test]
 fn a_reserve_is_delivered_despite_refunds_and_a_higher_priority() {
     let mut scenario = Scenario::plain(Shape::PacedPreset, [5_000, 200_000], 1, &[(1, 500.0); 2]);

@@ -143,12 +143,12 @@ impl Scenario {
             (largest * weights as f64 * dice.random_range(25.0..35.0)) as u64;
     }
 
-    /// Adds ceilings and reserves of at least 25 requests and 15 loads, and at times a higher priority.
+    /// Adds ceilings and reserves of at least 25 requests and 20 loads, and at times a higher priority.
     fn add_parts(&mut self, dice: &mut SmallRng) {
         let (binding, limits) = (self.binding, self.limits());
         let (quota, mut reservable) = (self.quotas[binding] as f64, 0.45);
         for tenant in self.tenants.iter_mut().skip(1) {
-            let least = (15.0 * tenant.estimate).max(25.0) * tenant.usage[binding] / quota;
+            let least = (20.0 * tenant.estimate).max(25.0) * tenant.usage[binding] / quota;
             let part = |dice: &mut SmallRng, fraction: f64| {
                 let limit =
                     if dice.random_bool(0.7) { binding } else { dice.random_range(0..limits) };

@@ -1,9 +1,11 @@
-//! No lane can stop the others. Each test also shows the fault at level 4.
+//! No lane can stop the others. Where level 4 differs, a test also shows its result.
+
+use std::collections::BTreeMap;
 
 use ratequeue_limiter::{
-    Acquire, Algorithm, Applied, Command, Cost, EventKind, LEVEL_MAX, LEVEL_SHARING, LaneName,
-    LaneSpec, LeaseId, LeaseState, LeaseView, LimitDraft, Load, Outcome, QueueSpec, Recharge,
-    Refusal, Release, Reply, ResourceSpec, WaitMs,
+    Acquire, Algorithm, Applied, Command, Cost, EventKind, LEVEL_MAX, LEVEL_SHARING, LaneKey,
+    LaneName, LaneSpec, LeaseId, LeaseSpec, LeaseState, LeaseView, LimitDraft, LimitName, Load,
+    Outcome, Priority, QueueSpec, Recharge, Refusal, Release, Reply, ResourceSpec, TrueUp, WaitMs,
 };
 
 use super::{Group, rate, resource, slots, spec, units};
@@ -30,6 +32,21 @@ fn grants(applied: Applied) -> Vec<(LeaseId, String)> {
     grants.collect()
 }
 
+/// The calls of one lane.
+#[derive(Clone, Copy)]
+struct Call {
+    lane: &'static str,
+    load: u64,
+    used: u64,
+    ms: u64,
+}
+
+impl Call {
+    fn new(lane: &'static str, load: u64, used: u64, ms: u64) -> Self {
+        Self { lane, load, used, ms }
+    }
+}
+
 impl Group {
     fn enqueue(&mut self, lane: &str, load: u64) -> LeaseView {
         let acquire = Command::Acquire(self.wait(lane, load));
@@ -40,6 +57,44 @@ impl Group {
     fn attempt(&mut self, lane: &str, load: u64) -> Outcome {
         let acquire = Acquire { wait_ms: WaitMs::NONE, ..self.wait(lane, load) };
         self.decide(Command::Acquire(acquire))
+    }
+
+    /// Returns the lanes of the grants in this time, during which nothing is released.
+    fn run_for(&mut self, ms: u64) -> Vec<String> {
+        let (until, mut lanes) = (self.now.after_ms(ms), Vec::new());
+        while let Some(due) = self.state.next_due().filter(|due| *due <= until) {
+            self.now = due.max(self.now);
+            lanes.extend(grants(self.apply(vec![Command::Tick])).into_iter().map(|(_, lane)| lane));
+        }
+        lanes
+    }
+
+    /// Runs twelve workers for each kind of call. Returns the numbers of their grants.
+    fn saturate(&mut self, calls: [Call; 2], ms: u64) -> [u64; 2] {
+        let (until, mut counts) = (self.now.after_ms(ms), [0; 2]);
+        let mut running = BTreeMap::new();
+        let workers = calls.repeat(12).into_iter();
+        let mut commands: Vec<_> =
+            workers.map(|call| Command::Acquire(self.wait(call.lane, call.load))).collect();
+        while self.now < until {
+            for (lease, lane) in grants(self.apply(commands)) {
+                let nth = usize::from(lane != calls[0].lane);
+                counts[nth] += 1;
+                running.insert((self.now.after_ms(calls[nth].ms), lease), calls[nth]);
+            }
+            let end = running.keys().next().map(|(end, _)| *end);
+            self.now = end.into_iter().chain(self.state.next_due()).min().unwrap().max(self.now);
+            commands = match running.first_entry().filter(|first| first.key().0 <= self.now) {
+                Some(first) => {
+                    let ((_, lease), call) = first.remove_entry();
+                    let release = Release::new(lease, Some(Load::Scalar(call.used)));
+                    let next = self.wait(call.lane, call.load);
+                    vec![Command::Release(release), Command::Acquire(next)]
+                }
+                None => vec![Command::Tick],
+            };
+        }
+        counts
     }
 
     /// Returns the lanes of the next grants, each of which is released at once with this usage.
@@ -164,6 +219,75 @@ fn a_lane_with_few_waiters_joins_a_queue_that_another_has_filled() {
         [bulk, first, (0..20).map(|nth| fill(&format!("lane{nth}"))).sum()]
     });
     assert_eq!(queued, [[101, 0, 0], [101, 10, 90]]);
+}
+
+/// The request of `large` fits its reserve in `rpm`, but never the `units` that `bulk` leaves.
+#[test]
+fn a_large_request_on_one_reserve_does_not_block_another_reserve() {
+    let served = LEVELS.map(|level| {
+        let rpm = LimitName::new("rpm").unwrap();
+        let requests = LimitDraft { cost: Some(Cost::One), ..paced(600, 600, 3_000) };
+        let tokens = rate(Algorithm::TokenBucket, 30_000, 3_000);
+        let limits = [(rpm.clone(), requests), (units(), tokens)].into();
+        let reserving = LaneSpec { reserve: [(rpm, 60)].into(), ..LaneSpec::default() };
+        let lanes = ["large", "small"].map(|it| (LaneKey::new(it).unwrap(), reserving.clone()));
+        let spec = ResourceSpec::new(limits, QueueSpec::default(), LeaseSpec::default()).unwrap();
+        let mut group = Group::at_level(level, &spec.with_lanes(lanes.into()).unwrap());
+        for _ in 0..200 {
+            let priority = Priority::new(0).unwrap();
+            let urgent = Command::Acquire(Acquire { priority, ..group.wait("bulk", 1_000) });
+            group.decide(urgent).unwrap();
+        }
+        group.enqueue("large", 10_000);
+        (0..100).for_each(|_| _ = group.enqueue("small", 200));
+
+        group.run_for(9_000).iter().filter(|lane| *lane == "small").count()
+    });
+    // A tenth of `units` is 45 requests in 9 s, and as much as 15 more at once.
+    assert!(served[0] == 100 && (45..=62).contains(&served[1]), "{served:?}");
+}
+
+/// Both lanes' calls are still running, so only the predictions decide.
+#[test]
+fn one_small_report_does_not_make_the_turns_of_a_lane_free() {
+    for used in [0, 1] {
+        let mut group = Group::with(&spec(paced(10_000, 1_000, 1_000), &[]));
+        for (lane, used) in [("rival", 1_000), ("failed", used)] {
+            group.enqueue(lane, 0);
+            group.now = group.now.after_ms(1_000);
+            let lease = group.enqueue(lane, 1_000).id;
+            let release = Release::new(lease, Some(Load::Scalar(used)));
+            group.decide(Command::Release(release)).unwrap();
+        }
+        ["failed", "rival"].repeat(128).into_iter().for_each(|it| _ = group.enqueue(it, 1_000));
+        let lanes = group.run_for(6_000);
+        let rival = lanes.iter().filter(|lane| *lane == "rival").count();
+        assert!((25..=31).contains(&rival), "{rival} of {} after a report of {used}", lanes.len());
+    }
+}
+
+#[test]
+fn usage_that_a_limit_does_not_refund_buys_no_turns() {
+    let limit = LimitDraft { true_up: Some(TrueUp::None), ..paced(30_000, 2_000, 2_000) };
+    let mut group = Group::with(&spec(limit, &[]));
+    let calls = [Call::new("frugal", 1_000, 50, 10), Call::new("exact", 1_000, 1_000, 10)];
+    let [frugal, exact] = group.saturate(calls, 20_000);
+    assert!(frugal.abs_diff(exact) <= 4 && exact > 140, "{frugal} and {exact}");
+}
+
+#[test]
+fn lanes_share_the_time_of_slots_that_bind() {
+    for (long_load, short_load) in [(4_000, 200), (200, 200), (200, 4_000)] {
+        let mut spec = spec(rate(Algorithm::SlidingWindow, 1 << 40, 60_000), &[]);
+        let only_slots = super::spec(slots(8, Cost::One), &[]).limits.remove(&units()).unwrap();
+        spec.limits.insert(LimitName::new("slots").unwrap(), only_slots);
+        let long = Call::new("long", long_load, long_load, 1_000);
+        let short = Call::new("short", short_load, short_load, 50);
+        let [long, short] = Group::with(&spec).saturate([long, short], 120_000);
+        // Each lane has four slots on average.
+        let slots = [long * 1_000, short * 50].map(|ms| ms / 1_200);
+        assert!(slots.iter().all(|it| (360..=440).contains(it)), "{slots:?} hundredths");
+    }
 }
 
 #[test]

@@ -27,7 +27,7 @@ impl State {
     ) -> Blocked {
         let mut blocked = self.obstacles(resource, request, now);
         if !self.level().names_all_causes() {
-            (blocked.pause, blocked.is_behind_deferred) = (None, false);
+            (blocked.pause, blocked.is_behind_deferred, blocked.is_reserved) = (None, false, false);
         }
         Blocked { retry_after_ms: self.estimate_ms(resource, request, now), ..blocked }
     }
@@ -40,6 +40,11 @@ impl State {
         now: LogTime,
     ) -> Blocked {
         let (limits, ceilings) = self.exhausted(resource, request, now);
+        let is_reserved = !resource.spec.lanes.is_empty()
+            && resource.limits().any(|limit| {
+                limits.contains(limit.name)
+                    && limit.fits(limit.needed(request.load, self.level()), now)
+            });
         let mut violated: Vec<_> = limits.into_iter().map(Some).collect();
         if violated.is_empty() && ceilings.is_empty() {
             violated.push(None);
@@ -51,6 +56,7 @@ impl State {
             ceilings,
             pause: resource.paused(now).map(|pause| pause.cause),
             is_behind_deferred: deferred.any(|seq| seq != request.seq),
+            is_reserved,
             retry_after_ms: 0,
         }
     }

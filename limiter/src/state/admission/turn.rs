@@ -1,9 +1,13 @@
 //! Decides which request of a resource goes next.
 
+use std::borrow::Cow;
+
 use crate::collections::lane_order::{Listing, Turn};
-use crate::collections::reserves::Reserves;
+use crate::collections::reserves::{ReservedHead, Reserves};
 use crate::limit::{Fit, Limit};
 use crate::model::ids::LeaseSeq;
+use crate::model::load::Load;
+use crate::model::spec::ResourceSpec;
 use crate::model::time::LogTime;
 use crate::state::State;
 use crate::state::admission::Request;
@@ -27,10 +31,9 @@ impl Resource {
     pub(crate) fn priced(&self, lane: &Lane, request: Request<'_>) -> Option<PricedHead> {
         let (standing, fairness) = (lane.standing.as_ref()?, self.fairness()?);
         let seq = request.seq;
-        let new = || PricedHead {
-            seq,
-            price: self.price_of(request.load),
-            ratio: standing.ratio(fairness),
+        let new = || {
+            let (price, measure) = (self.price_of(request.load), self.measure());
+            PricedHead { seq, price, measure, ratio: standing.ratio(measure, fairness) }
         };
         Some(standing.head.filter(|head| head.seq == seq).unwrap_or_else(new))
     }
@@ -90,28 +93,59 @@ impl State {
         Some(self.shared_fit(resource, lease.request_with(seq, &load), from))
     }
 
-    /// The waiters that may go out of turn, and the time at which each fits. With `is_due`, those that
-    /// cannot fit at `from` may be left out.
+    /// The waiters that may be the next to go out of turn, and the time at which each fits. With
+    /// `is_due`, those that cannot fit at `from` may be left out.
     pub(crate) fn reserved_heads<'a>(
         &'a self,
         resource: ResourceRef<'a>,
         from: LogTime,
         is_due: bool,
     ) -> impl Iterator<Item = (LeaseSeq, Fit)> {
-        let indexed = resource.resource.reserves().into_iter().flat_map(Reserves::first_heads);
-        let indexed = indexed.filter(move |head| !is_due || head.at <= from).map(|head| head.seq);
+        let sets = resource.resource.reserves().into_iter().flat_map(Reserves::heads);
+        let indexed = sets.filter_map(move |heads| {
+            let heads = heads.take_while(|head| !is_due || head.at <= from);
+            self.first_to_fit(resource, heads, from)
+        });
         let settings = resource.fairness().is_none().then_some(&resource.resource.spec.lanes);
         let reserving = settings.into_iter().flatten().filter(|(_, lane)| !lane.reserve.is_empty());
         let of_level_4 = reserving.filter_map(move |(key, _)| {
-            let listing = self.lane(resource.id, &key.lane()?)?.listing;
-            if let Listing::Ready(Turn { seq, .. }) = listing { Some(seq) } else { None }
-        });
-        indexed.chain(of_level_4).filter_map(move |seq| {
+            let lane = self.lane(resource.id, &key.lane()?)?;
+            let Listing::Ready(Turn { seq, .. }) = lane.listing else { return None };
             let lease = self.records.leases.get(seq)?;
-            let (lane, load) =
-                (self.lane(resource.id, lease.lane())?, lease.load_in(&resource.spec));
+            let load = lease.load_in(&resource.spec);
             Some((seq, self.reserved_fit(resource, lane, lease.request_with(seq, &load), from)))
-        })
+        });
+        indexed.chain(of_level_4)
+    }
+
+    /// The head that fits first among those of lanes that reserve the same limits, and the time.
+    ///
+    /// The heads come in the order in which they fit their own reserves. A later one can fit sooner
+    /// only if it needs less of some limit, so most need no closer look.
+    fn first_to_fit<'a>(
+        &'a self,
+        resource: ResourceRef<'a>,
+        heads: impl Iterator<Item = &'a ReservedHead>,
+        from: LogTime,
+    ) -> Option<(LeaseSeq, Fit)> {
+        let mut first: Option<(LeaseSeq, Fit, Cow<'a, Load>)> = None;
+        for head in heads {
+            let earliest = Fit::At(head.at.max(from)).max(resource.pause_fit());
+            if first.as_ref().is_some_and(|(_, fit, _)| *fit <= earliest) {
+                break;
+            }
+            let lease = self.records.leases.get(head.seq)?;
+            let load = lease.load_in(&resource.spec);
+            if first.as_ref().is_some_and(|(.., other)| !needs_less(&resource.spec, &load, other)) {
+                continue;
+            }
+            let lane = self.lane(resource.id, lease.lane())?;
+            let fit = self.reserved_fit(resource, lane, lease.request_with(head.seq, &load), from);
+            if first.as_ref().is_none_or(|(_, other, _)| fit < *other) {
+                first = Some((head.seq, fit, load));
+            }
+        }
+        first.map(|(seq, fit, _)| (seq, fit))
     }
 
     /// The limit that holds back longest the waiter whose turn it is, if any does.
@@ -144,4 +178,10 @@ impl State {
         let fits = reserved.is_some() || self.fits(resource, lease.request_with(seq, &load), now);
         Some((seq, fits && resource.impossible_in(lease.lane(), &load).is_none()))
     }
+}
+
+/// Returns true if a load needs less of some limit than another load.
+fn needs_less(spec: &ResourceSpec, load: &Load, other: &Load) -> bool {
+    let need = |load: &Load, cost| (load.cost(cost), load.mentions(cost));
+    spec.limits.values().any(|limit| need(load, &limit.cost) < need(other, &limit.cost))
 }

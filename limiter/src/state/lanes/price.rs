@@ -9,8 +9,9 @@ use crate::caps;
 use crate::limit::Limit;
 use crate::model::load::Load;
 use crate::model::name::LaneName;
-use crate::model::spec::Cost;
+use crate::model::spec::{Cost, LimitSpec, TrueUp};
 use crate::state::lanes::binding::horizon_ms;
+use crate::state::lanes::standing::Measure;
 use crate::state::resource::Resource;
 
 /// Virtual time per unit of load at weight 1. The usual weights divide it, so their ties are exact.
@@ -23,11 +24,39 @@ pub(crate) fn virtual_cost(units: u64, weight: u64) -> u128 {
     u128::from(units.max(1)) * TIME_PER_UNIT / u128::from(weight.max(1))
 }
 
+/// Returns true for a limit on the number of leases held.
+fn counts_leases(limit: &LimitSpec) -> bool {
+    !limit.rule.is_rate() && limit.cost == Cost::One
+}
+
 impl Resource {
-    /// Returns true if the limits count nothing but leases held. Lanes then share the load, which is
-    /// the only estimate of the time for which a lease holds its slot.
+    /// Returns true if the limits count nothing but leases held. Lanes then share the load, as they
+    /// do at level 4.
     fn shares_load(&self) -> bool {
-        self.spec.limits.values().all(|limit| !limit.rule.is_rate() && limit.cost == Cost::One)
+        self.spec.limits.values().all(counts_leases)
+    }
+
+    /// Returns true if a resource has both slots and other limits, so that either measure may apply.
+    pub(crate) fn measures_holds(&self) -> bool {
+        self.spec.limits.values().any(counts_leases) && !self.shares_load()
+    }
+
+    /// What the lanes share in the limit that binds.
+    pub(crate) fn measure(&self) -> Measure {
+        let binding = self.fairness().and_then(|fairness| fairness.binding.limit);
+        let binds =
+            |limit: Limit<'_>| Some(limit.counter.id) == binding && counts_leases(limit.spec);
+        if self.measures_holds() && self.limits().any(binds) {
+            Measure::Hold
+        } else {
+            Measure::Report
+        }
+    }
+
+    /// Returns true if rate limits count a cost, and keep its units even if they are not used.
+    pub(crate) fn keeps_unused(&self, cost: &Cost) -> bool {
+        let rates = self.spec.limits.values().filter(|it| it.rule.is_rate() && it.cost == *cost);
+        rates.map(|limit| limit.true_up != TrueUp::Both).min().unwrap_or(false)
     }
 
     pub(crate) fn price_of(&self, load: &Load) -> u128 {

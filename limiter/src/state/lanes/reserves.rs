@@ -13,7 +13,7 @@ use crate::state::resource::{Resource, ResourceRecord, ResourceRef};
 
 impl ResourceRecord {
     /// The sums of the quotas and of the capacities of all reserves in a limit. O(configured lanes).
-    fn sum_reserves(&self, limit: &Limit<'_>) -> (u64, u64) {
+    pub(crate) fn sum_reserves(&self, limit: &Limit<'_>) -> (u64, u64) {
         let quotas = self.spec.lanes.values().filter_map(|lane| lane.reserve.get(limit.name));
         quotas.fold((0, 0), |(quotas, capacities), quota| {
             (quotas + quota, capacities + part::capacity_of(limit.spec.rule, *quota))

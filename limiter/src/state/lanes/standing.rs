@@ -4,35 +4,89 @@
 //! *predicted* usage: a lane that has lately used 300 of every 4,000 that it asked for pays 300. A
 //! report above that is debited at once. One below it becomes credit, which pays for up to half of
 //! each later turn. So no refund moves a lane behind the clock, where it would shut out new lanes.
+//!
+//! While slots bind, the usage is the time for which a lease holds its slot.
 
 use serde::{Deserialize, Serialize};
 
+use crate::caps;
 use crate::collections::lane_order::Listing;
 use crate::limit::part::Part;
 use crate::model::ids::{LaneId, LeaseSeq};
-use crate::model::time::LogTime;
+use crate::model::time::{LogTime, us};
 use crate::state::lanes::binding::Binding;
 
-/// The part of an estimate that is expected to be used.
+/// The price of a usage, as a multiple of the price that was estimated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UsageRatio(u32);
 
 impl UsageRatio {
     pub const FULL: Self = Self(1 << 20);
     /// The latest report counts as one in this many.
-    const MEMORY: u32 = 4;
+    const MEMORY: u64 = 4;
+    /// Small reports never make a turn cheaper than this, because the next requests may use more.
+    const LEAST: Self = Self(Self::FULL.0 / 64);
+
+    fn new(part: u128, whole: u128) -> Self {
+        let ratio = part * u128::from(Self::FULL.0) / whole.max(1);
+        Self(u32::try_from(ratio).unwrap_or(u32::MAX).max(1))
+    }
+
+    /// The ratio of a report, given the prices of the usage and of the load.
+    pub fn of_report(used: u128, estimated: u128) -> Self {
+        Self(Self::new(used, estimated).0.clamp(Self::LEAST.0, Self::FULL.0))
+    }
+
+    /// The ratio of a lease that held its slot for this long.
+    pub fn of_hold(held_us: u64) -> Self {
+        Self::new(held_us.into(), us(caps::LANE_SLOT_MS).into())
+    }
 
     /// The predicted price for an estimated one.
     pub fn of(self, price: u128) -> u128 {
         price * u128::from(self.0) / u128::from(Self::FULL.0)
     }
 
-    /// Updates a moving average with the prices of a lease's usage and of its load.
-    pub fn learn(average: &mut Option<Self>, used: u128, estimated: u128) {
-        let ratio = used.min(estimated) * u128::from(Self::FULL.0) / estimated.max(1);
-        let latest = u32::try_from(ratio).unwrap_or(Self::FULL.0).max(1);
-        let earlier = average.map_or(latest, |average| average.0);
-        *average = Some(Self((earlier * (Self::MEMORY - 1) + latest).div_ceil(Self::MEMORY)));
+    /// This moving average after one more lease.
+    fn after(self, latest: Self) -> Self {
+        let sum = u64::from(self.0) * (Self::MEMORY - 1) + u64::from(latest.0);
+        Self(u32::try_from(sum.div_ceil(Self::MEMORY)).unwrap_or(u32::MAX))
+    }
+}
+
+/// What the price of a turn predicts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Measure {
+    /// The reported usage.
+    #[default]
+    Report,
+    /// The time for which a slot is held.
+    Hold,
+}
+
+/// The moving average of the ratios in each measure. `None` until a lease has ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Averages {
+    report: Option<UsageRatio>,
+    hold: Option<UsageRatio>,
+}
+
+impl Averages {
+    /// The average in a measure. Until there is one, that of `others` stands in for it.
+    pub fn get(self, measure: Measure, others: Self) -> UsageRatio {
+        let average = match measure {
+            Measure::Report => self.report.or(others.report),
+            Measure::Hold => self.hold.or(others.hold),
+        };
+        average.unwrap_or(UsageRatio::FULL)
+    }
+
+    pub fn learn(&mut self, measure: Measure, latest: UsageRatio, others: Self) {
+        let average = Some(self.get(measure, others).after(latest));
+        match measure {
+            Measure::Report => self.report = average,
+            Measure::Hold => self.hold = average,
+        }
     }
 }
 
@@ -40,8 +94,8 @@ impl UsageRatio {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fairness {
     pub binding: Binding,
-    /// The average over all lanes, with which a new lane starts.
-    pub ratio: Option<UsageRatio>,
+    /// The averages over all lanes, with which a new lane starts.
+    pub averages: Averages,
     /// The virtual time of the last turn that advanced the clock.
     pub last_turn: u128,
     /// `Some` while lanes have yet to follow a change or a reset.
@@ -64,6 +118,7 @@ pub(crate) struct LaneSweep {
 pub(crate) struct PricedHead {
     pub seq: LeaseSeq,
     pub price: u128,
+    pub measure: Measure,
     pub ratio: UsageRatio,
 }
 
@@ -74,7 +129,7 @@ pub(crate) struct Standing {
     pub epoch: u32,
     pub listing: Listing,
     pub head: Option<PricedHead>,
-    pub ratio: Option<UsageRatio>,
+    pub averages: Averages,
     /// The price that the lane has paid for and not used.
     pub credit: u128,
     pub parts: Vec<Part>,
@@ -83,8 +138,8 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    pub fn ratio(&self, fairness: &Fairness) -> UsageRatio {
-        self.ratio.or(fairness.ratio).unwrap_or(UsageRatio::FULL)
+    pub fn ratio(&self, measure: Measure, fairness: &Fairness) -> UsageRatio {
+        self.averages.get(measure, fairness.averages)
     }
 
     /// Pays as much of an amount as the credit allows. Returns that part.

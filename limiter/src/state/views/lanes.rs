@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use crate::collections::live;
+use crate::limit::gate::scale;
 use crate::limit::part::PartKind;
 use crate::limit::{Limit, part};
 use crate::model::ids::ResourceId;
@@ -103,7 +104,14 @@ impl State {
         let of_kind = |kind| -> Vec<LimitUsage> {
             let views = parts.iter().filter(|part| part.kind == kind).filter_map(|part| {
                 let whole = record.limits().find(|whole| whole.counter.id == part.counter.id)?;
-                let spec = part::spec_of(whole.spec, part.rule.quota(), record.spec.feedback);
+                let quota = match kind {
+                    PartKind::Reserve => {
+                        let base = whole.reserve_base(|| record.sum_reserves(&whole).0);
+                        scale(part.rule.quota(), whole.pace(), base).max(1)
+                    }
+                    PartKind::Ceiling | PartKind::Proportion => part.rule.quota(),
+                };
+                let spec = part::spec_of(whole.spec, quota, record.spec.feedback);
                 Some(
                     Limit { name: whole.name, spec: &spec, counter: &part.counter, reserved: 0 }
                         .view(at),
