@@ -156,6 +156,11 @@ impl Lanes {
                     let used = used.as_ref().unwrap_or(&held.load).cost(&shares.limit.cost);
                     shares.refund(*id, lane.as_ref(), held, if is_free { 0 } else { used }, at);
                 }
+                // The rest of a refund that had exceeded a bucket's backlog.
+                DecisionKind::Refunded(surplus) => {
+                    let units = surplus.units.get(name.as_str()).copied().unwrap_or(0);
+                    shares.total.refund(surplus.id, at, units, at);
+                }
                 DecisionKind::Debited(debit) => {
                     let units = debit.units.get(name.as_str()).copied().unwrap_or(0);
                     shares.assume_used(lane.as_ref(), units, at);

@@ -4,7 +4,8 @@
 //! independent of the limiter. Rate charges from before the starting checkpoint are unknown and not
 //! counted. The leases and blocks of that checkpoint are. An instance is recounted from the last
 //! change of its template on, and the ceilings and reserves of lanes from the last change of their
-//! resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a window longer than a minute is not recounted.
+//! resource. Setting the usage restarts the count of that limit and of the lanes. The pace of a
+//! window longer than a minute is not recounted.
 
 mod blocks;
 mod decision;

@@ -95,3 +95,26 @@ fn a_reserve_beside_an_overdraft_is_no_breach() {
     group.apply(0, acquires);
     assert_eq!((group.report("units").most, group.audit.breaches().0), (12, 0));
 }
+
+/// The refund exceeds the backlog, and its rest pays for the waiter that gets the slot.
+#[test]
+fn a_refund_that_is_spent_after_the_next_grant_is_no_breach() {
+    let mut group = Group::new();
+    let bucket = Rule::TokenBucket { quota: QUOTA, window_ms: 1_000, burst: Some(5) };
+    let Command::PutResource(mut put) = group.put_lanes(bucket, true) else { panic!("no put") };
+    let slot = LimitSpec { cost: Cost::One, ..limit(Rule::Concurrency { quota: 1 }) };
+    put.spec.limits.insert(LimitName::new("slots").unwrap(), slot);
+    group.apply(0, vec![Command::PutResource(put)]);
+
+    let mut wait = |load| {
+        let Command::Acquire(acquire) = group.acquire(load) else { panic!("no acquire") };
+        Command::Acquire(Acquire { wait_ms: WaitMs::new(60_000).unwrap(), ..acquire })
+    };
+    let acquires = vec![wait(12), wait(12), wait(1)];
+    group.apply(2_000_000, acquires);
+    let [first, second, _] = group.leases[..] else { panic!("not three leases") };
+    group.apply(2_000_000, vec![Command::Release(Release::new(first, Some(Load::Scalar(1))))]);
+    let decisions = group.apply(0, vec![Command::Release(Release::new(second, None))]);
+    assert!(decisions.iter().any(|it| matches!(it.kind, DecisionKind::Granted { .. })));
+    assert_eq!(group.audit.breaches().1.first(), None);
+}
