@@ -75,6 +75,7 @@ extends! {
         #[serde(skip_serializing_if = "is_default")]
         pub skipped: (bool),
         /// Waiting or deferred, in a list: the causes of the wait, named like `violated` in an error.
+        /// `queue:reserved` means that other lanes reserve what is left of a limit.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub blocked_by: (Vec<String>),
         /// The lane, unless it is `default`.

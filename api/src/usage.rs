@@ -38,7 +38,7 @@ pub struct LaneLimits {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct LaneLimit {
-    /// The units per window, or held at once.
+    /// The units per window, or held at once. A reserve is scaled to the pace.
     pub quota: u64,
     /// The lane's part of a token bucket's burst, otherwise the quota.
     pub capacity: u64,

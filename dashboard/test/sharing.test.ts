@@ -29,15 +29,18 @@ test("a lane without settings takes those of *, whatever its name", () => {
 test("a ceiling and a reserve explain a limit that is not used up", () => {
   const head = (violated: string) =>
     ({ violated: [violated], needs: { tpm: 50 }, fits_in_ms: 2_000 }) as unknown as Head;
-  const explain = (violated: string) => {
+  const explain = (violated: string, remaining = 0) => {
     const stats = {
       head: head(violated),
-      limits: { tpm: { quota: 900, used: 700 } },
+      limits: { tpm: { quota: 900, used: 900 - remaining, remaining } },
     } as unknown as ResourceStats;
     return blocking(stats, RESOURCE.limits, RESOURCE.lanes).map(plain);
   };
   expect(explain("tpm")).toEqual([
-    "`tpm` is full: 700 of 900 used, 50 needed next (lanes reserve 200), fits in 2 s",
+    "`tpm` is full: 900 of 900 used, 50 needed next (lanes reserve 200), fits in 2 s",
+  ]);
+  expect(explain("tpm", 200)).toEqual([
+    "Other lanes reserve the rest of `tpm`: 700 of 900 used, fits in 2 s",
   ]);
   expect(explain("lane:tpm")).toEqual([
     "The first request's lane has reached its maximum of `tpm`, fits in 2 s",

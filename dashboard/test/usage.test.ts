@@ -39,6 +39,7 @@ test("a waiter names a pause, its lane's ceiling or a late grant before its posi
   expect(why("rpm", "lane:rpm")).toBe("waits for the lane's `rpm`");
   expect(why("queue", "queue:deferred")).toBe("behind a late grant");
   expect(why("queue")).toBe("first in its lane");
+  expect(why("rpm", "queue:reserved")).toBe("first in its lane; other lanes reserve what is left");
 
   const paused = waiter("head", "chat", "pause:manual");
   expect(plain(whyWaiting(paused, [paused], { ...HEAD, violated: [] }))).toBe("waits for the pause to end");

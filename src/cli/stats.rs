@@ -133,12 +133,6 @@ fn lane_limits(all: &BTreeMap<&str, StatsDetail>) -> String {
     if rows.is_empty() { String::new() } else { format!("\n{}", table(&titles, &rows)) }
 }
 
-/// Explains a token bucket whose REMAINING is far from its quota because of a small burst.
-fn burst_note((name, limit): (&String, &LimitStatsDetail)) -> Option<String> {
-    let is_small = limit.capacity < limit.pace.unwrap_or(limit.quota) && !limit.open;
-    is_small.then(|| format!("{name} grants at most its burst of {} at once", limit.capacity))
-}
-
 /// Describes conditions that have no column, because most resources never have them.
 fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     let recent = |n: u64, what: &str| (n > 0).then(|| format!("{what} in the last 10s: {n}"));
@@ -153,8 +147,7 @@ fn notes_of(stats: &StatsDetail) -> impl Iterator<Item = String> {
     ]
     .into_iter()
     .flatten()
-    .chain(stats.limits.iter().filter_map(burst_note))
-    .chain(pace::notes(stats).into_iter().map(|(label, text)| format!("{label}: {text}")))
+    .chain(pace::table_notes(&stats.limits))
     .chain(
         stats
             .resets_in_ms

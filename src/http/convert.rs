@@ -301,6 +301,13 @@ pub fn violated(blocked: &Blocked) -> Vec<String> {
     causes
 }
 
+/// Like [`violated`], for a listed lease. It also names the reserves of other lanes.
+pub fn blocked_by(blocked: &Blocked) -> Vec<String> {
+    let mut causes = violated(blocked);
+    causes.extend(blocked.is_reserved.then(|| "queue:reserved".to_owned()));
+    causes
+}
+
 pub fn lease_state(state: LeaseState) -> WireState {
     match state {
         LeaseState::Waiting => WireState::Waiting,

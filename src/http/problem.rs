@@ -121,6 +121,7 @@ impl Failure {
             Some(PauseCause::Throttled) => " The resource is paused after a 429 from the provider.",
             None if !blocked.ceilings.is_empty() => " Its lane has reached its max.",
             None if blocked.is_behind_deferred => " A late grant waits to be charged again first.",
+            None if blocked.is_reserved => " What is left is reserved for other lanes.",
             None => "",
         };
         let detail = format!(

@@ -112,7 +112,8 @@ pub fn lost_lane_settings(before: Option<&ResourceSpec>, spec: &ResourceSpec) ->
         (!lost.is_empty()).then(|| {
             format!(
                 "Lane \"{key}\" now has its own settings, so it loses these of \"{outer}\": {}. To \
-                 keep them, set them for the lane too.",
+                 keep them, set them for the lane too. A max that was dropped counts from 0 again: \
+                 `resource set-usage` corrects it.",
                 lost.join(", ")
             )
         })

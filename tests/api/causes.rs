@@ -52,6 +52,23 @@ async fn each_listed_waiter_has_its_own_cause() {
 }
 
 #[tokio::test]
+async fn a_timeout_and_a_waiter_name_the_reserves_of_other_lanes() {
+    let node = NodeInside::start().await;
+    let client = &node.client;
+    let resource =
+        json!({"limits": rate(100, 3_600_000), "lanes": {"vip": {"reserve": {"tpm": 50}}}});
+    client.put("/v1/resources/r", resource).await.is(201);
+    client.granted("r", json!({"load": 50})).await;
+    let timeout = client.acquire("r", json!({"wait_ms": 20})).await;
+    assert_eq!(timeout.says(&["reserved for other lanes"]).body["violated"], json!(["tpm"]));
+
+    client.waiting("r", json!({})).await;
+    assert_eq!(blocked_by(client, "waiting").await, [json!(["tpm", "queue:reserved"])]);
+    client.granted("r", json!({"lane": "vip", "load": 50})).await;
+    assert_eq!(blocked_by(client, "waiting").await, [json!(["tpm"])]);
+}
+
+#[tokio::test]
 async fn a_deferred_lease_is_counted_and_named() {
     let node = NodeInside::start().await;
     let client = &node.client;

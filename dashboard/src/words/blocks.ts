@@ -21,6 +21,8 @@ const CEILING = "lane:";
 const PAUSE = "pause:";
 /** The cause of a wait behind a late grant. */
 const DEFERRED = "queue:deferred";
+/** The cause of a wait for units that are free, but reserved for other lanes. */
+const RESERVED = "queue:reserved";
 
 function limitOf(violated: string): string {
   return violated.startsWith(CEILING) ? violated.slice(CEILING.length) : violated;
@@ -110,6 +112,10 @@ export function blocking(
     const now = stats.limits[name];
     if (!now || isUnknown(now)) return [code(name), " blocks the first request"];
     const most = capacity(now, limit);
+    const reserves = reserved(lanes, name);
+    if (reserves > 0 && now.remaining >= (head.needs[name] ?? 1)) {
+      return ["Other lanes reserve the rest of ", code(name), `: ${count(now.used)} of ${count(most)} used`];
+    }
     const sentence = (limit?.kind === "concurrency" ? concurrencySentence : rateSentence)(
       name,
       head,
@@ -117,7 +123,6 @@ export function blocking(
       most,
     );
     if (now.reserved) sentence.push(` (${count(now.reserved)} reserved for fast grants)`);
-    const reserves = reserved(lanes, name);
     return reserves > 0 ? [...sentence, ` (lanes reserve ${count(reserves)})`] : sentence;
   });
   const inBlocks = head.violated.some((name) => stats.limits[name]?.reserved);
@@ -202,7 +207,7 @@ export function behindHead(depth: number, last: string, hasLanes = false): strin
 export function whyDeferred(lease: Lease): Sentence {
   const causes = lease.blocked_by ?? [];
   if (causes.some((cause) => cause.startsWith(PAUSE))) return ["late grant: waits for the pause to end"];
-  const limits = causes.filter((cause) => cause !== "queue" && cause !== DEFERRED);
+  const limits = causes.filter((cause) => !["queue", DEFERRED, RESERVED].includes(cause));
   return limits.length > 0
     ? ["late grant: waits for ", ...names(limits)]
     : ["late grant: waits for its turn"];
@@ -214,7 +219,9 @@ export function whyWaiting(lease: Lease, queue: Lease[], head: Head | null | und
   if (causes.some((cause) => cause.startsWith(PAUSE))) return ["waits for the pause to end"];
   if (lease.id !== head?.id && ceilingsOf(lease).length > 0)
     return ["waits for ", ...names(ceilingsOf(lease))];
-  return causes.includes(DEFERRED) ? ["behind a late grant"] : position(lease, queue, head);
+  if (causes.includes(DEFERRED)) return ["behind a late grant"];
+  const place = position(lease, queue, head);
+  return causes.includes(RESERVED) ? [...place, "; other lanes reserve what is left"] : place;
 }
 
 function position(lease: Lease, queue: Lease[], head: Head | null | undefined): Sentence {

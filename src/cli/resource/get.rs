@@ -51,7 +51,7 @@ fn fields(resource: &ResourceDetail, stats: &StatsDetail) -> String {
     ]);
     fields.extend(view::timing(resource));
     fields.extend(resource.paused.as_ref().map(|pause| ("paused", describe_pause(pause))));
-    fields.extend(pace::notes(stats));
+    fields.extend(pace::notes(&stats.limits));
     fields.extend(describe_blocks(stats).map(|blocks| ("reservations", blocks)));
     let resets = stats.resets_in_ms.iter();
     fields

@@ -1,6 +1,8 @@
 //! Describes the pace of an adaptive resource.
 
-use ratequeue_api::detail::{LimitStatsDetail, StatsDetail};
+use std::collections::BTreeMap;
+
+use ratequeue_api::detail::LimitStatsDetail;
 
 use crate::cli::output::{NONE, printable};
 
@@ -32,10 +34,22 @@ pub fn describe(limit: &str, pace: Option<u64>, cause: Option<&str>) -> String {
     printable(&format!("{limit} at {pace} ({cause})"))
 }
 
+/// Explains a token bucket whose REMAINING is far from its quota because of a small burst.
+fn burst_note((name, limit): (&String, &LimitStatsDetail)) -> Option<String> {
+    let is_small = limit.capacity < limit.pace.unwrap_or(limit.quota) && !limit.open;
+    is_small.then(|| format!("{name} grants at most its burst of {} at once", limit.capacity))
+}
+
+/// Explains below a table why REMAINING is not QUOTA less USED.
+pub fn table_notes(limits: &BTreeMap<String, LimitStatsDetail>) -> impl Iterator<Item = String> {
+    let labelled = notes(limits).into_iter().map(|(label, text)| format!("{label}: {text}"));
+    limits.iter().filter_map(burst_note).chain(labelled)
+}
+
 /// Describes the paces, the debits and the quotas that the provider contradicts, each with a label.
-pub fn notes(stats: &StatsDetail) -> Vec<(&'static str, String)> {
+pub fn notes(limits: &BTreeMap<String, LimitStatsDetail>) -> Vec<(&'static str, String)> {
     let mut notes = Vec::new();
-    for (name, usage) in &stats.limits {
+    for (name, usage) in limits {
         if usage.pace.is_some() {
             notes.push(("paced", describe(name, usage.pace, usage.pace_cause.as_deref())));
         }

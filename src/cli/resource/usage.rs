@@ -11,7 +11,7 @@ use ratequeue_limiter::BadName;
 
 use super::pace;
 use crate::cli::completions::resource_names;
-use crate::cli::output::{cell, json, print, table};
+use crate::cli::output::{cell, json, notes, print, table};
 use crate::cli::{Server, duration, failed, lane_name, resource_name};
 use crate::exit::{Exit, Failed};
 
@@ -22,7 +22,8 @@ Examples:
 
 /// Show the used and remaining quota of a resource or a lane
 ///
-/// Also works for a lane, or an instance of a template, that is not in use.
+/// Also works for a lane, or an instance of a template, that is not in use. In a token bucket that
+/// is not adaptive, a lane's USED is what has not refilled yet.
 #[derive(Debug, Args)]
 pub struct Usage {
     #[command(flatten)]
@@ -117,7 +118,8 @@ impl Target {
                 false => format!("\n{}", table(&LANE_TITLES, &rows)),
             }
         });
-        print(&(limits(&usage) + &parts.unwrap_or_default()));
+        let notes = notes(pace::table_notes(&usage.limits));
+        print(&(limits(&usage) + &parts.unwrap_or_default() + &notes));
         Ok(Exit::Done)
     }
 }

@@ -44,7 +44,7 @@ pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
     if stats.head_deferred && stats.paused.is_none() {
         sentences.push("The next grant is a late one that waits to be charged again".to_owned());
     }
-    sentences.extend(pace::notes(stats).into_iter().map(|(label, text)| {
+    sentences.extend(pace::notes(&stats.limits).into_iter().map(|(label, text)| {
         let (first, rest) = label.split_at(1);
         format!("{}{rest}: {text}", first.to_uppercase())
     }));
@@ -56,8 +56,8 @@ pub fn blockers(stats: &StatsDetail, limits: &Limits) -> Vec<String> {
     sentences
 }
 
-/// Names the main cause of a listed lease's wait: a pause, a ceiling, a deferred lease, the limits,
-/// or else its turn.
+/// Names the main cause of a listed lease's wait: a pause, a ceiling, a deferred lease, reserves,
+/// the limits, or else its turn.
 pub fn waits_for(blocked_by: &[String]) -> String {
     let named = |prefix| -> Vec<&str> {
         blocked_by.iter().filter_map(|cause| cause.strip_prefix(prefix)).collect()
@@ -68,6 +68,7 @@ pub fn waits_for(blocked_by: &[String]) -> String {
         _ if !named("pause:").is_empty() => "the pause".to_owned(),
         _ if !ceilings.is_empty() => printable(&format!("max {}", ceilings.join(", "))),
         _ if !named("queue:deferred").is_empty() => "a late grant".to_owned(),
+        _ if !named("queue:reserved").is_empty() => "other lanes' reserves".to_owned(),
         [only] if only == "queue" => "its turn".to_owned(),
         limits => printable(&limits.join(", ")),
     }
@@ -101,6 +102,12 @@ fn full_limits(head: &QueueHead, stats: &StatsDetail, limits: &Limits) -> Vec<St
         let reserved =
             (usage.reserved > 0).then(|| format!(", {} reserved", count(usage.reserved)));
         let details = reserved.unwrap_or_default() + &needed.unwrap_or_default();
+        let has_reserves = stats.lane_limits.values().any(|it| it.reserve.contains_key(name));
+        if has_reserves && usage.remaining >= needs(name).max(1) {
+            return format!(
+                "Other lanes reserve the rest of {name}: {used} of {capacity} {verb}{details}"
+            );
+        }
         // The headroom and the even spacing of grants can keep a part of the window unavailable.
         if usage.remaining
             < usage.capacity.saturating_sub(usage.used).saturating_sub(usage.reserved)
@@ -243,6 +250,21 @@ mod tests {
         );
         stats.head = None;
         assert_eq!(blockers(&stats, &limits()), ["rpm is full: the next acquire will wait"]);
+    }
+
+    #[test]
+    fn the_reserve_of_another_lane_explains_a_limit_that_has_space() {
+        let head = json!({
+            "id": "eu.1", "load": 10, "priority": 5, "waited_ms": 0, "violated": ["tpm"],
+            "needs": {"tpm": 10}, "fits_in_ms": 120, "fits_at_release": false
+        });
+        let mut stats = stats(head, [("tpm", 50_000), ("rpm", 0), ("slots", 0)]);
+        let reserve = json!({"quota": 40_000, "capacity": 40_000, "used": 0, "remaining": 40_000});
+        let lanes = json!({"chat": {"max": {}, "reserve": {"tpm": reserve}}});
+        stats.lane_limits = serde_json::from_value(lanes).unwrap();
+        let expected = "Other lanes reserve the rest of tpm: 50,000 of 90,000 used, next waiter \
+            needs 10; next grant in 120 ms";
+        assert_eq!(blockers(&stats, &limits()), [expected]);
     }
 
     #[test]

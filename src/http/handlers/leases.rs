@@ -220,7 +220,7 @@ fn page_response(page: LeasePage, group: &str) -> Response {
 fn listed_lease(listed: &ListedLease, group: &str) -> LeaseDetail {
     let mut lease = convert::lease(&listed.view, group, true);
     lease.skipped = listed.is_skipped;
-    lease.blocked_by = listed.blockers.as_ref().map(convert::violated).unwrap_or_default();
+    lease.blocked_by = listed.blockers.as_ref().map(convert::blocked_by).unwrap_or_default();
     match listed.view.phase {
         Phase::Waiting(_) => lease.waited_ms = Some(listed.stage_ms),
         Phase::Held(_) => {
