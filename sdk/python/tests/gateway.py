@@ -6,7 +6,7 @@ import json
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Callable, NamedTuple, Optional
@@ -53,8 +53,9 @@ def gateway(node: str) -> Iterator[Gateway]:
             encoded = body if isinstance(body, bytes) else json.dumps(body).encode()
             self.send_response(status)
             self.send_header("content-length", str(len(encoded)))
-            self.end_headers()
-            self.wfile.write(encoded)
+            with suppress(ConnectionError):  # The client has timed out.
+                self.end_headers()
+                self.wfile.write(encoded)
 
         def forward(self, content: bytes) -> Reply:
             headers = {name: value for name, value in self.headers.items() if name.lower() != "host"}

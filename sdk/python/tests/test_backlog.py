@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import queue
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -79,6 +80,37 @@ def test_waiting_for_a_connection_is_not_a_failure(ratequeue_node, make, monkeyp
 
     with Relay(ratequeue_node.url, delay=0.2) as relay:
         assert not any(in_threads(relay.url) if kind == "threads" else asyncio.run(on_loop(relay.url)))
+
+
+def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(ratequeue_node, make, monkeypatch):
+    name, responses, waiters, is_done, checks = make(), 35, 50, threading.Event(), []
+
+    class Permits(queue.SimpleQueue):
+        def get(self, timeout):
+            try:
+                return super().get(timeout=timeout)
+            except queue.Empty:
+                if len(front.seen) <= responses:
+                    checks.append(timeout)
+                raise
+
+    def one_permit(count):
+        permits = Permits()
+        permits.put(None)
+        return permits
+
+    def respond_then_hang(seen):
+        return problem(503, "no-quorum") if is_done.wait(0.1 if len(front.seen) <= responses else None) else None
+
+    monkeypatch.setattr("ratequeue._runtime.threads._permits", one_permit)
+    with gateway(ratequeue_node.url) as front, ratequeue.Client(front.url, retry_timeout=2) as client:
+        front.intercept = respond_then_hang
+        with ThreadPoolExecutor(waiters) as pool:
+            results = [pool.submit(client.stats, name) for _ in range(waiters)]
+        is_done.set()
+    assert sum(isinstance(result.exception(), ratequeue.Unavailable) for result in results) == waiters - responses
+    assert 0 < len(checks) <= waiters
+    assert len(front.seen) < waiters, "they did not each wait for their own timeout"
 
 
 def test_a_blocked_event_loop_is_not_an_outage(ratequeue_node, make, client):

@@ -27,6 +27,7 @@ from .timers import Timers
 T = TypeVar("T")
 LINGER = 0.5
 """Seconds for which a thread that has sent releases waits for more. Starting a thread takes longer than an acquire."""
+PERMIT_SLEEP_MAX = 30.0
 
 
 class ThreadRunner(Runner):
@@ -38,6 +39,7 @@ class ThreadRunner(Runner):
         make = functools.partial(_connection, core.settings, self._endpoints)
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
         self._permits = {url: _permits(self._connections_max) for url in core.settings.urls}
+        self._responded_at = dict.fromkeys(core.settings.urls, core.clock())
         self._timers = Timers()
         self._idle: list[queue.SimpleQueue[Optional[MakeFlow]]] = []
         """The inboxes of idle threads. Code that removes one must put a flow or None into it."""
@@ -176,19 +178,33 @@ class ThreadRunner(Runner):
         """Sends a request once a connection is available. Long polls are already bounded by their slots."""
         if send.request.hold:
             return self._exchange(send)
-        permits = self._permits[send.url]
-        while True:
-            responses = self._responses[send.url]
-            try:
-                permits.get(timeout=send.timeout)
-                break
-            except queue.Empty:
-                if self._responses[send.url] == responses:
-                    return transport.all_busy(send)
+        if not self._take_permit(send):
+            return transport.all_busy(send)
         try:
             return self._exchange(send)
         finally:
+            self._permits[send.url].put(None)
+
+    def _take_permit(self, send: Send) -> bool:
+        """Waits for a connection. Returns False if the node has not responded to any request for a whole timeout.
+
+        A thread checks the node after its timeout, and then sleeps until its turn. Threads that wait for the interpreter
+        lock wake every 5 ms, so thousands that kept checking would leave no time for the requests in flight.
+        """
+        permits, seconds = self._permits[send.url], send.timeout
+        while True:
+            responses = self._responses[send.url]
+            try:
+                permits.get(timeout=seconds)
+                break
+            except queue.Empty:
+                if self._responses[send.url] == responses:
+                    return False
+                seconds = PERMIT_SLEEP_MAX
+        if seconds == PERMIT_SLEEP_MAX and self.core.clock() - self._responded_at[send.url] > send.timeout:
             permits.put(None)
+            return False
+        return True
 
     def _exchange(self, send: Send) -> Reply:
         with self._lock:
@@ -199,6 +215,7 @@ class ThreadRunner(Runner):
             if isinstance(reply, Response):
                 with self._lock:
                     self._responses[send.url] += 1
+                    self._responded_at[send.url] = self.core.clock()
                     to_close = self._connections.put(send.url, connection)
             return reply
         finally:
