@@ -160,7 +160,8 @@ def backlog(kind: str, url: str, resource: str) -> None:
     else:
         client = ratequeue.Client(url, on_unavailable="allow")
         for _ in range(waiters):
-            threading.Thread(target=wait, args=(client,)).start()
+            # Before Python 3.13, starting any other thread scans all running ones while it holds the interpreter lock.
+            threading.Thread(target=wait, args=(client,), daemon=True).start()
     while True:
         counts: dict[str, Any] = {name: outcomes.count(name) for name in ("granted", "degraded", "errors")}
         print(json.dumps({**counts, "cpu": time.process_time(), "time": time.monotonic()}), flush=True)
