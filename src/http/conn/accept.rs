@@ -36,6 +36,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Unanswered probes after which the connection is closed.
 const KEEPALIVE_RETRIES: u32 = 3;
 /// The TCP user timeout: how long sent data may stay unacknowledged.
+#[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
 
 /// Binds the HTTP address.
