@@ -1,7 +1,7 @@
 //! One request: read its body, acquire a lease, and forward it.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http_body_util::Either;
 use hyper::body::Incoming;
@@ -30,6 +30,8 @@ const OWN_PATHS: &str = "/_ratequeue/";
 const DECODED_BYTES_MAX: usize = 64 << 20;
 /// Larger bodies are parsed on a blocking thread, so that they delay no stream.
 const INLINE_BYTES_MAX: usize = 64 << 10;
+/// The wait after which a request's credentials count as old.
+const STALE_AFTER: Duration = Duration::from_secs(1);
 
 pub async fn handle(
     proxy: Arc<Proxy>,
@@ -100,7 +102,7 @@ async fn forward(
     let (body, request) = read(proxy, provider, &head, &url, body, &mut space).await?;
     let is_metered = request.endpoint != Endpoint::Unmetered;
 
-    let mut exchange = Exchange::new(proxy);
+    let (mut exchange, mut may_have_expired) = (Exchange::new(proxy), false);
     if let Some(name) = resource_name(proxy, &head, &request)? {
         let resource = proxy.resources.get(&name);
         let (began, _waiting) = (Instant::now(), Counted::new(&proxy.metrics.waiting));
@@ -108,16 +110,28 @@ async fn forward(
         match proxy.stopping.run_until_cancelled(admission).await.ok_or_else(shutting_down)? {
             Ok((permit, load)) => {
                 proxy.metrics.wait_seconds.observe(began.elapsed().as_secs_f64());
+                may_have_expired = began.elapsed() >= STALE_AFTER && has_sdk_token(&head);
                 exchange.admit(provider, resource, permit, Attempt::new(request, load));
             }
-            Err(rejection) if rejection.is_not_found() && has_optional_model(proxy, &request) => {
+            Err(rejection) if rejection.lacks_resource() && has_optional_model(proxy, &request) => {
                 resource.warn_once("a request is not limited", &rejection);
             }
             Err(rejection) => return Err(rejection),
         }
     }
     space.keep()?;
-    exchange.run(proxy.upstream.send(head, url, body.into(), is_metered)).await
+    let mut response =
+        exchange.run(proxy.upstream.send(head, url, body.into(), is_metered)).await?;
+    // The SDK has authenticated before the wait. Its retry does so again.
+    if may_have_expired && matches!(response.status().as_u16(), 401 | 403) {
+        response.headers_mut().entry("x-should-retry").or_insert(HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+/// Returns true if the OpenAI or Anthropic SDK has sent a token, which may expire.
+fn has_sdk_token(head: &Parts) -> bool {
+    head.headers.contains_key("x-stainless-lang") && head.headers.contains_key("authorization")
 }
 
 /// Rejects a request from a web page that is not allowed. Without the flag, it only warns.

@@ -48,8 +48,11 @@ impl Rejection {
         self.code == ErrorCode::LoadExceedsCapacity.as_str()
     }
 
-    pub fn is_not_found(&self) -> bool {
-        self.code == ErrorCode::ResourceNotFound.as_str()
+    /// Returns true if the resource does not exist, or is outside the scope of the proxy's key.
+    pub fn lacks_resource(&self) -> bool {
+        [ErrorCode::ResourceNotFound, ErrorCode::Forbidden]
+            .iter()
+            .any(|it| it.as_str() == self.code)
     }
 
     pub fn response(&self, provider: &Provider) -> Response<String> {

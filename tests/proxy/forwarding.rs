@@ -191,3 +191,28 @@ async fn verifies_the_certificate_of_the_upstream() {
         stats_at(&node.client, "r", "/held", 0).await;
     }
 }
+
+#[tokio::test]
+async fn an_sdk_is_asked_to_retry_a_token_that_is_rejected_after_a_wait() {
+    let setup = Setup::start(&[]).await;
+    let request = || setup.proxy.chat().bearer_auth("token");
+    let from_sdk = || request().header("x-stainless-lang", "python");
+    let retries = async |request, status| {
+        let response = send(request);
+        setup.upstream.next().await.1.respond(status, "", "{}").await;
+        response.await.unwrap().headers().contains_key("x-should-retry")
+    };
+    assert!(!retries(from_sdk(), 401).await, "it has not waited");
+
+    for (request, status, expected) in
+        [(from_sdk(), 401, true), (from_sdk(), 400, false), (request(), 401, false)]
+    {
+        setup
+            .node
+            .client
+            .post("/v1/resources/llm%2Fm/pause", json!({"for_ms": 2_000}))
+            .await
+            .is(200);
+        assert_eq!(retries(request, status).await, expected, "{status}");
+    }
+}

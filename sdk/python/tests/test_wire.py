@@ -6,7 +6,7 @@ import json
 import logging
 import re
 import tempfile
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import httpx
@@ -207,3 +207,16 @@ def test_wire(integration, traits, case, setup, request, monkeypatch, caplog):
         assert counts["last"]["sha256"] == hashlib.sha256(content(case) or b"").hexdigest()
     warnings = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
     assert [expect.get("warns", "?") in each for each in warnings] == [True] * ("warns" in expect), warnings
+
+
+@pytest.mark.parametrize("integration", [with_httpx, with_proxy])
+@pytest.mark.parametrize("case", [each for each in SUITE["cases"] if "whose model has no resource" in each["name"]])
+def test_a_model_outside_the_keys_scope_counts_as_one_without_a_resource(
+    integration, case, setup, auth_node, monkeypatch
+):
+    s, case = setup(script=case.get("script", [])), {**SUITE["defaults"], **case}
+    key = auth_node.worker_key("scoped", scopes=[{"action": "acquire", "resources": ["scoped/m"]}])
+    monkeypatch.setenv("RATEQUEUE_API_KEY", key["key"])
+    with integration(case, auth_node.url, "scoped/{model}", s.url) as (send, _), suppress(ratequeue.AuthError):
+        send()
+    assert s.account.counts()["requests"] == case["expect"]["sent"]
