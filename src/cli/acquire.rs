@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use ratequeue_api::client::{Acquisition, Client, ClientError, Held, Report};
-use ratequeue_api::{AcquireOptions, Lease, Load, Released, name};
+use ratequeue_api::{AcquireOptions, Lease, Load, Released};
 use ratequeue_input::number;
 use tokio::process::{Child, Command};
 
 use super::completions::resource_names;
 use super::exec::{self, FailurePipe};
 use super::messages::failed_or_unsupported;
-use super::{DEFAULT_LANE, Server, duration, failed, lane_name, resource_name};
+use super::names::lane_id;
+use super::{DEFAULT_LANE, Server, duration, failed, resource_name};
 use crate::exit::{self, Exit, Failed};
 use crate::server::signals::{Ending, Signals};
 
@@ -42,7 +43,7 @@ pub struct Acquire {
     resources: Vec<String>,
     /// Lane to queue in, such as a tenant or a kind of traffic; any text, which is percent-encoded
     /// where necessary [default: default]
-    #[arg(long, value_parser = |id: &str| lane_name(&name::part(id)), value_name = "NAME")]
+    #[arg(long, value_parser = lane_id, value_name = "NAME")]
     lane: Option<String>,
     /// Load to acquire: a number, or dimensions such as input=1200,output=800
     #[arg(long, default_value = "1", value_parser = parse_load, value_name = "N")]

@@ -5,8 +5,9 @@ use ratequeue_api::{LeaseDetail as View, LeaseState, Load, ReleaseRequest, Relea
 
 use super::acquire::parse_load;
 use super::completions::resource_names;
+use super::names::{lane_or_text, resource_or_text, text_of};
 use super::output::{Failures, NONE, cell, json, pairs, print, table};
-use super::{DEFAULT_LANE, Server, duration, failed, lane_name, resource_name};
+use super::{DEFAULT_LANE, Server, duration, failed};
 use crate::exit::{Exit, Failed};
 
 const PAGE_ITEMS: u64 = 500;
@@ -22,13 +23,13 @@ pub enum Lease {
 #[derive(Debug, Args)]
 pub struct List {
     /// Resource name
-    #[arg(value_parser = resource_name, add = resource_names())]
+    #[arg(value_parser = resource_or_text, add = resource_names())]
     resource: String,
     /// Show only leases in this state
     #[arg(long, value_enum, value_name = "STATE")]
     state: Option<State>,
     /// Show only leases in this lane
-    #[arg(long, value_parser = lane_name, value_name = "NAME")]
+    #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
     /// Print JSON
     #[arg(long)]
@@ -162,7 +163,7 @@ fn rows(leases: &[View]) -> String {
     if leases.iter().any(|lease| lease.lane.is_some()) {
         titles.insert(LANE_COLUMN, "LANE");
         for (row, lease) in rows.iter_mut().zip(leases) {
-            row.insert(LANE_COLUMN, lane(lease).to_owned());
+            row.insert(LANE_COLUMN, text_of(lane(lease)));
         }
     }
     table(&titles, &rows)

@@ -15,6 +15,7 @@ mod key;
 mod lease;
 mod man;
 mod messages;
+mod names;
 pub mod output;
 mod progress;
 mod proxy;
@@ -36,11 +37,11 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 use ratequeue_api::client::Client;
-use ratequeue_limiter::{BadName, LaneName, ResourceName};
 use tokio::runtime::Builder;
 
 use self::connection::Access;
 use self::messages::failed;
+use self::names::resource_name;
 use self::output::print;
 use crate::exit::{Exit, Failed};
 
@@ -213,14 +214,4 @@ fn block_on_threads(
     // Do not wait for a pending DNS lookup.
     runtime.shutdown_background();
     ended
-}
-
-/// Parses a resource name argument.
-fn resource_name(text: &str) -> Result<String, BadName> {
-    ResourceName::new(text).map(|name| name.to_string())
-}
-
-/// Parses a lane name argument.
-fn lane_name(text: &str) -> Result<String, BadName> {
-    LaneName::new(text).map(|name| name.to_string())
 }

@@ -9,9 +9,10 @@ use ratequeue_api::detail::{LimitStatsDetail, StatsDetail};
 use ratequeue_api::lane::LaneStats;
 
 use super::completions::resource_names;
+use super::names::{resource_or_text, text_of};
 use super::output::{Failures, NONE, cell, json, notes, print, table};
 use super::resource::{pace, usage};
-use super::{Server, duration, failed, resource, resource_name};
+use super::{Server, duration, failed, resource};
 use crate::exit::{Exit, Failed};
 
 /// Maximum number of concurrent requests.
@@ -28,7 +29,7 @@ const RESOURCES_MAX: usize = 1_000;
 #[derive(Debug, Args)]
 pub struct Stats {
     /// Resources to show [default: all]
-    #[arg(value_name = "NAME", value_parser = resource_name, add = resource_names(), conflicts_with_all = ["prefix", "template"])]
+    #[arg(value_name = "NAME", value_parser = resource_or_text, add = resource_names(), conflicts_with_all = ["prefix", "template"])]
     names: Vec<String>,
     #[command(flatten)]
     filter: resource::Filter,
@@ -113,7 +114,7 @@ fn lanes(all: &BTreeMap<&str, StatsDetail>) -> String {
         for (lane, usage) in &stats.lanes {
             let LaneStats { weight, held, queue_depth, granted, granted_load, .. } = *usage;
             let share = (u128::from(granted_load) * 100 + total / 2).checked_div(total);
-            let mut row = vec![(*name).to_owned(), lane.clone()];
+            let mut row = vec![(*name).to_owned(), text_of(lane)];
             row.extend([weight, held, queue_depth, granted, granted_load].map(|n| n.to_string()));
             row.push(cell(share.map(|percent| format!("{percent}%"))));
             rows.push(row);

@@ -6,9 +6,10 @@ use ratequeue_api::detail::EventDetail;
 use ratequeue_api::event::EventType;
 
 use super::completions::resource_names;
+use super::names::{lane_or_text, resource_or_text, text_of};
 use super::output::{json_line, print_line, printable};
 use super::resource::{describe_pause, pace};
-use super::{DEFAULT_LANE, Server, duration, failed, lane_name, resource_name};
+use super::{DEFAULT_LANE, Server, duration, failed};
 use crate::exit::{Exit, Failed};
 
 /// Stream events such as grants, releases and pauses
@@ -17,13 +18,13 @@ use crate::exit::{Exit, Failed};
 #[derive(Debug, Args)]
 pub struct Tail {
     /// Resources to follow, in any region [default: those of the node's region and the global ones]
-    #[arg(value_name = "NAME", value_parser = resource_name, add = resource_names())]
+    #[arg(value_name = "NAME", value_parser = resource_or_text, add = resource_names())]
     names: Vec<String>,
     /// Show only these kinds of events, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "KINDS", value_parser = kind())]
     kinds: Vec<EventType>,
     /// Show only events about leases and requests in this lane
-    #[arg(long, value_parser = lane_name, value_name = "NAME")]
+    #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
     /// Follow another region, or only `global` resources
     #[arg(long, conflicts_with = "names", value_name = "REGION")]
@@ -96,7 +97,7 @@ fn line(event: &EventDetail) -> String {
         append(id.clone());
     }
     if let Some(lane) = &event.lane {
-        append(format!("lane {lane}"));
+        append(format!("lane {}", text_of(lane)));
     }
     if let Some(load) = event.load {
         append(format!("load {load}"));

@@ -255,6 +255,30 @@ async fn lanes_appear_in_leases_stats_and_events() {
 }
 
 #[tokio::test]
+async fn an_id_is_shown_as_text_and_found_in_either_form() {
+    let node = Node::start().await;
+    let client = &node.client;
+    let file = "templates: {t: {match: 'u:*', rate: 9/1h, lanes: {a|1: {max: {rate: 5}}, é*: {}}}}";
+    ended(&fed(client, &["resource", "apply", "-"], file).await, 0);
+    cli(client, "template set t lanes.b|2.weight=2").await;
+    has(&cli(client, "template get t").await, &["a|1 1 rate=5", "b|2 2", "é* 1"]);
+    cli(client, "resource create r --rate 9/1h --lane c|3,weight=3").await;
+    assert_eq!(client.get("/v1/resources/r").await.body["lanes"]["c%7C3"]["weight"], 3);
+
+    client.granted("u:m%25C3%25BC", json!({"lane": "a%7C1"})).await;
+    for (name, lane) in [("u:mü", "a|1"), ("u:m%C3%BC", "a%7C1")] {
+        has(&cli(client, &format!("lease list {name} --lane {lane}")).await, &["a|1 held"]);
+        let usage = cli(client, &format!("resource usage {name} --lane {lane}")).await;
+        has(&usage, &["a|1 max.rate 5 1 4"]);
+        has(&cli(client, &format!("stats {name}")).await, &["u:m%C3%BC a|1 1 1 0"]);
+        has(&cli(client, &format!("resource get {name}")).await, &["a|1 1 rate=5"]);
+        has(&cli(client, &format!("resource list --prefix {name}")).await, &["u:m%C3%BC"]);
+    }
+    fails(client, "resource pause u:mü", 2, &["its name is u:m%C3%BC"]).await;
+    fails(client, "stats u:*", 2, &["it has '*'"]).await;
+}
+
+#[tokio::test]
 async fn a_pool_exports_the_granting_resource_to_the_command() {
     let node = node().await;
     let client = &node.client;

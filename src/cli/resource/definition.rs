@@ -17,6 +17,7 @@ use serde_json::{Map, Value};
 use super::presets::{self, PRESETS};
 use super::settings::insert;
 use crate::cli::duration;
+use crate::cli::names::name_of;
 use crate::document::relaxed::{self, Mismatch, Rules};
 use crate::exit::{Exit, Failed};
 
@@ -177,7 +178,7 @@ fn parse_lane(text: &str) -> Result<(String, LaneConfig), InvalidLane> {
         insert(&mut fields, &path, &value.into())
             .ok_or_else(|| InvalidLane::Twice(key.to_owned()))?;
     }
-    Ok((name.trim().to_owned(), relaxed::convert(&Value::Object(fields), Rules::BODY)?))
+    Ok((name_of(name.trim()), relaxed::convert(&Value::Object(fields), Rules::BODY)?))
 }
 
 fn add_all<T: Clone>(

@@ -8,15 +8,16 @@ use super::view::{self, LIMIT_TITLES, limit_cells};
 use super::{describe_blocks, describe_pause, fetch, pace};
 use crate::cli::completions::resource_names;
 use crate::cli::duration;
+use crate::cli::names::resource_or_text;
 use crate::cli::output::{cell, json, print, table};
-use crate::cli::{Server, failed, resource_name};
+use crate::cli::{Server, failed};
 use crate::exit::{Exit, Failed};
 
 /// Show a resource's settings and current usage
 #[derive(Debug, Args)]
 pub struct Get {
     /// Resource name
-    #[arg(value_parser = resource_name, add = resource_names())]
+    #[arg(value_parser = resource_or_text, add = resource_names())]
     name: String,
     /// Print JSON that `resource apply` accepts
     #[arg(long)]

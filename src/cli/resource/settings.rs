@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::definition::GrantMode;
 use super::{presets, view};
+use crate::cli::names::name_of;
 use crate::document::relaxed::{self, Rules};
 use crate::exit::{Exit, Failed};
 
@@ -90,7 +91,7 @@ fn lane_path(key: &str) -> Vec<String> {
     };
     let (lane, field) = parts.split_at(parts.len() - field_parts);
     let field = field.iter().map(|part| (*part).to_owned());
-    ["lanes".to_owned(), lane.join(".")].into_iter().chain(field).collect()
+    ["lanes".to_owned(), name_of(&lane.join("."))].into_iter().chain(field).collect()
 }
 
 /// Adds a value to a merge patch. Returns `None` if the path, or a part of it, is already set.

@@ -12,10 +12,26 @@ use serde_json::{Map, Value, json};
 
 use super::definition::Definition;
 use super::presets::{self, Older};
+use crate::cli::names::name_of;
 use crate::document::relaxed::Mismatch;
 
-/// Returns a definition that has only the fields of the API.
+/// Returns a definition that has only the fields of the API, and names in place of lanes' text.
 pub fn expand(value: &Value) -> Result<Cow<'_, Value>, Mismatch> {
+    let mut expanded = expand_flags(value)?;
+    let lanes = value.get("lanes").and_then(Value::as_object).into_iter().flat_map(Map::keys);
+    for (text, name) in lanes.map(|text| (text, name_of(text))).filter(|(a, b)| *a != b) {
+        if let Some(Value::Object(lanes)) = expanded.to_mut().get_mut("lanes")
+            && let Some(settings) = lanes.remove(text)
+            && lanes.insert(name.clone(), settings).is_some()
+        {
+            let path = vec!["lanes".to_owned(), text.clone()];
+            return Err(Mismatch { path, message: format!("{name} is the same lane") });
+        }
+    }
+    Ok(expanded)
+}
+
+fn expand_flags(value: &Value) -> Result<Cow<'_, Value>, Mismatch> {
     let (mut flags, mut fields) = (Definition::default(), Vec::new());
     let entries = value.as_object().into_iter().flatten();
     for (key, value) in entries.clone() {
@@ -34,7 +50,7 @@ pub fn expand(value: &Value) -> Result<Cow<'_, Value>, Mismatch> {
     for (key, value) in fields {
         match (expanded.entry(key).or_insert(Value::Null), value) {
             (Value::Object(section), Value::Object(own)) => overlay(section, own),
-            // An unknown key stays, so that the `000` of `{tpm: 90,000}` in YAML is rejected.
+            // An unknown key stays, and is rejected later.
             (_, Value::Null) => {}
             (place, _) => place.clone_from(value),
         }
@@ -62,7 +78,17 @@ fn set(flags: &mut Definition, key: &str, value: &Value) -> Result<bool, String>
         Value::Array(items) if key == "calendar" => {
             items.iter().try_fold(true, |all, item| Ok(all && set(flags, key, item)?))
         }
-        Value::Null | Value::Array(_) | Value::Object(_) => Ok(false),
+        // YAML reads `{tpm: 90,000}` as two keys.
+        Value::Null if key.len() == 3 && key.bytes().all(|c| c.is_ascii_digit()) => {
+            Err("a comma ends a value between braces: quote the number, or write it as in 90k"
+                .into())
+        }
+        Value::Null | Value::Array(_) | Value::Object(_) => {
+            match Definition::default().set(key, "") {
+                Ok(false) => Ok(false),
+                Ok(true) | Err(_) => Err("expected one value".to_owned()),
+            }
+        }
     }
 }
 

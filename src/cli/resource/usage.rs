@@ -7,12 +7,12 @@ use ratequeue_api::ErrorCode;
 use ratequeue_api::client::ClientError;
 use ratequeue_api::usage::{self, LaneLimit, LaneLimits};
 use ratequeue_input::number;
-use ratequeue_limiter::BadName;
 
 use super::pace;
 use crate::cli::completions::resource_names;
+use crate::cli::names::{lane_or_text, resource_name, resource_or_text, text_of};
 use crate::cli::output::{cell, json, notes, print, table};
-use crate::cli::{Server, duration, failed, lane_name, resource_name};
+use crate::cli::{Server, duration, failed};
 use crate::exit::{Exit, Failed};
 
 const EXAMPLES: &str = "\
@@ -26,10 +26,13 @@ Examples:
 /// is not adaptive, a lane's USED is what has not refilled yet.
 #[derive(Debug, Args)]
 pub struct Usage {
+    /// Resource name
+    #[arg(value_parser = resource_or_text, add = resource_names())]
+    name: String,
     #[command(flatten)]
     target: Target,
     /// Also show the ceilings and reserves of this lane
-    #[arg(long, value_parser = lane_id, value_name = "NAME")]
+    #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
 }
 
@@ -41,31 +44,26 @@ pub struct Usage {
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct SetUsage {
+    /// Resource name
+    #[arg(value_parser = resource_name, add = resource_names())]
+    name: String,
     #[command(flatten)]
     target: Target,
     /// Units in use, at most the quota
     #[arg(required = true, value_parser = parse_used, value_name = "LIMIT=N")]
     used: Vec<(String, u64)>,
     /// Set the ceilings of this lane instead of the limits
-    #[arg(long, value_parser = lane_id, value_name = "NAME")]
+    #[arg(long, value_parser = lane_or_text, value_name = "NAME")]
     lane: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct Target {
-    /// Resource name
-    #[arg(value_parser = resource_name, add = resource_names())]
-    name: String,
     /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     server: Server,
-}
-
-/// Encodes a lane like `acquire --lane`.
-fn lane_id(id: &str) -> Result<String, BadName> {
-    lane_name(&ratequeue_api::name::part(id))
 }
 
 fn parse_used(text: &str) -> Result<(String, u64), &'static str> {
@@ -77,7 +75,7 @@ fn parse_used(text: &str) -> Result<(String, u64), &'static str> {
 impl Usage {
     pub async fn run(self) -> Result<Exit, Failed> {
         let (client, lane) = (self.target.server.client()?, self.lane.as_deref());
-        self.target.print(lane, client.usage(&self.target.name, lane).await)
+        self.target.print(lane, client.usage(&self.name, lane).await)
     }
 }
 
@@ -90,7 +88,7 @@ impl SetUsage {
             }
         }
         let (client, lane) = (self.target.server.client()?, self.lane.as_deref());
-        self.target.print(lane, client.set_usage(&self.target.name, lane, used).await)
+        self.target.print(lane, client.set_usage(&self.name, lane, used).await)
     }
 }
 
@@ -114,7 +112,7 @@ impl Target {
         let parts = lane.zip(usage.lane.as_ref()).map(|(lane, limits)| {
             let rows: Vec<_> = lane_rows(lane, limits).collect();
             match rows.is_empty() {
-                true => format!("\nlane {lane} has no max and no reserve\n"),
+                true => format!("\nlane {} has no max and no reserve\n", text_of(lane)),
                 false => format!("\n{}", table(&LANE_TITLES, &rows)),
             }
         });
@@ -149,7 +147,7 @@ pub fn lane_rows(lane: &str, limits: &LaneLimits) -> impl Iterator<Item = Vec<St
             let burst = (capacity != quota).then(|| format!(" (burst {capacity})"));
             let quota = format!("{quota}{}", burst.unwrap_or_default());
             let setting = format!("{kind}.{limit}");
-            vec![lane.to_owned(), setting, quota, used.to_string(), remaining.to_string()]
+            vec![text_of(lane), setting, quota, used.to_string(), remaining.to_string()]
         })
     })
 }

@@ -9,6 +9,7 @@ use ratequeue_limiter::caps::OPEN_QUOTA;
 
 use super::pace::OPEN;
 use crate::cli::duration::show;
+use crate::cli::names::text_of;
 use crate::cli::output::{cell, pairs, printable, table};
 
 /// Column titles for [`limit_cells`].
@@ -88,7 +89,7 @@ pub fn lanes(
         let lane = settings.get(name).or(by_prefix.map(|(_, lane)| lane)).unwrap_or(&default);
         let (weight, max_waiting) = (lane.weight.max(1).to_string(), cell(lane.max_waiting));
         let mut row =
-            vec![name.clone(), weight, pairs(&lane.max), pairs(&lane.reserve), max_waiting];
+            vec![text_of(name), weight, pairs(&lane.max), pairs(&lane.reserve), max_waiting];
         if let Some(usage) = stats.map(|stats| stats.get(name)) {
             row.push(cell(usage.map(|usage| usage.held)));
             row.push(cell(usage.map(|usage| usage.queue_depth)));

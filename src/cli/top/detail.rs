@@ -16,6 +16,7 @@ use super::parts::{split_line, status, trend, viewpoint};
 use super::poll::Detail;
 use super::state::{DetailState, State};
 use crate::cli::DEFAULT_LANE;
+use crate::cli::names::text_of;
 use crate::cli::output::{NONE, cell, pairs, printable};
 use crate::cli::resource::pace;
 
@@ -32,7 +33,7 @@ pub fn draw(state: &State, open: &DetailState, frame: &mut Frame<'_>) {
 
     let placement =
         open.detail.as_ref().map(|detail| format!("  in {}", detail.resource.placement));
-    let name = Line::from(vec![open.name.as_str().bold(), placement.unwrap_or_default().into()]);
+    let name = Line::from(vec![text_of(&open.name).bold(), placement.unwrap_or_default().into()]);
     split_line(frame, title, name, viewpoint(state));
     status(state, frame, notice);
     frame.render_widget("Esc back  ↑↓ scroll  q quit".dim(), footer);
@@ -153,7 +154,7 @@ const POSITION: Column = ("POS", Length(5), |lease| cell(lease.position.map(comp
 const WAITER: Column = ("WAITER", Length(LEASE_WIDTH), short_id);
 const HOLDER: Column = ("HOLDER", Length(LEASE_WIDTH), short_id);
 const LANE: Column =
-    ("LANE", Fill(1), |lease| printable(lease.lane.as_deref().unwrap_or(DEFAULT_LANE)));
+    ("LANE", Fill(1), |lease| text_of(lease.lane.as_deref().unwrap_or(DEFAULT_LANE)));
 const LOAD: Column = ("LOAD", Length(6), load);
 const PRIORITY: Column = ("PRIO", Length(4), |lease| cell(lease.priority));
 const WAITS_FOR: Column = ("WAITS FOR", Fill(1), |lease| waits_for(&lease.blocked_by));

@@ -7,6 +7,7 @@ use ratequeue_api::watch::QueueHead;
 
 use super::format::{count, duration};
 use crate::cli::DEFAULT_LANE;
+use crate::cli::names::text_of;
 use crate::cli::output::{NONE, printable};
 use crate::cli::resource::{describe_blocks, describe_pause, pace};
 
@@ -80,7 +81,7 @@ fn full_ceiling(limit: &str, stats: &StatsDetail) -> String {
     let Some(max) = stats.lane_limits.get(lane).and_then(|limits| limits.max.get(limit)) else {
         return printable(&format!("The next waiter's lane is at its max of {limit}"));
     };
-    let (used, capacity) = (count(max.used), count(max.capacity));
+    let (lane, used, capacity) = (text_of(lane), count(max.used), count(max.capacity));
     printable(&format!("Lane {lane} is at its max of {limit}: {used} of {capacity} used"))
 }
 

@@ -9,6 +9,7 @@ use ratequeue_api::detail::StatsDetail;
 use ratequeue_api::usage::LaneLimits;
 
 use super::format::compact;
+use crate::cli::names::text_of;
 use crate::cli::output::printable;
 
 /// Returns a table of the `most` busiest lanes and its height, or `None` if there is nothing to show.
@@ -25,7 +26,7 @@ pub fn table(stats: &StatsDetail, most: usize) -> Option<(Table<'static>, usize)
     let rows = lanes.into_iter().map(|(name, lane)| {
         let figures = [lane.weight, lane.queue_depth, lane.held, lane.granted].map(compact);
         let parts = stats.lane_limits.get(name).map(parts).unwrap_or_default();
-        Row::new([printable(name)].into_iter().chain(figures).chain([parts]))
+        Row::new([text_of(name)].into_iter().chain(figures).chain([parts]))
     });
     let more = (hidden > 0).then(|| Row::new([format!("+{hidden} more")]).dim());
     let rows: Vec<Row<'_>> = rows.chain(more).collect();

@@ -11,6 +11,7 @@ use super::format::duration;
 use super::parts::{split_line, status, trend, viewpoint};
 use super::rows::{Column, Row, totals};
 use super::state::State;
+use crate::cli::names::text_of;
 
 const KEYS: &str = "↑↓ select  Enter open  / filter  ←→ sort  r reverse  q quit";
 
@@ -83,7 +84,7 @@ fn cell<'a>(column: Column, name: &'a str, row: &Row) -> Line<'a> {
     if column == Column::Name {
         // The marker comes first, so that a long name cannot push it out of view.
         let marker = row.pause_label().map(|label| format!("[{label}] ").red().bold());
-        return Line::from_iter(marker.into_iter().chain([Span::from(name)]));
+        return Line::from_iter(marker.into_iter().chain([Span::from(text_of(name))]));
     }
     let cell = Line::from(column.cell(row)).right_aligned();
     let has_queue = column == Column::Waiting && row.queue_depth.is_some_and(|depth| depth > 0);

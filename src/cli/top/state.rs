@@ -8,6 +8,7 @@ use ratequeue_api::client::ClientError;
 
 use super::poll::{Detail, Inventory, Overview, Update};
 use super::rows::{Column, Row, rows};
+use crate::cli::names::text_of;
 
 /// Rows keep their order for this long, so that they stay readable.
 const RESORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -135,7 +136,12 @@ impl State {
     /// Returns the rows that match the filter, in display order.
     pub fn visible(&self) -> Vec<(&str, &Row)> {
         let wanted = self.filter.to_lowercase();
-        let names = self.order.0.iter().filter(|name| name.to_lowercase().contains(&wanted));
+        let matches = |text: &str| text.to_lowercase().contains(&wanted);
+        let names = self
+            .order
+            .0
+            .iter()
+            .filter(|name| matches(name) || (name.contains('%') && matches(&text_of(name))));
         names.filter_map(|name| Some((name.as_str(), self.rows.get(name)?))).collect()
     }
 

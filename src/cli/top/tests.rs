@@ -146,6 +146,15 @@ fn rows_are_resorted_after_a_delay_and_the_selection_follows_its_resource() {
 }
 
 #[test]
+fn an_encoded_name_is_shown_and_filtered_as_text() {
+    let idle = || series(0, 0, 0, 0.0);
+    let mut state = State::new(overview(json!({"user:m%C3%BCller": idle(), "user:mu": idle()})));
+    press(&mut state, &['/', 'M', 'Ü'].map(KeyCode::Char));
+    assert!(lines(&state)[5].starts_with(">user:müller "), "{:?}", lines(&state));
+    assert_eq!(names(&state).len(), 1);
+}
+
+#[test]
 fn a_filter_can_be_typed_applied_and_cleared() {
     let mut state = busy();
     // While it is typed, `q` is a letter.
