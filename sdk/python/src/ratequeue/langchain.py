@@ -4,9 +4,9 @@
 
 LangChain calls a rate limiter before each model call and reports nothing afterwards. The lease is therefore released at once
 with its whole load charged: rate limits hold, but concurrency limits, usage and provider feedback do not apply, and the SDK's
-retries are not counted. To get all of these, pass the model a wrapped HTTP client instead:
+retries are not counted. To get all of these, for blocking and async calls, limit the provider's URL instead:
 
-    model = ChatOpenAI(model="gpt-4o", http_client=ratequeue.wrap(openai.DefaultHttpxClient(), "openai-eu"))
+    ratequeue.install({"https://api.openai.com": "openai-eu"})
 """
 
 from __future__ import annotations
