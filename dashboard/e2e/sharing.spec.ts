@@ -141,3 +141,33 @@ test("a template lists its instances, and a change reaches them but not an overr
   await expect(page.locator('[data-limit="slots"]')).toContainText("5 at once");
   await expect(page.locator(".facts")).not.toContainText("template");
 });
+
+test("ids are shown as text, and can be typed in either form", async ({ page, worker, home }) => {
+  await worker.putTemplate("users", "user:*", slots(1));
+  await worker.acquire("user:m%C3%BCller", { lane: "%3Cb%3Eauth0%7C123" });
+  await page.goto(`${home}/#/new`);
+  for (const [typed, shown] of Object.entries({
+    "user:Acme Corp": "user:Acme Corp",
+    "user:a%7Cb": "user:a|b",
+  })) {
+    await page.getByLabel("Name").fill(typed);
+    await page.getByRole("button", { name: "Create", exact: true }).click();
+    await expect(page.locator(".done")).toContainText(`${shown} was created`);
+  }
+  expect(await worker.get("/v1/resources/user:Acme%2520Corp")).toMatchObject({ name: "user:Acme%20Corp" });
+
+  await page.goto(home);
+  await page.getByRole("searchbox").fill("MÜ");
+  await expect(page.locator("[data-resource] bdi")).toHaveText(["user:müller"]);
+
+  await page.goto(`${home}/#/t/users`);
+  const names = page.locator("[data-instance] a");
+  for (const [typed, shown] of Object.entries({ "a%7C": "user:a|b", "user:mü": "user:müller" })) {
+    await page.getByLabel("Find an instance").fill(typed);
+    await expect(names).toHaveText([shown]);
+  }
+  await names.click();
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText("user:müller");
+  await expect(page.locator(".facts")).toContainText("user:m%C3%BCller");
+  await expect(page.getByRole("region", { name: "Held leases" })).toContainText("lane <b>auth0|123");
+});

@@ -13,6 +13,7 @@ import { OverviewPage } from "./views/overview/page.tsx";
 import { ResourcePage } from "./views/resource/page.tsx";
 import { TemplatesPage } from "./views/templates/list.tsx";
 import { TemplatePage } from "./views/templates/page.tsx";
+import { textOf } from "./words/names.ts";
 
 function NavLink({ to, on, children }: { to: string; on: boolean; children: ComponentChildren }) {
   return (
@@ -110,7 +111,7 @@ function title(of: Route): string {
     new: "New resource",
     unknown: "Not found",
   };
-  return `${"name" in of ? of.name : names[of.view]} · RateQueue`;
+  return `${"name" in of ? textOf(of.name) : names[of.view]} · RateQueue`;
 }
 
 export function App() {

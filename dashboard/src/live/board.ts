@@ -3,6 +3,7 @@
 // paints.
 
 import type { Head, LogEvent, Pause, Resource, Series, StatsRange } from "../api/types.ts";
+import { textOf } from "../words/names.ts";
 import { fullnessSeries } from "../words/usage.ts";
 import { clock } from "./clock.ts";
 import { LastMinute } from "./recent.ts";
@@ -23,6 +24,7 @@ export class Row {
   /** Set once the server has a series for the resource. */
   recent: Record<"timeouts" | "throttled" | "wait", LastMinute> | null = null;
   #ring: Ring | null = null;
+  /** The name and its text, for the filter. */
   readonly lower: string;
 
   constructor(
@@ -30,7 +32,7 @@ export class Row {
     public placement: string,
     public spec: Resource | null,
   ) {
-    this.lower = name.toLowerCase();
+    this.lower = [...new Set([name, textOf(name)])].join("\n").toLowerCase();
   }
 
   /** The waiters that a total counts here, so that it counts each request once. */

@@ -3,6 +3,7 @@
 import type { Head, Lease, Limit, LimitStats, Pause, Resource, ResourceStats } from "../api/types.ts";
 import { count, countdown, plural } from "./format.ts";
 import { reserved } from "./lanes.ts";
+import { textOf } from "./names.ts";
 import { isUnknown } from "./pace.ts";
 
 /** A fragment of a sentence. `code` is a user-defined name. */
@@ -146,7 +147,12 @@ export function cappedLanes(queue: Lease[], head: Head | null | undefined): Sent
   }
   const capped = [...firsts].filter(([, lease]) => lease.id !== head?.id && ceilingsOf(lease).length > 0);
   const sentences = capped.slice(0, CAPPED_LANES_MAX).map(([lane, lease]): Sentence => {
-    return ["Lane ", code(lane), " has reached its maximum of ", ...names(ceilingsOf(lease).map(limitOf))];
+    return [
+      "Lane ",
+      code(textOf(lane)),
+      " has reached its maximum of ",
+      ...names(ceilingsOf(lease).map(limitOf)),
+    ];
   });
   const more = capped.length - sentences.length;
   return more > 0 ? [...sentences, [`The same holds for ${plural(more, "more lane")}`]] : sentences;

@@ -3,6 +3,7 @@
 import type { EventKind, LogEvent } from "../api/types.ts";
 import { pauseWords } from "./blocks.ts";
 import { count, duration, load } from "./format.ts";
+import { textOf } from "./names.ts";
 import { pacedEventWords } from "./pace.ts";
 
 export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
@@ -28,7 +29,7 @@ export function toneOf(kind: EventKind): "good" | "bad" | "warm" | "plain" {
 
 export function decisionWords(event: LogEvent): string {
   const weighs = [
-    event.lane && `lane ${event.lane}`,
+    event.lane && `lane ${textOf(event.lane)}`,
     event.load !== undefined && `load ${load(event.load)}`,
   ].filter((part) => typeof part === "string");
   switch (event.kind) {

@@ -3,6 +3,7 @@
 import type { Feedback, Grants, Limit } from "../api/types.ts";
 import { parseAmount, parseDuration } from "./input.ts";
 import { PERIODS } from "./limits.ts";
+import { isEncoded, nameOf } from "./names.ts";
 import { PRESETS, type Preset, presetFallback, presetLimits } from "./presets.ts";
 
 export interface ShapeField {
@@ -90,13 +91,11 @@ export const SHAPES: readonly Shape[] = [
 
 export const FIRST_SHAPE = SHAPES[0] as Shape;
 
-export const NAME = /^[A-Za-z0-9._:@/+=~\-[\]]{1,256}$/;
-
 export function nameError(name: string): string {
   if (name === "") return "Enter a name.";
-  if (name.length > 256) return "A name has at most 256 characters.";
+  if (name.length > 256) return "A name has at most 256 characters when percent-encoded.";
   if (name === "." || name === "..") return "This name is not valid in a URL.";
-  return NAME.test(name) ? "" : "Letters, digits and . _ : @ / + = ~ - [ ] only.";
+  return isEncoded(name) ? "" : "Percent-encode the whole name if it has %, *, or outer or invisible spaces.";
 }
 
 export interface Draft {
@@ -136,7 +135,7 @@ export function adaptiveOf(shape: Shape, draft: Draft): boolean | null {
 /** Returns the request that a form describes, and the errors by field. */
 export function make(shape: Shape, draft: Draft): Made {
   const errors: Record<string, string> = {};
-  const wrong = nameError(draft.name);
+  const wrong = nameError(nameOf(draft.name));
   if (wrong) errors.name = wrong;
 
   const values: Record<string, number> = {};

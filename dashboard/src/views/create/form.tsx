@@ -1,5 +1,6 @@
 import { cluster } from "../../live/cluster.ts";
 import { Field } from "../../ui/field.tsx";
+import { nameOf } from "../../words/names.ts";
 import { adaptiveOf, type Draft, SHAPES, type Shape } from "../../words/shapes.ts";
 import { AdaptiveField } from "../resource/adaptive-field.tsx";
 import { GrantsField } from "../resource/grants-field.tsx";
@@ -43,6 +44,7 @@ function Placement({ draft, onDraft }: Pick<Props, "draft" | "onDraft">) {
 
 export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSubmit }: Props) {
   const adaptive = adaptiveOf(shape, draft);
+  const name = nameOf(draft.name);
   return (
     <form class="card list" onSubmit={onSubmit} noValidate>
       <fieldset class="shapes">
@@ -59,7 +61,7 @@ export function CreateForm({ shape, draft, errors, busy, onShape, onDraft, onSub
         label="Name"
         value={draft.name}
         placeholder={shape.name}
-        hint="The name that workers acquire. Letters, digits and . _ : @ / + = ~ - [ ]"
+        hint={name === draft.name ? "The name that workers acquire." : `Workers acquire it as ${name}`}
         error={errors.name}
         onInput={(name) => onDraft({ ...draft, name })}
       />

@@ -7,6 +7,7 @@ import { resourceHref } from "../../router.ts";
 import { Code, Problem } from "../../ui/parts.tsx";
 import { count } from "../../words/format.ts";
 import { costWords, limitWords } from "../../words/limits.ts";
+import { nameOf, textOf } from "../../words/names.ts";
 import { type Draft, EMPTY_DRAFT, FIRST_SHAPE, make, type Shape } from "../../words/shapes.ts";
 import { curlPut } from "../../words/snippets.ts";
 import { Snippets } from "../resource/use-it.tsx";
@@ -37,7 +38,7 @@ export function CreatePage() {
     setBusy(true);
     setError("");
     try {
-      setCreated(await createResource(draft.name, made.body));
+      setCreated(await createResource(nameOf(draft.name), made.body));
       setDraft(EMPTY_DRAFT);
       setTried(false);
     } catch (failure) {
@@ -50,7 +51,7 @@ export function CreatePage() {
     }
   };
 
-  const name = draft.name || created?.name || shape.name;
+  const name = nameOf(draft.name) || created?.name || shape.name;
   const waitMs = made.body.queue?.max_wait_ms ?? 60_000;
   return (
     <>
@@ -59,7 +60,7 @@ export function CreatePage() {
       </div>
       {created && (
         <p class="done" role="status">
-          <a href={resourceHref(created.name)}>{created.name}</a> was created
+          <a href={resourceHref(created.name)}>{textOf(created.name)}</a> was created
           {created.index && <> at log index {count(Number(created.index))}</>}. Workers can acquire from it
           now.
         </p>

@@ -14,6 +14,7 @@ import { Spark } from "../../ui/spark.tsx";
 import { useMedia, useWindowRange } from "../../ui/virtual.ts";
 import { briefly, pauseWords } from "../../words/blocks.ts";
 import { compact, count, duration, rate } from "../../words/format.ts";
+import { textOf } from "../../words/names.ts";
 
 /** Must match the style sheet. */
 const ROW = 56;
@@ -102,7 +103,7 @@ function ResourceRow({ row, index, height, placed }: RowProps) {
           aria-label={STATE_WORDS[status]}
         />
         <a href={resourceHref(row.name)} title={row.name}>
-          <bdi dir="ltr">{row.name}</bdi>
+          <bdi dir="ltr">{textOf(row.name)}</bdi>
         </a>
         {(facts || reason) && (
           <span class="place">

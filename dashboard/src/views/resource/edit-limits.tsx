@@ -10,6 +10,7 @@ import { draftOf, type Edits, isAdaptive, type LimitDraft, preview } from "../..
 import { count } from "../../words/format.ts";
 import { grantsOf } from "../../words/grants.ts";
 import { exactDuration } from "../../words/input.ts";
+import { textOf } from "../../words/names.ts";
 import { AdaptiveField } from "./adaptive-field.tsx";
 import { GrantsField } from "./grants-field.tsx";
 import { LimitFields } from "./limit-fields.tsx";
@@ -67,7 +68,7 @@ export function EditLimits({ path, resource, stats, note, onClose, onDone }: Pro
   };
 
   return (
-    <Dialog title={`Change limits of ${resource.name}`} onClose={onClose} wide>
+    <Dialog title={`Change limits of ${textOf(resource.name)}`} onClose={onClose} wide>
       <form class="edit" onSubmit={apply}>
         {note && <p class="muted">{note}</p>}
         {Object.entries(base.limits).map(([name, limit]) => (

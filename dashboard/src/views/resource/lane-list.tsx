@@ -4,6 +4,7 @@ import type { Resource, ResourceStats } from "../../api/types.ts";
 import { Figure, Meter } from "../../ui/parts.tsx";
 import { compact } from "../../words/format.ts";
 import { type LaneRow, laneRows, prefixOf } from "../../words/lanes.ts";
+import { textOf } from "../../words/names.ts";
 
 function Usage({ row: { usage, share } }: { row: LaneRow }) {
   if (!usage) return <td colSpan={5} />;
@@ -22,14 +23,14 @@ function Usage({ row: { usage, share } }: { row: LaneRow }) {
 
 function Name({ of }: { of: string }) {
   const prefix = prefixOf(of);
-  if (prefix === null) return <b>{of}</b>;
+  if (prefix === null) return <b>{textOf(of)}</b>;
   return (
     <>
       Each other lane
       {prefix && (
         <>
           {" "}
-          that starts with <b>{prefix}</b>
+          that starts with <b>{textOf(prefix)}</b>
         </>
       )}
     </>

@@ -1,12 +1,13 @@
 import type { ComponentChildren } from "preact";
 import type { Lease } from "../../api/types.ts";
 import { shortId } from "../../words/format.ts";
+import { textOf } from "../../words/names.ts";
 
 /** Returns the lane, the pool and the metadata of a lease. Clients choose them, so they are text only. */
 export function tagsOf(lease: Lease): [key: string, value: string][] {
   const tags = Object.entries(lease.metadata ?? {});
-  if (lease.any_of) tags.unshift(["any of", lease.any_of.join(", ")]);
-  if (lease.lane) tags.unshift(["lane", lease.lane]);
+  if (lease.any_of) tags.unshift(["any of", lease.any_of.map(textOf).join(", ")]);
+  if (lease.lane) tags.unshift(["lane", textOf(lease.lane)]);
   return tags;
 }
 

@@ -8,6 +8,7 @@ import { templateHref } from "../../router.ts";
 import { shownLink } from "../../ui/link-badge.tsx";
 import { Empty, Problem } from "../../ui/parts.tsx";
 import { moment } from "../../words/format.ts";
+import { textOf } from "../../words/names.ts";
 import { Blocking } from "./blocking.tsx";
 import { Charts } from "./charts.tsx";
 import { DecisionList } from "./decision-list.tsx";
@@ -84,8 +85,9 @@ export function ResourcePage({ name }: { name: string }) {
         <a href="#/">Overview</a>
       </nav>
       <div class="page-head">
-        <h1 class="break">{resource.name}</h1>
+        <h1 class="break">{textOf(resource.name)}</h1>
         <p class="facts break">
+          {textOf(resource.name) !== resource.name && `${resource.name} · `}
           {resource.placement}
           {resource.feedback?.adaptive && " · adaptive"}
           {resource.grants === "fast" && " · fast grants"} · version {resource.version}
@@ -93,7 +95,7 @@ export function ResourcePage({ name }: { name: string }) {
           {resource.template && (
             <>
               {" "}
-              · from the template <a href={templateHref(resource.template)}>{resource.template}</a>
+              · from the template <a href={templateHref(resource.template)}>{textOf(resource.template)}</a>
             </>
           )}
         </p>

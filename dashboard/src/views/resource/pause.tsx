@@ -5,6 +5,7 @@ import { failureWords } from "../../api/client.ts";
 import type { ResourceModel } from "../../live/resource.ts";
 import { Confirm } from "../../ui/dialog.tsx";
 import { Problem } from "../../ui/parts.tsx";
+import { textOf } from "../../words/names.ts";
 import { resumeWords } from "../../words/pace.ts";
 
 const DURATIONS = [
@@ -19,7 +20,7 @@ function PauseDialog({ model, onClose }: { model: ResourceModel; onClose: () => 
   const [reason, setReason] = useState("");
   const run = () => model.pause(Number(forMs) || undefined, reason.trim() || undefined);
   return (
-    <Confirm title={`Pause ${model.name}?`} action="Pause the resource" onClose={onClose} run={run}>
+    <Confirm title={`Pause ${textOf(model.name)}?`} action="Pause the resource" onClose={onClose} run={run}>
       <p>Nothing is granted during a pause. Requests queue up in order, and held leases are not affected.</p>
       <label class="field">
         <span>Duration</span>

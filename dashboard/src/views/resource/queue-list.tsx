@@ -21,7 +21,7 @@ const COLUMNS: Column[] = [
 
 /** Returns true if the search text matches a lease's id or tags. */
 function isFound(lease: Lease, text: string): boolean {
-  const words = [lease.id, ...tagsOf(lease).flat()];
+  const words = [lease.id, lease.lane ?? "", ...tagsOf(lease).flat()];
   return words.some((word) => word.toLowerCase().includes(text));
 }
 

@@ -8,7 +8,7 @@ import { resourceHref, templateHref } from "../../router.ts";
 import { Pager } from "../../ui/pager.tsx";
 import { Empty, Figure, Meter, Problem } from "../../ui/parts.tsx";
 import { compact, count } from "../../words/format.ts";
-import { NAME } from "../../words/shapes.ts";
+import { isEncoded, nameOf, textOf } from "../../words/names.ts";
 import { fullness } from "../../words/usage.ts";
 
 /** Each row costs a request, because the time series cover only the busiest resources. */
@@ -20,7 +20,7 @@ interface Instance {
 }
 
 async function readPage(prefix: string, cursor: string | undefined, signal: AbortSignal) {
-  if (prefix !== "" && !NAME.test(prefix)) return { items: [], next_cursor: null };
+  if (prefix.length > 256 || !isEncoded(prefix)) return { items: [], next_cursor: null };
   const page = await get<Page<Resource>>(`/v1/resources${query({ prefix, limit: PAGE, cursor })}`, signal);
   const items = page.items.map(async (resource): Promise<Instance> => {
     // An idle instance may be evicted between the two requests.
@@ -36,11 +36,11 @@ function InstanceRow({ resource, stats, template }: Instance & { template: strin
   return (
     <tr data-instance={resource.name}>
       <td class="main break">
-        <a href={resourceHref(resource.name)}>{resource.name}</a>{" "}
+        <a href={resourceHref(resource.name)}>{textOf(resource.name)}</a>{" "}
         {!resource.template && <span class="tag own">override</span>}
         {resource.template && resource.template !== template && (
           <a class="tag" href={templateHref(resource.template)}>
-            template {resource.template}
+            template {textOf(resource.template)}
           </a>
         )}{" "}
         {resource.paused && <span class="tag">paused</span>}
@@ -58,7 +58,8 @@ export function Instances({ template }: { template: Template }) {
   const [text, setText] = useState("");
   const [cursors, setCursors] = useState<string[]>([]);
   const own = template.match.slice(0, -1);
-  const prefix = text.startsWith(own) ? text : own + text;
+  const typed = nameOf(text);
+  const prefix = typed.startsWith(own) ? typed : own + typed;
   const cursor = cursors.at(-1);
   const { value: page, error } = usePolled((signal) => readPage(prefix, cursor, signal), [prefix, cursor]);
 

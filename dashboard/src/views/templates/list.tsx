@@ -9,6 +9,7 @@ import { Pager } from "../../ui/pager.tsx";
 import { Code, Empty, Figure, Problem } from "../../ui/parts.tsx";
 import { count } from "../../words/format.ts";
 import { limitWords } from "../../words/limits.ts";
+import { textOf } from "../../words/names.ts";
 import { curlPut } from "../../words/snippets.ts";
 
 const PAGE = 100;
@@ -37,11 +38,11 @@ function TemplateRow({ template }: { template: Template }) {
   return (
     <tr data-template={template.name}>
       <td class="main break">
-        <a href={templateHref(template.name)}>{template.name}</a>
+        <a href={templateHref(template.name)}>{textOf(template.name)}</a>
         <span class="why">{limits.join("; ")}</span>
       </td>
       <td class="break" data-label="Matches">
-        {template.match}
+        {textOf(template.match)}
       </td>
       <td data-label="Placement">{template.placement}</td>
       <Figure label="Instances" text={count(template.instances)} />

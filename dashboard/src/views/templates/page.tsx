@@ -5,6 +5,7 @@ import { get, templatePath } from "../../api/client.ts";
 import type { Template } from "../../api/types.ts";
 import { usePolled } from "../../live/polled.ts";
 import { Empty, Problem } from "../../ui/parts.tsx";
+import { textOf } from "../../words/names.ts";
 import { EditLimits } from "../resource/edit-limits.tsx";
 import { LaneList } from "../resource/lane-list.tsx";
 import { LimitList } from "../resource/limit-list.tsx";
@@ -33,9 +34,9 @@ export function TemplatePage({ name }: { name: string }) {
         <a href="#/templates">Templates</a>
       </nav>
       <div class="page-head">
-        <h1 class="break">{template.name}</h1>
+        <h1 class="break">{textOf(template.name)}</h1>
         <p class="facts break">
-          matches <code>{template.match}</code> · {template.placement}
+          matches <code>{textOf(template.match)}</code> · {template.placement}
           {template.grants === "fast" && " · fast grants"} · version {template.version}
         </p>
         <span class="grow" />
