@@ -91,6 +91,26 @@ impl Lanes {
             .filter_map(|(rule, most)| Some((rule, most?)))
     }
 
+    /// Returns the lane of a decision's lease, and keeps track of those that are held.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few decisions concern a lane")]
+    fn lane_of(&mut self, decision: &Decision) -> Option<LaneName> {
+        let named = decision.lane.as_deref().and_then(|lane| LaneName::new(lane).ok());
+        match &decision.kind {
+            DecisionKind::Granted { id, .. } => {
+                Some(self.leases.entry(*id).or_insert(named.unwrap_or(LaneName::DEFAULT)).clone())
+            }
+            DecisionKind::Ended { id, .. } => {
+                self.leases.remove(id);
+                Some(named.unwrap_or(LaneName::DEFAULT))
+            }
+            DecisionKind::Recharged { id, .. } => self.leases.get(id).cloned(),
+            DecisionKind::Deferred(it) | DecisionKind::Debited(it) => {
+                self.leases.get(&it.id).cloned()
+            }
+            _ => None,
+        }
+    }
+
     /// Applies a decision, given the leases before it. Returns the breaches by limit.
     #[expect(clippy::wildcard_enum_match_arm, reason = "few decisions concern a lane")]
     pub fn take(
@@ -105,21 +125,7 @@ impl Lanes {
             return Vec::new();
         }
         let (index, at) = (decision.index, LogTime(decision.time_us));
-        let named = decision.lane.as_deref().and_then(|lane| LaneName::new(lane).ok());
-        let lane = match &decision.kind {
-            DecisionKind::Granted { id, .. } => {
-                Some(self.leases.entry(*id).or_insert(named.unwrap_or(LaneName::DEFAULT)).clone())
-            }
-            DecisionKind::Ended { id, .. } => {
-                self.leases.remove(id);
-                Some(named.unwrap_or(LaneName::DEFAULT))
-            }
-            DecisionKind::Recharged { id, .. } => self.leases.get(id).cloned(),
-            DecisionKind::Deferred(it) | DecisionKind::Debited(it) => {
-                self.leases.get(&it.id).cloned()
-            }
-            _ => None,
-        };
+        let lane = self.lane_of(decision);
 
         let mut broken = Vec::new();
         for (name, shares) in &mut self.limits {
