@@ -27,7 +27,7 @@ export const LISTED_MOST = 1_000;
 const GATHER_MS = 100;
 /** The minimum interval between reloads under continuous events. */
 const BUSY_MS = 1_000;
-/** The poll interval while there are waiters, because rate limits refill without an event. */
+/** The poll interval while there are waiters or a rate is in use, because rates refill without an event. */
 const WHILE_WAITING_MS = 2_000;
 const WHILE_IDLE_MS = 10_000;
 const RETRY_MS = 2_000;
@@ -153,7 +153,9 @@ export class ResourceModel {
     if (!document.hidden && this.resource.value?.template) await this.readResource();
     const stats = this.snapshot.value?.stats;
     const waits = stats?.queue_depth || stats?.paused || stats?.recent?.throttled || stats?.lanes;
-    const next = this.#stale ? this.#untilNext() : waits ? WHILE_WAITING_MS : WHILE_IDLE_MS;
+    const limits = Object.entries(this.resource.value?.limits ?? {});
+    const refills = limits.some(([name, limit]) => limit.window_ms && stats?.limits[name]?.used);
+    const next = this.#stale ? this.#untilNext() : waits || refills ? WHILE_WAITING_MS : WHILE_IDLE_MS;
     if (!this.#stop.signal.aborted) this.#schedule(next);
   }
 
