@@ -192,8 +192,9 @@ def is_filled(url: str, waiters: int, totals: dict[str, Any]) -> bool:
 def backlog_targets(binary: Path, caller: Caller, waiters: int) -> Iterator[Target]:
     print(f"backlog: {caller.name}", file=sys.stderr)
     with servers.cluster(binary) as cluster:
-        limits = {"rate": {"kind": "rate", "quota": QUOTA_PER_S, "window_ms": 1000, "cost": "one"}}
-        definition: dict[str, object] = {"limits": limits, "queue": {"max_wait_ms": 3_600_000}}
+        # A sliding window would grant a whole second at once, which is 5 % of the measurement.
+        rate = {"kind": "rate", "algorithm": "token_bucket", "quota": QUOTA_PER_S, "window_ms": 1000, "cost": "one"}
+        definition: dict[str, object] = {"limits": {"rate": rate}, "queue": {"max_wait_ms": 3_600_000}}
         systems.put_resource(f"http://{cluster.places[0]}", "backlog", definition)
         leader = str(cluster.leader()[1])
         with Relay(leader, delay=ROUND_TRIP_S) as relay, worker(caller, relay.url, "backlog") as ask:

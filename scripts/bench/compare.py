@@ -95,6 +95,8 @@ def sample(binary: Path, server: systems.Server, row: Row, column: Column, secon
     before = server.cpu_s()
     report = servers.load(binary, *flags, *(["--idempotency-keys"] if row.has_key else []))
     cpu_s = server.cpu_s() - before
+    if not report["calls_per_s"]:
+        sys.exit(f"{row.name}: no request completed within {seconds} s. Raise --seconds.")
     latency, per_s = report["latency_us"], report["calls_per_s"] * row.decisions
     return Sample(latency["p50"] / 1000, latency["p99"] / 1000, per_s, 1e6 * cpu_s / (per_s * (seconds + WARM_UP_S)))
 
