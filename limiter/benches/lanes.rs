@@ -134,13 +134,13 @@ impl Group {
         self.spent.0 / self.spent.1
     }
 
-    /// Returns the longest time of an entry, from one that took `first` until no work is left over.
-    fn longest_from(&mut self, first: Duration) -> Duration {
-        let mut longest = first;
+    /// Returns the times of the entries, from one that took `first` until no work is left over.
+    fn steps_from(&mut self, first: Duration) -> Vec<Duration> {
+        let mut steps = vec![first];
         while self.state.next_due().is_some_and(|due| due <= self.now) {
-            longest = longest.max(self.apply(Command::Tick));
+            steps.push(self.apply(Command::Tick));
         }
-        longest
+        steps
     }
 }
 
@@ -199,8 +199,8 @@ fn monthly(ceiling: u64) -> ResourceSpec {
     spec(limit, [(LaneKey::new("*").unwrap(), settings)].into())
 }
 
-/// Returns the longest that a change, a read and a reset hold the state with so many lanes.
-fn longest_with(lanes: u64) -> [Duration; 3] {
+/// Returns the time of each step of a change, a read and a reset with so many lanes.
+fn steps_with(lanes: u64) -> [Vec<Duration>; 3] {
     let mut group = Group::with(monthly(1_000));
     let calendar = group.state.periods().keys().next().unwrap().clone();
     let begin = |number| {
@@ -218,24 +218,31 @@ fn longest_with(lanes: u64) -> [Duration; 3] {
     }
 
     let first = group.put(monthly(2_000));
-    let change = group.longest_from(first);
+    let change = group.steps_from(first);
     let begun = Instant::now();
     black_box((group.state.lane_usage(&api(), 20), group.state.usage(&api(), group.now)));
     let read = begun.elapsed();
     let first = group.apply(begin(2));
-    [change, read, group.longest_from(first)]
+    [change, vec![read], group.steps_from(first)]
 }
 
-/// Prints the medians of some pairs, and returns true if their ratio is at most the target.
-fn report(what: &str, pairs: &[[Duration; 2]], target: f64) -> bool {
-    let [small, large] = [0, 1].map(|side| {
-        let mut times: Vec<_> = pairs.iter().map(|pair| pair[side]).collect();
-        times.sort();
-        times[times.len() / 2]
-    });
+fn median(times: impl Iterator<Item = Duration>) -> Duration {
+    let mut times: Vec<_> = times.collect();
+    times.sort();
+    times[times.len() / 2]
+}
+
+/// Prints two times, and returns true if their ratio is at most the target.
+fn report(what: &str, [small, large]: [Duration; 2], target: f64) -> bool {
     let ratio = large.div_duration_f64(small);
     println!("{what}: {small:.1?} and {large:.1?}, ratio {ratio:.2} (target {target})");
     ratio <= target
+}
+
+/// Returns the median time of a decision in each of two groups.
+fn decisions(mut groups: [Group; 2]) -> [Duration; 2] {
+    let turns: Vec<_> = (0..TURNS).map(|_| groups.each_mut().map(Group::window)).collect();
+    [0, 1].map(|side| median(turns.iter().map(|turn| turn[side])))
 }
 
 fn main() -> ExitCode {
@@ -245,25 +252,24 @@ fn main() -> ExitCode {
         ("token bucket", Algorithm::TokenBucket, false),
         ("adaptive bucket", Algorithm::TokenBucket, true),
     ] {
-        let mut groups = [false, true].map(|reserves| saturated(algorithm, adaptive, reserves));
-        let pairs: Vec<_> = (0..TURNS).map(|_| groups.each_mut().map(Group::window)).collect();
-        is_met &= report(&format!("a decision with 0 and 64 reserves, {name}"), &pairs, 3.0);
+        let times = decisions([false, true].map(|it| saturated(algorithm, adaptive, it)));
+        is_met &= report(&format!("a decision with 0 and 64 reserves, {name}"), times, 3.0);
+        if !adaptive {
+            let times = decisions([false, true].map(|it| saturated_elsewhere(algorithm, it)));
+            is_met &= report("the same while another limit binds", times, 3.0);
+        }
     }
 
-    for algorithm in [Algorithm::SlidingWindow, Algorithm::TokenBucket] {
-        let mut groups = [false, true].map(|reserves| saturated_elsewhere(algorithm, reserves));
-        let pairs: Vec<_> = (0..TURNS).map(|_| groups.each_mut().map(Group::window)).collect();
-        is_met &= report(&format!("the same while another {algorithm:?} binds"), &pairs, 3.0);
-    }
-
-    let turns: Vec<_> = (0..5).map(|_| [2_000, 200_000].map(longest_with)).collect();
+    // Every turn takes the same steps. The median of each removes the machine's own pauses, which
+    // would otherwise decide the longest of several hundred.
+    let turns: Vec<_> = (0..5).map(|_| [2_000, 200_000].map(steps_with)).collect();
     for (nth, what) in ["a change", "a read", "a reset"].into_iter().enumerate() {
-        let pairs: Vec<_> = turns.iter().map(|turn| turn.map(|times| times[nth])).collect();
-        is_met &= report(
-            &format!("the longest step of {what} with 2,000 and 200,000 lanes"),
-            &pairs,
-            2.0,
-        );
+        let longest = [0, 1].map(|side| {
+            let time = |step: usize| median(turns.iter().map(|turn| turn[side][nth][step]));
+            (0..turns[0][side][nth].len()).map(time).max().unwrap()
+        });
+        let what = format!("the longest step of {what} with 2,000 and 200,000 lanes");
+        is_met &= report(&what, longest, 2.0);
     }
     if is_met { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
