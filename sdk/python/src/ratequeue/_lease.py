@@ -401,16 +401,15 @@ class LeaseRenewer(Generic[E]):
         self._stopped = state.grant.degraded
 
     def start(self, delay_min: float = 0.0) -> None:
-        """Schedules the next renewal, no sooner than ``delay_min``, or the expiry if that comes first."""
+        """Schedules the next renewal, no sooner than ``delay_min``, and the expiry at the current deadline."""
         self._cancel()
         if self._stopped:
             return
         left = self._left()
-        delay = max(left * RENEW_AFTER, RENEW_DELAY_MIN, delay_min)
-        if delay < left:
-            self._timers = [self._state.runner.call_later(delay, self._on_renewal_due)]
-        else:
-            self._timers = [self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry)]
+        self._timers = [self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry)]
+        if left > 0:
+            delay = max(left * RENEW_AFTER, RENEW_DELAY_MIN, delay_min)
+            self._timers.append(self._state.runner.call_later(delay, self._on_renewal_due))
 
     def stop(self) -> None:
         self._stopped = True
@@ -449,8 +448,6 @@ class LeaseRenewer(Generic[E]):
             self._timers.append(self._state.runner.call_later(max(left, EXPIRY_DELAY_MIN), self._on_expiry))
 
     def _on_renewal_due(self) -> None:
-        # Most leases end before their first renewal, so the expiry gets its timer only now.
-        self._on_expiry()
         if self._stopped:
             return
         try:
