@@ -49,7 +49,7 @@ PYTHON_SDK, TYPESCRIPT_SDK = servers.ROOT / "sdk" / "python", servers.ROOT / "sd
 Relay = runpy.run_path(str(PYTHON_SDK / "tests" / "relay.py"))["Relay"]
 PYTHON = (PYTHON_SDK / ".venv" / "bin" / "python", PYTHON_SDK / "bench" / "caller.py")
 NODE = ("node", TYPESCRIPT_SDK / "build" / "bench" / "caller.js")
-# Keeps thousands of threads from starving the machine, where they share a few futex hash buckets.
+# Thousands of threads start several times as fast on one core, and cannot starve the machine.
 ONE_CORE = ("nice", "taskset", "--cpu-list", max(os.sched_getaffinity(0)))
 PARTS = ("latency", "share", "backlog")
 CALLS = 200

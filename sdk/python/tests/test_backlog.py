@@ -102,6 +102,7 @@ def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(ra
     def respond_then_hang(seen):
         return problem(503, "no-quorum") if is_done.wait(0.1 if len(front.seen) <= responses else None) else None
 
+    monkeypatch.setattr("ratequeue._runtime.threads.ThreadRunner.requests_max", 1)
     monkeypatch.setattr("ratequeue._runtime.threads._permits", one_permit)
     with gateway(ratequeue_node.url) as front, ratequeue.Client(front.url, retry_timeout=2) as client:
         front.intercept = respond_then_hang
@@ -109,8 +110,57 @@ def test_threads_sleep_until_their_turn_and_fail_together_when_the_node_hangs(ra
             results = [pool.submit(client.stats, name) for _ in range(waiters)]
         is_done.set()
     assert sum(isinstance(result.exception(), ratequeue.Unavailable) for result in results) == waiters - responses
-    assert 0 < len(checks) <= waiters
+    assert len(checks) < 10
     assert len(front.seen) < waiters, "they did not each wait for their own timeout"
+
+
+def test_few_threads_have_a_request_in_flight(ratequeue_node, make, client, monkeypatch):
+    monkeypatch.setattr(polls, "SLOTS", PollSlots(lambda: 1024))
+    monkeypatch.setattr(descriptors, "_limit", lambda: 65_536)
+    name, waiters = make(slots=1, queue=QUEUE), 200
+    together = threading.Barrier(waiters)
+
+    def work(other):
+        together.wait()
+        with other.acquire(name):
+            pass
+
+    with Relay(ratequeue_node.url) as relay, ratequeue.Client(relay.url) as other, ThreadPoolExecutor(waiters) as pool:
+        with client.acquire(name):
+            results = [pool.submit(work, other) for _ in range(waiters)]
+            eventually("all are queued", lambda: polls.SLOTS.active + polls.SLOTS.parked == waiters)
+            assert polls.SLOTS.active == 64
+            assert relay.connections <= 128
+        assert [result.result() for result in results] == [None] * waiters
+
+
+def test_an_extend_does_not_wait_behind_the_acquires_of_other_threads(ratequeue_node, make, monkeypatch):
+    monkeypatch.setattr(descriptors, "CONNECTIONS_PER_NODE_MAX", 2)
+    name, may_continue = make(slots=10), threading.Event()
+
+    def delay_acquires(seen):
+        if seen.action == "acquire":
+            may_continue.wait()
+
+    def work():
+        with client.acquire(name):
+            pass
+
+    with (
+        gateway(ratequeue_node.url) as front,
+        ratequeue.Client(front.url) as client,
+        ThreadPoolExecutor(8) as pool,
+        client.acquire(name) as lease,
+    ):
+        front.intercept = delay_acquires
+        results = [pool.submit(work) for _ in range(8)]
+        try:
+            eventually("an acquire is in flight", lambda: len(front.seen) > 1)
+            lease.extend()
+            assert [seen.action for seen in front.seen] == ["acquire", "acquire", "extend"]
+        finally:
+            may_continue.set()
+        assert [result.result() for result in results] == [None] * 8
 
 
 def test_a_blocked_event_loop_is_not_an_outage(ratequeue_node, make, client):

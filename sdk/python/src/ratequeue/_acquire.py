@@ -79,7 +79,7 @@ def start_attempt(runner: Runner, request: AcquireRequest, on_wait: Optional[OnW
     """Returns a new attempt and the flow that abandons it, which is registered as a cleanup."""
     # First, because it is slow: an interrupt here has nothing to abandon, and a cleanup would have no time for it.
     transport.warm_up(runner.core.settings)
-    attempt = Attempt(backlog=runner.backlog if on_wait is None else None)
+    attempt = Attempt(backlog=runner.backlog if on_wait is None else None, slots_max=runner.requests_max)
     abandon = functools.partial(runner.core.abandon, request, attempt, runner.core.settings.retry_timeout)
     runner.cleanups[attempt] = abandon
     return attempt, abandon

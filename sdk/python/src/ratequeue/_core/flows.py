@@ -97,6 +97,8 @@ class Attempt:
     outcome_unknown: bool = False
     backlog: Optional[Backlog] = None
     """Shares its polls while it is parked. Not set if the caller wants the position from each poll."""
+    slots_max: int = polls.PER_QUEUE_MAX
+    """The most long polls of its queue."""
 
     @property
     def needs_cleanup(self) -> bool:
@@ -258,7 +260,7 @@ class Core:
                 interrupted = None
 
                 hold_ms = min(hold_ms_usual, hold_ms_max)
-                waiter = waiter or polls.Waiter(request.queue)
+                waiter = waiter or polls.Waiter(request.queue, attempt.slots_max)
                 # The ids of a group sort by age. If they did not, a grant would only be noticed later.
                 if not polls.SLOTS.claim(waiter, lease.id):
                     yield from self._park(request, attempt, waiter, lease, hold_ms, began + request.wait)

@@ -32,8 +32,10 @@ STALLED_AFTER = 3.0
 class Waiter:
     """An acquire that waits in a queue. The server grants the waiters of one ``queue`` in the order of their arrival."""
 
-    def __init__(self, queue: Hashable = None) -> None:
+    def __init__(self, queue: Hashable = None, slots_max: int = PER_QUEUE_MAX) -> None:
         self.queue = queue
+        self.slots_max = slots_max
+        """The most slots of a queue that this waiter forms."""
         self.has_slot = False
         self.is_notified = False
         self.wake: Optional[Callable[[], object]] = None
@@ -51,8 +53,9 @@ _Entry = tuple[Any, int, Waiter]
 
 
 class _Queue:
-    def __init__(self, moved_at: float) -> None:
+    def __init__(self, moved_at: float, slots_max: int) -> None:
         self.moved_at = moved_at
+        self.slots_max = slots_max
         self.active: set[Waiter] = set()
         self.parked: dict[Waiter, _Entry] = {}
         self.heap: list[_Entry] = []
@@ -83,7 +86,7 @@ class PollSlots:
         A waiter keeps its slot between polls, unless a parked one has a better claim to it.
         """
         with self._lock:
-            queue = self._queues.get(waiter.queue) or _Queue(self._clock())
+            queue = self._queues.get(waiter.queue) or _Queue(self._clock(), waiter.slots_max)
             self._remove(waiter)
             queue = self._queues.setdefault(waiter.queue, queue)
             entry = queue.parked[waiter] = (rank, next(self._order), waiter)
@@ -140,7 +143,7 @@ class PollSlots:
             return None
         count, is_stalled = len(queue.active), self._clock() - queue.moved_at > STALLED_AFTER
         reserve = max(min(count, capacity // 4), capacity // 8 if is_stalled else 0)
-        if count >= PER_QUEUE_MAX or capacity - self.active <= reserve:
+        if count >= queue.slots_max or capacity - self.active <= reserve:
             return None
         entry = heapq.heappop(queue.heap)
         while queue.parked.get(entry[2]) is not entry:

@@ -15,7 +15,7 @@ import time
 import weakref
 from typing import Any, Callable, Optional, Protocol
 
-from .._core import descriptors
+from .._core import descriptors, polls
 from .._core.backlog import Backlog
 from .._core.effects import MakeFlow
 from .._core.flows import CLEANUP_TIMEOUT, Core, Release
@@ -29,6 +29,9 @@ class Timer(Protocol):
 
 
 class Runner:
+    requests_max = polls.PER_QUEUE_MAX
+    """The most long polls of one queue, and the most acquires to one node, that are in flight at a time."""
+
     def __init__(self, core: Core) -> None:
         self.core = core
         self.cleanups: dict[object, MakeFlow] = {}

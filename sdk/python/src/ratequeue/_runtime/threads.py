@@ -14,7 +14,7 @@ from .._core.effects import Background, Flow, MakeFlow, Park, Reply, Send, Sleep
 from .._core.flows import CLEANUP_TIMEOUT, Core
 from .._core.log import log
 from .._core.settings import OnWait, Settings
-from .._core.wire import Response
+from .._core.wire import ACQUIRE_BATCH, Response
 from . import transport
 from .http1 import Endpoint
 from .pool import ConnectionPool
@@ -30,15 +30,29 @@ LINGER = 0.5
 PERMIT_SLEEP_MAX = 30.0
 
 
+class _Line:
+    """The permits for some of the connections to a node, and the threads that wait for them."""
+
+    def __init__(self, count: int) -> None:
+        self.permits = _permits(count)
+        self.waiting: set[object] = set()
+
+
 class ThreadRunner(Runner):
     """The connections and background threads of a client in one process. Thread-safe."""
+
+    # Responses arrive together, and a thread that waits for the interpreter lock wakes every 5 ms. A few hundred of them
+    # fill a core with that, and never catch up.
+    requests_max = 64
 
     def __init__(self, core: Core) -> None:
         super().__init__(core)
         self._lock = threading.Lock()
         make = functools.partial(_connection, core.settings, self._endpoints)
         self._connections = ConnectionPool(make, core.clock, self._connections_max)
-        self._permits = {url: _permits(self._connections_max) for url in core.settings.urls}
+        count = min(self._connections_max // 2, self.requests_max)
+        self._lines = {(url, acquires): _Line(count) for url in core.settings.urls for acquires in (True, False)}
+        """Acquires have their own line, so that thousands of them delay no shared poll, extend or release."""
         self._responded_at = dict.fromkeys(core.settings.urls, core.clock())
         self._timers = Timers()
         self._idle: list[queue.SimpleQueue[Optional[MakeFlow]]] = []
@@ -178,30 +192,36 @@ class ThreadRunner(Runner):
         """Sends a request once a connection is available. Long polls are already bounded by their slots."""
         if send.request.hold:
             return self._exchange(send)
-        if not self._take_permit(send):
+        item = send.request.item
+        line = self._lines[send.url, item is not None and item.path == ACQUIRE_BATCH]
+        if not self._take_permit(line, send):
             return transport.all_busy(send)
         try:
             return self._exchange(send)
         finally:
-            self._permits[send.url].put(None)
+            line.permits.put(None)
 
-    def _take_permit(self, send: Send) -> bool:
+    def _take_permit(self, line: _Line, send: Send) -> bool:
         """Waits for a connection. Returns False if the node has not responded to any request for a whole timeout.
 
-        A thread checks the node after its timeout, and then sleeps until its turn. Threads that wait for the interpreter
-        lock wake every 5 ms, so thousands that kept checking would leave no time for the requests in flight.
+        Only the first ``requests_max`` threads in line wake up to check that. The others sleep until their turn, which comes
+        when the requests in flight time out at the latest.
         """
-        permits, seconds = self._permits[send.url], send.timeout
-        while True:
-            responses = self._responses[send.url]
-            try:
-                permits.get(timeout=seconds)
-                break
-            except queue.Empty:
-                if self._responses[send.url] == responses:
-                    return False
-                seconds = PERMIT_SLEEP_MAX
-        if seconds == PERMIT_SLEEP_MAX and self.core.clock() - self._responded_at[send.url] > send.timeout:
+        permits, token = line.permits, object()
+        is_asleep = len(line.waiting) >= self.requests_max
+        try:
+            line.waiting.add(token)
+            while True:
+                responses = self._responses[send.url]
+                try:
+                    permits.get(timeout=PERMIT_SLEEP_MAX if is_asleep else send.timeout)
+                    break
+                except queue.Empty:
+                    if self._responses[send.url] == responses:
+                        return False
+        finally:
+            line.waiting.discard(token)
+        if is_asleep and self.core.clock() - self._responded_at[send.url] > send.timeout:
             permits.put(None)
             return False
         return True
