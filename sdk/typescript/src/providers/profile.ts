@@ -64,16 +64,18 @@ export function isWithin(hostname: string, domain: string): boolean {
 
 /** Returns the values at paths such as `choices.*.text`, without nulls. */
 export function select(root: unknown, ...paths: string[]): unknown[] {
-  return paths.flatMap((path) => {
-    let values = [root];
-    for (const step of path.split(".")) {
-      values = values.flatMap((value) => {
-        if (step === "*") return Array.isArray(value) ? value : [];
-        return isObject(value) && Object.hasOwn(value, step) ? [value[step]] : [];
-      });
-    }
-    return values.filter((value) => value !== null);
-  });
+  const found: unknown[] = [];
+  for (const path of paths) collect(root, path.split("."), 0, found);
+  return found;
+}
+
+function collect(value: unknown, steps: string[], depth: number, found: unknown[]): void {
+  const step = steps[depth];
+  if (step === undefined) {
+    if (value !== null) found.push(value);
+  } else if (step === "*") {
+    if (Array.isArray(value)) for (const each of value) collect(each, steps, depth + 1, found);
+  } else if (isObject(value) && Object.hasOwn(value, step)) collect(value[step], steps, depth + 1, found);
 }
 
 export function strings(root: unknown, ...paths: string[]): string[] {

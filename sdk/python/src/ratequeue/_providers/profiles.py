@@ -45,18 +45,21 @@ def is_within(host: Optional[str], domain: str) -> bool:
 def select(root: Any, *paths: str) -> Iterator[Any]:
     """Yields the values at dotted paths, in parsed JSON or in the attributes of an SDK's response object."""
     for path in paths:
-        values = [root]
-        for key in path.split("."):
-            values = [child for value in values for child in _children(value, key) if child is not None]
-        yield from values
+        yield from _descend(root, path.split("."))
 
 
-def _children(value: Any, key: str) -> Iterable[Any]:
-    if key == "*":
-        return value if isinstance(value, list) else ()
-    if isinstance(value, Mapping):
-        return (value.get(key),)
-    return () if isinstance(value, (str, list, int, float)) else (getattr(value, key, None),)
+def _descend(value: Any, keys: list[str]) -> Iterable[Any]:
+    for index, key in enumerate(keys):
+        if key == "*":
+            elements = value if isinstance(value, list) else ()
+            return [found for each in elements if each is not None for found in _descend(each, keys[index + 1 :])]
+        if isinstance(value, (dict, Mapping)):
+            value = value.get(key)
+        else:
+            value = None if isinstance(value, (str, list, int, float)) else getattr(value, key, None)
+        if value is None:
+            return ()
+    return (value,)
 
 
 def count(root: Any, *paths: str, minimum: int = 0) -> Optional[int]:
