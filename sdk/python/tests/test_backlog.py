@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import queue
 import threading
 import time
@@ -12,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from gateway import gateway, problem
 from relay import Relay
-from test_flows import HELD, Played, answer
+from test_flows import HELD, WAITING, Played, answer
 from waiting import eventually
 
 import ratequeue
@@ -347,6 +348,51 @@ def test_a_thread_that_stalls_before_it_sends_keeps_its_timeout(reading):
 
     played.core.clock = clock
     assert not played.open().degraded
+
+
+@pytest.mark.parametrize(
+    ("silence", "key", "timeout", "positions"),
+    [(20, None, None, 4), (20, None, 30, 2), (1, None, None, 1), (20, "own", None, 1)],
+)
+def test_a_waiter_that_is_dropped_for_its_silence_queues_again(silence, key, timeout, positions):
+    waits = {}
+
+    def play(send):
+        sent_key = send.request.headers["idempotency-key"]
+        if sent_key not in waits:
+            waits[sent_key] = json.loads(send.request.body)["wait_ms"]
+            return answer(send, WAITING)
+        played.now += silence
+        return answer(send, {**WAITING, "state": "cancelled"})
+
+    played = Played(play)
+    with pytest.raises(ratequeue.LeaseLost):
+        played.run(played.core.open(wire.acquire_request("r", 1, timeout, 5, None, key, None), flows.Attempt(), None))
+    assert len(waits) == positions
+    if timeout:
+        assert list(waits.values()) == [30_000, pytest.approx(10_000, abs=10)]
+
+
+@pytest.mark.slow
+def test_a_backlog_survives_a_loop_that_is_blocked_until_the_server_drops_it(ratequeue_node, make, client):
+    name, waiters = make(slots=1, queue=QUEUE), 400
+
+    async def run(held):
+        async with AsyncClient(ratequeue_node.url) as other:
+
+            async def work():
+                async with other.acquire(name):
+                    pass
+
+            tasks = [asyncio.create_task(work()) for _ in range(waiters)]
+            while (await other.stats(name))["queue_depth"] < waiters:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+            eventually("all are dropped", lambda: client.stats(name)["queue_depth"] == 0, seconds=40)
+            held.release()
+            await asyncio.gather(*tasks)
+
+    with client.acquire(name) as held:
+        asyncio.run(run(held))
 
 
 def test_an_outage_is_logged_once_for_all_waiters(caplog):

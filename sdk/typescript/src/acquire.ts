@@ -1,5 +1,6 @@
 /** One acquire, from its first request to a held lease or to the cleanup of what it left behind. */
 
+import { randomUUID } from "node:crypto";
 import {
   ATTEMPT_MS,
   BACKOFF_MS,
@@ -30,6 +31,9 @@ const LAST_POLL_MS = 1000;
 const SHORTEN_TO = 0.75;
 /** An acquire gives up after this long if its requests keep failing while others of its resource are decided. */
 const OVERLOAD_MS = 30_000;
+/** A queue position that ends after this long without a poll has probably ended for that reason. */
+const SILENT_MS = 14_000;
+const REQUEUES_MAX = 3;
 const ACQUIRE_BATCH = "/v1/acquire:batch";
 /** The server's default. */
 const PRIORITY = 5;
@@ -61,7 +65,9 @@ export class Acquisition {
   readonly load: Load;
   readonly timeoutMs: number;
   readonly ttlMs: number | undefined;
-  readonly key: string;
+  key: string;
+  /** True if the caller chose the key, which must then name at most one lease. */
+  readonly #hasGivenKey: boolean;
   readonly #priority: number | undefined;
   #call: Call;
   readonly #onWait: AcquireOptions["onWait"];
@@ -71,6 +77,8 @@ export class Acquisition {
   #uncertain = false;
   /** The start of the first of the requests that have failed in a row. */
   #failingSince = Infinity;
+  /** The start of the last poll that found the acquire waiting. */
+  #polledAt = Infinity;
 
   constructor(
     private readonly cluster: Cluster,
@@ -101,6 +109,7 @@ export class Acquisition {
       metadata: metadata === undefined ? undefined : validate.checkMetadata(metadata),
     });
     this.key = validate.checkIdempotencyKey(idempotencyKey ?? (call.headers?.["idempotency-key"] as string));
+    this.#hasGivenKey = idempotencyKey === this.key;
     this.#call = {
       ...call,
       path: isPool ? "/v1/acquire" : call.path,
@@ -112,6 +121,38 @@ export class Acquisition {
 
   /** Acquires, and waits in the queue across requests and nodes. Call `abandon` after a failure. */
   async run(patienceMs: number, holdMsUsual: number): Promise<Grant> {
+    for (let requeues = 0; ; requeues++) {
+      try {
+        return await this.#queue(patienceMs, holdMsUsual);
+      } catch (error) {
+        if (requeues === REQUEUES_MAX || !this.#mayRequeue(error)) throw error;
+        this.#renew();
+      }
+    }
+  }
+
+  /** Returns true if the server dropped the waiter because this process was silent, and it may queue again. */
+  #mayRequeue(error: unknown): boolean {
+    const isDropped = error instanceof LeaseLost && ["cancelled", "lapsed"].includes(error.state ?? "");
+    const wasSilent = now() - this.#polledAt > SILENT_MS;
+    return isDropped && wasSilent && !this.#hasGivenKey && now() < this.began + this.timeoutMs;
+  }
+
+  /** Makes this a request for a new queue position. */
+  #renew(): void {
+    const { body, batch } = this.#call;
+    this.#forget();
+    this.key = randomUUID();
+    this.#polledAt = Infinity;
+    this.#call = {
+      ...this.#call,
+      body: { ...body, wait_ms: Math.max(Math.ceil(this.began + this.timeoutMs - now()), 1) },
+      headers: { "idempotency-key": this.key },
+      batch: { path: ACQUIRE_BATCH, fields: { ...batch?.fields, key: this.key } },
+    };
+  }
+
+  async #queue(patienceMs: number, holdMsUsual: number): Promise<Grant> {
     let holdMsMax = HOLD_MS.max;
     const deadline = this.began + this.timeoutMs + GRACE_MS;
     // The first request is no long poll, so that the client learns the lease id at once.
@@ -131,6 +172,7 @@ export class Acquisition {
           grant = { view, validUntil: validUntil(reply) };
           break;
         }
+        this.#polledAt = reply.sentAt;
         if (view.deferred && this.timeoutMs === 0) {
           const message = `${this.name}: the grant arrived late, and its load no longer fits.`;
           throw new Rejected(message, { retryAfterMs: view.retry_after_ms });

@@ -236,6 +236,25 @@ test("a blocked event loop is not an outage", async (t) => {
   assert.deepEqual(warnings, []);
 });
 
+test("a waiter that is dropped after a silence queues again, unless it has its own key", async (t) => {
+  const { rq, lease, queued } = await occupy(t, "silent");
+  const generated = rq.acquire("silent", { timeoutMs: 60_000 }, () => "granted");
+  const own = assert.rejects(rq.acquire("silent", { idempotencyKey: "silent" }), LeaseLost);
+  await queued(2);
+  const ids: string[] = [];
+  for await (const { id } of rq.resources.leases("silent", "waiting")) ids.push(id);
+  // To the client, this is the same as being dropped after 15 s.
+  const real = performance.now.bind(performance);
+  const date = Date.now.bind(Date);
+  t.mock.method(performance, "now", () => real() + 15_000);
+  t.mock.method(Date, "now", () => date() + 15_000);
+  for (const id of ids) await fetch(`${url}/v1/leases/${id}/release`, { method: "POST" });
+  await own;
+  await queued(1);
+  await lease.release();
+  assert.equal(await generated, "granted");
+});
+
 test("a host name lookup that waits for a busy thread pool is not an outage", async (t) => {
   await connect(t, url).rq.resources.put("named", ONE_SLOT);
   const { rq } = connect(t, url.replace("127.0.0.1", "localhost"), {

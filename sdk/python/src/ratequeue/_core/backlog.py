@@ -124,7 +124,12 @@ class Backlog:
             self._disabled_until = self._clock() + DISABLED_FOR
 
         group.due = began + PARK_MAX
-        changed = [waiter for waiter, member in members.items() if member.lease_id not in (waiting or ())]
+        changed = []
+        for waiter, member in members.items():
+            if member.lease_id in (waiting or ()):
+                waiter.polled_at = began
+            else:
+                changed.append(waiter)
         self._remove(group, changed)
         for waiter in changed:
             waiter.notify()

@@ -49,6 +49,9 @@ POLLS_MANY = 128
 """Number of long polls beyond which they have their full length even with a fallback, which is then slower to apply."""
 OVERLOAD_FOR = 30.0
 """Seconds after which an acquire gives up if its requests keep failing while others of its resource are completed."""
+SILENT_AFTER = 14.0
+"""Seconds without a poll after which a queue position has probably ended for that reason. The server's limit is 15."""
+REQUEUES_MAX = 3
 OLDER_SERVER_FOR = 600.0
 """Seconds for which ``observed`` has only ``remaining``, after a server has rejected its other fields."""
 
@@ -220,7 +223,7 @@ class Core:
         # The first request is not a long poll, so that a waiter learns its lease id and position at once.
         hold_ms, hold_ms_max = 0, wire.HOLD_MS_MAX
         interrupted: Optional[PollInterrupted] = None
-        failing_since = float("inf")
+        failing_since, requeues = float("inf"), 0
         waiter: Optional[polls.Waiter] = None
         deadline = began + request.wait + GRACE
         try:
@@ -236,6 +239,14 @@ class Core:
                     # Check at once: the lease may have been granted meanwhile.
                     interrupted, hold_ms = error, 0
                     continue
+                except LeaseLost as error:
+                    if requeues == REQUEUES_MAX or not self._may_requeue(request, waiter, error, began):
+                        raise
+                    assert waiter is not None
+                    polls.SLOTS.leave(waiter)
+                    request.renew(began + request.wait - self.clock())
+                    waiter, hold_ms, requeues = None, 0, requeues + 1
+                    continue
                 except Unavailable as error:
                     if not self._is_overload(request, error, started, budget):
                         raise
@@ -249,6 +260,8 @@ class Core:
                 if self.clock() > deadline - LAST_POLL:
                     raise WaitTimeout(f"{request.name}: still queued after {request.wait:g} s. Use a longer timeout.")
 
+                waiter = waiter or polls.Waiter(request.queue, attempt.slots_max)
+                waiter.polled_at = started
                 yield Progress(lease.position, lease.retry_after)
                 if interrupted is not None and interrupted.url == response.url:
                     # The node is healthy, so a gateway closed the poll, and would do so again after the same time.
@@ -260,7 +273,6 @@ class Core:
                 interrupted = None
 
                 hold_ms = min(hold_ms_usual, hold_ms_max)
-                waiter = waiter or polls.Waiter(request.queue, attempt.slots_max)
                 # The ids of a group sort by age. If they did not, a grant would only be noticed later.
                 if not polls.SLOTS.claim(waiter, lease.id):
                     yield from self._park(request, attempt, waiter, lease, hold_ms, began + request.wait)
@@ -271,6 +283,15 @@ class Core:
         finally:
             if waiter is not None:
                 polls.SLOTS.leave(waiter)
+
+    def _may_requeue(
+        self, request: AcquireRequest, waiter: Optional[polls.Waiter], error: LeaseLost, began: float
+    ) -> bool:
+        """Returns True if the server dropped a waiter because this process was silent, and it may queue again."""
+        now = self.clock()
+        was_silent = waiter is not None and now - waiter.polled_at > SILENT_AFTER
+        is_dropped = error.state in ("cancelled", "lapsed")
+        return was_silent and is_dropped and not request.has_given_key and now < began + request.wait
 
     def _park(
         self,

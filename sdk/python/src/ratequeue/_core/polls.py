@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+import math
 import os
 import threading
 from collections.abc import Hashable
@@ -38,6 +39,8 @@ class Waiter:
         """The most slots of a queue that this waiter forms."""
         self.has_slot = False
         self.is_notified = False
+        self.polled_at = -math.inf
+        """The start of the last poll, its own or a shared one, that found it waiting."""
         self.wake: Optional[Callable[[], object]] = None
         """Set by the runner while the waiter sleeps. May be called from any thread."""
 

@@ -1,6 +1,7 @@
 """HTTP requests and responses as plain data, and the validation of arguments before they are sent.
 
-Nothing changes these objects. Those that every acquire creates are not frozen, because that triples the time to create them.
+Only :meth:`AcquireRequest.renew` changes one of these objects. Those that every acquire creates are not frozen, because that
+triples the time to create them.
 """
 
 from __future__ import annotations
@@ -133,7 +134,7 @@ class NoResponse:
 
 @dataclass
 class AcquireRequest:
-    """A validated acquire. Its key and body are the same in every attempt and poll."""
+    """A validated acquire. Its key and body are the same in every attempt and poll for one queue position."""
 
     resources: tuple[str, ...]
     """One resource, or the members of a pool."""
@@ -145,6 +146,12 @@ class AcquireRequest:
     """Seconds to wait in the queue."""
     retry_timeout: Optional[float] = None
     """Overrides the client's ``retry_timeout``."""
+    has_given_key: bool = False
+    """The caller chose the key, which must therefore name at most one lease."""
+
+    def renew(self, wait_left: float) -> None:
+        """Makes this a request for a new queue position."""
+        self.key, self.fields = new_key(), {**self.fields, "wait_ms": math.ceil(wait_left * 1000)}
 
     @property
     def name(self) -> str:
@@ -220,12 +227,10 @@ def acquire_request(
         fields["ttl_ms"] = milliseconds("ttl", ttl, 1)
     if metadata:
         fields["metadata"] = _check_metadata(metadata)
-    if key is None:
-        key = new_key()
-    elif not isinstance(key, str) or not _KEY.match(key):
+    if key is not None and not (isinstance(key, str) and _KEY.match(key)):
         raise ConfigurationError("idempotency_key: expected 1 to 128 visible ASCII characters")
     retry_seconds = None if retry_timeout is None else check_retry_timeout(retry_timeout)
-    return AcquireRequest(resources, key, fields["load"], fields, wait_ms / 1000, retry_seconds)
+    return AcquireRequest(resources, key or new_key(), fields["load"], fields, wait_ms / 1000, retry_seconds, bool(key))
 
 
 def check_retry_timeout(duration: Duration) -> float:
