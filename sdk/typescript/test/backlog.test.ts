@@ -68,24 +68,26 @@ function crowd(rq: RateQueue, name: string, count: number, signal?: AbortSignal)
   return outcomes;
 }
 
+// Alone, because the gateway shares the event loop: while other bursts block that, it is a node that does
+// not respond.
+test("a burst of acquires stays limited, shares its polls, and leaves the queue when cancelled", async (t) => {
+  const { queued } = await occupy(t, "burst");
+  const { front, seen } = await gateway(t, () => sleep(80, undefined));
+  const { rq, warnings } = connect(t, front, { onUnavailable: "allow" });
+  const cancel = new AbortController();
+  const outcomes = crowd(rq, "burst", 2000, cancel.signal);
+  await queued(2000);
+  const items = () => seen.flatMap(({ body }) => body.items ?? []).length;
+  await until(() => items() > 4000);
+  assert.deepEqual([outcomes, warnings], [[], []]);
+  assert.ok(seen.filter(({ body }) => body.hold_ms === 0).length < 200, "few short polls are sent alone");
+
+  cancel.abort();
+  await queued(0);
+  assert.ok(seen.filter(({ path }) => path.endsWith("/release")).length < 200, "releases are batched");
+});
+
 describe("backlog", { concurrency: 3 }, () => {
-  test("a burst of acquires stays limited, shares its polls, and leaves the queue when cancelled", async (t) => {
-    const { queued } = await occupy(t, "burst");
-    const { front, seen } = await gateway(t, () => sleep(80, undefined));
-    const { rq, warnings } = connect(t, front, { onUnavailable: "allow" });
-    const cancel = new AbortController();
-    const outcomes = crowd(rq, "burst", 2000, cancel.signal);
-    await queued(2000);
-    const items = () => seen.flatMap(({ body }) => body.items ?? []).length;
-    await until(() => items() > 4000);
-    assert.deepEqual([outcomes, warnings], [[], []]);
-    assert.ok(seen.filter(({ body }) => body.hold_ms === 0).length < 200, "few short polls are sent alone");
-
-    cancel.abort();
-    await queued(0);
-    assert.ok(seen.filter(({ path }) => path.endsWith("/release")).length < 200, "releases are batched");
-  });
-
   test("an acquire that is cancelled during its batch leaves nothing behind", async (t) => {
     const { queued } = await occupy(t, "cancelled");
     const cancel = new AbortController();
