@@ -83,7 +83,8 @@ async fn busy_nodes_tell_every_metric_that_is_documented_and_no_other() {
 
     let client = cluster.at(1);
     client.create("r", rate(1_000, 600_000)).await;
-    client.patch("/v1/resources/r", json!({"lanes": {"batch": {"weight": 2}}})).await.is(200);
+    let batch = json!({"weight": 2, "max": {"tpm": 500}, "reserve": {"tpm": 100}});
+    client.patch("/v1/resources/r", json!({"lanes": {"batch": batch}})).await.is(200);
     let template = json!({"match": "user:*", "limits": rate(1_000, 600_000)});
     client.put("/v1/templates/users", template).await.is(201);
     client.granted("user:1", json!({})).await;

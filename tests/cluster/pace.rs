@@ -113,7 +113,8 @@ async fn level_4_rejects_adaptive_and_applies_only_what_remains() {
         let observation = json!({"remaining": remaining, "limit": 900, "reset_ms": 0});
         let response = observe(client, route, &id, &observation).await;
         assert_eq!(response["state"], if route == "extend" { "held" } else { "released" });
-        let tpm = &client.stats("r").await["limits"]["tpm"];
+        // The stats of a follower may lag.
+        let tpm = &cluster.at(3).stats("r").await["limits"]["tpm"];
         assert_eq!((&tpm["remaining"], &tpm["provider_limit"]), (&json!(remaining), &Value::Null));
     }
     assert_rejects_bad_observations(client).await;

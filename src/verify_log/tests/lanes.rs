@@ -113,7 +113,7 @@ fn a_refund_that_is_spent_after_the_next_grant_is_no_breach() {
     let acquires = vec![wait(12), wait(12), wait(1)];
     group.apply(2_000_000, acquires);
     let [first, second, _] = group.leases[..] else { panic!("not three leases") };
-    group.apply(2_000_000, vec![Command::Release(Release::new(first, Some(Load::Scalar(1))))]);
+    group.apply(700_000, vec![Command::Release(Release::new(first, Some(Load::Scalar(1))))]);
     let decisions = group.apply(0, vec![Command::Release(Release::new(second, None))]);
     assert!(decisions.iter().any(|it| matches!(it.kind, DecisionKind::Granted { .. })));
     assert_eq!(group.audit.breaches().1.first(), None);
