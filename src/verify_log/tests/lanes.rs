@@ -104,17 +104,22 @@ fn a_refund_that_is_spent_after_the_next_grant_is_no_breach() {
     let Command::PutResource(mut put) = group.put_lanes(bucket, true) else { panic!("no put") };
     let slot = LimitSpec { cost: Cost::One, ..limit(Rule::Concurrency { quota: 1 }) };
     put.spec.limits.insert(LimitName::new("slots").unwrap(), slot);
+    put.spec.lease = LeaseSpec::default();
     group.apply(0, vec![Command::PutResource(put)]);
 
     let mut wait = |load| {
         let Command::Acquire(acquire) = group.acquire(load) else { panic!("no acquire") };
-        Command::Acquire(Acquire { wait_ms: WaitMs::new(60_000).unwrap(), ..acquire })
+        Command::Acquire(Acquire { wait_ms: WaitMs::new(60_000).unwrap(), ttl_ms: None, ..acquire })
     };
     let acquires = vec![wait(12), wait(12), wait(1)];
     group.apply(2_000_000, acquires);
     let [first, second, _] = group.leases[..] else { panic!("not three leases") };
-    group.apply(700_000, vec![Command::Release(Release::new(first, Some(Load::Scalar(1))))]);
+    let release = Release::new(first, Some(Load::Scalar(1)));
+    let decisions = group.apply(700_000, vec![Command::Release(release)]);
+    let is_surplus = |it: &Decision| matches!(it.kind, DecisionKind::Refunded(_));
+    assert!(decisions.iter().any(is_surplus), "{decisions:?}");
     let decisions = group.apply(0, vec![Command::Release(Release::new(second, None))]);
-    assert!(decisions.iter().any(|it| matches!(it.kind, DecisionKind::Granted { .. })));
+    let is_grant = |it: &Decision| matches!(it.kind, DecisionKind::Granted { .. });
+    assert!(decisions.iter().any(is_grant), "{decisions:?}");
     assert_eq!(group.audit.breaches().1.first(), None);
 }
