@@ -1,4 +1,4 @@
-# Alerts for RateQueue: what each means and what to do is in docs/operating/monitoring.md.
+# Alerts for RateQueue. docs/operating/monitoring.md shows how to load them.
 # The thresholds are starting points. Rules compare within a job, so give each cluster its own job.
 groups:
   - name: ratequeue-service
@@ -17,7 +17,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Group {{ $labels.group }} has no leader"
-          description: "The group cannot decide anything, and acquires fail with no-quorum."
+          description: "The group cannot decide anything, and acquires fail with no-quorum. Bring a majority of its nodes back."
 
       - alert: RateQueueRestarts
         expr: changes(process_start_time_seconds{job=~"ratequeue.*"}[30m]) > 2

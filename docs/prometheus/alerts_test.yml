@@ -24,7 +24,7 @@ tests:
           - exp_labels: { severity: critical, job: ratequeue, group: eu }
             exp_annotations:
               summary: "Group eu has no leader"
-              description: "The group cannot decide anything, and acquires fail with no-quorum."
+              description: "The group cannot decide anything, and acquires fail with no-quorum. Bring a majority of its nodes back."
 
   - name: the reserve is reached by one group, and both have little
     interval: 1m
