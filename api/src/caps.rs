@@ -29,3 +29,5 @@ pub const KEY_LIFETIME_MS_MAX: u64 = 315_576_000_000;
 pub const KEY_OVERLAP_MS_DEFAULT: u64 = 3_600_000;
 /// Maximum `feedback.headroom_percent`.
 pub const HEADROOM_PERCENT_MAX: u64 = 50;
+/// Maximum `usage_days`.
+pub const USAGE_DAYS_MAX: u64 = 400;

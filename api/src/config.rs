@@ -9,11 +9,12 @@ use ratequeue_limiter::caps::{CLAIM_MS_MAX, DURATION_MS_MAX, LOAD_MAX, MAX_WAITI
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::caps::HEADROOM_PERCENT_MAX;
-use crate::lane::{LaneConfig, LaneUpdate, LanesUpdate, patched_lanes};
+use crate::caps::{HEADROOM_PERCENT_MAX, USAGE_DAYS_MAX};
+use crate::lane::{AmountsUpdate, LaneConfig, LaneUpdate, LanesUpdate, patched_lanes};
 use crate::number::{bounded, optional, patched, set};
-use crate::object;
+use crate::queue::{QueueUpdate, with_fail_fast};
 use crate::resource::{Algorithm, Kind, LeaseTimesPatch, QueuePatch, TrueUp, present};
+use crate::{money, object};
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -57,6 +58,32 @@ macro_rules! with_definition {
             /// The way in which leases are granted. Defaults to `committed`.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub grants: Option<Grants>,
+            /// Resources that are charged together with each grant, and reject it if they are
+            /// exhausted. An entry is a name, or a prefix followed by `{lane}` or `{metadata.KEY}`.
+            /// At most 4, including `shadow_budgets`.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            #[schema(max_items = 4)]
+            pub budgets: Vec<String>,
+            /// Budgets that are charged but never reject a request.
+            #[serde(default, skip_serializing_if = "Vec::is_empty")]
+            #[schema(max_items = 4)]
+            pub shadow_budgets: Vec<String>,
+            /// Up to 16 prices per million units, in millionths of a currency: 2.50 is 2500000. A key
+            /// is a dimension, `one` for each acquire, or `load` for a scalar load.
+            #[serde(
+                default,
+                skip_serializing_if = "BTreeMap::is_empty",
+                deserialize_with = "money::prices"
+            )]
+            pub prices: BTreeMap<String, u64>,
+            /// Days for which daily usage is kept. Defaults to 0, which records none.
+            #[serde(
+                default,
+                skip_serializing_if = "Option::is_none",
+                deserialize_with = "optional::<_, 0, USAGE_DAYS_MAX>"
+            )]
+            #[schema(minimum = 0, maximum = 400)]
+            pub usage_days: Option<u64>,
         }
     };
 }
@@ -79,19 +106,37 @@ with_definition! {
     }
 }
 
+/// Moves the fields of a definition between a resource and a template.
+macro_rules! move_definition {
+    ($from:ident => $to:ident { $($own:tt)* }) => {
+        $to {
+            $($own)*
+            placement: $from.placement,
+            limits: $from.limits,
+            queue: $from.queue,
+            lease: $from.lease,
+            feedback: $from.feedback,
+            lanes: $from.lanes,
+            grants: $from.grants,
+            budgets: $from.budgets,
+            shadow_budgets: $from.shadow_budgets,
+            prices: $from.prices,
+            usage_days: $from.usage_days,
+        }
+    };
+}
+
 impl TemplateConfig {
     /// Builds a template that applies `resource` to the names that match `pattern`.
     #[must_use]
     pub fn new(pattern: impl Into<String>, resource: ResourceConfig) -> Self {
-        let ResourceConfig { placement, limits, queue, lease, feedback, lanes, grants } = resource;
-        Self { pattern: pattern.into(), placement, limits, queue, lease, feedback, lanes, grants }
+        move_definition!(resource => Self { pattern: pattern.into(), })
     }
 
     /// Splits the template into its pattern and the definition of its instances.
     #[must_use]
     pub fn into_parts(self) -> (String, ResourceConfig) {
-        let Self { pattern, placement, limits, queue, lease, feedback, lanes, grants } = self;
-        (pattern, ResourceConfig { placement, limits, queue, lease, feedback, lanes, grants })
+        (self.pattern, move_definition!(self => ResourceConfig {}))
     }
 }
 
@@ -244,6 +289,10 @@ pub struct QueueConfig {
     )]
     #[schema(nullable = false, minimum = 0, maximum = 60000)]
     pub claim_ms: Option<u64>,
+    /// Rejects a request on arrival if it could not be granted within its wait, even with an empty
+    /// queue. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fail_fast: Option<bool>,
 }
 
 /// Lease settings.
@@ -294,40 +343,68 @@ pub struct FeedbackConfig {
     pub adaptive: Option<bool>,
 }
 
-/// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the
-/// default, and a `null` limit is removed.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-#[schema(as = ResourcePatch)]
-#[non_exhaustive]
-pub struct ResourceUpdate {
-    /// Must equal the current placement, which cannot be changed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub placement: Option<String>,
-    /// Limits to change, add, or remove with `null`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "object::patched_map")]
-    #[schema(value_type = BTreeMap<String, LimitUpdate>)]
-    pub limits: BTreeMap<String, Option<LimitUpdate>>,
-    /// Queue settings.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
-    #[schema(value_type = Option<QueuePatch>)]
-    pub queue: Option<Option<QueuePatch>>,
-    /// Lease settings.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
-    #[schema(value_type = Option<LeaseTimesPatch>)]
-    pub lease: Option<Option<LeaseTimesPatch>>,
-    /// Settings for feedback from the provider.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
-    #[schema(value_type = Option<FeedbackPatch>)]
-    pub feedback: Option<Option<FeedbackPatch>>,
-    /// Lane settings to change, add, or remove with `null`.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "patched_lanes")]
-    #[schema(value_type = Option<BTreeMap<String, LaneUpdate>>)]
-    pub lanes: Option<Option<LanesUpdate>>,
-    /// The way in which leases are granted.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
-    #[schema(value_type = Option<Grants>)]
-    pub grants: Option<Option<Grants>>,
+with_fail_fast! {
+    /// A JSON merge patch (RFC 7396) of a resource. An absent field is unchanged, `null` restores the
+    /// default, and a `null` limit is removed.
+    #[serde(deny_unknown_fields, default)]
+    #[schema(as = ResourcePatch)]
+    ResourceUpdate {
+        /// Must equal the current placement, which cannot be changed.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub placement: Option<String>,
+        /// Limits to change, add, or remove with `null`.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "object::patched_map")]
+        #[schema(value_type = BTreeMap<String, LimitUpdate>)]
+        pub limits: BTreeMap<String, Option<LimitUpdate>>,
+        /// Queue settings.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+        #[schema(value_type = Option<QueueUpdate>)]
+        pub queue: Option<Option<QueuePatch>>,
+        /// `queue.fail_fast`. A `null` queue resets it too.
+        #[serde(skip)]
+        pub fail_fast: Option<Option<bool>>,
+        /// Lease settings.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+        #[schema(value_type = Option<LeaseTimesPatch>)]
+        pub lease: Option<Option<LeaseTimesPatch>>,
+        /// Settings for feedback from the provider.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::patched")]
+        #[schema(value_type = Option<FeedbackPatch>)]
+        pub feedback: Option<Option<FeedbackPatch>>,
+        /// Lane settings to change, add, or remove with `null`.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "patched_lanes")]
+        #[schema(value_type = Option<BTreeMap<String, LaneUpdate>>)]
+        pub lanes: Option<Option<LanesUpdate>>,
+        /// The way in which leases are granted.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+        #[schema(value_type = Option<Grants>)]
+        pub grants: Option<Option<Grants>>,
+        /// Replaces the list of budgets.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+        #[schema(value_type = Option<Vec<String>>)]
+        pub budgets: Option<Option<Vec<String>>>,
+        /// Replaces the list of shadow budgets.
+        #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+        #[schema(value_type = Option<Vec<String>>)]
+        pub shadow_budgets: Option<Option<Vec<String>>>,
+        /// Prices to change, add, or remove with `null`, in millionths.
+        #[serde(
+            skip_serializing_if = "Option::is_none",
+            deserialize_with = "money::patched_prices"
+        )]
+        #[schema(value_type = Option<BTreeMap<String, Option<u64>>>)]
+        pub prices: Option<Option<AmountsUpdate>>,
+        /// Days for which daily usage is kept.
+        #[serde(
+            skip_serializing_if = "Option::is_none",
+            deserialize_with = "patched::<_, 0, USAGE_DAYS_MAX>"
+        )]
+        #[schema(value_type = Option<u64>, minimum = 0, maximum = 400)]
+        pub usage_days: Option<Option<u64>>,
+    }
+    QueuePatch => QueueUpdate,
+    unchanged: placement, limits, lease, feedback, lanes, grants, budgets, shadow_budgets, prices,
+        usage_days
 }
 
 /// A merge patch of one limit. The fields have the same meaning as in a limit.

@@ -14,6 +14,7 @@ use crate::feedback::Pause;
 use crate::lane::{LaneDetail, LaneStats};
 use crate::lease::{Lease, Released};
 use crate::lenient;
+use crate::queue::{QueueDetail, with_fail_fast};
 use crate::resource::{LeaseTimes, Queue};
 use crate::series::ResourceSeries;
 use crate::usage::LaneLimits;
@@ -87,6 +88,16 @@ extends! {
         /// The lease was granted from a node's memory. Do not fence with its token.
         #[serde(skip_serializing_if = "is_default")]
         pub fast: (bool),
+        /// Held: the charges by budget and limit.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        pub budgets: (BTreeMap<String, BTreeMap<String, u64>>),
+        /// Held: the shadow budgets that would have rejected the request.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub over_budget: (Vec<String>),
+        /// Held: the spend charged so far, in millionths. Present if the resource had prices at the
+        /// grant.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub spend: (Option<u64>),
         /// Likely mistakes in the request, such as a dimension that no limit counts.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub warnings: (Vec<String>),
@@ -97,6 +108,9 @@ extends! {
     /// The response to a release.
     #[derive(Eq)]
     ReleasedDetail: Released {
+        /// The final spend in millionths. Present if the resource had prices at the grant.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub spend: (Option<u64>),
         /// Likely mistakes in the request, such as a dimension that no limit counts.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub warnings: (Vec<String>),
@@ -118,6 +132,9 @@ extends! {
         /// The quota is open: the adaptive resource treats it as unknown.
         #[serde(skip_serializing_if = "is_default")]
         pub open: (bool),
+        /// The limit's cost is `spend`, so its units are millionths of a currency.
+        #[serde(skip_serializing_if = "is_default")]
+        pub counts_spend: (bool),
         /// The units per window that an adaptive resource admits now, before its headroom. Absent
         /// at the quota, and while an open quota is still unknown.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -280,48 +297,66 @@ pub struct SeriesDetail {
     pub heads: BTreeMap<String, QueueHead>,
 }
 
-/// A resource, with all defaults filled in.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = ResourceView)]
-#[non_exhaustive]
-pub struct ResourceDetail {
-    /// The resource name.
-    pub name: String,
-    /// The region that owns the resource, or `global`.
-    pub placement: String,
-    /// Limits by name.
-    #[schema(value_type = BTreeMap<String, crate::config::LimitConfig>)]
-    pub limits: BTreeMap<String, LimitDetail>,
-    /// Queue settings.
-    #[serde(deserialize_with = "lenient::object")]
-    pub queue: Queue,
-    /// Lease settings.
-    #[serde(deserialize_with = "lenient::object")]
-    pub lease: LeaseTimes,
-    /// Settings for feedback from the provider. Absent in responses of version 0.1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub feedback: Option<FeedbackSettings>,
-    /// Lane settings by lane name or prefix, if there are any.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schema(value_type = BTreeMap<String, crate::lane::LaneConfig>)]
-    pub lanes: BTreeMap<String, LaneDetail>,
-    /// The way in which leases are granted. Absent in responses of version 0.1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<crate::config::Grants>)]
-    pub grants: Option<String>,
-    /// The name of the template, if the resource is an instance of one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub template: Option<String>,
-    /// The active pause, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub paused: Option<Pause>,
-    /// Starts at 1 and increases with every change of the definition.
-    pub version: u64,
-    /// The log index at which this version took effect.
-    pub effective_index: u64,
-    /// Likely mistakes in the request, such as a limit named `rpm` without a `cost`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+with_fail_fast! {
+    /// A resource, with all defaults filled in.
+    #[schema(as = ResourceView)]
+    ResourceDetail {
+        /// The resource name.
+        pub name: String,
+        /// The region that owns the resource, or `global`.
+        pub placement: String,
+        /// Limits by name.
+        #[schema(value_type = BTreeMap<String, crate::config::LimitConfig>)]
+        pub limits: BTreeMap<String, LimitDetail>,
+        /// Queue settings.
+        #[schema(value_type = QueueDetail)]
+        pub queue: Queue,
+        /// `queue.fail_fast`.
+        #[serde(skip)]
+        pub fail_fast: bool,
+        /// Lease settings.
+        #[serde(deserialize_with = "lenient::object")]
+        pub lease: LeaseTimes,
+        /// Settings for feedback from the provider. Absent in responses of version 0.1.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub feedback: Option<FeedbackSettings>,
+        /// Lane settings by lane name or prefix, if there are any.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        #[schema(value_type = BTreeMap<String, crate::lane::LaneConfig>)]
+        pub lanes: BTreeMap<String, LaneDetail>,
+        /// The way in which leases are granted. Absent in responses of version 0.1.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<crate::config::Grants>)]
+        pub grants: Option<String>,
+        /// The budgets that are charged together with each grant, if there are any.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub budgets: Vec<String>,
+        /// The budgets that are charged but never reject a request, if there are any.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub shadow_budgets: Vec<String>,
+        /// Prices per million units, in millionths of a currency, if there are any.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub prices: BTreeMap<String, u64>,
+        /// Days for which daily usage is kept. Absent when 0.
+        #[serde(default, skip_serializing_if = "is_default")]
+        pub usage_days: u64,
+        /// The name of the template, if the resource is an instance of one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub template: Option<String>,
+        /// The active pause, if any.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub paused: Option<Pause>,
+        /// Starts at 1 and increases with every change of the definition.
+        pub version: u64,
+        /// The log index at which this version took effect.
+        pub effective_index: u64,
+        /// Likely mistakes in the request, such as a limit named `rpm` without a `cost`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
+    }
+    Queue => QueueDetail,
+    unchanged: name, placement, limits, lease, feedback, lanes, grants, budgets, shadow_budgets,
+        prices, usage_days, template, paused, version, effective_index, warnings
 }
 
 /// A limit in a response.
@@ -395,6 +430,12 @@ pub struct EventDetail {
     /// new usage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<u64>,
+    /// `released` and `expired`: the usage by dimension.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dimensions: BTreeMap<String, u64>,
+    /// `released` and `expired`: the spend in millionths, if the lease had prices.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spend: Option<u64>,
     /// The priority of the lease or acquire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
@@ -415,6 +456,9 @@ pub struct EventDetail {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<crate::ErrorCode>)]
     pub reason: Option<String>,
+    /// `rejected`: the budget that caused the rejection, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget: Option<String>,
     /// `paused`: the pause that is now in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::batch::ReleaseItem;
 use crate::lease::{ExtendRequest, Load, ReleaseRequest};
 use crate::number::{bounded, optional};
-use crate::object;
+use crate::{money, object};
 
 /// The result of the provider request that a lease covered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -75,8 +75,24 @@ impl Observation {
 }
 
 /// Declares a request body that ends with the usage and feedback fields. `serde(flatten)` cannot
-/// share them, because it does not work with `deny_unknown_fields`.
+/// share them, because it does not work with `deny_unknown_fields`. `+ billed` adds the field of a
+/// release.
 macro_rules! with_feedback {
+    ($(#[$meta:meta])* $name:ident { $($fields:tt)* } + billed) => {
+        with_feedback! {
+            $(#[$meta])* $name {
+                $($fields)*
+                /// The complete usage that the provider bills, as 1 to 16 dimensions that do not
+                /// overlap. It sets the lease's spend, and affects nothing else.
+                #[serde(
+                    default,
+                    skip_serializing_if = "Option::is_none",
+                    deserialize_with = "money::billed"
+                )]
+                pub billed: Option<BTreeMap<String, u64>>,
+            }
+        }
+    };
     ($(#[$meta:meta])* $name:ident { $($fields:tt)* }) => {
         #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
         $(#[$meta])*
@@ -113,7 +129,7 @@ macro_rules! with_feedback {
 with_feedback! {
     /// Releases a lease. An empty body keeps its charge.
     #[schema(as = ReleaseRequest)]
-    ReleaseOptions {}
+    ReleaseOptions {} + billed
 }
 
 with_feedback! {
@@ -139,22 +155,22 @@ with_feedback! {
     ReleaseItemOptions {
         /// The lease id.
         pub id: String,
-    }
+    } + billed
 }
 
 impl ReleaseItemOptions {
     /// Builds the batch item that is equivalent to a single release.
     #[must_use]
     pub fn new(id: String, options: ReleaseOptions) -> Self {
-        let ReleaseOptions { used, outcome, retry_after_ms, observed } = options;
-        Self { id, used, outcome, retry_after_ms, observed }
+        let ReleaseOptions { billed, used, outcome, retry_after_ms, observed } = options;
+        Self { id, billed, used, outcome, retry_after_ms, observed }
     }
 
     /// Splits the item into the lease id and the body of the equivalent single release.
     #[must_use]
     pub fn into_parts(self) -> (String, ReleaseOptions) {
-        let Self { id, used, outcome, retry_after_ms, observed } = self;
-        (id, ReleaseOptions { used, outcome, retry_after_ms, observed })
+        let Self { id, billed, used, outcome, retry_after_ms, observed } = self;
+        (id, ReleaseOptions { billed, used, outcome, retry_after_ms, observed })
     }
 }
 
@@ -163,7 +179,7 @@ impl ExtendOptions {
     #[must_use]
     pub fn into_parts(self) -> (Option<u64>, ReleaseOptions) {
         let Self { ttl_ms, used, outcome, retry_after_ms, observed } = self;
-        (ttl_ms, ReleaseOptions { used, outcome, retry_after_ms, observed })
+        (ttl_ms, ReleaseOptions { billed: None, used, outcome, retry_after_ms, observed })
     }
 }
 

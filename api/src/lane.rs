@@ -127,10 +127,10 @@ pub(crate) fn patched_lanes<'de, D: Deserializer<'de>>(
     patched_entries(d, |Object(lane)| lane)
 }
 
-type PatchedEntries<T> = Option<Option<BTreeMap<String, Option<T>>>>;
+pub(crate) type PatchedEntries<T> = Option<Option<BTreeMap<String, Option<T>>>>;
 
 /// Reads a map in a merge patch. Both the map and each of its values may be `null`.
-fn patched_entries<'de, D: Deserializer<'de>, T: Deserialize<'de>, U>(
+pub(crate) fn patched_entries<'de, D: Deserializer<'de>, T: Deserialize<'de>, U>(
     d: D,
     inner: fn(T) -> U,
 ) -> Result<PatchedEntries<U>, D::Error> {

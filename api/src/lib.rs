@@ -9,7 +9,10 @@
 //! that use them. They are frozen, and each one that the API has outgrown has a
 //! `#[non_exhaustive]` successor. Build a successor with `default()` or `new()` and set its fields.
 //! Superseded types and methods keep working at their paths, but are hidden from this documentation.
-//! [`ErrorCode`] is frozen too: [`Problem::code_name`] returns a newer code.
+//! [`ErrorCode`] is frozen too: [`Problem::code_name`] returns a newer code, and
+//! [`Problem::budget`] the budget that caused an error.
+//!
+//! Money is an integer number of millionths of a currency: 2.50 is 2500000.
 
 pub mod acquire;
 pub mod batch;
@@ -20,6 +23,7 @@ pub mod cluster;
 mod compat;
 pub mod config;
 mod convert;
+pub mod daily;
 pub mod detail;
 pub mod error;
 pub mod event;
@@ -29,10 +33,12 @@ pub mod key;
 pub mod lane;
 pub mod lease;
 mod lenient;
+mod money;
 pub mod name;
 mod number;
 pub mod object;
 pub mod path;
+mod queue;
 pub mod resource;
 mod secret;
 pub mod series;

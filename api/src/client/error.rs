@@ -88,6 +88,13 @@ impl ClientError {
         }
     }
 
+    /// Returns the name of the budget that rejected an acquire, if any. Requests never wait for a
+    /// budget, so a longer wait does not help.
+    #[must_use]
+    pub fn budget(&self) -> Option<&str> {
+        if let Self::Problem(problem) = self { problem.budget() } else { None }
+    }
+
     /// Returns true if the lease is neither held nor queued.
     pub(super) fn is_end_of_lease(&self) -> bool {
         use ErrorCode::{LeaseEnded, LeaseExpired, LeaseNotFound, LeaseNotHeld, ResourceDeleted};
@@ -103,6 +110,7 @@ impl ClientError {
             LimitExceeded, LoadExceedsCapacity, QueueFull, ResourceNotFound, WaitTimeout,
         };
         self.is_end_of_lease()
+            || self.budget().is_some()
             || matches!(self, Self::Problem(problem)
                 if [Problem::PAUSED, Problem::PLACEMENT_MISMATCH].contains(&problem.code_name()))
             || matches!(

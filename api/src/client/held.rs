@@ -9,7 +9,7 @@ use super::acquire::nothing_used;
 use super::error::Unavailable;
 use super::{Client, ClientError, Report};
 use crate::acquire::AcquireOptions;
-use crate::detail::LeaseDetail;
+use crate::detail::{LeaseDetail, ReleasedDetail};
 use crate::lease::{ExtendRequest, Lease, LeaseState, Released};
 
 /// A lease is renewed after this fraction (1/n) of its remaining time.
@@ -63,9 +63,12 @@ pub(super) async fn confirm(
     }
 
     let extend = ExtendRequest { ttl_ms: request.ttl_ms };
-    let budget = (left / 2).max(CONFIRM_MAX);
-    let error = match tokio::time::timeout(budget, client.extend_within(budget, &lease.id, &extend))
-        .await
+    let timeout = (left / 2).max(CONFIRM_MAX);
+    let error = match tokio::time::timeout(
+        timeout,
+        client.extend_within(timeout, &lease.id, &extend),
+    )
+    .await
     {
         Ok(Ok((lease, sent))) if lease.state == LeaseState::Held => {
             return Ok(sent + trusted(&lease));
@@ -172,26 +175,42 @@ impl Held {
     }
 
     /// Releases the lease with usage and provider feedback. See [`Client::release_with`].
-    pub async fn release_with(mut self, report: &Report) -> Result<Released, ClientError> {
+    pub async fn release_with(self, report: &Report) -> Result<Released, ClientError> {
+        self.release_detailed(report).await.map(|released| released.base)
+    }
+
+    /// Like [`Held::release_with`], and also returns the final spend.
+    pub async fn release_detailed(
+        mut self,
+        report: &Report,
+    ) -> Result<ReleasedDetail, ClientError> {
+        let report = &self.applicable(report.clone());
         self.renewer.abort();
         self.released = true;
-        self.client.release_within(self.release_budget(), &self.lease.id, report).await
+        self.client.release_within(self.release_timeout(), &self.lease.id, report).await
     }
 
     /// Starts the release at once, without waiting for its result. A failure is passed to the
     /// warning handler, and the lease then expires. See [`Client::flush`].
     pub fn release_in_background(mut self, report: Report) {
+        let report = self.applicable(report);
         self.released = true;
-        let (client, id, budget) =
-            (self.client.clone(), self.lease.id.clone(), self.release_budget());
+        let (client, id, timeout) =
+            (self.client.clone(), self.lease.id.clone(), self.release_timeout());
         self.client.background.spawn(async move {
-            if let Err(error) = client.release_within(budget, &id, &report).await {
+            if let Err(error) = client.release_within(timeout, &id, &report).await {
                 client.warnings.emit(&format!("a background release failed: {error}"));
             }
         });
     }
 
-    fn release_budget(&self) -> Duration {
+    /// Omits `billed` for a lease without prices, so that an older server never sees it.
+    fn applicable(&self, mut report: Report) -> Report {
+        report.billed.take_if(|_| self.lease.spend.is_none());
+        report
+    }
+
+    fn release_timeout(&self) -> Duration {
         let trusted_until = *self.trusted_until.borrow();
         let left = trusted_until
             .map(|until| until.saturating_duration_since(Instant::now()))
@@ -213,11 +232,11 @@ impl Drop for Held {
         if self.released || self.is_lost() {
             return;
         }
-        let (client, id, budget) =
-            (self.client.clone(), self.lease.id.clone(), self.release_budget());
+        let (client, id, timeout) =
+            (self.client.clone(), self.lease.id.clone(), self.release_timeout());
         // There is no caller to report to. On failure the lease expires.
         self.client.background.spawn(async move {
-            drop(client.release_within(budget, &id, &Report::default()).await);
+            drop(client.release_within(timeout, &id, &Report::default()).await);
         });
     }
 }

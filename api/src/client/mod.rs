@@ -180,13 +180,13 @@ impl Client {
     /// Extends a lease, and also returns when the successful attempt was sent.
     async fn extend_within(
         &self,
-        budget: Duration,
+        timeout: Duration,
         lease: &str,
         body: &impl Serialize,
     ) -> Result<(Lease, Instant), ClientError> {
         let (path, key) = (format!("/v1/leases/{}/extend", path::segment(lease)), Self::new_key());
         let request = Request::new(Method::POST, &path, &key, Some(body), TimeShare::Third)?;
-        let response = self.retry(&request, Retries::new(Instant::now() + budget)).await?;
+        let response = self.retry(&request, Retries::new(Instant::now() + timeout)).await?;
         Ok((response.read()?, response.sent))
     }
 

@@ -1,9 +1,10 @@
-//! Reading leases and statistics.
+//! Reading leases, statistics and daily usage.
 
 use serde::de::DeserializeOwned;
 
 use super::resources::resource_path;
 use super::{Client, ClientError, param};
+use crate::daily::{DailyUsage, UsageFilter};
 use crate::lease::{Lease, LeaseState};
 use crate::path;
 use crate::resource::List;
@@ -25,6 +26,20 @@ impl Client {
     /// `T` is typically [`crate::detail::StatsDetail`].
     pub async fn stats_as<T: DeserializeOwned>(&self, resource: &str) -> Result<T, ClientError> {
         self.get(&resource_path(resource, "/stats")).await
+    }
+
+    /// Returns one page of daily usage, ordered by resource, lane and day. Only resources with
+    /// `usage_days` record it. A page that has a `next_cursor` may be short or empty.
+    pub async fn daily_usage(
+        &self,
+        filter: &UsageFilter,
+        limit: u64,
+        cursor: Option<&str>,
+    ) -> Result<List<DailyUsage>, ClientError> {
+        let UsageFilter { prefix, lane, from, to } = filter;
+        let filters = [("prefix", prefix), ("lane", lane), ("from", from), ("to", to)];
+        let filters = filters.map(|(name, value)| param(name, value.as_deref())).concat();
+        self.get(&format!("/v1/usage?limit={limit}{filters}{}", param("cursor", cursor))).await
     }
 
     /// Returns one page of a resource's leases: held leases first, then the queue. `state` filters

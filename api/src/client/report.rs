@@ -12,6 +12,7 @@ use super::attempt::{Request, TimeShare};
 use super::batch::Item;
 use super::retry::Retries;
 use super::{Client, ClientError, Outcome};
+use crate::detail::ReleasedDetail;
 use crate::error::ErrorCode;
 use crate::feedback::{Observation, ReleaseOptions};
 use crate::lease::{Lease, Load, ReleaseRequest, Released};
@@ -27,6 +28,9 @@ const OMIT_DETAILS: Duration = Duration::from_secs(600);
 pub struct Report {
     /// Total usage so far. A dimension missing from a map keeps its charge.
     pub used: Option<Load>,
+    /// The complete usage that the provider bills, in dimensions that do not overlap. It sets the
+    /// spend of a lease with prices, and is sent only with a release.
+    pub billed: Option<BTreeMap<String, u64>>,
     /// The result of the work.
     pub outcome: Option<Outcome>,
     /// The delay that a throttling provider asked for, in milliseconds.
@@ -52,6 +56,7 @@ impl Serialize for Report {
         };
         let options = ReleaseOptions {
             used: self.used.clone(),
+            billed: self.billed.clone(),
             outcome: self.outcome,
             retry_after_ms: self.retry_after_ms,
             observed: self.observed.iter().map(observe).collect(),
@@ -65,6 +70,13 @@ impl Report {
     #[must_use]
     pub fn used(self, used: Load) -> Self {
         Self { used: Some(used), ..self }
+    }
+
+    /// Sets the billed usage, such as `[("input", 200), ("cache_read", 800), ("output", 100)]`.
+    #[must_use]
+    pub fn billed(self, units: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
+        let units = units.into_iter().map(|(dimension, n)| (dimension.into(), n));
+        Self { billed: Some(units.collect()), ..self }
     }
 
     /// Sets the outcome.
@@ -103,7 +115,7 @@ impl Report {
         self
     }
 
-    /// Returns true if there is no usage, outcome or observation to report.
+    /// Returns true if there is no usage, outcome or observation to report while a lease is held.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.used.is_none() && self.outcome.is_none() && self.observed.is_empty()
@@ -131,35 +143,55 @@ impl Client {
     /// charge is debited at once. An empty report extends the lease by the resource's default TTL.
     pub async fn report(&self, lease: &str, report: &Report) -> Result<Lease, ClientError> {
         let send = |report| async move { self.extend_within(self.timeout, lease, &report).await };
-        self.send_report(report, send).await.map(|(lease, _)| lease)
+        let report = Report { billed: None, ..report.clone() };
+        self.send_report(&report, send).await.map(|(lease, _)| lease)
     }
 
     /// Releases a lease with usage and feedback.
     ///
-    /// A server before 0.3 gets observations without their `limit` and `reset_ms`. If the resource
-    /// lacks an observed limit, the client logs a warning and releases the lease without the
-    /// observations. If the server rejects the rest of the feedback too, it gets the usage alone.
+    /// A server before 0.3 gets observations without their `limit` and `reset_ms`. If the server
+    /// rejects `billed` or the observations, the client logs a warning and releases the lease
+    /// without them. If it rejects the rest of the feedback too, it gets the usage alone.
     pub async fn release_with(
         &self,
         lease: &str,
         report: &Report,
     ) -> Result<Released, ClientError> {
+        self.release_detailed(lease, report).await.map(|released| released.base)
+    }
+
+    /// Like [`Client::release_with`], and also returns the final spend.
+    pub async fn release_detailed(
+        &self,
+        lease: &str,
+        report: &Report,
+    ) -> Result<ReleasedDetail, ClientError> {
         self.release_within(self.timeout, lease, report).await
     }
 
     pub(super) async fn release_within(
         &self,
-        budget: Duration,
+        timeout: Duration,
         lease: &str,
         report: &Report,
-    ) -> Result<Released, ClientError> {
-        let deadline = Instant::now() + budget;
+    ) -> Result<ReleasedDetail, ClientError> {
+        let deadline = Instant::now() + timeout;
         let send =
             |report| async move { self.send_release(lease, &report, Retries::new(deadline)).await };
         let mut report = report.clone();
         loop {
-            let usage = Report { used: report.used.clone(), ..Report::default() };
+            let (used, billed) = (report.used.clone(), report.billed.clone());
+            let usage = Report { used, billed, ..Report::default() };
             let problem = match self.send_report(&report, send).await {
+                Err(ClientError::Problem(problem))
+                    if problem.code == ErrorCode::BadRequest
+                        && problem.detail.contains("billed")
+                        && report.billed.is_some() =>
+                {
+                    self.warnings.emit(&format!("billed usage was dropped: {problem}"));
+                    report.billed = None;
+                    continue;
+                }
                 Err(ClientError::Problem(problem))
                     if problem.code == ErrorCode::BadRequest && report != usage =>
                 {
@@ -203,7 +235,7 @@ impl Client {
         id: &str,
         report: &Report,
         retries: Retries,
-    ) -> Result<Released, ClientError> {
+    ) -> Result<ReleasedDetail, ClientError> {
         #[derive(Serialize)]
         struct BatchItem<'a> {
             id: &'a str,
