@@ -84,7 +84,7 @@ pub const WORK_PER_COMMAND_MAX: usize = 1_000;
 /// From level 2: maximum leases that one entry grants or ends besides those that its commands name.
 /// Half of it is for timed work.
 pub const WORK_PER_ENTRY_MAX: usize = 2_000;
-/// Maximum resources with leftover work that share an entry's budget. The others wait their turn.
+/// Maximum resources with leftover work that share an entry's work allowance. The others wait their turn.
 pub const LEFT_OVER_SHARED_MAX: usize = 8;
 /// Level 1: maximum records that one entry evicts, in addition to one per event.
 pub const FORGOTTEN_PER_ENTRY_MAX: usize = 64;
@@ -125,7 +125,7 @@ pub const LATE_MS_MIN: u64 = 250;
 pub const RECHARGES_MAX: u64 = 2;
 /// Maximum leases in one cancel command.
 pub const CANCEL_LEASES_MAX: usize = 1_000;
-/// Maximum retained responses to changes from level 4, where leases no longer share their budget.
+/// Maximum retained responses to changes from level 4, where leases no longer share their bound.
 pub const REMEMBERED_CHANGES_MAX: usize = 250_000;
 /// A gap between entries that may mean the earlier one was committed late, in microseconds.
 pub const COMMIT_GAP_US: u64 = 5_000_000;

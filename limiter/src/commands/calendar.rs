@@ -32,11 +32,11 @@ impl State {
         Reply::Noted
     }
 
-    /// Advances the resources whose waiters a reset may have admitted. Returns the remaining budget.
-    pub(crate) fn sweep_resets(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
+    /// Advances the resources whose waiters a reset may have admitted. Returns the steps left.
+    pub(crate) fn sweep_resets(&mut self, entry: &mut Entry, mut steps: usize) -> usize {
         while let Some(from) = self.records.calendars.as_ref().and_then(|all| all.advance_from) {
             let next = self.indexes.awaiting_reset.range(from..).next().copied();
-            if next.is_some() && budget == 0 {
+            if next.is_some() && steps == 0 {
                 break;
             }
             let calendars = self.edit_calendars();
@@ -45,9 +45,9 @@ impl State {
                 None => std::mem::take(&mut calendars.advance_again).then_some(ResourceId(0)),
             };
             if let Some(id) = next {
-                budget = self.visit(entry, id, budget).saturating_sub(1);
+                steps = self.visit(entry, id, steps).saturating_sub(1);
             }
         }
-        budget
+        steps
     }
 }

@@ -65,12 +65,15 @@ impl State {
             .into_iter()
             .map(|command| {
                 let outcome = self.decide(&mut entry, command);
-                let budget = entry.work_left;
-                entry.work_left = self.advance_touched(&mut entry, budget);
+                let steps = entry.work_left;
+                entry.work_left = self.advance_touched(&mut entry, steps);
                 outcome
             })
             .collect();
-        debug_assert!(entry.work_left <= caps::WORK_PER_ENTRY_MAX, "the work budget never grows");
+        debug_assert!(
+            entry.work_left <= caps::WORK_PER_ENTRY_MAX,
+            "the work allowance never grows"
+        );
 
         // Every ended lease has an event, so an entry can always evict more than it adds.
         if let Err(defect) = self.evict_old(now, entry.events.len()) {

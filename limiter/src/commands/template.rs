@@ -153,9 +153,9 @@ impl State {
     }
 
     /// Carries template changes through to the instances: first to those in use, so that their
-    /// waiters benefit, and then to all. Returns the remaining budget.
-    pub(crate) fn sweep_templates(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
-        while budget > 0 {
+    /// waiters benefit, and then to all. Returns the steps left.
+    pub(crate) fn sweep_templates(&mut self, entry: &mut Entry, mut steps: usize) -> usize {
+        while steps > 0 {
             let changes = &mut self.records.template_changes;
             let urgent = changes.iter().find(|(_, change)| !change.sweeps_all);
             let Some(number) = urgent.or(changes.first_key_value()).map(|(number, _)| *number)
@@ -175,7 +175,7 @@ impl State {
             match next.map(|(name, id)| (name.clone(), *id)) {
                 Some((name, id)) => {
                     change.swept = Some(name);
-                    budget = self.visit(entry, id, budget).saturating_sub(1);
+                    steps = self.visit(entry, id, steps).saturating_sub(1);
                 }
                 None if !change.sweeps_all => (change.sweeps_all, change.swept) = (true, None),
                 None => {
@@ -183,22 +183,22 @@ impl State {
                 }
             }
         }
-        budget
+        steps
     }
 
-    /// Evicts the idle instances whose time has come. Returns the remaining budget.
-    pub(crate) fn evict_instances(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
+    /// Evicts the idle instances whose time has come. Returns the steps left.
+    pub(crate) fn evict_instances(&mut self, entry: &mut Entry, mut steps: usize) -> usize {
         while let Some((interval, id)) = self.indexes.idle.first() {
-            if eviction_time(interval) > entry.now || budget == 0 {
+            if eviction_time(interval) > entry.now || steps == 0 {
                 break;
             }
             // Advancing moves the eviction to a later interval.
-            budget = self.visit(entry, id, budget).saturating_sub(1);
+            steps = self.visit(entry, id, steps).saturating_sub(1);
             if self.is_evictable(entry.now, id) {
                 self.mark_deleted(id).unwrap_or_else(|defect| entry.note(defect));
                 self.visit(entry, id, 1);
             }
         }
-        budget
+        steps
     }
 }

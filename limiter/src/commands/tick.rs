@@ -4,7 +4,7 @@ use crate::caps;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Runs due and leftover work with up to half of the entry's budget. The commands get the rest.
+    /// Runs due and leftover work with up to half of the entry's work allowance. The commands get the rest.
     pub(crate) fn run_due_work(&mut self, entry: &mut Entry) {
         if !self.level().shares_work() {
             // At level 1, leftover work is scheduled at time 0.
@@ -25,30 +25,30 @@ impl State {
         entry.work_left = entry.work_left - share + left;
     }
 
-    /// Advances due resources in time order. Returns the remaining budget.
-    fn run_timed(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
+    /// Advances due resources in time order. Returns the steps left.
+    fn run_timed(&mut self, entry: &mut Entry, mut steps: usize) -> usize {
         while let Some((at, id)) = self.indexes.due.first().copied() {
-            if at > entry.now || budget == 0 {
+            if at > entry.now || steps == 0 {
                 break;
             }
             // Every visit is charged, which bounds the loop even if a resource has nothing to do.
-            budget = self.visit(entry, id, budget).saturating_sub(1);
+            steps = self.visit(entry, id, steps).saturating_sub(1);
         }
-        budget
+        steps
     }
 
-    /// Continues leftover work, dividing the budget among several resources. Returns what remains.
-    fn finish_left_over(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
+    /// Continues leftover work, dividing the steps among several resources. Returns what remains.
+    fn finish_left_over(&mut self, entry: &mut Entry, mut steps: usize) -> usize {
         let parts = self.indexes.left_over.len().clamp(1, caps::LEFT_OVER_SHARED_MAX);
-        let part = budget.div_ceil(parts);
+        let part = steps.div_ceil(parts);
         for _ in 0..parts {
             let mut next = self.indexes.left_over.first().copied();
-            while let Some(id) = next.filter(|_| budget > 0) {
-                let given = part.min(budget);
-                budget = (budget - given + self.visit(entry, id, given)).saturating_sub(1);
+            while let Some(id) = next.filter(|_| steps > 0) {
+                let given = part.min(steps);
+                steps = (steps - given + self.visit(entry, id, given)).saturating_sub(1);
                 next = self.indexes.left_over.range(id.next()..).next().copied();
             }
         }
-        budget
+        steps
     }
 }

@@ -98,10 +98,10 @@ impl State {
         Ok(())
     }
 
-    /// Writes off and removes the blocks whose time has come. Returns the remaining budget.
-    pub(crate) fn run_block_timers(&mut self, entry: &mut Entry, budget: usize) -> usize {
-        // Advancing a resource draws on the entry's budget, which is this one meanwhile.
-        let kept = std::mem::replace(&mut entry.work_left, budget);
+    /// Writes off and removes the blocks whose time has come. Returns the steps left.
+    pub(crate) fn run_block_timers(&mut self, entry: &mut Entry, steps: usize) -> usize {
+        // Advancing a resource draws on the entry's work allowance, which is this one meanwhile.
+        let kept = std::mem::replace(&mut entry.work_left, steps);
         while let Some((at, id)) = self.indexes.block_timers.first().copied() {
             if at > entry.now || entry.work_left == 0 {
                 break;

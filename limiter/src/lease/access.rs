@@ -3,7 +3,7 @@
 //! On entry the resource is advanced, so that no decision sees stale state. On exit it is advanced
 //! again, which grants whatever the command made possible, and rescheduled.
 //!
-//! Advancing draws on the entry's work budget, so its exact placement is part of the replicated
+//! Advancing draws on the entry's work allowance, so its exact placement is part of the replicated
 //! rules. Levels 1 to 3 skip it in places, which [`Legacy`] and `Entry::advance_on_exit` reproduce.
 
 use smallvec::{SmallVec, smallvec};
@@ -78,7 +78,7 @@ impl State {
     }
 
     /// Like [`State::with_resource`], for the resource of a lease, whose id `change` receives. An
-    /// overdue lease is ended first, even if the work budget is spent.
+    /// overdue lease is ended first, even if the work allowance is spent.
     pub(crate) fn with_lease<T>(
         &mut self,
         entry: &mut Entry,
@@ -181,23 +181,23 @@ impl State {
         touched.extend((touched.back() != Some(&id)).then_some(id));
     }
 
-    /// Advances and reschedules a resource outside a command. Returns the remaining budget.
-    pub(crate) fn visit(&mut self, entry: &mut Entry, id: ResourceId, budget: usize) -> usize {
+    /// Advances and reschedules a resource outside a command. Returns the steps left.
+    pub(crate) fn visit(&mut self, entry: &mut Entry, id: ResourceId, steps: usize) -> usize {
         self.touch(id);
-        self.advance_touched(entry, budget)
+        self.advance_touched(entry, steps)
     }
 
-    /// Advances the resources that were changed on the side. Returns the remaining budget.
-    pub(crate) fn advance_touched(&mut self, entry: &mut Entry, mut budget: usize) -> usize {
-        // Advancing touches further resources only by spending budget.
+    /// Advances the resources that were changed on the side. Returns the steps left.
+    pub(crate) fn advance_touched(&mut self, entry: &mut Entry, mut steps: usize) -> usize {
+        // Advancing touches further resources only by taking steps.
         while let Some(id) = self.indexes.touched.pop_front() {
-            match self.catch_up(entry, id).and_then(|_| self.advance(entry, id, budget)) {
-                Ok(left) => budget = left,
+            match self.catch_up(entry, id).and_then(|_| self.advance(entry, id, steps)) {
+                Ok(left) => steps = left,
                 Err(defect) => entry.note(defect),
             }
             self.reschedule(id);
         }
-        budget
+        steps
     }
 
     fn advance_for_command(

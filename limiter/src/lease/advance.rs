@@ -9,15 +9,15 @@ use crate::state::violation::InvariantViolation;
 use crate::state::{Entry, State};
 
 impl State {
-    /// Advances a resource, if it exists. Returns the remaining budget. The caller reschedules it.
+    /// Advances a resource, if it exists. Returns the steps left. The caller reschedules it.
     pub(crate) fn advance(
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        budget: usize,
+        steps: usize,
     ) -> Result<usize, InvariantViolation> {
-        let Some(resource) = self.records.resources.get(id) else { return Ok(budget) };
-        let (mut left, is_shared) = (budget, resource.sharing.is_some());
+        let Some(resource) = self.records.resources.get(id) else { return Ok(steps) };
+        let (mut left, is_shared) = (steps, resource.sharing.is_some());
         if resource.deleted {
             left = self.drain_deleted(entry, id, left)?;
         } else if !resource.live.queue.is_empty()
@@ -54,19 +54,19 @@ impl State {
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        mut budget: usize,
+        mut steps: usize,
     ) -> Result<usize, InvariantViolation> {
-        while budget > 0 {
+        while steps > 0 {
             let first = self.records.resource(id)?.live.timers.first().copied();
             let Some((_, seq)) = first.filter(|(at, _)| *at <= entry.now) else { break };
-            budget -= 1;
+            steps -= 1;
             if !self.end_overdue(entry, seq)? {
                 return Err(InvariantViolation::new(
                     "a fired timer belongs to a lease that is not overdue",
                 ));
             }
         }
-        Ok(budget)
+        Ok(steps)
     }
 
     /// Continues the search for waiters that a change of the limits has made impossible.
@@ -74,9 +74,9 @@ impl State {
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        mut budget: usize,
+        mut steps: usize,
     ) -> Result<usize, InvariantViolation> {
-        while budget > 0 {
+        while steps > 0 {
             let Some(resource) = self.records.resources.get_mut(id) else { break };
             let Some((priority, seq)) = resource.sweep.as_deref().copied() else { break };
             let next = resource.live.queue.at_or_after(priority, seq);
@@ -86,12 +86,12 @@ impl State {
             );
             let cursor = next.map(|(priority, seq)| (priority, seq.next()));
             self.records.changes.edit(id.key(), &mut resource.record).sweep = cursor.map(Box::new);
-            budget -= 1;
+            steps -= 1;
 
             let Some((_, seq)) = next else { break };
             self.reject_if_impossible(entry, seq, id)?;
         }
-        Ok(budget)
+        Ok(steps)
     }
 
     /// Rejects a waiter of a resource that can never grant its load.
@@ -111,21 +111,21 @@ impl State {
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        mut budget: usize,
+        mut steps: usize,
     ) -> Result<usize, InvariantViolation> {
-        while budget > 0 {
-            budget = self.refresh_lanes(entry.now, id, budget)?;
+        while steps > 0 {
+            steps = self.refresh_lanes(entry.now, id, steps)?;
             let resource = self.records.resource(id)?;
             let Some(head) = Self::head(resource) else { break };
             // A head without a lease is a defect, which `next_waiter` would hide.
             self.records.lease(head)?;
             let next =
-                self.next_waiter(resource.with_id(id), head, entry.now).filter(|_| budget > 0);
+                self.next_waiter(resource.with_id(id), head, entry.now).filter(|_| steps > 0);
             let Some((seq, fits)) = next else { break };
             let lease = self.records.lease(seq)?;
             if lease.client.presence == Presence::Detached && resource.spec.queue.claim_ms == 0 {
                 self.skip_waiter(seq)?;
-                budget -= 1;
+                steps -= 1;
                 continue;
             }
             if !fits {
@@ -136,10 +136,10 @@ impl State {
             }
             self.leave_pool(entry, seq, id)?;
             self.grant(entry, id, seq)?;
-            budget -= 1;
+            steps -= 1;
         }
 
-        Ok(budget)
+        Ok(steps)
     }
 
     /// Rejects the waiters of a deleted resource, drops its held leases, and finally removes it.
@@ -147,9 +147,9 @@ impl State {
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        mut budget: usize,
+        mut steps: usize,
     ) -> Result<usize, InvariantViolation> {
-        while budget > 0 {
+        while steps > 0 {
             let resource = self.records.resource(id)?;
             if let Some(seq) = resource.live.queue.any() {
                 self.reject(entry, seq, id, Refusal::ResourceDeleted)?;
@@ -161,11 +161,11 @@ impl State {
                 self.remove_lane(*lane);
             } else {
                 self.remove_resource(id);
-                return Ok(budget);
+                return Ok(steps);
             }
-            budget -= 1;
+            steps -= 1;
         }
-        Ok(budget)
+        Ok(steps)
     }
 
     fn remove_resource(&mut self, id: ResourceId) {

@@ -30,7 +30,7 @@ impl State {
     ) -> Result<(), InvariantViolation> {
         self.keep_alive(entry.now, seq)?;
         let lease = self.records.lease(seq)?;
-        // An overdue lease that the work budget has not reached yet is not revived.
+        // An overdue lease that the work allowance has not reached yet is not revived.
         if lease.is_ended() || lease.is_overdue(entry.now) {
             return Ok(());
         }

@@ -99,18 +99,18 @@ impl State {
         held
     }
 
-    /// Continues the sweep, with up to half of the budget. Returns the remaining budget.
+    /// Continues the sweep, with up to half of the budget. Returns the steps left.
     pub(crate) fn sweep_lanes(
         &mut self,
         now: LogTime,
         id: ResourceId,
-        mut budget: usize,
+        mut steps: usize,
     ) -> Result<usize, InvariantViolation> {
-        let kept = budget / 2;
+        let kept = steps / 2;
         while let Some(sweep) = self.records.resource(id)?.fairness().and_then(|all| all.sweep) {
             let order = self.live(id).lanes.as_ref();
             let next = order.and_then(|order| order.all.range(sweep.next..).next().copied());
-            if next.is_some() && budget == kept {
+            if next.is_some() && steps == kept {
                 break;
             }
             if let Some(fairness) = self.records.edit_resource(id)?.fairness_mut() {
@@ -121,10 +121,10 @@ impl State {
             }
             if let Some(lane) = next {
                 self.refresh_lane(now, lane)?;
-                budget -= 1;
+                steps -= 1;
             }
         }
-        Ok(budget)
+        Ok(steps)
     }
 
     /// Gives a lane of level 4, whose counters follow `spec`, a standing that has yet to catch up.

@@ -126,30 +126,30 @@ impl State {
     }
 
     /// Updates the lanes that have changed, and then those whose time has come, or whose turn has
-    /// while they are out of date. Returns the remaining budget.
+    /// while they are out of date. Returns the steps left.
     pub(crate) fn refresh_lanes(
         &mut self,
         now: LogTime,
         id: ResourceId,
-        mut budget: usize,
+        mut steps: usize,
     ) -> Result<usize, InvariantViolation> {
         if self.live(id).lanes.is_none() {
-            return Ok(budget);
+            return Ok(steps);
         }
         self.follow_paces(id);
         while let Some(order) = &mut self.records.resource_mut(id)?.live.lanes {
             let lane_id = match order.changed.pop() {
                 Some(lane_id) => lane_id,
                 None => {
-                    let due = (budget > 0).then(|| self.due_lane(now, id));
+                    let due = (steps > 0).then(|| self.due_lane(now, id));
                     let Some(lane_id) = due.flatten() else { break };
-                    budget -= 1;
+                    steps -= 1;
                     lane_id
                 }
             };
             self.refresh_lane(now, lane_id)?;
         }
-        Ok(budget)
+        Ok(steps)
     }
 
     fn due_lane(&self, now: LogTime, id: ResourceId) -> Option<LaneId> {

@@ -58,20 +58,20 @@ impl State {
         self.set_deadline(now, seq, deadline.max(waits_until))
     }
 
-    /// Recharges deferred leases in order while they fit. Returns the remaining budget.
+    /// Recharges deferred leases in order while they fit. Returns the steps left.
     pub(crate) fn recharge_deferred(
         &mut self,
         entry: &mut Entry,
         id: ResourceId,
-        mut budget: usize,
+        mut steps: usize,
     ) -> Result<usize, InvariantViolation> {
-        while budget > 0 {
+        while steps > 0 {
             let resource = self.records.resource(id)?;
             if resource.fairness().is_some() && !resource.live.deferred.is_empty() {
-                budget = self.refresh_lanes(entry.now, id, budget)?;
+                steps = self.refresh_lanes(entry.now, id, steps)?;
             }
             let resource = self.records.resource(id)?;
-            let Some(seq) = resource.first_deferred().filter(|_| budget > 0) else { break };
+            let Some(seq) = resource.first_deferred().filter(|_| steps > 0) else { break };
             if self.recharge_at(seq, entry.now).is_none_or(|at| at > entry.now) {
                 break;
             }
@@ -82,9 +82,9 @@ impl State {
                 self.charge_again(entry, seq)?;
                 self.recharge_lane(entry.now, id, seq)?;
             }
-            budget -= 1;
+            steps -= 1;
         }
-        Ok(budget)
+        Ok(steps)
     }
 
     fn charge_again(&mut self, entry: &mut Entry, seq: LeaseSeq) -> Result<(), InvariantViolation> {

@@ -16,11 +16,11 @@ impl State {
         events: usize,
     ) -> Result<(), InvariantViolation> {
         if self.level().retains_changes_apart() {
-            let budget = caps::FORGOTTEN_PER_ENTRY_MORE + events;
-            self.evict_changes(now, budget);
-            return self.evict_leases(now, budget);
+            let steps = caps::FORGOTTEN_PER_ENTRY_MORE + events;
+            self.evict_changes(now, steps);
+            return self.evict_leases(now, steps);
         }
-        self.evict_from_shared_budget(now, events)
+        self.evict_under_shared_bound(now, events)
     }
 
     /// Restarts the retention of the changes made just before a gap in the log. They may have been
@@ -40,8 +40,8 @@ impl State {
         }
     }
 
-    fn evict_changes(&mut self, now: LogTime, budget: usize) {
-        for _ in 0..budget {
+    fn evict_changes(&mut self, now: LogTime, steps: usize) {
+        for _ in 0..steps {
             let Some((id, change)) = self.records.remembered.first() else { return };
             if !is_past(change.at, now) {
                 if self.records.remembered.len() <= caps::REMEMBERED_CHANGES_MAX {
@@ -53,9 +53,9 @@ impl State {
         }
     }
 
-    fn evict_leases(&mut self, now: LogTime, budget: usize) -> Result<(), InvariantViolation> {
+    fn evict_leases(&mut self, now: LogTime, steps: usize) -> Result<(), InvariantViolation> {
         let change_bytes = caps::REMEMBERED_CHANGE_BYTES * self.records.remembered.len() as u64;
-        for _ in 0..budget {
+        for _ in 0..steps {
             let Some((at, seq)) = self.indexes.ended.first() else { break };
             if !is_past(at, now) {
                 let is_large =
@@ -78,8 +78,8 @@ impl State {
         self.records.changes.edit(RecordKey::Meta, &mut self.records.meta).forgotten_early += 1;
     }
 
-    /// The rule of levels 1 to 3, where leases and changes compete for one budget.
-    fn evict_from_shared_budget(
+    /// The rule of levels 1 to 3, where leases and changes share one bound.
+    fn evict_under_shared_bound(
         &mut self,
         now: LogTime,
         events: usize,

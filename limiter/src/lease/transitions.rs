@@ -166,7 +166,7 @@ impl State {
         let lease = self.records.lease(seq)?;
         let LeaseStage::Waiting { alive_until, .. } = &lease.stage else { return Ok(()) };
         let next = now.after_us(caps::KEEPALIVE_US);
-        // An overdue lease that the work budget has not reached yet is not revived.
+        // An overdue lease that the work allowance has not reached yet is not revived.
         if next == *alive_until || lease.is_overdue(now) {
             return Ok(());
         }

@@ -70,7 +70,7 @@ impl State {
         lease: LeaseId,
     ) -> Result<(), Refusal> {
         let mut surplus = std::mem::take(&mut entry.surplus);
-        // Each round needs a new grant, so the work budget bounds the loop.
+        // Each round needs a new grant, so the work allowance bounds the loop.
         while !surplus.is_empty() {
             let id = self.records.lease(lease.number())?.resource;
             self.with_resource(entry, id, Legacy::Advances, |state, entry| {

@@ -7,7 +7,7 @@
 //! | Level | Adds |
 //! |---|---|
 //! | 1 | The rules of release 66656ad |
-//! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work budget per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
+//! | 2 | Detached leases and `claim_ms`; gating a load of 0; one work allowance per entry; an identical put is a no-op; estimates are not stored; retention is bounded in bytes; names of up to 256 characters with `@ / + = ~ [ ]`; released names are retained |
 //! | 3 | API keys; forwarding commands in batches |
 //! | 4 | Usage reports, pauses, provider feedback and overdraft; recharging late grants; refunds for every undelivered grant; bounded carry-over when a limit changes; separate retention for changes; revoked keys are retained; lanes, templates, calendar windows and pools; fast grants |
 //! | 5 | The adaptive pace; observations that end, and that keep to their calendar period; a success ends the doubling of pauses; percent-encoded characters in names; capped blocks, early and refunded write-offs, and recalls after a rejection; lanes that share the limit that binds, and lane settings by prefix; setting usage; instances that return to an enclosing template |
@@ -59,7 +59,7 @@ macro_rules! rules {
 rules! {
     /// A load of 0 is granted only while its limits have a unit free.
     gates_empty_loads since 2;
-    /// The commands of an entry share one work budget, and leftover work does not go first.
+    /// The commands of an entry share one work allowance, and leftover work does not go first.
     shares_work since 2;
     /// A put that changes nothing keeps the version.
     keeps_identical since 2;
@@ -83,7 +83,7 @@ rules! {
     refunds_undelivered since 4;
     /// A changed resource keeps only the usage and the TTLs that its new settings allow.
     bounds_carry_over since 4;
-    /// Responses to changes have their own retention budget, counted from the commit.
+    /// Responses to changes have their own retention bound, counted from the commit.
     retains_changes_apart since 4;
     /// One holder reserves only a small part of a rate limit.
     caps_blocks since 5;

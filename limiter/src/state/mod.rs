@@ -73,7 +73,7 @@ pub(crate) struct Entry {
     pub index: u64,
     pub now: LogTime,
     pub events: Vec<Event>,
-    /// The remaining work budget: leases that the entry may still end or grant besides those that
+    /// The remaining work allowance: leases that the entry may still end or grant besides those that
     /// its commands name.
     pub work_left: usize,
     /// Invariant violations outside any command.

@@ -276,7 +276,7 @@ impl Resource {
         }
     }
 
-    /// Returns true if the work budget has left work unfinished.
+    /// Returns true if the work allowance has left work unfinished.
     pub fn is_left_over(&self) -> bool {
         self.deleted || self.sweep.is_some() || self.is_sweeping_lanes()
     }

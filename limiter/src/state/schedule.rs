@@ -57,7 +57,7 @@ impl State {
     #[must_use]
     pub fn next_tick(&self) -> Option<LogTime> {
         let next = self.next_due()?;
-        // The last entry ran out of budget.
+        // The last entry ran out of steps.
         if next <= self.now() {
             return Some(next);
         }

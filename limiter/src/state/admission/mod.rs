@@ -16,7 +16,7 @@
 //!
 //! - A grant charges all limits or none.
 //! - A waiter is overtaken only by a higher priority, by another lane's turn or by a reserve.
-//! - The next waiter never waits while it fits, unless the entry's work budget is spent.
+//! - The next waiter never waits while it fits, unless the entry's work allowance is spent.
 
 pub(crate) mod estimate;
 pub(crate) mod fit;

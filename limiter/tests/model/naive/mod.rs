@@ -225,8 +225,8 @@ impl Model {
     }
 
     /// Forgets what is old, at the end of an entry, at most `budget` records.
-    pub fn end(&mut self, budget: usize) {
-        for _ in 0..budget {
+    pub fn end(&mut self, steps: usize) {
+        for _ in 0..steps {
             let lease = (0..self.leases.len())
                 .filter(|id| self.is_over(*id))
                 .min_by_key(|id| self.leases[*id].ended_at);
